@@ -1,6 +1,7 @@
 //! `stead image`: manages the images on this node.
 
 mod docker;
+mod locations;
 mod output;
 mod progress;
 
@@ -46,7 +47,7 @@ enum ImageCommand {
         #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_credentials)]
         creds: Option<Auth>,
     },
-    /// List images
+    /// List images, and the nodes that have them
     Ls {
         /// Output format
         #[arg(short, long, value_name = "FORMAT", value_enum)]
@@ -95,7 +96,10 @@ pub fn run(image: Image, data_dir: &Path) -> Result<()> {
             )
         }
         ImageCommand::Ls { output } => {
-            print!("{}", output::format_list(&store.list()?, output));
+            print!(
+                "{}",
+                output::format_list(&store.list()?, &locations::Locations::load(&instance)?, output)
+            );
             Ok(())
         }
         ImageCommand::Rm { names } => remove(&store, &names, &used_layers(&instance)?),

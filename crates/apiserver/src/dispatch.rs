@@ -49,6 +49,7 @@ impl ApiServer {
             Route::Server(server) => {
                 return self.aggregator().forward(request, &server, self.shutdown_token()).await;
             }
+            Route::Images => return handlers::images::relay(self, request).await,
             Route::Tunnel => return handlers::tunnel::tunnel(self, request),
             Route::Servers(task) => return servers::admit(self, request, task.as_deref()).await,
             other => other,

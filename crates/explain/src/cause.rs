@@ -83,7 +83,7 @@ impl Cause {
     }
 
     fn map_commands(&mut self, rewrite: &impl Fn(&str) -> String) {
-        for step in self.fix.iter_mut().flat_map(|fix| &mut fix.steps) {
+        for step in self.fix.iter_mut().flat_map(|fix| &mut fix.steps).filter(|step| step.node.is_none()) {
             step.command = step.command.as_deref().map(rewrite);
         }
         self.because.iter_mut().for_each(|cause| cause.map_commands(rewrite));

@@ -204,6 +204,10 @@ impl Explainer<'_> {
                 "for a day after that, the data can be restored on its node",
                 command,
             )
+            .on_node(
+                self.world,
+                planner::volume_binder::inventory::volume_node(self.world, name(&volume.metadata)),
+            )
         })
     }
 

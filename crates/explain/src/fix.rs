@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+use planner::World;
+use planner::nodes::DATA_DIR;
+use planner::objects::annotation;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
@@ -20,6 +23,9 @@ pub(super) struct Step {
     pub(super) command: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     remedy: Option<Remedy>,
+    /// The node on which the command must run. The command then has that node's flags, and none of the client's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) node: Option<String>,
 }
 
 impl Fix {
@@ -27,7 +33,21 @@ impl Fix {
     pub(crate) fn run(remedy: Remedy, text: impl Into<String>, command: impl Into<String>) -> Self {
         let mut text = text.into();
         text.extend(remedy.data_loss().map(|warning| format!(" ({warning})")));
-        Self { steps: vec![Step { text, command: Some(command.into()), remedy: Some(remedy) }] }
+        Self { steps: vec![Step { text, command: Some(command.into()), remedy: Some(remedy), node: None }] }
+    }
+
+    /// Directs the commands, which need a data directory, to one node. With a single node that is the client's own.
+    pub(crate) fn on_node(mut self, world: &World, node: Option<&str>) -> Self {
+        let Some(node) = node.filter(|_| world.nodes.iter().nth(1).is_some()) else { return self };
+        let dir = world.nodes.get("", node).and_then(|node| annotation(&node.metadata, DATA_DIR));
+        let flag = dir.map(|dir| format!(" --data-dir {}", shell_quote(dir))).unwrap_or_default();
+        for step in &mut self.steps {
+            let Some(command) = &mut step.command else { continue };
+            *command = command.replace(" && ", &format!("{flag} && ")) + &flag;
+            step.text += &format!(" (run on node {node})");
+            step.node = Some(node.to_owned());
+        }
+        self
     }
 
     /// Appends further steps or alternatives.
@@ -39,7 +59,7 @@ impl Fix {
 
 impl From<String> for Fix {
     fn from(text: String) -> Self {
-        Self { steps: vec![Step { text, command: None, remedy: None }] }
+        Self { steps: vec![Step { text, command: None, remedy: None, node: None }] }
     }
 }
 

@@ -34,8 +34,15 @@ pub(super) fn problem(
             "imagePullPolicy",
         ),
     };
-    let cause = Cause::new(summary).output(detail);
-    let import = |text: &str| Fix::run(Remedy::ImportImage, text, "stead image import FILE");
+    let failed_copy =
+        explainer.latest_event("Pod", namespace(&pod.metadata), name(&pod.metadata), &["FailedToCopyImage"]);
+    let failed_copy = failed_copy.map(super::message).filter(|message| pull::names_image(message, &image));
+    let cause =
+        Cause::new(summary).output(&[detail].into_iter().chain(failed_copy).collect::<Vec<_>>().join("\n"));
+    let import = |text: &str| {
+        Fix::run(Remedy::ImportImage, text, "stead image import FILE")
+            .on_node(explainer.world, planner::pods::node_name(pod))
+    };
     let or_import = import("or import it on the node");
     match failure {
         PullFailure::InvalidName => cause.fix(Fix::from(format!("{image} is not a valid image name")).then(change_image)),

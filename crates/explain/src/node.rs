@@ -54,6 +54,7 @@ impl Explainer<'_> {
                     Fix::from("restart stead on that node").then(self.remove_node_fix(node))
                 } else if is_stead(node) {
                     Fix::run(Remedy::StartNode, "restart stead with its node enabled", RESTART_COMMAND)
+                        .on_node(self.world, Some(name))
                 } else {
                     "check that its kubelet is running".into()
                 }));
@@ -71,7 +72,7 @@ impl Explainer<'_> {
                 continue;
             }
             let cause = Cause::new(format!("it has the condition {}", active.type_)).output(detail);
-            causes.push(match pressure_fix(&active.type_) {
+            causes.push(match pressure_fix(self.world, name, &active.type_) {
                 Some(fix) => cause.fix(fix),
                 None => cause,
             });
@@ -216,7 +217,7 @@ fn is_stead(node: &Node) -> bool {
 }
 
 /// Returns the advice for memory or disk pressure. The node accepts pods again a few minutes after it ends.
-fn pressure_fix(condition: &str) -> Option<Fix> {
+fn pressure_fix(world: &planner::World, node: &str, condition: &str) -> Option<Fix> {
     let fix = match condition {
         "MemoryPressure" => {
             Fix::run(Remedy::Inspect, "stop or limit the pods that use the most memory", "stead top pods -A")
@@ -224,6 +225,7 @@ fn pressure_fix(condition: &str) -> Option<Fix> {
         "DiskPressure" => {
             Fix::run(Remedy::Inspect, "on that node, see which volumes use the disk", "stead volume ls")
                 .then(Fix::run(Remedy::PruneImages, "or remove images there", "stead image prune --all"))
+                .on_node(world, Some(node))
         }
         _ => return None,
     };

@@ -331,6 +331,7 @@ impl Explainer<'_> {
         let all = all.into_iter().collect::<Vec<_>>().join(",");
         let command = format!("stead stop && stead up --detach --allowed-unsafe-sysctls {all}");
         Fix::run(Remedy::AllowSysctls, format!("{remove_advice}, or allow it"), command)
+            .on_node(self.world, planner::pods::node_name(pod))
     }
 
     fn unbound_claims(&mut self, pod: &Pod, namespace: &str, name: &str) -> Option<Cause> {

@@ -118,13 +118,13 @@ pub enum NetworkError {
     #[error(
         "the kernel has no WireGuard, which encrypts pod traffic between nodes: install the module \
          (included since Linux 5.6; minimal kernels ship it in a package like linux-modules-extra), or \
-         start stead with --links vxlan if the network between the nodes is trusted"
+         run `stead up --links vxlan` on the first server if the network between the nodes is trusted"
     )]
     NoWireguard,
     /// The kernel lacks VXLAN, so pod traffic cannot be tunneled.
     #[error(
-        "the kernel has no VXLAN: install the module (in a package like linux-modules-extra), or start \
-         stead with --links routes if all nodes are on the same subnet"
+        "the kernel has no VXLAN: install the module (in a package like linux-modules-extra), or run \
+         `stead up --links routes` on the first server if all nodes are on the same subnet"
     )]
     NoVxlan,
     /// The node's WireGuard key cannot be read or written.

@@ -133,6 +133,10 @@ pub(crate) struct Host {
     /// is still running.
     pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) images: Arc<ImageStore>,
+    /// Serializes copies of images from other nodes, so that pods with the same image share one.
+    pub(crate) image_copy_lock: tokio::sync::Mutex<()>,
+    /// Notified when the imported images of this node or another may have changed.
+    pub(crate) shared_images_changed: Arc<Notify>,
     pub(crate) start_permits: Semaphore,
     pub(crate) admission: Admission,
     /// The progress of programming Services into the kernel.
@@ -192,6 +196,8 @@ impl Host {
             quiesce_lock: Arc::default(),
             trashed: Mutex::default(),
             images: dependencies.images,
+            image_copy_lock: tokio::sync::Mutex::default(),
+            shared_images_changed: Arc::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             services: ProxySyncState::default(),
             overlay: OverlayHandle::default(),
@@ -205,6 +211,12 @@ impl Host {
     /// Returns the node's current address as text. A host has few addresses over time, so they are interned.
     pub(crate) fn host_ip(&self) -> &'static str {
         apimachinery::interner::intern(&self.host_network.node_address().to_string())
+    }
+
+    /// Returns the free disk space below which pods are evicted, in bytes.
+    pub(crate) fn disk_eviction_threshold(&self) -> u64 {
+        let (observed, _) = self.pressure.observe(self);
+        self.config.pressure.thresholds.disk_bytes(observed.disk.capacity)
     }
 
     /// Returns stead's data directory.

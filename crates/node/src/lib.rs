@@ -12,6 +12,7 @@
 //! - A controller replaces a rejected pod immediately, so repeated rejections are delayed, from 50 ms to 10 s.
 
 mod admission;
+mod annotations;
 mod async_fd;
 mod backup_data;
 mod claims;
@@ -28,6 +29,7 @@ mod health_checks;
 mod hooks;
 mod host;
 mod host_network;
+mod image_sharing;
 mod inotify;
 mod lease;
 mod logs;
@@ -228,6 +230,7 @@ impl Node {
         tasks.spawn(registration::heartbeat(Arc::clone(&self.host)));
         tasks.spawn(Arc::clone(&self.manager).follow_runtime());
         tasks.spawn(Arc::clone(&self.manager).follow_images());
+        tasks.spawn(annotations::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(pressure::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(provisioning::run(Arc::clone(&self.host)));
         tasks.spawn(services::run(Arc::clone(&self.host)));
@@ -240,6 +243,11 @@ impl Node {
         tasks.spawn(fence::witnesses::run(Arc::clone(&self.host)));
         tasks.spawn(fence::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks
+    }
+
+    /// Waits until [`Node::run`] has first configured the overlay, and returns the error if that failed.
+    pub async fn overlay_error(&self) -> Option<String> {
+        self.host.overlay.first_error().await
     }
 
     /// Streams the log of a container's latest run, or of the run before it if `previous` is set.

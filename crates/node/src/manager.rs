@@ -146,6 +146,7 @@ impl Manager {
                 handle.wake();
             }
             self.host.status_changed.notify_one();
+            self.host.shared_images_changed.notify_one();
         }
     }
 

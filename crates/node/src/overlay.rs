@@ -14,9 +14,10 @@ use http::Method;
 use jiff::Timestamp;
 use network::{Ipv4Cidr, NetworkError, OverlayStatus, RemoteNode};
 use planner::Object;
+use planner::objects::annotation;
 use planner::overlay::{self, ENDPOINT, OverlayConfig, PUBLIC_KEY};
 use serde_json::{Value, json};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, SetOnce};
 use tokio::time::sleep;
 
 use crate::host::{Host, lock, now};
@@ -36,6 +37,10 @@ pub(crate) struct OverlayHandle {
     /// The reasons why pods on some nodes are unreachable.
     problems: Mutex<Vec<String>>,
     routes_changed: Notify,
+    /// The error of the first attempt to configure the kernel.
+    first_error: SetOnce<Option<String>>,
+    /// The transport that this node last published. `stead up --links` changes it on the Node.
+    published_transport: Mutex<Option<String>>,
 }
 
 impl OverlayHandle {
@@ -43,6 +48,21 @@ impl OverlayHandle {
     pub(crate) fn problems(&self) -> Option<String> {
         let problems = lock(&self.problems).join("\n");
         Some(problems).filter(|problems| !problems.is_empty())
+    }
+
+    /// Waits for the first attempt to configure the kernel, and returns its error.
+    pub(crate) async fn first_error(&self) -> Option<String> {
+        self.first_error.wait().await.clone()
+    }
+
+    /// Returns the transport on this node's Node, also after the Node was deleted.
+    pub(crate) fn published_transport(&self) -> Option<String> {
+        lock(&self.published_transport).clone()
+    }
+
+    /// Returns whether the loop has started.
+    pub(crate) fn is_running(&self) -> bool {
+        self.first_error.initialized()
     }
 
     /// Makes the loop check its routes, which the kernel deletes together with an address.
@@ -104,10 +124,17 @@ impl Reconciler {
 
     /// Syncs the overlay with the current Nodes, and publishes this node's problems and endpoint.
     async fn reconcile(&mut self) -> Result<(), String> {
+        if let Some(node) = self.host.informers.world().nodes.get("", &self.host.config.name) {
+            *lock(&self.host.overlay.published_transport) =
+                annotation(&node.metadata, overlay::TRANSPORT).map(str::to_owned);
+        }
         let desired = overlay::overlay_config(&self.host.informers.world(), &self.host.config.name);
         if self.applied.as_ref() != Some(&desired) {
             self.applied = None;
-            self.status = self.apply(&desired).await.map_err(|error| error.to_string())?;
+            let result = self.apply(&desired).await.map_err(|error| error.to_string());
+            // This fails after the first attempt.
+            let _ = self.host.overlay.first_error.set(result.as_ref().err().cloned());
+            self.status = result?;
             self.configured_at = Some(self.configured_at.unwrap_or_else(|| now().as_second().unsigned_abs()));
             self.applied = Some(desired);
         }

@@ -255,7 +255,8 @@ pub async fn wait_for_pod_cidr(client: &Client, name: &str) -> Result<Ipv4Cidr, 
 pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     let (name, labels) = (&host.config.name, labels(&host.config.name));
     let range = host.network.pod_cidr().to_string();
-    let transport = host.config.overlay_transport.map(|transport| transport.to_string());
+    let configured = host.config.overlay_transport.map(|transport| transport.to_string());
+    let transport = host.overlay.published_transport().or(configured);
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
         "spec": {"podCIDR": range, "podCIDRs": [range]}});
     if let Some(transport) = &transport {
@@ -269,7 +270,11 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
             let previous_cidr = current.and_then(|node| node.spec.as_ref()?.pod_cidr.clone());
             let cidr_override =
                 previous_cidr.as_ref().filter(|previous_cidr| **previous_cidr != range).map(|_| &range);
-            let annotations = json!({TRANSPORT: transport, POD_CIDR: cidr_override});
+            let mut annotations = json!({POD_CIDR: cidr_override});
+            // After the start, the Node has the current transport.
+            if !host.overlay.is_running() {
+                annotations[TRANSPORT] = json!(transport);
+            }
             let mut patch = json!({"metadata": {"labels": labels, "annotations": annotations}});
             if previous_cidr.is_none() {
                 patch["spec"] = json!({"podCIDR": range, "podCIDRs": [range]});

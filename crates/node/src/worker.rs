@@ -13,6 +13,7 @@ mod pull;
 mod references;
 mod resize;
 mod setup;
+mod shared_images;
 mod start;
 mod waiting_events;
 
@@ -90,6 +91,8 @@ struct State {
     /// The containers and volumes whose image was pulled for the next start.
     pulled: BTreeSet<ImageConsumer>,
     failed_pulls: BTreeMap<ImageConsumer, u32>,
+    /// The nodes that offered each image when its pull last failed.
+    tried_image_sources: BTreeMap<String, Vec<planner::image_sharing::ImageSource>>,
     probers: HashMap<ContainerId, Prober>,
     /// The reason why a requested resize was not admitted.
     resize_rejection: Option<ResizeRejection>,
@@ -119,6 +122,7 @@ impl Default for State {
             image_names: BTreeMap::new(),
             pulled: BTreeSet::new(),
             failed_pulls: BTreeMap::new(),
+            tried_image_sources: BTreeMap::new(),
             probers: HashMap::new(),
             resize_rejection: None,
             resize_errors: BTreeMap::new(),

@@ -52,6 +52,7 @@ pub mod group;
 pub mod heartbeats;
 pub mod history;
 pub mod horizontal_pod_autoscaler;
+pub mod image_sharing;
 pub mod job;
 pub mod metrics;
 mod names;

@@ -52,6 +52,8 @@ pub const JOINED: &str = "stead.dev/certificate-request";
 
 /// The annotation with a control plane node's API address, such as `10.0.0.1:6443`. Absent on a single server.
 pub const SERVER: &str = "stead.dev/server";
+/// The annotation with the path of a node's data directory, for commands that users are advised to run there.
+pub const DATA_DIR: &str = "stead.dev/data-dir";
 
 /// The annotation of the leader. Its value is the location of the cluster state ([`WITH_SERVERS`], or external).
 pub const LEADER: &str = "stead.dev/leader";

@@ -3,6 +3,7 @@
 mod api;
 mod components;
 mod detach;
+mod links;
 mod memory;
 mod outage;
 mod preflight;
@@ -68,6 +69,17 @@ pub(crate) struct Up {
 }
 
 impl Up {
+    /// Returns the new mode if stead is running and the command changes nothing but `--links`.
+    fn live_links_change(
+        &self,
+        effective: &EffectiveSettings,
+        instance: &Instance,
+    ) -> Option<network::Transport> {
+        let is_only_change =
+            effective.changes_only("links") && self.files.is_empty() && self.forget.is_empty();
+        effective.settings.links.filter(|_| is_only_change && instance.lock_holder().is_some())
+    }
+
     /// Sets the listen address to the local address that routes to `server`, with the default port.
     pub(crate) fn listen_towards(&mut self, server: (&str, u16)) -> Result<()> {
         let address = network::address_towards(server).context(
@@ -106,6 +118,9 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let is_new = !data_dir.exists();
     let instance = Instance::open(data_dir)?;
+    if let Some(transport) = up.live_links_change(&effective, &instance).filter(|_| join_config.is_none()) {
+        return links::change(transport, &effective, &instance);
+    }
     let is_member = join_config.is_some() || instance.has_joined() || instance.is_ha_server();
     if is_member && instance.has_state() && !instance.is_ha_server() {
         bail!(
@@ -215,6 +230,8 @@ struct Components {
     api: OnceLock<(ApiServer, Arc<State>)>,
     /// The pod network, which outlives the process.
     network: OnceLock<Arc<Network>>,
+    /// The reason why this node could not connect its pods to other nodes at startup.
+    overlay_error: OnceLock<String>,
     /// The state that several servers share.
     shared_store: OnceLock<Arc<SharedStore>>,
     /// Whether the node runs only to stop its pods.
@@ -341,6 +358,9 @@ fn announce_ready(in_background: bool, components: &Components, url: &str, messa
     notify::ready(url);
     if in_background {
         warn_of_firewalls(components);
+    }
+    if let Some(error) = components.overlay_error.get() {
+        warn_user(in_background, &format!("pods on this node cannot reach other nodes: {error}"));
     }
     // A closed stdout does not stop stead.
     outln!("ready {message}");

@@ -1,10 +1,10 @@
 //! Formats images for output.
 
-use std::fmt::Write;
-
 use apimachinery::size::format_bytes;
 use images::Image;
 use serde_json::{Value, json};
+
+use super::locations::Locations;
 
 /// The output format for images.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -15,15 +15,15 @@ pub(super) enum Format {
     Name,
 }
 
-/// Formats a list of images. Each line ends with a newline.
-pub(super) fn format_list(images: &[Image], format: Option<Format>) -> String {
+/// Formats a list of images. Only the table includes images that this node lacks. Each line ends with a newline.
+pub(super) fn format_list(images: &[Image], locations: &Locations, format: Option<Format>) -> String {
     match format {
-        None => table(images),
+        None => table(images, locations),
         Some(Format::Name) => {
             images.iter().flat_map(|image| &image.names).fold(String::new(), |out, name| out + name + "\n")
         }
         Some(Format::Json) => {
-            let all: Vec<Value> = images.iter().map(to_json).collect();
+            let all: Vec<Value> = images.iter().map(|image| to_json(image, locations)).collect();
             format!("{:#}\n", Value::from(all))
         }
     }
@@ -35,28 +35,34 @@ pub(super) fn short_id(id: &str) -> &str {
     hex.get(..12).unwrap_or(hex)
 }
 
-fn to_json(image: &Image) -> Value {
+fn to_json(image: &Image, locations: &Locations) -> Value {
     json!({
         "id": image.id, "digest": image.digest, "names": image.names, "size": image.size,
-        "imported": image.imported,
+        "imported": image.imported, "nodes": locations.nodes_with(image),
     })
 }
 
-fn table(images: &[Image]) -> String {
-    let named = images.iter().flat_map(|image| image.names.iter().map(move |name| (name.as_str(), image)));
-    let rows: Vec<[String; 3]> = named
-        .map(|(name, image)| {
-            let size = format_bytes(image.size);
-            [name.to_owned(), short_id(&image.id).to_owned(), size]
-        })
-        .collect();
-    let header = ["NAME", "ID", "SIZE"].map(str::to_owned);
-    let width = |column: usize| rows.iter().chain([&header]).map(|row| row[column].len()).max().unwrap_or(0);
-    let (name_width, id_width) = (width(0), width(1));
+fn table(images: &[Image], locations: &Locations) -> String {
+    // Other nodes supply some of this text, which must not control the terminal.
+    let row = |name: &str, id: &str, size: u64, nodes: &[&str]| {
+        [name, short_id(id), &format_bytes(size), &nodes.join(",")]
+            .map(|cell| cell.escape_debug().to_string())
+    };
+    let mut rows = vec![["NAME", "ID", "SIZE", "NODES"].map(str::to_owned)];
+    for image in images {
+        let nodes = locations.nodes_with(image);
+        rows.extend(image.names.iter().map(|name| row(name, &image.id, image.size, &nodes)));
+    }
+    for image in locations.remote_imports(images) {
+        rows.push(row(&image.name, &image.id, image.size, &locations.peers_with(&image.digest)));
+    }
+    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let [name_width, id_width, size_width] = [0, 1, 2].map(width);
     let mut out = String::new();
-    for [name, id, size] in [&header].into_iter().chain(&rows) {
-        // Writing to a string cannot fail.
-        let _ = writeln!(out, "{name:<name_width$}   {id:<id_width$}   {size}");
+    for [name, id, size, nodes] in &rows {
+        let nodes = if locations.has_peers() { nodes.as_str() } else { "" };
+        out += format!("{name:<name_width$}   {id:<id_width$}   {size:<size_width$}   {nodes}").trim_end();
+        out.push('\n');
     }
     out
 }
@@ -71,6 +77,7 @@ mod tests {
             digest: format!("sha256:{}", "d".repeat(64)),
             names: names.iter().map(|name| (*name).to_owned()).collect(),
             imported: true,
+            copied_from: None,
             config: images::ImageConfig::default(),
             layers: Vec::new(),
             size,
@@ -81,7 +88,7 @@ mod tests {
     fn table_has_one_aligned_row_per_name() {
         let long = "registry.example.com:5000/a/very/long/path/of/a/project/that/has/many/parts/postgres:14";
         let images = [image(&["busybox:1", long], "ab", 2_345_678), image(&["etcd:3"], "cd", 61_000_000)];
-        let output = format_list(&images, None);
+        let output = format_list(&images, &Locations::default(), None);
         let columns: Vec<Vec<usize>> = output
             .lines()
             .map(|line| {
@@ -99,11 +106,12 @@ mod tests {
     #[test]
     fn name_and_json_output_are_machine_readable() {
         let images = [image(&["busybox:1", "busybox:2"], "ab", 7)];
-        assert_eq!(format_list(&images, Some(Format::Name)), "busybox:1\nbusybox:2\n");
-        let parsed: Value = serde_json::from_str(&format_list(&images, Some(Format::Json))).unwrap();
+        assert_eq!(format_list(&images, &Locations::default(), Some(Format::Name)), "busybox:1\nbusybox:2\n");
+        let parsed: Value =
+            serde_json::from_str(&format_list(&images, &Locations::default(), Some(Format::Json))).unwrap();
         assert_eq!(parsed[0]["names"][1], "busybox:2");
         assert_eq!(parsed[0]["size"], 7);
-        assert_eq!(format_list(&[], Some(Format::Json)), "[]\n");
-        assert_eq!(format_list(&[], None), "NAME   ID   SIZE\n");
+        assert_eq!(format_list(&[], &Locations::default(), Some(Format::Json)), "[]\n");
+        assert_eq!(format_list(&[], &Locations::default(), None), "NAME   ID   SIZE\n");
     }
 }

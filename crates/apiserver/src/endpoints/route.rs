@@ -13,6 +13,8 @@ pub(crate) enum Route {
     Health,
     /// `/metrics`: the metrics of all stead components.
     Metrics,
+    /// `/images`: copies of imported images between nodes.
+    Images,
     /// `/tunnel`: the endpoint for node tunnels.
     Tunnel,
     /// `/servers`: join requests from other servers. `/servers/TASK`: operations on the whole control plane.
@@ -89,6 +91,7 @@ pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
         [] => Ok(Route::Root),
         ["healthz" | "livez" | "readyz"] | ["healthz" | "livez" | "readyz", "ping"] => Ok(Route::Health),
         ["metrics"] => Ok(Route::Metrics),
+        ["images"] => Ok(Route::Images),
         ["tunnel"] => Ok(Route::Tunnel),
         ["servers"] => Ok(Route::Servers(None)),
         ["servers", task] => Ok(Route::Servers(Some((*task).to_owned()))),

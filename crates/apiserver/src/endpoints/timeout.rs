@@ -35,7 +35,7 @@ fn is_long_running(route: &Route, request: &Request) -> bool {
             matches!(target.subresource, Some(Attach | Exec | Log | PortForward | Proxy))
         }
         // An aggregated server applies the parameter itself.
-        other => matches!(other, Route::Tunnel | Route::Server(_)),
+        other => matches!(other, Route::Tunnel | Route::Images | Route::Server(_)),
     }
 }
 

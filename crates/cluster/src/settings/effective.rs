@@ -65,6 +65,13 @@ impl EffectiveSettings {
         file.chain([&self.flags]).any(|raw| raw.0.contains_key(SERVICE_CIDR))
     }
 
+    /// Returns whether `name` is the only flag that differs from the last start.
+    pub fn changes_only(&self, name: &str) -> bool {
+        let previous = |flag: &String| self.saved.0.get(flag).or_else(|| self.file.as_ref()?.1.0.get(flag));
+        let changed = self.flags.0.iter().filter(|(flag, values)| previous(flag) != Some(values));
+        changed.map(|(flag, _)| flag.as_str()).eq([name])
+    }
+
     /// Returns whether the pod CIDR was set, now or at an earlier start.
     pub fn is_pod_cidr_known(&self) -> bool {
         let file = self.file.iter().map(|(_, raw)| raw);

@@ -8,6 +8,7 @@ use images::{Image, Progress, PullError, PullOptions, PullSecret, Reference};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_plan::pod_actions::{ImageState, Record};
 use planner::EventType;
+use planner::image_sharing::accepts_untrusted;
 
 use super::actions::time_after;
 use super::progress::{PROGRESS_INTERVAL, ProgressReporter};
@@ -49,6 +50,15 @@ impl Worker {
                     ImageState::Present
                 }
                 Some(ImageState::Failed { retry_at: Some(at), .. }) if now() >= *at => ImageState::Needed,
+                // An import on another node ends the backoff.
+                Some(ImageState::Failed { retry_at: Some(_), .. })
+                    if state
+                        .tried_image_sources
+                        .get(&required.image)
+                        .is_some_and(|tried| *tried != self.image_sources(pod, &required.image)) =>
+                {
+                    ImageState::Needed
+                }
                 Some(_) => continue,
             };
             state.images.insert(required.consumer, new_state);
@@ -57,8 +67,11 @@ impl Worker {
 
     /// Returns the image if it is present and the pod may use it. As in the kubelet, any other image is handled as
     /// absent, so that the registry checks the pod's credentials.
-    fn accessible_image(&self, pod: &Pod, name: &str) -> Option<Image> {
-        self.host.images.resolve_for_pod(name, |image| self.pull_secrets(pod, image))
+    pub(super) fn accessible_image(&self, pod: &Pod, name: &str) -> Option<Image> {
+        self.host
+            .images
+            .resolve_for_pod(name, |image| self.pull_secrets(pod, image))
+            .filter(|image| !image.is_untrusted() || accepts_untrusted(pod, name))
     }
 
     fn pull_secrets(&self, pod: &Pod, image: &Reference) -> Vec<PullSecret> {
@@ -71,6 +84,9 @@ impl Worker {
     fn initial_image_state(&self, pod: &Pod, required: &RequiredImage) -> ImageState {
         let RequiredImage { image: name, policy, .. } = required;
         match (self.accessible_image(pod, name), policy.as_str()) {
+            (Some(image), "Always" | "IfNotPresent") if self.newer_import(pod, name, &image).is_some() => {
+                ImageState::Needed
+            }
             // An image that was imported by hand has no registry that could have a newer one.
             (Some(image), "Always") if image.imported => ImageState::Present,
             (_, "Always") => ImageState::Needed,
@@ -163,7 +179,7 @@ impl Worker {
         name: &str,
     ) -> Result<Image, PullError> {
         let progress = Arc::default();
-        let fetching = self.fetch_with_credentials(name, self.credentials(pod, name), &progress);
+        let fetching = self.fetch_from_any_source(pod, name, &progress);
         tokio::pin!(fetching);
         let mut reporter = ProgressReporter::default();
         loop {
@@ -179,7 +195,7 @@ impl Worker {
     }
 
     /// Tries each credential in turn, or pulls anonymously if there are none.
-    async fn fetch_with_credentials(
+    pub(super) async fn fetch_with_credentials(
         &self,
         name: &str,
         credentials: Vec<PullSecret>,
@@ -187,9 +203,7 @@ impl Worker {
     ) -> Result<Image, PullError> {
         let mirrors = self.host.config.mirrors.clone();
         let certs = Some(self.host.config.registry_certs.clone());
-        let (observed, _) = self.host.pressure.observe(&self.host);
-        let eviction_threshold =
-            Some(self.host.config.pressure.thresholds.disk_bytes(observed.disk.capacity));
+        let eviction_threshold = Some(self.host.disk_eviction_threshold());
         let mut options = PullOptions { mirrors, certs, eviction_threshold, ..PullOptions::default() };
         let mut remaining = credentials.into_iter();
         loop {
@@ -207,7 +221,7 @@ impl Worker {
 
     /// Returns the pod's credentials for an image. Missing Secrets only cause a warning event, because the pull may
     /// work without them.
-    fn credentials(&self, pod: &Pod, name: &str) -> Vec<PullSecret> {
+    pub(super) fn credentials(&self, pod: &Pod, name: &str) -> Vec<PullSecret> {
         let Ok(image) = Reference::parse(name) else { return Vec::new() };
         let world = self.host.informers.world();
         let is_missing = |secret: &&str| world.secrets.get(&self.handle.key.namespace, secret).is_none();

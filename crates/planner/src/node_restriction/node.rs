@@ -5,7 +5,8 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 use super::{Denial, Lookup, NodeWrite, check_changes, is_worker, require};
-use crate::nodes::SERVER;
+use crate::image_sharing::IMPORTED_IMAGES;
+use crate::nodes::{DATA_DIR, SERVER};
 use crate::objects::{annotation, name};
 use crate::overlay::{ENDPOINT, Ipv4Cidr, POD_CIDR, PUBLIC_KEY, TRANSPORT, internal_ip, pod_cidr_of};
 use crate::state_restore::UNCONFIRMED;
@@ -13,7 +14,7 @@ use crate::volume_binder::provisioner::HOSTNAME_LABEL;
 use crate::world::World;
 
 /// The `stead.dev/` annotations that a node reports itself. The others define the control plane's membership.
-const SELF_REPORTED: [&str; 4] = [ENDPOINT, POD_CIDR, PUBLIC_KEY, TRANSPORT];
+const SELF_REPORTED: &[&str] = &[DATA_DIR, ENDPOINT, IMPORTED_IMAGES, POD_CIDR, PUBLIC_KEY, TRANSPORT];
 
 pub(super) fn lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
     let affects_others = new_range(write).is_some()

@@ -252,6 +252,10 @@ async fn start_node(
     instance.save_node_name(identity.name)?;
     let group = &components.clients;
     group.spawn(node.clone().run(group.stop.clone().cancelled_owned()));
+    if let Some(error) = node.overlay_error().await {
+        // Set only once per start.
+        let _ = components.overlay_error.set(error);
+    }
     let requests = shutdown::listen(instance)?;
     group.spawn_until_stop(shutdown::serve(requests, node.clone(), components.pods_stopped.clone()));
     Ok(node)

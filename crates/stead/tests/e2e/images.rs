@@ -2,6 +2,7 @@
 
 mod private;
 mod proxies;
+mod sharing;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

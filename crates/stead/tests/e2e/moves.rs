@@ -202,7 +202,7 @@ fn read_write_once_pod_volumes_are_copied_while_pods_run() {
     let checksum = source.shell("db-1", "md5sum /data/rows");
 
     let plan = source.run(&move_command("db", "--to", &target, "--dry-run"));
-    for part in ["of class standard, with 8.0Mi in it", "8.0Mi to copy, a few seconds while db runs"] {
+    for part in ["of class standard, 8.0Mi used", "8.0Mi to copy, a few seconds while db runs"] {
         assert!(plan.contains(part), "{plan}");
     }
     assert!(

@@ -91,3 +91,36 @@ fn pods_are_reachable_across_nodes_by_dns_service_and_node_port() {
     let explanation = server.run("why node/a");
     assert!(explanation.contains("node/a is Ready"), "{explanation}");
 }
+
+#[test]
+fn missing_wireguard_is_reported_at_join_and_the_mode_changes_without_a_restart() {
+    let hosts = Hosts::new(2);
+    let probe = hosts[1].command("ip").args(["link", "add", "probe", "type", "wireguard"]).output();
+    let has_wireguard = probe.unwrap().status.success();
+    let mut server = hosts.up(0, &["busybox"], &[]);
+    let token = server.run("node token");
+    let mut worker = hosts.join(1, &token, &["busybox"], &[]);
+    worker.stop();
+    let joined = worker.try_run(&format!("{} --detach", token.trim().trim_start_matches("stead ")));
+    assert!(joined.status.success(), "{joined:?}");
+    let warnings = String::from_utf8_lossy(&joined.stderr);
+    assert_eq!(warnings.contains("the kernel has no WireGuard"), !has_wireguard, "{warnings}");
+    assert!(worker.expect_failure("up --links vxlan").contains("first server"));
+
+    server.apply(&(idle_pod("client", "{}", "a") + &idle_pod("target", "{}", "b")));
+    server.wait_for_pod_ready("client");
+    server.wait_for_pod_ready("target");
+    assert!(server.run("up --links vxlan").contains("now uses vxlan"));
+    let ping = format!(
+        "exec client -- sh -c 'ping -c1 -W1 {} >/dev/null && echo target'",
+        server.field("pod/target", ".status.podIP")
+    );
+    wait_for_response_from("target", || server.try_run(&ping));
+    assert!(worker.expect_failure("up --links wireguard").contains("node a sets --links"));
+
+    server.stop();
+    server.up();
+    assert!(server.field("node/a", ".metadata.annotations").contains("vxlan"));
+    worker.run("stop");
+    worker.up();
+}

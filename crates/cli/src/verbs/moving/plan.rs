@@ -255,7 +255,7 @@ impl MovePlan {
                 "will be created"
             };
             let used = estimate.used.get(&claim.name);
-            let used = used.map_or_else(String::new, |used| format!(", with {} in it", format_bytes(*used)));
+            let used = used.map_or_else(String::new, |used| format!(", {} used", format_bytes(*used)));
             text += &format!("  pvc/{}: {status}, {} of class {class}{used}\n", claim.name, claim.size());
         }
         for (object, fate) in &self.objects {

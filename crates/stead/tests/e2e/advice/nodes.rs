@@ -63,7 +63,8 @@ pub(super) fn disk_pressure(case: &Case<'_>) {
     images::link_layers("myapp", case.stead.dir());
     case.run(&format!("image import '{}'", images::archive("myapp").display()));
     let status = json!({"conditions": [{"type": "DiskPressure", "status": "True"}]});
-    case.apply(&object("v1", "Node", "full", json!({"status": status})));
+    let metadata = json!({"name": "full", "annotations": {planner::nodes::DATA_DIR: case.stead.dir()}});
+    case.apply(&object("v1", "Node", "full", json!({"metadata": metadata, "status": status})));
     assert!(case.paste("node/full", Remedy::Inspect).contains("data-db-0"));
     case.paste("node/full", Remedy::PruneImages);
     assert!(!case.run("image ls").contains("myapp"));

@@ -1,0 +1,51 @@
+//! `GET /images?node=&image=&namespace=&pod=`: relays an imported image from `node` to the node that runs the pod.
+
+use apimachinery::status::Status;
+use futures::StreamExt;
+use http::Method;
+use planner::image_sharing::SERVICE;
+use registry::nodes;
+use serde_json::Value;
+use tokio::io::AsyncWriteExt;
+use tokio_util::io::ReaderStream;
+
+use crate::api::ApiServer;
+use crate::endpoints::request::Request;
+use crate::endpoints::respond::{self, ApiResponse};
+
+/// The maximum size of a response chunk, in bytes.
+const CHUNK_SIZE: usize = 64 << 10;
+
+pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiResponse, Status> {
+    if request.method != Method::GET {
+        return Err(Status::method_not_allowed());
+    }
+    let [source, image, namespace, pod] = ["node", "image", "namespace", "pod"]
+        .map(|key| request.query.get(key).unwrap_or_default().to_owned());
+    let requester = nodes::node_identity(request.user.subject()).map(str::to_owned);
+    let pod = api.reader().find(&format!("/core/pods/{namespace}/{pod}")).await?;
+    if !pod
+        .zip(requester)
+        .is_some_and(|(pod, node)| pod["spec"]["nodeName"] == node && uses_image(&pod, &image))
+    {
+        return Err(Status::new(403, "Forbidden", "a node may copy only the images of its own pods"));
+    }
+    let unavailable = |error: std::io::Error| Status::new(503, "ServiceUnavailable", error.to_string());
+    let mut stream = api.node_services().open(&source, SERVICE).await.map_err(unavailable)?;
+    stream.write_all(format!("{image}\n").as_bytes()).await.map_err(unavailable)?;
+    stream.flush().await.map_err(unavailable)?;
+    let chunks = ReaderStream::with_capacity(stream, CHUNK_SIZE);
+    Ok(respond::stream(
+        "application/zstd",
+        chunks.take_until(api.shutdown_token().clone().cancelled_owned()).boxed(),
+    ))
+}
+
+fn uses_image(pod: &Value, image: &str) -> bool {
+    let items = |list: &str| pod["spec"][list].as_array().into_iter().flatten();
+    ["containers", "initContainers", "ephemeralContainers"]
+        .into_iter()
+        .flat_map(items)
+        .any(|container| container["image"] == image)
+        || items("volumes").any(|volume| volume["image"]["reference"] == image)
+}
