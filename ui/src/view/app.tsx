@@ -53,8 +53,8 @@ export function App({ session }: { session: Session }): VNode {
       <main aria-label={`Namespace ${namespace}`}>
         {page && <Workloads page={page} selected={route.pod} onSelect={navigate} onAction={setAction} />}
       </main>
-      <section class="happened" id="happened" tabIndex={-1} aria-label="What happened">
-        <h2>What happened</h2>
+      <section class="happened" id="happened" tabIndex={-1} aria-label="Recent events">
+        <h2>Recent events</h2>
         {page && <TimelineView timeline={page.timeline} version={timelineVersion} onSelect={(_, name) => navigate(name)} />}
       </section>
       {page && route.pod !== undefined && (

@@ -5,12 +5,13 @@ import { useRef } from "preact/hooks";
 
 import type { StatefulSet } from "../data/objects.ts";
 import { earlierRevisions, pause, restart, scaleSet, undo, type Action } from "../model/actions.ts";
+import { lastBackup } from "../model/backup.ts";
 import { build, summary, type SetModel } from "../model/stateful-set.ts";
 import type { Page } from "../page.ts";
 import { Causes } from "./causes.tsx";
 import { ReplicaList, PvcUsage, shortRevision } from "./replicas.tsx";
 import { Plots } from "./plots.tsx";
-import { memo, useVisible } from "./common.tsx";
+import { Age, memo, useVisible } from "./common.tsx";
 
 export interface CardProps {
   page: Page;
@@ -43,6 +44,7 @@ export const StatefulSetCard = memo(function StatefulSetCard(props: CardProps): 
 function CardContent(props: CardProps & { model: SetModel }): VNode {
   const { page, model, set } = props;
   const history = page.usage.history(set.metadata.uid ?? "");
+  const backup = lastBackup(set);
   return (
     <>
       <CardHeader {...props} />
@@ -59,6 +61,7 @@ function CardContent(props: CardProps & { model: SetModel }): VNode {
             {model.retained.length > 12 && <span>and {model.retained.length - 12} more</span>}
           </div>
         )}
+        {backup && <p class="last-backup">Last complete backup: {backup.id}, <Age at={backup.time} /> ago</p>}
         <Plots history={history} points={history?.at.length ?? 0} />
       </div>
     </>
