@@ -144,9 +144,9 @@ mod tests {
             kube::Api::<Node>::all(admin.clone()).get("b").await.expect("the node")
         };
         tokio::select! {
-            () = monitor(check, &admin, "b", &status_tx) => panic!("it goes on for ever"),
+            () = monitor(check, &admin, "b", &status_tx) => panic!("it does not terminate"),
             node = timeout(CATCH_UP_TIMEOUT, scenario) => {
-                let annotations = node.expect("it tells each time").metadata.annotations;
+                let annotations = node.expect("it reports each time").metadata.annotations;
                 assert_eq!(annotations.unwrap_or_default().get(ETCD_LAGGING).map(String::as_str), Some("true"));
             }
         }

@@ -72,7 +72,7 @@ mod tests {
         }
         assert_eq!(write("many", start), Some(REFILL_INTERVAL));
         assert_eq!(write("other", start), None, "each has a pace of its own");
-        assert_eq!(write("many", start + REFILL_INTERVAL), None, "when it was told to come");
+        assert_eq!(write("many", start + REFILL_INTERVAL), None, "at the requested time");
         assert_eq!(write("many", start + REFILL_INTERVAL), Some(REFILL_INTERVAL));
         let refilled_at = start + REFILL_INTERVAL * (BURST + 1);
         assert!((0..BURST).all(|_| write("many", refilled_at).is_none()));

@@ -421,7 +421,7 @@ fn port_in_use_is_not_reserved() {
         assert_eq!(refused.keys().collect::<Vec<_>>(), [&requested[0]]);
         assert_eq!(refused[&requested[0]].kind(), std::io::ErrorKind::AddrInUse);
         let late = std::net::TcpListener::bind("0.0.0.0:30080").unwrap_err();
-        assert_eq!(late.kind(), std::io::ErrorKind::AddrInUse, "whoever comes later");
+        assert_eq!(late.kind(), std::io::ErrorKind::AddrInUse, "a later client");
         drop(other);
         // A child that another test has just forked holds the descriptor until it calls exec.
         let late = std::time::Instant::now() + std::time::Duration::from_secs(20);

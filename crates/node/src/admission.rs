@@ -279,7 +279,7 @@ mod tests {
         assert_eq!(
             fixture.decide(&handle("second", "newer")),
             Verdict::RetryAfter(BACKOFF.signed_delay(0)),
-            "it begins anew"
+            "it starts again"
         );
     }
 

@@ -143,7 +143,7 @@ mod tests {
         ] {
             servers.apply(&name, Some(&object));
         }
-        assert_eq!(servers.groups(), ["b.example.com", "a.example.com"], "what is built in stays here");
+        assert_eq!(servers.groups(), ["b.example.com", "a.example.com"], "built-in APIs are served locally");
         let versions: Vec<&str> =
             servers.for_group("a.example.com").iter().map(|server| &*server.version).collect();
         assert_eq!(versions, ["v2beta1", "v1"]);

@@ -70,7 +70,7 @@ fn only_counter_changes_in_status_are_recomputable() {
         );
         assert!(
             !is_recomputable(status(1, "db-1", "Tested", "by hand"), &old),
-            "{plural}: what somebody else says"
+            "{plural}: another client's write"
         );
     }
 }

@@ -55,7 +55,7 @@ async fn shim_enforces_deadline_without_daemon() {
     let started = result.is_ok()
         && second.create_container("b-uid", host.shell("c.0", "sleep 1000")).await.is_ok()
         && second.start_container("b-uid", "c.0").await.is_ok();
-    assert!(!started, "nothing runs before the machine is heard again");
+    assert!(!started, "nothing runs before the node reconnects");
     second.remove_pod_sandbox("b-uid").await.unwrap();
 }
 

@@ -28,7 +28,7 @@ async fn start_counter(host: &TestHost, runtime: &runtime::native::NativeRuntime
 
 async fn wait_for_progress(host: &TestHost) {
     let before = counter(host);
-    wait_until("it goes on", || counter(host) != before).await;
+    wait_until("it keeps running", || counter(host) != before).await;
 }
 
 #[tokio::test]

@@ -67,7 +67,7 @@ async fn containers_in_shared_pid_namespace_see_each_other_and_exit_independentl
 
     runtime.signal_container("a-uid", "c.0", libc::SIGKILL).await.unwrap();
     wait_exit(&*runtime, "a-uid", "c.0").await;
-    assert_eq!(processes(&child), [0; 0], "what it left is gone before its end is told");
+    assert_eq!(processes(&child), [0; 0], "cleanup precedes the exit event");
     assert_eq!(
         output_in_sandbox(&host, &runtime, host.shell("e.0", "echo still here")).await,
         "still here\n"

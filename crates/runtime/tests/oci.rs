@@ -117,7 +117,7 @@ async fn cpu_share_limits_apply_to_existing_and_new_cgroups() {
     };
     let groups = |burstable| [(String::new(), 4096), ("burstable".to_owned(), burstable)].into();
     runtime.set_cpu_shares(groups(1024)).await.unwrap();
-    assert!(host.cgroups().is_empty(), "nothing is made for it");
+    assert!(host.cgroups().is_empty(), "nothing is created for it");
     runtime.run_pod_sandbox(host.sandbox("a")).await.unwrap();
     let expected = if is_unified { ["303", "100"] } else { ["4096", "1024"] };
     assert_eq!(["", "burstable"].map(read), expected);

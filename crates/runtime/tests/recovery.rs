@@ -127,7 +127,7 @@ async fn shim_killed_without_daemon_is_detected() {
     };
     drop(first);
     kill(shim, Signal::KILL);
-    assert_ne!(processes(&host), "", "the container outlives its shim until somebody looks");
+    assert_ne!(processes(&host), "", "the container outlives its shim until the next observation");
     let second = host.daemon();
     let ContainerState::Exited { exit_code, started_at, .. } = state(&*second, "a-uid", "c.0").await else {
         panic!("it is not said to have ended");
@@ -301,7 +301,7 @@ async fn v1_shim_is_supported_and_newer_shim_is_left_running() {
     set_protocol(Some(99));
     let third = host.daemon();
     let sandboxes = third.list_pod_sandboxes().await.unwrap();
-    assert_eq!(sandboxes[0].pid, Some(shim), "who has not heard of it yet does not take it for dead");
+    assert_eq!(sandboxes[0].pid, Some(shim), "an unobserved node is not considered dead");
     let error = third.containers("a-uid").await.unwrap_err().to_string();
     assert!(error.contains("a newer stead started this pod"), "{error}");
     assert_ne!(processes(&host), "", "it runs on");

@@ -118,7 +118,7 @@ async fn keys(store: &Handle, prefix: &str) -> Vec<String> {
 }
 
 async fn next_event(watch: &mut Watch) -> Arc<Event> {
-    watch.next().await.expect("the watch goes on").unwrap()
+    watch.next().await.expect("the watch continues").unwrap()
 }
 
 async fn writes_check_preconditions(store: Handle) {

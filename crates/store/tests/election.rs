@@ -62,7 +62,7 @@ async fn leadership_lasts_until_resignation_or_lease_expiry() {
     first.resign().await;
     let (second, b) = waiting.await.unwrap();
     assert!(resigned.elapsed() < Duration::from_secs(1), "it took {:?}", resigned.elapsed());
-    timeout(TEST_TIMEOUT, store.ownership_lost()).await.expect("the first one hears of it");
+    timeout(TEST_TIMEOUT, store.ownership_lost()).await.expect("the first one is notified");
     assert!(matches!(store.get("/a").await, Err(Error::NotLeading)), "it reads no more");
     let next = Etcd::open_for(&options, &second).await.unwrap();
     assert_eq!(next.get("/a").await.unwrap().0.unwrap().revision, created);

@@ -64,7 +64,7 @@ async fn state_survives_restart_and_has_a_single_owner() {
 
     // The same stead restarts while its old process is still running.
     let second = Etcd::open(&options).await.unwrap();
-    timeout(Duration::from_secs(5), first.ownership_lost()).await.expect("it hears of the other");
+    timeout(Duration::from_secs(5), first.ownership_lost()).await.expect("it observes the other");
     assert!(watch.next().await.is_none(), "its watches have ended");
     let stale_write_error = first.write(put("/a", "late", Some(committed))).await.unwrap_err();
     assert_eq!(stale_write_error, Error::Backend("another stead uses the state in etcd now".into()));
@@ -73,7 +73,7 @@ async fn state_survives_restart_and_has_a_single_owner() {
     assert!(newest > committed);
 
     let other = EtcdOptions { holder: "another".into(), location: "elsewhere".into(), ..options.clone() };
-    let Err(rejection) = Etcd::open(&other).await else { panic!("it is somebody's") };
+    let Err(rejection) = Etcd::open(&other).await else { panic!("it has an owner") };
     assert!(rejection.to_string().contains("the state of the stead in a test"), "{rejection}");
     let other_store = Etcd::open(&EtcdOptions { prefix: "/beside".into(), ..other }).await.unwrap();
     assert!(other_store.list("/", None, 0, None).await.unwrap().items.is_empty());

@@ -102,7 +102,7 @@ impl NodeStreams for FakeNode {
                 let report_size = async {
                     let size = sizes.recv().await.expect("a size");
                     let text = format!("{}x{}", size.width, size.height);
-                    errors.write_all(text.as_bytes()).await.expect("somebody who reads");
+                    errors.write_all(text.as_bytes()).await.expect("a reader");
                 };
                 let ((), _) = tokio::join!(report_size, tokio::io::copy(&mut input, &mut output));
                 drop(guard);
@@ -273,10 +273,10 @@ async fn exec_relays_streams_resize_and_exit_code() {
     let session = server.link().exec(&container("db"), options).await.expect("a command");
     let (mut stdin, mut stdout) = (session.stdin.expect("an input"), session.stdout.expect("an output"));
     let size = node_streams::TerminalSize { width: 80, height: 24 };
-    session.resize.expect("a terminal").send(size).await.expect("somebody who listens");
+    session.resize.expect("a terminal").send(size).await.expect("a listener");
     let sent = "a line\n".repeat(100_000);
     let writing = async {
-        stdin.write_all(sent.as_bytes()).await.expect("somebody who reads");
+        stdin.write_all(sent.as_bytes()).await.expect("a reader");
         drop(stdin);
     };
     let (mut text, mut sizes) = (String::new(), String::new());
@@ -322,7 +322,7 @@ async fn last_bytes_arrive_after_client_disconnects() {
     let options = ExecOptions { command: vec!["cat".to_owned()], ..ExecOptions::default() };
     let mut session = server.link().exec(&container("db"), options).await.expect("a command");
     let size = node_streams::TerminalSize { width: 1, height: 1 };
-    session.resize.take().expect("a terminal").send(size).await.expect("somebody who listens");
+    session.resize.take().expect("a terminal").send(size).await.expect("a listener");
     let mut pod = server.link().port_forward(&container("db"), 7).await.expect("a connection");
     pod.write_all(&[b'x'; 1000]).await.expect("a pod that reads");
     drop((session, pod));
@@ -417,7 +417,7 @@ async fn node_reconnects_with_exponential_backoff() {
     let refuse = move |request: http::Request<()>| {
         assert_eq!(request.uri().path(), PATH);
         assert_eq!(request.headers()["upgrade"], PROTOCOL);
-        calls.send(Instant::now()).expect("somebody who counts");
+        calls.send(Instant::now()).expect("a counter");
         std::future::ready(Err::<http::Response<http_body_util::Empty<Bytes>>, _>("connection refused"))
     };
     let task = tokio::spawn(maintain_connection(refuse, FakeNode::new().handler()));

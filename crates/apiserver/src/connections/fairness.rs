@@ -359,7 +359,7 @@ mod tests {
                 .iter_mut()
                 .zip(["a", "b"])
                 .find_map(|(o, name)| o.permit().map(|permit| (name, permit)));
-            let (name, permit) = flooding.or(other).expect("somebody is served");
+            let (name, permit) = flooding.or(other).expect("a client is served");
             order.push(name);
             if name == "flood" {
                 flood.remove(0);

@@ -109,7 +109,7 @@ mod tests {
             cache.read(&all[0]).expect("JSON");
         }
         assert_eq!(cache.lock().len(), MAX_ENTRIES);
-        assert!(Arc::ptr_eq(&first, &cache.read(&all[0]).expect("JSON")), "what is asked for stays");
+        assert!(Arc::ptr_eq(&first, &cache.read(&all[0]).expect("JSON")), "the requested value is kept");
         let large = stored(1, &"x".repeat(MAX_OBJECT_BYTES));
         cache.read(&large).expect("JSON");
         assert!(cache.remove(&large.bytes).is_none());

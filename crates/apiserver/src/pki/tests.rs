@@ -36,7 +36,7 @@ fn certificates_are_private_and_reissued_only_when_names_change() {
         (server(), &reloaded.certificates().admin.certificate_pem, &reloaded.ca_pem()),
         (before.clone(), &first.certificates().admin.certificate_pem, &first.ca_pem())
     );
-    let renamed = Pki::load_or_create(&dir, &["10.0.0.2".to_owned()]).expect("made anew");
+    let renamed = Pki::load_or_create(&dir, &["10.0.0.2".to_owned()]).expect("recreated");
     assert_ne!(server(), before);
     assert_eq!(
         (&renamed.certificates().admin.certificate_pem, &renamed.ca_pem()),

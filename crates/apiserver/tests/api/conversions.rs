@@ -58,7 +58,7 @@ async fn objects_are_read_written_listed_and_watched_in_any_version() {
     assert_eq!(reply.warnings, [""; 0]);
     reply.expect(201);
     api.post(V1_LINKS, &link("v1", "a", &json!({"address": "here:1"}))).await.expect(201);
-    assert_eq!(server.received().len(), 0, "what is stored as it is sent needs no webhook");
+    assert_eq!(server.received().len(), 0, "a write in the storage version needs no webhook");
     let created =
         api.post(V2_LINKS, &link("v2", "b", &json!({"host": "there", "port": 2}))).await.expect(201);
     assert_eq!(created["spec"], json!({"host": "there", "port": 2, "tls": true}));
@@ -136,7 +136,7 @@ async fn storage_moves_to_a_new_version_as_objects_are_written() {
     let (old, new) = (json!({"address": "here:1"}), json!({"host": "here", "port": 1, "tls": true}));
     server.received();
     assert_eq!(stored(&api).await, [(json!("db.example.com/v1"), old)]);
-    assert_eq!(server.received().len(), 0, "what is shown as it is stored needs no webhook");
+    assert_eq!(server.received().len(), 0, "a read in the storage version needs no webhook");
 
     // Migrate with a no-op update, as `kubectl get -o yaml | kubectl replace -f -` and some operators do.
     let same = api.get(&format!("{V2_LINKS}/a")).await.expect(200);

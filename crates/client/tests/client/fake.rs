@@ -46,7 +46,7 @@ impl Watch {
     pub(crate) fn send(&self, kind: &str, object: &Value) {
         // API servers serialize `type` first.
         let line = format!("{{\"type\":\"{kind}\",\"object\":{object}}}\n");
-        self.0.unbounded_send(Ok(http_body::Frame::data(line.into()))).expect("somebody watches");
+        self.0.unbounded_send(Ok(http_body::Frame::data(line.into()))).expect("a watch is open");
     }
 }
 

@@ -30,7 +30,7 @@ fn describe_change(world: &World, change: &Change) -> Option<String> {
         (_, Some(Object::Pod(pod))) => {
             let meta = &pod.metadata;
             let name = meta.name.as_deref()?;
-            assert!(world.pods.get("default", name).is_some(), "the world holds what is told");
+            assert!(world.pods.get("default", name).is_some(), "the cache has the reported change");
             Some(format!("+ {name} {}", meta.resource_version.as_deref()?))
         }
         (Some(Object::Pod(pod)), None) => Some(format!("- {}", pod.metadata.name.as_deref()?)),
@@ -141,7 +141,7 @@ async fn listeners_receive_changes_in_order() {
         }
     });
     drop(informers);
-    assert_eq!(late.recv().await, None, "told after a newer one");
+    assert_eq!(late.recv().await, None, "reported after a newer one");
 }
 
 #[tokio::test(start_paused = true)]

@@ -49,7 +49,7 @@ impl Fixture {
 fn start_without_flags_reuses_saved_flags() {
     let fixture = Fixture::new();
     assert_eq!(fixture.listen_address(&[]), "127.0.0.1:6443");
-    assert!(!fixture.instance.settings().exists(), "nothing is to be remembered");
+    assert!(!fixture.instance.settings().exists(), "there is nothing to save");
     let flags = [
         "--listen=0.0.0.0:7443",
         "--no-node",

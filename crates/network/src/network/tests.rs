@@ -68,7 +68,7 @@ fn rule_watch_reports_only_external_changes() {
         assert!(!watch.changed_by_others().unwrap(), "its own change");
 
         firewall::remove(network.bridge(), &mut Socket::netfilter().unwrap()).unwrap();
-        assert!(watch.changed_by_others().unwrap(), "somebody removed the table");
+        assert!(watch.changed_by_others().unwrap(), "the table was removed");
         network.restore_rules().await.unwrap();
         assert_eq!(kernel_elements(&network), desired_elements(&[service(2)]));
         assert!(!watch.changed_by_others().unwrap(), "putting it back is no news either");

@@ -48,7 +48,7 @@ fn interrupted_sandbox_setup_is_completed() {
     fixture.runtime.fail(None);
     fixture.up();
     fixture.wait_ready("db-0");
-    assert!(fixture.has_files(&uid, "etc/resolv.conf"), "what is mounted into every container");
+    assert!(fixture.has_files(&uid, "etc/resolv.conf"), "the default mounts");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn pod_with_dead_sandbox_is_not_ready_after_restart() {
     fixture.runtime.fake.kill_sandbox(&uid);
     fixture.runtime.fail(Some(FailPoint::SlowRunPodSandbox));
     fixture.up();
-    assert!(!is_ready(&fixture.pod("db-0")), "what was told before is not so any more");
+    assert!(!is_ready(&fixture.pod("db-0")), "the earlier report is outdated");
     fixture.runtime.fail(None);
     fixture.wait_ready("db-0");
 }

@@ -244,16 +244,16 @@ fn record_create(object: &Value, effects: &mut PlanEffects) {
             let label = &object["metadata"]["labels"]["controller-revision-hash"];
             assert_eq!(
                 *label, object["spec"]["containers"][0]["image"],
-                "{name} is not of the revision it says"
+                "{name} does not match its revision label"
             );
             let all = [Revision::Old, Revision::Current, Revision::Update];
             let revision = all.into_iter().find(|revision| *label == revision_name(*revision));
             let revision = revision.unwrap_or_else(|| panic!("{name} is of {label}"));
             let before = effects.next.created.insert(parse_ordinal(name), revision);
-            assert_eq!(before, None, "{name} is made twice");
+            assert_eq!(before, None, "{name} is created twice");
         }
         "PersistentVolumeClaim" => {
-            assert!(effects.next.claims.insert(parse_claim_name(name)), "{name} is made twice");
+            assert!(effects.next.claims.insert(parse_claim_name(name)), "{name} is created twice");
         }
         kind => panic!("creates {kind} {name}"),
     }

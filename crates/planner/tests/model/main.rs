@@ -96,7 +96,7 @@ proptest! {
         let first = plan(&case);
         prop_assume!(case.next_actions().adopted_or_released.is_empty());
         let status = written_status(&first);
-        prop_assert!(status.is_some(), "nothing is said of pods that nobody has counted yet");
+        prop_assert!(status.is_some(), "uncounted pods are not reported");
         let status = status.unwrap_or_default();
         let owned = case.pods.iter().flatten().filter(|pod| pod.owner == PodOwner::Set).count();
         prop_assert_eq!(usize::try_from(status.replicas).ok(), Some(owned));

@@ -92,7 +92,7 @@ fn bad_rollout_is_reported_and_next_rollout_recovers() {
     Stalled=False NotStalled
     "#);
     set_container_waiting(&mut sim, "web-1", "ImagePullBackOff", "back-off pulling web:typo", 0);
-    assert_eq!(stalled_events(&sim), [""; 0], "somebody may push it yet");
+    assert_eq!(stalled_events(&sim), [""; 0], "the image may still be pushed");
     run_steps(&mut sim, "tick 600");
     insta::assert_snapshot!(conditions(&sim), @r#"
     Available=False ReplicasUnavailable 1 of 2 replicas are available
@@ -103,7 +103,7 @@ fn bad_rollout_is_reported_and_next_rollout_recovers() {
     assert_eq!(
         stalled_events(&sim),
         ["web-1 is not Ready: ImagePullBackOff: back-off pulling web:typo"],
-        "told once"
+        "reported once"
     );
     sim.log.clear();
     run_steps(&mut sim, "image web:2");

@@ -253,7 +253,7 @@ fn manual_endpoints_are_mirrored_without_selector() {
     assert_eq!(slices(&sim), Vec::<Value>::new());
     sim.remove("Service", "web", &[]);
     sim.settle();
-    assert!(sim.get("Endpoints", "default", "web").is_some(), "then they are nobody's but their maker's");
+    assert!(sim.get("Endpoints", "default", "web").is_some(), "only their creator owns them");
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn foreground_deletion_removes_owner_last() {
     sim.edit("ConfigMap", "of-a", |map| map["metadata"]["finalizers"] = json!(["example.com/slow"]));
     sim.remove("ConfigMap", "a", &["foregroundDeletion"]);
     sim.settle();
-    assert!(sim.names("ConfigMap").contains(&"a".to_owned()), "it waits for what is slow");
+    assert!(sim.names("ConfigMap").contains(&"a".to_owned()), "it waits for the slow operation");
     sim.log.clear();
     sim.edit("ConfigMap", "of-a", |map| map["metadata"]["finalizers"] = json!([]));
     sim.settle();
@@ -284,7 +284,7 @@ fn foreground_deletion_of_stateful_set_waits_for_pods_and_their_pvcs() {
     sim.remove("StatefulSet", "web", &["foregroundDeletion"]);
     sim.settle();
     let condemned = &sim.get("Pod", "default", "web-1").expect("it runs still")["metadata"];
-    assert_eq!(condemned["finalizers"], json!(["foregroundDeletion"]), "its claim goes with it");
+    assert_eq!(condemned["finalizers"], json!(["foregroundDeletion"]), "its PVC is deleted with it");
     assert_eq!(sim.names("StatefulSet"), ["web"]);
     sim.log.clear();
     for pod in ["web-2", "web-0", "web-1"] {
@@ -368,16 +368,16 @@ fn namespace_deletion_removes_contents() {
     let is_terminating = |sim: &Sim| {
         !sim.get("PodTemplate", "team", "a").expect("it")["metadata"]["deletionTimestamp"].is_null()
     };
-    assert!(!is_terminating(&sim), "whoever deletes the namespace may go on to delete that");
+    assert!(!is_terminating(&sim), "the namespace controller may delete it too");
     sim.tick(5);
     sim.settle();
     assert!(is_terminating(&sim));
     assert!(sim.get("ServiceAccount", "team", "default").is_none());
-    assert!(sim.get("Namespace", "", "team").is_some(), "it waits for what is slow");
+    assert!(sim.get("Namespace", "", "team").is_some(), "it waits for the slow operation");
     sim.log.clear();
     sim.edit_in("ConfigMap", "team", "a", |map| map["metadata"]["finalizers"] = json!([]));
     sim.settle();
-    assert!(sim.get("Namespace", "", "team").is_some(), "it waits for what nobody acts on");
+    assert!(sim.get("Namespace", "", "team").is_some(), "it waits for an object without a controller");
     sim.edit_in("PodTemplate", "team", "a", |current| current["metadata"]["finalizers"] = json!([]));
     sim.settle();
     assert_eq!(sim.log, ["gone configmap/a", "gone podtemplate/a", "gone namespace/team"]);

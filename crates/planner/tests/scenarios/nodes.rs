@@ -176,7 +176,7 @@ fn no_eviction_while_all_nodes_are_unhealthy() {
     advance(&mut sim, 299);
     assert!(sim.pod("web-0").expect("it stays")["metadata"]["deletionTimestamp"].is_null());
     advance(&mut sim, 1);
-    assert!(!sim.pod("web-0").expect("it goes")["metadata"]["deletionTimestamp"].is_null());
+    assert!(!sim.pod("web-0").expect("it is deleted")["metadata"]["deletionTimestamp"].is_null());
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn pods_of_ready_node_are_never_force_deleted() {
     sim.log.clear();
     taint(&mut sim, "node-a", out_of_service());
     advance(&mut sim, 1000);
-    assert_eq!(sim.log, ["delete pod/web-0"], "it is asked to go, and its node says when");
+    assert_eq!(sim.log, ["delete pod/web-0"], "it is terminating until its node confirms");
     sim.unreachable_nodes.insert("node-a".to_owned());
     advance(&mut sim, 50);
     assert_eq!(sim.log[1..], ["force off pod/web-0", "gone pod/web-0", "create pod/web-0 of r1"]);

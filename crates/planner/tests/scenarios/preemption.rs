@@ -50,7 +50,7 @@ fn preempts_lowest_priority_and_reserves_freed_capacity() {
     for name in ["low", "lowest"] {
         let conditions = &sim.pod(name).expect("it is ending")["status"]["conditions"];
         let recorded = conditions.as_array().into_iter().flatten().find(|c| c["type"] == "DisruptionTarget");
-        let recorded = recorded.expect("it says why it goes");
+        let recorded = recorded.expect("it reports why it is terminated");
         assert_eq!(
             (recorded["status"].as_str(), recorded["reason"].as_str()),
             (Some("True"), Some("PreemptionByScheduler"))
@@ -89,7 +89,7 @@ fn no_preemption_when_disallowed_or_useless() {
     never["spec"]["preemptionPolicy"] = "Never".into();
     assert!(waits(never));
     assert!(waits(priority_pod("equal", 1, "2")));
-    assert!(waits(priority_pod("giant", 9, "5")), "no pod that goes makes the node larger");
+    assert!(waits(priority_pod("giant", 9, "5")), "preemption cannot enlarge the node");
     let mut elsewhere = priority_pod("elsewhere", 9, "2");
     elsewhere["spec"]["nodeSelector"] = json!({"disk": "ssd"});
     assert!(waits(elsewhere));

@@ -152,7 +152,7 @@ fn terminating_replica_set_creates_no_pods() {
     sim.finish("web-1");
     sim.finish("web-2");
     sim.settle();
-    assert!(sim.get("ReplicaSet", "default", "web").is_none(), "it goes after its pods");
+    assert!(sim.get("ReplicaSet", "default", "web").is_none(), "it is deleted after its pods");
     assert_eq!(sim.names("Pod"), [""; 0]);
 }
 

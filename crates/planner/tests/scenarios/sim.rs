@@ -318,11 +318,7 @@ impl Sim {
 
     fn assert_settled(&self) {
         for (planner, key, plan) in self.all_plans() {
-            assert!(
-                plan.actions.is_empty(),
-                "{planner} was not told to look at {key:?}: {:#?}",
-                plan.actions
-            );
+            assert!(plan.actions.is_empty(), "{planner} did not queue {key:?}: {:#?}", plan.actions);
         }
     }
 
@@ -444,7 +440,7 @@ impl Sim {
     fn check_preconditions(&self, target: &ObjectRef, version: Option<&str>) -> Result<Id, Rejected> {
         let key = (target.kind.clone(), target.namespace.clone(), target.name.clone());
         let Some(stored) = self.store.get(&key) else {
-            return Err(Rejected(format!("{} {} is not there", target.kind, target.name)));
+            return Err(Rejected(format!("{} {} does not exist", target.kind, target.name)));
         };
         assert!(!target.uid.is_empty(), "a write to {} without a uid", target.name);
         if metadata_str(stored, "uid") != target.uid {

@@ -204,7 +204,7 @@ fn snapshot_deletion_follows_deletion_policy() {
         assert!(sim.get("VolumeSnapshot", "default", name).is_none(), "{name}");
     }
     assert_eq!(sim.log.iter().filter(|line| *line == "delete the data of a snapshot").count(), 1);
-    assert_eq!(content_count(&sim), 1, "what is retained is there for another snapshot");
+    assert_eq!(content_count(&sim), 1, "retained content is available to another snapshot");
 
     // Import a pre-provisioned snapshot from the disk.
     sim.create_object(json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotContent",

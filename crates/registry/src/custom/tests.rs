@@ -47,7 +47,7 @@ fn a_kind_stays_the_same_when_its_schema_changes() {
     let kind = catalogue.custom().next().expect("a kind");
     let since = || kind.strategy.custom().expect("a version").since_revision;
     catalogue.apply("changers.example.com", Some((&definition("changers", "v1", &schema("a")), 6)));
-    assert_eq!(since(), 5, "it says the same");
+    assert_eq!(since(), 5, "the message is unchanged");
     catalogue.apply("changers.example.com", Some((&definition("changers", "v1", &schema("b")), 7)));
     assert!(std::ptr::eq(kind, catalogue.custom().next().expect("a kind")));
     assert_eq!(since(), 7);

@@ -163,7 +163,7 @@ mod tests {
         let (old, submitted) = (pod(json!({"resources": old})), pod(new));
         let mut new = old.clone();
         copy_resize_fields(&mut new["spec"], &submitted["spec"]);
-        assert_eq!(new["spec"]["nodeName"], "n", "what is not of a resize stays");
+        assert_eq!(new["spec"]["nodeName"], "n", "fields outside the resize are unchanged");
         let mut errors = Vec::new();
         validate_resize(&mut errors, &new, &old);
         errors.iter().map(ToString::to_string).collect()

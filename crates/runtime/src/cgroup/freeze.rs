@@ -93,7 +93,7 @@ mod tests {
             version.freeze(&path, false).unwrap();
             let deadline = Instant::now() + Duration::from_secs(30);
             while cpu_ticks(child.id()) == before {
-                assert!(Instant::now() < deadline, "it goes on");
+                assert!(Instant::now() < deadline, "it keeps running");
                 std::thread::yield_now();
             }
             version.freeze(&path, true).unwrap();

@@ -218,7 +218,7 @@ mod tests {
             {"names": ["personality"], "action": "SCMP_ACT_ALLOW",
                 "args": [{"index": 0, "value": 0, "op": "SCMP_CMP_EQ"}, {"index": 0, "value": 8, "op": "SCMP_CMP_EQ"}]},
             {"names": ["clone3"], "action": "SCMP_ACT_ERRNO", "errnoRet": 38}]});
-        assert_eq!(profile(&text.to_string()).unwrap().len(), 2, "what is allowed, and what is not there");
+        assert_eq!(profile(&text.to_string()).unwrap().len(), 2, "allowed and unknown entries");
         let open = json!({"defaultAction": "SCMP_ACT_ALLOW",
             "syscalls": [{"names": ["mkdir"], "action": "SCMP_ACT_ERRNO"}]});
         assert_eq!(profile(&open.to_string()).unwrap().len(), 1);

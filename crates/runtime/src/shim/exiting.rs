@@ -25,6 +25,6 @@ mod tests {
         assert!(has_flag("7 (a) b) S 1 7 7 0 -1 4194308 0 0", EXITING));
         assert!(!has_flag("7 (a) b) S 1 7 7 0 -1 4194304 0 0", EXITING));
         assert!(!is_exiting(std::process::id().cast_signed()));
-        assert!(is_exiting(i32::MAX), "who is not there has ended");
+        assert!(is_exiting(i32::MAX), "a missing process counts as exited");
     }
 }

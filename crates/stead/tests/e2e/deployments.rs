@@ -163,7 +163,7 @@ fn deleted_pod_is_replaced_and_stuck_rollout_keeps_healthy_pods() {
         "web",
         &json!({"spec": {"progressDeadlineSeconds": 1, "template": {"spec": broken}}}),
     );
-    fixture.watch_object_until("web", "it says that it is stuck", |web: &Deployment| {
+    fixture.watch_object_until("web", "it reports that it is stuck", |web: &Deployment| {
         progressing_reason(web) == "ProgressDeadlineExceeded"
     });
     let now = fixture.watch_until("a look at the pods", |all: &Objects<Pod>| all.len() == 4);
@@ -186,7 +186,7 @@ fn rejected_pod_creation_sets_replica_failure_and_is_retried() {
         let entry = conditions.into_iter().flatten().find(|condition| condition.type_ == "ReplicaFailure");
         entry.and_then(|condition| condition.message)
     };
-    fixture.watch_object_until("web", "it says why it has no pods", |web: &Deployment| {
+    fixture.watch_object_until("web", "it reports why it has no pods", |web: &Deployment| {
         failure(web).is_some_and(|message| message.contains("robot"))
     });
     fixture.create::<ServiceAccount>(json!({"metadata": {"name": "robot"}}));

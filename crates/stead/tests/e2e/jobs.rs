@@ -88,7 +88,7 @@ fn job_terminates_pods_after_active_deadline() {
     ));
     fixture.watch_until("it has failed, and then it is gone", |jobs: &Objects<Job>| jobs.is_empty());
     fixture.watch_until("its pod has gone with it", |pods: &Objects<Pod>| pods.is_empty());
-    let events = fixture.watch_until("somebody is told", |events: &Objects<Event>| {
+    let events = fixture.watch_until("a receiver is notified", |events: &Objects<Event>| {
         events.values().any(|event| event.reason.as_deref() == Some("DeadlineExceeded"))
     });
     assert!(events.values().all(|event| event.reason.as_deref() != Some("BackoffLimitExceeded")));

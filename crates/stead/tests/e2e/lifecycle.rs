@@ -82,7 +82,7 @@ fn http_get_and_sleep_hooks_run() {
     stead.run("delete pod asked");
     let failed =
         stead.run("get events --field-selector involvedObject.name=asked,reason=FailedPreStopHook -o name");
-    assert_eq!(failed, "", "somebody answered");
+    assert_eq!(failed, "", "a server responded");
 }
 
 #[test]

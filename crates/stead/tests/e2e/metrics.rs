@@ -46,7 +46,7 @@ fn number(cell: &str) -> u32 {
 
 #[test]
 fn top_reports_cgroup_usage() {
-    let stead = Stead::start("figures-top", &["busybox"]);
+    let stead = Stead::start("metrics-top", &["busybox"]);
     stead.apply(BUSY);
     for pod in ["busy", "idle"] {
         stead.wait("condition=Ready", &format!("pod/{pod}"));
@@ -65,7 +65,7 @@ fn top_reports_cgroup_usage() {
         assert_eq!(names, ["rests", "works"]);
         assert_eq!(rows(&top("pod -l app=idle"))[0][0], "idle");
         let nodes = rows(&top("node"));
-        assert_eq!(nodes[0][0], "figures-top");
+        assert_eq!(nodes[0][0], "metrics-top");
         assert!(number(&nodes[0][1]) > 50 && number(&nodes[0][3]) > 10, "{nodes:?}");
     }
     let error = stead.expect_failure("top pod nobody");
@@ -74,7 +74,7 @@ fn top_reports_cgroup_usage() {
 
 #[test]
 fn metrics_are_valid_open_metrics_and_require_authorization() {
-    let stead = Stead::start("figures-metrics", &["busybox"]);
+    let stead = Stead::start("metrics-endpoint", &["busybox"]);
     stead.apply(BUSY);
     stead.wait("condition=Ready", "pod/busy");
     // DNS is also reachable at the cluster IP of `kube-dns`.

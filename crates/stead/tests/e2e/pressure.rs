@@ -120,7 +120,11 @@ fn memory_pressure_evicts_pods_in_order_except_critical_ones() {
     // No host has this much memory available.
     stead.set_flag("--eviction-hard", "memory.available<99.9%");
     stead.up();
-    assert_eq!(condition(&stead, "memory-pressure", "MemoryPressure"), "True", "it is told from the start");
+    assert_eq!(
+        condition(&stead, "memory-pressure", "MemoryPressure"),
+        "True",
+        "it is reported from the start"
+    );
     for name in ["greedy", "modest"] {
         stead.wait("jsonpath={.status.phase}=Failed", &format!("pod/{name}"));
         let disruption = ".status.conditions[?(@.type==\"DisruptionTarget\")].reason";
@@ -138,7 +142,7 @@ fn memory_pressure_evicts_pods_in_order_except_critical_ones() {
     };
     assert!(
         eviction_revision("greedy") < eviction_revision("modest"),
-        "who uses more than it asked for goes first"
+        "a pod above its request is evicted first"
     );
     assert_eq!(stead.field("pod critical", ".status.phase"), "Running");
 

@@ -33,7 +33,7 @@ fn stateful_set_blocked_by_quota_resumes_when_it_is_raised() {
     fixture.create::<StatefulSet>(set("web", 3));
     fixture.watch_until("two pods have their place", |pods: &Objects<Pod>| ready(pods) == ["web-0", "web-1"]);
     let quota_error = "exceeded quota: small, requested: pods=1, used: pods=2, limited: pods=2";
-    fixture.watch_object_until("web", "the set says what it waits for", |set: &StatefulSet| {
+    fixture.watch_object_until("web", "the set reports its blocker", |set: &StatefulSet| {
         let conditions = set.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.into_iter().any(|condition| {
             condition.reason.as_deref() == Some("FailedCreate")
@@ -42,7 +42,7 @@ fn stateful_set_blocked_by_quota_resumes_when_it_is_raised() {
     });
     let cause = fixture.stead("why sts/web");
     assert!(cause.contains(quota_error) && cause.contains(" quota small -n quota-set"), "{cause}");
-    fixture.watch_object_until("small", "what is used is told", |quota: &ResourceQuota| {
+    fixture.watch_object_until("small", "usage is reported", |quota: &ResourceQuota| {
         used(quota, "pods").as_deref() == Some("2") && used(quota, "requests.cpu").as_deref() == Some("200m")
     });
     let description = fixture.run("describe quota small");
@@ -78,7 +78,7 @@ fn pod_security_standard_is_enforced() {
     let mut host_pid_set = set("spy", 1);
     host_pid_set["spec"]["template"]["spec"]["hostPID"] = true.into();
     fixture.create::<StatefulSet>(host_pid_set);
-    fixture.watch_object_until("spy", "the set says what is forbidden", |set: &StatefulSet| {
+    fixture.watch_object_until("spy", "the set reports the rejection", |set: &StatefulSet| {
         let conditions = set.status.iter().flat_map(|status| status.conditions.iter().flatten());
         conditions.into_iter().filter_map(|condition| condition.message.as_deref()).any(|message| {
             message.contains("violates PodSecurity \"baseline:latest\": host namespaces (hostPID=true)")

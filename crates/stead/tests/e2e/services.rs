@@ -160,7 +160,7 @@ fn load_balancer_reports_port_conflict_and_waits() {
     };
     balancer("first");
     let message = stead.event("service/first", "PortTaken");
-    let (cause, fix) = message.split_once(": ").expect("what is in the way, and what to do");
+    let (cause, fix) = message.split_once(": ").expect("the obstacle and the fix");
     assert!(cause.ends_with("is taken by a process of this machine"), "{message}");
     assert!(fix.starts_with("end that process (ss -ltnup shows it), or "), "{message}");
     let why = stead.run("why svc/first");

@@ -51,7 +51,7 @@ pub(crate) fn with_concurrent_writes(stead: &Stead, work: impl FnOnce()) {
         result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         written
     });
-    assert!(written.windows(2).all(|pair| pair[0] < pair[1]), "no revision goes back: {written:?}");
+    assert!(written.windows(2).all(|pair| pair[0] < pair[1]), "revisions never decrease: {written:?}");
     assert_eq!(names(stead).len(), written.len());
 }
 

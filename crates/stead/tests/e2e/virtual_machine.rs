@@ -77,5 +77,5 @@ fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
     let log = stead.follow("logs -f ledger-0");
     let kept = number_after(&log, "kept");
     assert!(kept >= synced, "{synced} lines were synced, and {kept} are there");
-    assert_eq!(number_after(&log, "synced"), kept + 1, "it goes on");
+    assert_eq!(number_after(&log, "synced"), kept + 1, "it keeps running");
 }

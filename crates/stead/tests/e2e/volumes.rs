@@ -184,7 +184,7 @@ fn access_modes_limit_pvc_sharing() {
         fixture.watch_object_until::<Pod>(name, "ready", is_ready);
     }
     create_pod("second", "single");
-    fixture.watch_object_until::<Pod>("second", "told why it waits", |pod| {
+    fixture.watch_object_until::<Pod>("second", "the wait is explained", |pod| {
         let message = condition(pod, "PodScheduled").and_then(|condition| condition.message.as_deref());
         message.is_some_and(|message| message.contains("ReadWriteOncePod"))
     });

@@ -287,7 +287,7 @@ fn untracked_fields_belong_to_before_first_apply() {
     scenario.object =
         Some(scenario.normalize_object(json!({"spec": {"replicas": 1}, "status": {"replicas": 1}})));
     scenario.patch("b", json!({"spec": {"replicas": 2}}));
-    assert_eq!(scenario.owners(), [""; 0], "who owns what is not kept before the first apply");
+    assert_eq!(scenario.owners(), [""; 0], "field ownership is not tracked before the first apply");
     let rejection = scenario.try_apply("a", json!({"spec": {"replicas": 3}}), false).expect_err("a conflict");
     assert_eq!(
         rejection.to_string(),

@@ -141,7 +141,7 @@ async fn three_servers_tolerate_one_failure() {
     let keys: Vec<&str> = stored.iter().map(|stored| &*stored.key).collect();
     assert_eq!(keys, ["/alone", "/first", "/three", "/without-a"]);
     let mut leader = follower.leader();
-    timeout(TIMEOUT, leader.wait_for(Option::is_some)).await.expect("it hears who leads").unwrap();
+    timeout(TIMEOUT, leader.wait_for(Option::is_some)).await.expect("it observes the leader").unwrap();
 
     // With a removed, two are left, and one of them votes.
     names.send_replace(vec!["b".to_owned(), "c".to_owned()]);

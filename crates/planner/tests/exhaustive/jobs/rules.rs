@@ -33,10 +33,10 @@ pub(super) fn check_plan(
     is_finished: bool,
 ) -> Result<(), String> {
     let creates_pod = planned.writes.iter().any(|write| matches!(write, Write::Create(_)));
-    ensure(!(creates_pod && is_finished), || "a pod is made for a job that has ended".to_owned())?;
-    ensure(!(creates_pod && observed.is_suspended), || "a pod is made for a suspended job".to_owned())?;
+    ensure(!(creates_pod && is_finished), || "a pod is created for a finished job".to_owned())?;
+    ensure(!(creates_pod && observed.is_suspended), || "a pod is created for a suspended job".to_owned())?;
     let rewrites_same_status = planned.writes.contains(&Write::Status(observed.status));
-    ensure(!rewrites_same_status, || "a status is written that says nothing new".to_owned())?;
+    ensure(!rewrites_same_status, || "an unchanged status is written".to_owned())?;
     let is_silent = planned.writes.is_empty() && planned.wait_reasons.is_empty();
     ensure(!is_silent || is_finished, || "it waits, and does not say why".to_owned())?;
     // No event signals the end of a backoff, so the plan must requeue.

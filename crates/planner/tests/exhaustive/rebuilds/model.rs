@@ -230,7 +230,7 @@ impl Model for RebuildModel {
         }
         let is_silent = planned.writes.is_empty() && planned.wait_reasons.is_empty();
         match (0..3).find(is_stranded).filter(|_| is_silent) {
-            Some(member) => Err(format!("member {member} waits, and nobody says for what")),
+            Some(member) => Err(format!("member {member} waits without a reported cause")),
             None => Ok(()),
         }
     }

@@ -310,7 +310,7 @@ impl Harness {
                 assert_eq!(
                     image,
                     Some(format!("web:{rev}").as_str()),
-                    "{name} is not of the revision it says"
+                    "{name} does not match its revision label"
                 );
                 Write::CreatePod(ordinal(name), rev)
             }

@@ -89,10 +89,10 @@ impl PlanChecker<'_> {
         ensure(self.state.pods[ordinal] == Pod::Absent, || format!("a second web-{ordinal}"))?;
         ensure(self.desired.contains(&ordinal), || format!("nobody wants web-{ordinal}"))?;
         let expected = self.new_pod_revision(ordinal).unwrap_or(rev);
-        ensure(rev == expected, || format!("web-{ordinal} is made of r{rev}, not r{expected}"))?;
+        ensure(rev == expected, || format!("web-{ordinal} is created from r{rev}, not r{expected}"))?;
         if !self.config.parallel {
             let before = self.desired.iter().take_while(|o| **o < ordinal).find(|o| !self.available(**o));
-            ensure(before.is_none(), || format!("web-{ordinal} is made before {before:?} is available"))?;
+            ensure(before.is_none(), || format!("web-{ordinal} is created before {before:?} is available"))?;
         }
         if !self.config.claims {
             return Ok(());
@@ -147,7 +147,7 @@ impl PlanChecker<'_> {
             let claim = self.state.claims[ordinal];
             let settled = self.claim_when_deleted(ordinal) == Owner::Pod
                 || matches!(claim, Claim::Absent | Claim::Terminating);
-            ensure(settled, || format!("web-{ordinal} goes before its claim knows that it goes, too"))?;
+            ensure(settled, || format!("web-{ordinal} is deleted before it owns its PVC"))?;
         }
         if self.config.parallel {
             return Ok(());

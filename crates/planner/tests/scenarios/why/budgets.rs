@@ -64,7 +64,7 @@ fn zero_max_unavailable_blocks_all_evictions() {
       → it requires all existing pods: add replicas, lower spec.minAvailable or raise spec.maxUnavailable: stead edit pdb web
     ");
     let result = survey(&sim.world, &[], Some("pdb"), Some("default"), sim.now).expect("a kind");
-    assert_eq!(result.waiting, [], "it is as somebody wants it");
+    assert_eq!(result.waiting, [], "the state is intentional");
 }
 
 #[test]

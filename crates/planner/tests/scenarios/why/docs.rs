@@ -74,7 +74,7 @@ fn documented_reasons_match_defined_reasons() {
     let missing: Vec<_> = defined.difference(&documented).collect();
     let unknown: Vec<_> = documented.difference(&defined).collect();
     assert!(missing.is_empty(), "docs/why.md lacks {missing:?}");
-    assert!(unknown.is_empty(), "docs/why.md has what no planner says: {unknown:?}");
+    assert!(unknown.is_empty(), "docs/why.md lists reasons that no planner reports: {unknown:?}");
 }
 
 #[test]

@@ -71,7 +71,7 @@ fn third_party_ingress_controller_serves_ingress() {
     let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
     fixture.create::<Ingress>(json!({"metadata": {"name": "web"},
         "spec": {"rules": [{"http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}}]}}));
-    let served = fixture.watch_object_until("web", "it says where it is served", |ingress: &Ingress| {
+    let served = fixture.watch_object_until("web", "it prints its address", |ingress: &Ingress| {
         let status = ingress.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         let addresses = status.and_then(|balancer| balancer.ingress.as_ref()).into_iter().flatten();
         addresses.filter_map(|address| address.ip.as_deref()).eq(["127.0.0.1"])

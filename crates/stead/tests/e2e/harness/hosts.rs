@@ -48,7 +48,7 @@ impl Host {
     /// Moves the calling thread, and the threads it later spawns, into the host's network namespace.
     pub(crate) fn enter_network(&self) {
         let network = File::open(format!("/proc/{}/ns/net", self.process())).expect("a network");
-        setns(network, CloneFlags::CLONE_NEWNET).expect("root may");
+        setns(network, CloneFlags::CLONE_NEWNET).expect("root has the permission");
     }
 
     /// Takes the host's interface down permanently, so that connections to other hosts fail immediately.

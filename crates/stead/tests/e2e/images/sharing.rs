@@ -20,9 +20,13 @@ fn run_pod(stead: &Stead, name: &str, node: &str, image: &str, privileged: bool)
 /// Imports busybox under another name and with `$VERSION` set, and returns the image ID.
 fn import(node: &Stead, version: &str, name: &str) -> String {
     let dir = tempfile::tempdir().unwrap();
-    assert!(Command::new("tar").arg("-xf").arg(archive("busybox")).current_dir(&dir).status().unwrap().success());
-    let read = |path: &str| -> Value { serde_json::from_slice(&fs::read(dir.path().join(path)).unwrap()).unwrap() };
-    let blob = |descriptor: &Value| format!("blobs/{}", descriptor["digest"].as_str().unwrap().replace(':', "/"));
+    assert!(
+        Command::new("tar").arg("-xf").arg(archive("busybox")).current_dir(&dir).status().unwrap().success()
+    );
+    let read =
+        |path: &str| -> Value { serde_json::from_slice(&fs::read(dir.path().join(path)).unwrap()).unwrap() };
+    let blob =
+        |descriptor: &Value| format!("blobs/{}", descriptor["digest"].as_str().unwrap().replace(':', "/"));
     let manifest = read(&blob(&read("index.json")["manifests"][0]));
     let mut config = read(&blob(&manifest["config"]));
     config["config"]["Env"] = json!([format!("VERSION={version}")]);
@@ -30,7 +34,11 @@ fn import(node: &Stead, version: &str, name: &str) -> String {
     let layers: Vec<String> = manifest["layers"].as_array().unwrap().iter().map(blob).collect();
     fs::remove_file(dir.path().join("index.json")).unwrap();
     fs::write(dir.path().join("config.json"), config.to_string()).unwrap();
-    fs::write(dir.path().join("manifest.json"), json!([{"Config": "config.json", "Layers": layers}]).to_string()).unwrap();
+    fs::write(
+        dir.path().join("manifest.json"),
+        json!([{"Config": "config.json", "Layers": layers}]).to_string(),
+    )
+    .unwrap();
     node.run(&format!("image import '{}' --name {name}", dir.path().display()));
     image_id(node, name)
 }

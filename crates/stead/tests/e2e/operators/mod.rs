@@ -52,7 +52,7 @@ fn kopf_operator_manages_replicated_redis() {
     assert_eq!(
         stead.field("cache small", ".metadata.labels.kept-by"),
         "keeper",
-        "the webhook marks what is new"
+        "the webhook marks new objects"
     );
     stead.run("delete cache small db");
     stead.wait("delete", "sts/db");

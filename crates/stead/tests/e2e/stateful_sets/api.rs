@@ -98,8 +98,8 @@ fn a_pod_is_available_once_it_has_been_ready_for_long_enough() {
         status(set).ready_replicas == Some(1) && status(set).available_replicas == Some(0)
     });
     assert_eq!(names(&pods(&fixture)), ["db-0"], "the next waits until it is available");
-    let waited =
-        fixture.watch_object_until("db", "the next is made", |set: &StatefulSet| status(set).replicas == 2);
+    let waited = fixture
+        .watch_object_until("db", "the next is created", |set: &StatefulSet| status(set).replicas == 2);
     assert_eq!(status(&waited).available_replicas, Some(1));
     wait_complete(&fixture, "db");
     let set = fixture.patch::<StatefulSet>("db", &spec_patch(json!({"minReadySeconds": 3600})));

@@ -47,10 +47,14 @@ fn a_set_can_be_waited_for_by_its_conditions() {
 fn why_reports_failing_probe_and_crash_with_last_log_lines() {
     let fixture = TestNamespace::new("words-why");
     fixture.create::<StatefulSet>(stateful_set("db", 2, gated_container()));
-    fixture.watch_object_until("db-0", "it is told not Ready", |pod: &k8s_openapi::api::core::v1::Pod| {
-        is_running(pod)
-            && condition(pod, "Ready").is_some_and(|c| c.reason.as_deref() == Some("ContainersNotReady"))
-    });
+    fixture.watch_object_until(
+        "db-0",
+        "it is reported as not Ready",
+        |pod: &k8s_openapi::api::core::v1::Pod| {
+            is_running(pod)
+                && condition(pod, "Ready").is_some_and(|c| c.reason.as_deref() == Some("ContainersNotReady"))
+        },
+    );
     fixture.watch_until("the probe has failed", |all: &Objects<k8s_openapi::api::core::v1::Event>| {
         all.values().any(|event| event.reason.as_deref() == Some("Unhealthy"))
     });

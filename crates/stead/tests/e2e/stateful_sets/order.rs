@@ -85,7 +85,7 @@ fn scaling_goes_in_order_and_halts_while_a_pod_is_unhealthy() {
             && status(set).ready_replicas == Some(4)
             && has_true_condition(set, "Progressing", "ScalingDown")
     });
-    assert_eq!(pods(&fixture).len(), 5, "none goes while one that stays is not well");
+    assert_eq!(pods(&fixture).len(), 5, "no pod is deleted while a remaining one is unhealthy");
     timeline.take();
     mark_ready(&fixture, "db-0");
     wait_complete(&fixture, "db");
@@ -147,7 +147,7 @@ fn pod_with_host_port_conflict_is_recreated_until_port_is_free() {
         phase(pod) == "Failed" && pod.status.as_ref().unwrap().reason.as_deref() == Some("NodePorts")
     };
     let first = fixture.watch_object_until("db-0", "it is refused", is_rejected);
-    fixture.watch_object_until("db-0", "it is made again", |pod: &Pod| uid(pod) != uid(&first));
+    fixture.watch_object_until("db-0", "it is recreated", |pod: &Pod| uid(pod) != uid(&first));
     fixture.delete::<Pod>("holder");
     wait_ready(&fixture, "db-0");
     wait_complete(&fixture, "db");

@@ -91,7 +91,7 @@ fn a_paused_set_leaves_even_a_stuck_pod_alone() {
 
 #[test]
 fn running_but_unready_pod_is_not_replaced() {
-    let fixture = TestNamespace::new("heal-patience");
+    let fixture = TestNamespace::new("heal-timeout");
     fixture.create::<StatefulSet>(stateful_set("db", 2, plain_container()));
     wait_complete(&fixture, "db");
     fixture.patch::<StatefulSet>("db", &template("2", &gated_container()));

@@ -125,7 +125,7 @@ fn max_unavailable_is_respected_under_both_policies() {
         let is_updated_but_unready = |pod: &Pod| version_of(pod) == "2" && is_running(pod) && !is_ready(pod);
         let mut marked_ready = 0;
         while marked_ready < 4 {
-            let all = fixture.watch_until("another is to be mended", |all: &Objects<Pod>| {
+            let all = fixture.watch_until("another one needs repair", |all: &Objects<Pod>| {
                 let ready_count = all.values().filter(|pod| is_ready(pod)).count();
                 assert!(ready_count >= 2, "never more than two at once: {:?}", versions(all));
                 all.values().any(is_updated_but_unready)
@@ -148,7 +148,7 @@ fn a_paused_set_scales_and_repairs_and_replaces_nothing() {
     wait_complete(&fixture, "db");
     fixture.run("annotate sts db stead.dev/paused=true");
     fixture.patch::<StatefulSet>("db", &version_patch("2"));
-    fixture.watch_object_until("db", "it says that it is paused", |set: &StatefulSet| {
+    fixture.watch_object_until("db", "it reports that it is paused", |set: &StatefulSet| {
         is_observed(set) && condition_status(set, "Progressing").is_some_and(|(_, reason)| reason == "Paused")
     });
     let timeline = fixture.timeline();

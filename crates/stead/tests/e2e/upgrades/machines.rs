@@ -208,7 +208,7 @@ impl UpgradeScenario {
                 let behind = "(2 of 3 are healthy, and none can be lost; the etcd of b is behind)";
                 let reports_lag =
                     || String::from_utf8_lossy(&command::run(&mut cause).stdout).contains(behind);
-                within(2 * FAILOVER_TIMEOUT, "why tells of its etcd", reports_lag);
+                within(2 * FAILOVER_TIMEOUT, "why reports its etcd member", reports_lag);
                 drop(lock_file);
             });
             self.replace(node, stead, &self.newer);

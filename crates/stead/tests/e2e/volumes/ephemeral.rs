@@ -35,5 +35,5 @@ fn pod_uses_ephemeral_pvc_image_volume_and_env_file() {
     let claim = fixture.get::<PersistentVolumeClaim>("app-data");
     assert_eq!(claim.metadata.owner_references.expect("an owner")[0].name, "app");
     fixture.delete::<Pod>("app");
-    fixture.watch_until::<PersistentVolumeClaim>("its claim goes with it", |claims| claims.is_empty());
+    fixture.watch_until::<PersistentVolumeClaim>("its PVC is deleted with it", |claims| claims.is_empty());
 }

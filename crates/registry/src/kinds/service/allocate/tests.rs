@@ -26,7 +26,7 @@ impl FakeCluster {
 
 impl ClusterView for FakeCluster {
     fn list(&self, plural: &str) -> Vec<&Value> {
-        panic!("a service is made without reading all {plural}")
+        panic!("a Service is created without listing all {plural}")
     }
     fn allocations(&self) -> &Allocations {
         &self.0
@@ -303,6 +303,6 @@ fn extra_service_cidr_serves_explicit_requests_and_overflow() {
     cluster.remove(&service("d", &json!({})));
     assert!(
         try_allocate(&cluster, "e", json!({"type": CLUSTER_IP})).is_err(),
-        "a range that goes gives none"
+        "a terminating range allocates no address"
     );
 }
