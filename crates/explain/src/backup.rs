@@ -69,7 +69,14 @@ impl Explainer<'_> {
         let backups = world.backups.iter().filter(|backup| {
             backup.scope().is_none_or(|scope| scope == namespace) && backup.needs_attention(world)
         });
-        schedules.chain(backups.map(|backup| ("Backup", Key::from_meta(&backup.metadata)))).collect()
+        let runs = world.backup_maintenances.iter().filter(|run| run.needs_attention(world));
+        let runs = runs.map(|run| ("BackupMaintenance", Key::from_meta(&run.metadata)));
+        let runs =
+            runs.filter(|(_, key)| [namespace, planner::backup::SYSTEM_NAMESPACE].contains(&&*key.namespace));
+        schedules
+            .chain(runs)
+            .chain(backups.map(|backup| ("Backup", Key::from_meta(&backup.metadata))))
+            .collect()
     }
 
     /// Returns the last complete backup of a StatefulSet, and the problems of the backups that cover it.

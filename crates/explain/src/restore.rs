@@ -31,6 +31,9 @@ impl Explainer<'_> {
         let phase =
             self.world.restores.get(&holder.namespace, &holder.name).map(|restore| restore.status.phase);
         let held = Cause::new(format!("pvc/{claim_name} cannot be used until it is completely restored"));
+        if phase.is_none() && self.world.backup_maintenances.get(&holder.namespace, &holder.name).is_some() {
+            return held.because([self.explain_object("BackupMaintenance", &holder.namespace, &holder.name)]);
+        }
         if phase.is_none() && (holder.namespace != ns || self.world.is_hidden("Restore")) {
             let command = format!("stead get restores.stead.dev{}", namespace_flag(&holder.namespace));
             let text = format!("restore it again unless restore/{} is still running", holder.name);

@@ -177,4 +177,5 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &service_cidrs::ServiceCidrs,
     &backup::BackupSchedulePlanner,
     &backup::BackupPlanner,
+    &backup::maintenance::MaintenancePlanner,
 ];

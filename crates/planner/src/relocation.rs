@@ -27,10 +27,10 @@ const POD_COUNT_FIELDS: [&str; 8] = [
 /// The source and destination of a relocation.
 #[derive(Clone, Copy, Debug)]
 pub struct Relocation<'r> {
-    /// The node's name on the old host.
-    pub from: &'r str,
-    /// The node's name on the new host.
-    pub to: &'r str,
+    /// The new name of each node that moves.
+    pub nodes: &'r BTreeMap<String, String>,
+    /// The volumes that stay bound although their data was not copied.
+    pub missing: &'r BTreeSet<String>,
     /// The new data path of each volume that was copied, by PV name.
     pub volumes: &'r BTreeMap<String, String>,
 }
@@ -57,12 +57,12 @@ impl Relocation<'_> {
     fn relocate(&self, mut object: Value, lost: &BTreeSet<String>) -> Option<Value> {
         let is_core = object["apiVersion"] == "v1";
         match text(&object["kind"]) {
-            "Node" if is_core && object["metadata"]["name"] == self.from => {
-                object["metadata"]["name"] = self.to.into();
-                object["metadata"]["labels"][HOSTNAME_LABEL] = self.to.into();
+            "Node" if is_core && self.moves(&object["metadata"]["name"]) => {
+                self.rename(object.get_mut("metadata"), "name");
+                object["metadata"]["labels"][HOSTNAME_LABEL] = object["metadata"]["name"].clone();
                 object["status"] = json!({});
             }
-            "Pod" if is_core && object["spec"]["nodeName"] == self.from => return reset_bare_pod(object),
+            "Pod" if is_core && self.moves(&object["spec"]["nodeName"]) => return reset_bare_pod(object),
             "PersistentVolume" if is_core => {
                 if lost.contains(text(&object["metadata"]["name"])) {
                     return None;
@@ -90,12 +90,17 @@ impl Relocation<'_> {
         volume["metadata"]["annotations"][PROVISIONED_BY] == PROVISIONER
             && affinity_requirements(volume).any(|term| self.targets_old_node(term))
             && !self.volumes.contains_key(text(&volume["metadata"]["name"]))
+            && !self.missing.contains(text(&volume["metadata"]["name"]))
+    }
+
+    fn moves(&self, node: &Value) -> bool {
+        self.nodes.contains_key(text(node))
     }
 
     /// Returns whether a node selector requirement names the old node.
     fn targets_old_node(&self, requirement: &Value) -> bool {
         requirement["key"] == HOSTNAME_LABEL
-            && requirement["values"].as_array().is_some_and(|all| all.iter().any(|name| *name == self.from))
+            && requirement["values"].as_array().is_some_and(|all| all.iter().any(|name| self.moves(name)))
     }
 
     fn relocate_volume(&self, volume: &mut Value) {
@@ -107,21 +112,25 @@ impl Relocation<'_> {
             for requirement in term["matchExpressions"].as_array_mut().into_iter().flatten() {
                 if self.targets_old_node(requirement) {
                     let names = requirement["values"].as_array_mut().into_iter().flatten();
-                    names.filter(|name| **name == self.from).for_each(|name| *name = self.to.into());
+                    names.for_each(|name| self.rename_node(name));
                 }
             }
         }
     }
 
     fn rename(&self, map: Option<&mut Value>, key: &str) {
-        if let Some(value) = map.and_then(|map| map.get_mut(key)).filter(|value| **value == self.from) {
-            *value = self.to.into();
+        map.and_then(|map| map.get_mut(key)).into_iter().for_each(|name| self.rename_node(name));
+    }
+
+    fn rename_node(&self, name: &mut Value) {
+        if let Some(new) = self.nodes.get(text(name)) {
+            *name = new.as_str().into();
         }
     }
 }
 
 /// All requirements of a volume's affinity.
-fn affinity_requirements(volume: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn affinity_requirements(volume: &Value) -> impl Iterator<Item = &Value> {
     let terms = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array();
     terms.into_iter().flatten().flat_map(|term| term["matchExpressions"].as_array().into_iter().flatten())
 }
@@ -182,7 +191,8 @@ mod tests {
 
     fn relocated(objects: Vec<Value>) -> Vec<Value> {
         let volumes = BTreeMap::from([("pvc-1".to_owned(), "/new/data".to_owned())]);
-        Relocation { from: "old", to: "new", volumes: &volumes }.apply(objects)
+        let nodes = BTreeMap::from([("old".to_owned(), "new".to_owned())]);
+        Relocation { nodes: &nodes, missing: &BTreeSet::new(), volumes: &volumes }.apply(objects)
     }
 
     #[test]

@@ -106,7 +106,7 @@ impl Planner for BackupPlanner {
     }
 
     fn acts_on(&self) -> &'static [KindName] {
-        &[(API_VERSION, "Backup"), (API_VERSION, "BackupRepository"), (API_VERSION, "BackupMaintenance")]
+        &[(API_VERSION, "Backup"), (API_VERSION, "BackupRepository")]
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {

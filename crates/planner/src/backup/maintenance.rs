@@ -1,10 +1,27 @@
-//! The BackupMaintenance kind: one run of listing, verifying or pruning a repository.
+//! The BackupMaintenance kind: one run of listing, verifying or pruning a repository, or of recovering a node.
+
+pub mod expiry;
+mod plan;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+pub use plan::MaintenancePlanner;
 use serde::{Deserialize, Serialize};
 
 use super::retention::Retention;
 use super::{Phase, Progress};
+
+/// The reasons for which an operation needs attention.
+pub mod reasons {
+    /// The operation has not finished.
+    pub const IN_PROGRESS: &str = "MaintenanceInProgress";
+    /// The operation could not run to its end.
+    pub const FAILED: &str = "MaintenanceFailed";
+    /// The operation found corrupt or missing data.
+    pub const DAMAGED: &str = "RepositoryDamaged";
+}
+
+/// The status reason of a prune that names a backup which cannot be removed.
+pub const REFUSED: &str = "RemovalRefused";
 
 /// An operation on a repository. Outside `kube-system` it is limited to the backups of its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -33,6 +50,28 @@ pub struct BackupMaintenanceSpec {
     /// Removes backups, and the data that no other backup uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub prune: Option<PruneSpec>,
+    /// Restores a node's volumes after a disaster. Only `stead backup restore` creates this operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recover: Option<RecoverSpec>,
+}
+
+impl BackupMaintenanceSpec {
+    /// Returns whether the operation is a listing or a dry run, whose result matters only to its creator.
+    pub fn is_query(&self) -> bool {
+        self.list.is_some() || self.prune.as_ref().is_some_and(|prune| prune.dry_run)
+    }
+}
+
+/// The data to restore once a node has joined. Volumes that the node already has are kept.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RecoverSpec {
+    /// The ID of the backup.
+    pub backup: String,
+    /// The name of the node.
+    pub node: String,
+    /// The names of the volumes.
+    pub volumes: Vec<String>,
 }
 
 /// A listing, which has no options.
@@ -90,7 +129,7 @@ pub struct BackupMaintenanceStatus {
     pub progress: Option<Progress>,
     /// The bytes by which pruning shrank the repository.
     pub bytes_freed: u64,
-    /// The number of backups that pruning considered and kept.
+    /// The number of backups that a prune considered and kept, or that a listing found.
     pub kept: u64,
     /// The IDs of the removed backups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -98,7 +137,7 @@ pub struct BackupMaintenanceStatus {
     /// The IDs of the backups that cannot be restored completely.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub damaged: Vec<String>,
-    /// The result of a listing, oldest first.
+    /// The result of a listing, oldest first. It is limited to the latest 2000 backups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<ListedBackup>,
 }
@@ -109,9 +148,8 @@ pub struct BackupMaintenanceStatus {
 pub struct ListedBackup {
     /// The short ID.
     pub id: String,
-    /// The time at which the backup started.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub time: Option<Time>,
+    /// The time at which the backup started, in RFC 3339 format.
+    pub time: String,
     /// The node that wrote it.
     pub node: String,
     /// A description of its contents.

@@ -6,6 +6,7 @@ pub mod gaps;
 mod history;
 pub mod maintenance;
 mod progress;
+pub mod recovery;
 mod repository;
 pub mod retention;
 mod schedule;

@@ -18,19 +18,25 @@ pub(crate) static KIND: Kind = super::kind(
 
 const COLUMNS: &[Column] = &[
     NAME,
-    column("Operation", "string", "list, verify or prune."),
+    column("Operation", "string", "list, verify, prune or recover."),
     column("Repository", "string", "The name or URL of the BackupRepository."),
     column("Status", "string", "The phase of the operation."),
     AGE,
 ];
 
 fn operations(spec: &Value) -> Vec<&'static str> {
-    ["list", "verify", "prune"].into_iter().filter(|operation| !spec[*operation].is_null()).collect()
+    ["list", "verify", "prune", "recover"]
+        .into_iter()
+        .filter(|operation| !spec[*operation].is_null())
+        .collect()
 }
 
 fn validate(errors: &mut Errors, path: &Path, maintenance: &Value) {
     if operations(&maintenance["spec"]).len() != 1 {
         errors.add(FieldError::required(path, "exactly one of list, verify and prune must be set"));
+    }
+    if !maintenance["spec"]["recover"].is_null() {
+        super::require_system_namespace(errors, &path.child("recover"), maintenance);
     }
     let (prune, path) = (&maintenance["spec"]["prune"], path.child("prune"));
     super::check_retention(errors, &path.child("retention"), &prune["retention"]);
