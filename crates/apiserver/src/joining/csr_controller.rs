@@ -183,8 +183,9 @@ impl ApiServer {
         if is_renewal {
             return Ok(Some(spec_str(request, "uid").to_owned()).filter(|uid| !uid.is_empty()));
         }
-        let node = json!({"apiVersion": "v1", "kind": "Node", "spec": {}, "metadata": {"name": name,
+        let mut node = json!({"apiVersion": "v1", "kind": "Node", "spec": {}, "metadata": {"name": name,
             "labels": {"kubernetes.io/hostname": name}, "annotations": {JOINED: request.uid()}}});
+        self.replace_awaited_node(&target, &mut node).await?;
         let stored =
             match self.writer().create_object(&target, node, false, &Author::Server, &mut Vec::new()).await {
                 Err(status) if status.reason == "AlreadyExists" => self.storage().read(&target).await?,
@@ -193,6 +194,26 @@ impl ApiServer {
         let node = codec::decode(&stored)?;
         let created_by_this_csr = node["metadata"]["annotations"][JOINED] == request.uid();
         Ok((created_by_this_csr || has_condition(request, "Approved")).then(|| node.uid().to_owned()))
+    }
+
+    /// Deletes a restored Node that waits for a machine, and copies its labels and taints to `node`. The new UID revokes
+    /// the certificate of the machine that had the name.
+    async fn replace_awaited_node(&self, target: &Target, node: &mut Value) -> Result<(), Status> {
+        let stored = match self.storage().read(target).await {
+            Err(status) if status.reason == "NotFound" => return Ok(()),
+            stored => stored?,
+        };
+        let old = codec::decode(&stored)?;
+        if !planner::backup::recovery::is_awaited(&old) {
+            return Ok(());
+        }
+        node["metadata"]["labels"] = old["metadata"]["labels"].clone();
+        let is_own =
+            |taint: &&Value| !taint["key"].as_str().is_some_and(|key| key.starts_with("node.kubernetes.io/"));
+        node["spec"]["taints"] =
+            old["spec"]["taints"].as_array().into_iter().flatten().filter(is_own).cloned().collect();
+        let removed = self.storage().remove(target, stored.revision).await;
+        removed.map(drop).map_err(|error| Status::internal(error.to_string()))
     }
 
     async fn add_csr_condition(
