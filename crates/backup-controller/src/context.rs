@@ -12,6 +12,9 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 use tunnel::service::NodeServices;
 
+/// Returns the current settings in the format of a settings file.
+pub type ExportSettings = Box<dyn Fn() -> String + Send + Sync>;
+
 /// The leader's access to the API, the nodes and its data directory.
 pub struct Context {
     /// The controller's own client, which has all permissions.
@@ -28,6 +31,8 @@ pub struct Context {
     pub data_dir: PathBuf,
     /// The leader's node name.
     pub host: String,
+    /// The leader's settings, for a disaster recovery.
+    pub settings: ExportSettings,
     /// Held while a repository may be created, because two creations would write conflicting keys.
     pub(crate) initializing: Arc<Mutex<()>>,
     recorder: Recorder,
@@ -42,6 +47,7 @@ impl Context {
         nodes: Arc<dyn NodeServices>,
         data_dir: PathBuf,
         host: String,
+        settings: ExportSettings,
     ) -> Arc<Self> {
         let client = clients.for_user(USER);
         let recorder = Recorder::new(client.clone(), "backup-controller", &host, Clock::new(Timestamp::now));
@@ -59,6 +65,7 @@ impl Context {
             nodes,
             data_dir,
             host,
+            settings,
             initializing,
             recorder,
             changed,

@@ -13,8 +13,12 @@ pub const IMAGES_PATH: &str = "/images";
 pub const OBJECTS_PATH: &str = "/objects.jsonl";
 /// The leader's `DIR/pki`. Only a backup of the whole cluster has it.
 pub const PKI_PATH: &str = "/pki";
-/// The leader's saved flags and CIDRs. Only a backup of the whole cluster has them.
+/// The leader's [`SETTINGS_FILE`] and [`CONFIG_DIRS`]. Only a backup of the whole cluster has them.
 pub const SETTINGS_PATH: &str = "/settings";
+/// The file with the flags and the settings file, merged.
+pub const SETTINGS_FILE: &str = "settings.yaml";
+/// The directories of the data directory that the user supplies.
+pub const CONFIG_DIRS: [&str; 2] = ["certs.d", "seccomp"];
 /// One directory per volume, with [`SPEC_FILE`] and either `data/` or a block device's `image`.
 pub const VOLUMES_PATH: &str = "/volumes";
 /// The file with a volume's `VolumeSpec`.

@@ -12,12 +12,13 @@ mod data;
 mod failure;
 mod freeze;
 pub mod layout;
+pub mod maintenance;
 mod metrics;
 mod operations;
 mod repositories;
 mod restore;
 
-pub use context::Context;
+pub use context::{Context, ExportSettings};
 pub use failure::Failure;
 pub use metrics::encode_metrics;
 pub use operations::run;

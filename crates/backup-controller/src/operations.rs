@@ -33,6 +33,9 @@ fn operation(
             crate::backups::run(cx, backup, cancel).boxed()
         }
         Object::Restore(restore) if restore.has_work() => crate::restore::run(cx, restore, cancel).boxed(),
+        Object::BackupMaintenance(run) if !run.status.phase.is_finished() => {
+            crate::maintenance::run(cx, run, cancel).boxed()
+        }
         Object::BackupRepository(repository) if crate::repositories::needs_check(&repository) => {
             crate::repositories::check(cx, repository, cancel).boxed()
         }

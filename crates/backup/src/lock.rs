@@ -144,6 +144,11 @@ impl Lock {
         Ok(find_conflict(files, &lock.file.holder, &mut seen)?.map_or(Ok(lock), Err))
     }
 
+    /// Returns whether this process holds a lock on any repository.
+    pub fn is_any_held() -> bool {
+        !locked(&HELD).is_empty()
+    }
+
     /// Fails unless the lock has been held without interruption.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
         self.file.check().map(drop)

@@ -7,6 +7,7 @@
 mod effective;
 mod file;
 mod pressure;
+mod restore;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -21,6 +22,7 @@ use planner::scheduler::SysctlPattern;
 
 pub use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
+pub use self::restore::{export, import};
 use crate::state;
 
 /// The flag that selects a settings file. It cannot be set in the file itself.

@@ -13,11 +13,11 @@ use serde_json::json;
 
 use super::volumes::Captured;
 use super::{Job, objects};
-use crate::layout::{BackupMetadata, FORMAT_VERSION, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SETTINGS_PATH};
-use crate::{Failure, blocking};
-
-/// The files of the data directory that disaster recovery needs besides the PKI.
-const SETTINGS_FILES: [&str; 3] = ["settings.yaml", "pod-cidr", "service-cidr"];
+use crate::layout::{
+    BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SETTINGS_FILE,
+    SETTINGS_PATH,
+};
+use crate::{Context, Failure, blocking};
 
 /// A backup in the repository.
 pub(super) struct Stored {
@@ -71,13 +71,13 @@ impl Job {
             revision: objects.revision,
             gaps,
         };
-        let data_dir = scope.is_none().then(|| self.cx.data_dir.clone());
+        let leader = scope.is_none().then(|| Arc::clone(&self.cx));
         blocking(move || {
             let stateful_sets = objects::stateful_sets(&objects.lines);
             writer.add(METADATA_PATH.as_ref(), Content::Bytes(format!("{:#}", json!(metadata)).into()))?;
             writer.add(OBJECTS_PATH.as_ref(), Content::Bytes(objects.lines))?;
-            for (path, source) in data_dir.as_deref().map(leader_files).unwrap_or_default() {
-                writer.add(&path, Content::Disk(source))?;
+            for (path, content) in leader.as_deref().map(leader_files).unwrap_or_default() {
+                writer.add(&path, content)?;
             }
             let backup = writer.commit(&metadata.node, &description, tags)?;
             Ok(Stored { backup, gaps: metadata.gaps, stateful_sets, frozen })
@@ -96,9 +96,11 @@ impl Job {
     }
 }
 
-/// Returns the paths of the leader's own files, in the backup and on disk.
-fn leader_files(dir: &Path) -> Vec<(PathBuf, PathBuf)> {
-    let settings =
-        SETTINGS_FILES.into_iter().map(|name| (Path::new(SETTINGS_PATH).join(name), dir.join(name)));
-    settings.filter(|(_, source)| source.exists()).chain([(PKI_PATH.into(), dir.join("pki"))]).collect()
+/// Returns the leader's own files, which a disaster recovery needs.
+fn leader_files(cx: &Context) -> Vec<(PathBuf, Content)> {
+    let settings = Path::new(SETTINGS_PATH);
+    let dir = |name| Some((settings.join(name), Content::Disk(cx.data_dir.join(name).canonicalize().ok()?)));
+    let flags = (settings.join(SETTINGS_FILE), Content::Bytes((cx.settings)().into()));
+    let pki = (PKI_PATH.into(), Content::Disk(cx.data_dir.join("pki")));
+    CONFIG_DIRS.into_iter().filter_map(dir).chain([flags, pki]).collect()
 }

@@ -172,7 +172,7 @@ fn load_saved(instance: &Instance) -> Result<RawSettings> {
 }
 
 /// Redacts the credentials in a URL for logging.
-fn redact_credentials(value: &str) -> String {
+pub(super) fn redact_credentials(value: &str) -> String {
     match value.split_once("://") {
         Some((scheme, rest)) if rest.contains('@') => {
             format!("{scheme}://…@{}", rest.rsplit_once('@').map_or(rest, |(_, host)| host))

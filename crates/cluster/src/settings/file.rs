@@ -42,7 +42,7 @@ pub(super) fn read(path: &Path, names: &[String], unknown: UnknownSettings) -> R
         .with_context(|| format!("cannot use the settings in {}", path.display()))
 }
 
-fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSettings> {
+pub(super) fn parse(text: &str, names: &[String], unknown: UnknownSettings) -> Result<RawSettings> {
     // Accept a byte order mark and tab indentation, which editors produce and YAML rejects.
     let text = text.trim_start_matches('\u{feff}').replace('\t', "  ");
     let mut documents = apimachinery::yaml::parse(&text)?.into_iter().filter(|document| !document.is_null());

@@ -115,12 +115,14 @@ impl ControllerContext {
     }
 
     fn start(self, api: &ApiServer, instance: &Instance, host: String, group: &TaskGroup) {
+        let exported = instance.clone();
         let backups = backup_controller::Context::new(
             self.clients.clone(),
             Arc::clone(&self.informers),
             api.node_services(),
             instance.dir.clone(),
             host.clone(),
+            Box::new(move || cluster::settings::export(&exported)),
         );
         group.spawn(backup_controller::run(backups, group.stop.clone()));
         let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
