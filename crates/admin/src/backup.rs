@@ -1,10 +1,12 @@
 //! `stead backup`: creates and follows the objects that the leader's backup controller acts on. Only listing and
 //! disaster recovery read a repository from this process.
 
+mod access;
 pub(crate) mod cluster;
 mod create;
 mod flags;
 mod gaps;
+mod maintenance;
 mod output;
 mod password;
 mod registration;
@@ -16,10 +18,6 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use backup_controller::layout::{
-    BackupMetadata, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SPEC_FILE,
-    VOLUMES_PATH,
-};
 use tokio::runtime::Runtime;
 use volumes::VolumeSpec;
 
@@ -40,13 +38,11 @@ enum BackupCommand {
     /// Back up, prune and verify periodically; without options, list the schedules
     Schedule(schedule::Args),
     /// List backups
-    Ls {
-        #[command(flatten)]
-        repository: RepositoryArgs,
-        /// Output format
-        #[arg(short, long, value_name = "FORMAT", value_enum)]
-        output: Option<output::Format>,
-    },
+    Ls(maintenance::ListArgs),
+    /// Read all backups back and check them
+    Verify(RepositoryArgs),
+    /// Remove this cluster's old backups, and the data that no other backup uses
+    Prune(maintenance::PruneArgs),
     /// Restore part of a backup into the running cluster (--only), or all of it into a new data directory
     Restore {
         #[command(flatten)]
@@ -55,9 +51,8 @@ enum BackupCommand {
         backup: Option<String>,
         #[command(flatten)]
         selective: Box<selective::Flags>,
-        /// New name of the node (default: the hostname)
-        #[arg(long, value_name = "NAME")]
-        node_name: Option<String>,
+        #[command(flatten)]
+        nodes: restore::NodeFlags,
     },
 }
 
@@ -91,19 +86,14 @@ pub fn run(backup: &Backup, connection: &cli::Connection) -> Result<()> {
     match &backup.verb {
         BackupCommand::Create(args) => env.runtime.block_on(create::run(args, &env)),
         BackupCommand::Schedule(args) => env.runtime.block_on(schedule::run(args, &env)),
-        BackupCommand::Ls { repository, output } => {
-            let backups = repository.open(&env.runtime, &env.data_dir())?.list()?;
-            print!("{}", output::format_list(&backups, *output));
-            Ok(())
-        }
+        BackupCommand::Ls(args) => maintenance::list(args, &env),
+        BackupCommand::Verify(args) => maintenance::verify(args, &env),
+        BackupCommand::Prune(args) => maintenance::prune(args, &env),
         BackupCommand::Restore { repository, backup, selective, .. } if selective.is_selective() => {
             env.runtime.block_on(selective::run(selective, repository, backup.as_deref(), &env))
         }
-        BackupCommand::Restore { repository, backup, node_name, .. } => {
-            let data_dir = env.local_data_dir()?;
-            let opened = repository.open(&env.runtime, &data_dir)?;
-            let selected = opened.find(backup.as_deref())?;
-            restore::run(&data_dir, &opened, &selected, node_name.as_deref(), &env.runtime)
+        BackupCommand::Restore { repository, backup, nodes, .. } => {
+            restore::run(repository, backup.as_deref(), nodes, &env)
         }
     }
 }

@@ -203,7 +203,8 @@ impl Instance {
             Err(error) => Err(error),
         };
         let existing = existing.with_context(|| format!("cannot read {}", dir.display()))?;
-        if let Some(other) = existing.iter().find(|name| *name != BACKUP_PASSWORD && *name != "lost+found") {
+        let allowed = [BACKUP_PASSWORD, "lost+found", "certs.d", "seccomp"].map(OsString::from);
+        if let Some(other) = existing.iter().find(|name| !allowed.contains(name)) {
             bail!(
                 "{} is not empty (it contains {other:?}), and a restore never overwrites data: specify \
                  another directory with --data-dir, or move this one away once stead and its pods are \

@@ -113,8 +113,7 @@ impl Cluster {
     ) -> Result<T> {
         let name =
             format!("{}/{}", object["kind"].as_str().unwrap_or_default().to_lowercase(), object.name());
-        let (mut line, mut last_contact) =
-            (ProgressLine { printed_at: Instant::now(), is_shown: false }, Instant::now());
+        let (mut line, mut last_contact) = (ProgressLine::new(), Instant::now());
         loop {
             let mut observe = |current: Option<&Value>| {
                 last_contact = Instant::now();
@@ -180,13 +179,17 @@ pub(crate) fn path_of(object: &Value) -> Result<String> {
 }
 
 /// Progress on stderr. On a terminal it is one line, which is erased on drop.
-struct ProgressLine {
+pub(super) struct ProgressLine {
     printed_at: Instant,
     is_shown: bool,
 }
 
 impl ProgressLine {
-    fn show(&mut self, text: &str) {
+    pub(super) fn new() -> Self {
+        Self { printed_at: Instant::now(), is_shown: false }
+    }
+
+    pub(super) fn show(&mut self, text: &str) {
         let text = text.replace(char::is_control, " ");
         if std::io::stderr().is_terminal() {
             // Line wrapping is disabled for the text, so that it can be erased.

@@ -25,6 +25,14 @@ pub(super) struct RepositoryArgs {
 impl RepositoryArgs {
     /// Opens the repository from this process, without a cluster.
     pub(super) fn open(&self, runtime: &Runtime, data_dir: &Path) -> Result<Repository> {
+        Ok(self.open_with_password(runtime, data_dir)?.0)
+    }
+
+    pub(super) fn open_with_password(
+        &self,
+        runtime: &Runtime,
+        data_dir: &Path,
+    ) -> Result<(Repository, Password)> {
         let text = self
             .repository
             .as_deref()
@@ -33,7 +41,7 @@ impl RepositoryArgs {
         let password = Password::find(self.password_file.as_deref(), data_dir)?;
         let password =
             password.with_context(|| format!("{text} requires a password: {}", password::USAGE_HINT))?;
-        Ok(Repository::open(&location, password.text())?.own_only(OBJECTS_PATH))
+        Ok((Repository::open(&location, password.text())?.own_only(OBJECTS_PATH), password))
     }
 }
 

@@ -3,7 +3,8 @@
 use std::fmt::Write;
 
 use apimachinery::size::format_bytes;
-use backup::Backup;
+use planner::backup::maintenance::ListedBackup;
+use planner::backup::maintenance::expiry::UNKNOWN_CLUSTER;
 use serde_json::{Value, json};
 
 /// The output format for backups.
@@ -11,32 +12,41 @@ use serde_json::{Value, json};
 pub(super) enum Format {
     /// All fields, machine-readable
     Json,
+    /// The same fields as YAML
+    Yaml,
     /// Names only
     Name,
 }
 
+/// A backup, after the location of its repository.
+type Row = (String, ListedBackup);
+
 /// Formats a list of backups. Each line ends with a newline.
-pub(super) fn format_list(backups: &[Backup], format: Option<Format>) -> String {
+pub(super) fn format_list(rows: &[Row], format: Option<Format>) -> String {
+    let value = |(repository, backup): &Row| {
+        json!({
+            "id": backup.id, "time": backup.time, "node": backup.node, "contents": backup.contents,
+            "size": backup.size, "added": backup.added, "missing": backup.missing, "skipped": backup.skipped,
+            "repository": repository, "cluster": cluster(backup), "namespace": backup.namespace,
+        })
+    };
+    let values = || rows.iter().map(value).collect::<Value>();
     match format {
-        None => table(backups),
-        Some(Format::Name) => backups.iter().fold(String::new(), |out, backup| out + &backup.id + "\n"),
-        Some(Format::Json) => {
-            let value = |backup: &Backup| {
-                json!({
-                    "id": backup.id, "time": backup.started_at.to_string(), "node": backup.host, "contents": backup.description,
-                    "size": backup.size, "added": backup.added_bytes,
-                    "missing": backup.missing(), "skipped": backup.skipped(),
-                })
-            };
-            format!("{:#}\n", Value::from(backups.iter().map(value).collect::<Vec<_>>()))
-        }
+        None => table(rows),
+        Some(Format::Name) => rows.iter().fold(String::new(), |out, (_, backup)| out + &backup.id + "\n"),
+        Some(Format::Json) => format!("{:#}\n", values()),
+        Some(Format::Yaml) => apimachinery::yaml::to_string(&values()),
     }
 }
 
+fn cluster(backup: &ListedBackup) -> &str {
+    backup.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER)
+}
+
 /// Describes what a backup contains and what it lacks.
-fn contents(backup: &Backup) -> String {
-    let mut text = backup.description.clone();
-    for (names, label) in [(backup.missing(), "partial, missing"), (backup.skipped(), "skipped")] {
+fn contents(backup: &ListedBackup) -> String {
+    let mut text = backup.contents.clone();
+    for (names, label) in [(&backup.missing, "partial, missing"), (&backup.skipped, "skipped")] {
         if !names.is_empty() {
             let _ = write!(text, "; {label}: {}", names.join(", "));
         }
@@ -44,19 +54,29 @@ fn contents(backup: &Backup) -> String {
     text
 }
 
-fn table(backups: &[Backup]) -> String {
-    let line = |backup: &Backup| {
-        [
+fn table(rows: &[Row]) -> String {
+    let line = |(repository, backup): &Row| {
+        let time = apimachinery::time::parse(&backup.time).unwrap_or_default();
+        vec![
             backup.id.clone(),
-            backup.started_at.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
-            backup.host.clone(),
+            time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+            backup.node.clone(),
             format_bytes(backup.size),
-            format_bytes(backup.added_bytes),
+            format_bytes(backup.added),
+            repository.clone(),
+            cluster(backup).to_owned(),
             contents(backup),
         ]
     };
-    let header = ["BACKUP", "TIME", "NODE", "SIZE", "NEW", "CONTENTS"].map(str::to_owned);
-    let lines: Vec<_> = std::iter::once(header).chain(backups.iter().map(line)).collect();
+    let header = ["BACKUP", "TIME", "NODE", "SIZE", "NEW", "REPOSITORY", "CLUSTER", "CONTENTS"];
+    let mut lines: Vec<_> =
+        std::iter::once(header.map(str::to_owned).to_vec()).chain(rows.iter().map(line)).collect();
+    for (column, title) in header.into_iter().enumerate().rev() {
+        let is_uniform = lines[1..].windows(2).all(|pair| pair[0][column] == pair[1][column]);
+        if is_uniform && matches!(title, "REPOSITORY" | "CLUSTER") {
+            lines.iter_mut().for_each(|line| drop(line.remove(column)));
+        }
+    }
     let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
     let mut out = String::new();

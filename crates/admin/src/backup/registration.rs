@@ -193,7 +193,7 @@ impl Cluster {
 }
 
 /// Resolves a relative path, because the leader has another working directory.
-fn absolute_url(text: &str) -> Result<String> {
+pub(super) fn absolute_url(text: &str) -> Result<String> {
     Ok(if RepositoryLocation::is_folder(text)? {
         std::path::absolute(text)?.display().to_string()
     } else {

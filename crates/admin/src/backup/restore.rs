@@ -1,27 +1,30 @@
-//! `stead backup restore`: recreates the original host's data directory from a backup.
+//! `stead backup restore`: creates the data directory of a new cluster's first machine from a backup.
 
-use std::collections::BTreeMap;
+mod report;
+mod repository;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::meta::ObjectExt;
 use backup::{Backup, Contents, Repository};
-use cli::outln;
+use backup_controller::layout::{
+    BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
+    SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
+};
 use datadir::Instance;
 use futures::{StreamExt, TryStreamExt};
-use planner::relocation::Relocation;
+use planner::backup::recovery::{NodeChoice, Recovery};
+use planner::overlay::POD_CIDR;
 use registry::Catalogue;
 use serde_json::Value;
 use store::{Durability, Embedded, Encrypted, Expect, Store, Write};
-use tokio::runtime::Runtime;
-use volumes::{VolumeSpec, Volumes};
+use volumes::{Backing, VolumeSpec, Volumes};
 
-use super::gaps::{self, Gap, Kind};
-use super::{
-    BackupMetadata, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SPEC_FILE,
-    VOLUMES_PATH,
-};
+use self::report::Report;
+use self::repository::Source;
+use super::{Env, RepositoryArgs, gaps, registration};
 
 /// The offset added to the backup's revision, because clients may have seen later revisions on the original host (like
 /// `etcdutl snapshot restore --bump-revision`).
@@ -29,15 +32,37 @@ const REVISION_BUMP: u64 = 1_000_000_000;
 /// The maximum number of store writes in flight.
 const MAX_CONCURRENT_WRITES: usize = 256;
 
+/// The flags that choose the nodes of the new cluster.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct NodeFlags {
+    /// New name of the node (default: the hostname)
+    #[arg(long, value_name = "NAME", conflicts_with = "selective")]
+    node_name: Option<String>,
+    /// Restore each other node's volumes when a machine joins with its name (default: all volumes on this machine)
+    #[arg(long, conflicts_with = "selective")]
+    keep_nodes: bool,
+    /// Restore the volumes of node OLD on the machine named NEW, when it joins; can be repeated
+    #[arg(long, value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_mapping, conflicts_with = "selective")]
+    map_node: Vec<(String, String)>,
+}
+
+fn parse_mapping(text: &str) -> Result<(String, String), &'static str> {
+    let names = text.split_once('=').filter(|(_, new)| apimachinery::names::dns1123_subdomain(new).is_ok());
+    names.map(|(old, new)| (old.to_owned(), new.to_owned())).ok_or("write two node names, like db2=new-db2")
+}
+
 /// Restores a backup, either completely or not at all.
-pub(super) fn run(
-    data_dir: &Path,
-    repository: &Repository,
-    backup: &Backup,
-    node_name: Option<&str>,
-    runtime: &Runtime,
-) -> Result<()> {
-    let contents = repository.contents(backup)?;
+pub(super) fn run(args: &RepositoryArgs, id: Option<&str>, flags: &NodeFlags, env: &Env) -> Result<()> {
+    let location = args.repository.as_deref().context(
+        "specify --only KIND/NAME to restore into the running cluster, or a repository to restore a whole cluster from",
+    )?;
+    let data_dir = env.local_data_dir()?;
+    // The password is read only once, because its file may be a pipe.
+    let (repository, password) = args.open_with_password(&env.runtime, &data_dir)?;
+    let source = Source { url: registration::absolute_url(location)?, password: password.text().to_owned() };
+    let _repository_lock = repository.lock_for_reading()?;
+    let backup = select(&repository, id)?;
+    let contents = repository.contents(&backup)?;
     let metadata: BackupMetadata = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)
         .with_context(|| format!("backup {} was not made by stead", backup.id))?;
     if metadata.format != FORMAT_VERSION {
@@ -49,67 +74,152 @@ pub(super) fn run(
             metadata.version
         );
     }
-    let (instance, _lock) = Instance::begin_restore(data_dir)?;
-    let restored = restore_contents(&instance, &contents, &metadata, node_name, runtime);
-    let restored = restored.and_then(|counts| instance.end_restore().map(|()| counts));
-    let (volumes, objects, gaps) = match restored {
-        Ok(counts) => counts,
-        Err(error) => {
-            instance.purge().context("cannot remove the incomplete restore")?;
-            return Err(error.context("nothing was restored"));
-        }
-    };
-    outln!(
-        "{}backup {} is restored to {}, with {} and {objects} objects: start it with `{}`",
-        if gaps::is_partial(&gaps) { "partial " } else { "" },
-        backup.id,
-        instance.dir.display(),
-        super::format_volume_count(volumes),
-        instance.command("up")
-    );
-    if !gaps.is_empty() {
-        outln!("warning: this data is not in the backup and was not restored:{}", gaps::lines(&gaps));
+    let (instance, _lock) = Instance::begin_restore(&data_dir)?;
+    let restored =
+        restore_files(&instance, &contents, (&backup, &metadata), &source, flags).and_then(|report| {
+            env.runtime.block_on(populate_store(&instance, &report.recovered.objects, metadata.revision))?;
+            instance.end_restore().map(|()| report)
+        });
+    if restored.is_err() {
+        instance.purge().context("cannot remove the incomplete restore")?;
     }
+    restored.context("nothing was restored")?.print(&backup.id, &instance);
     Ok(())
 }
 
-fn restore_contents(
+fn select(repository: &Repository, id: Option<&str>) -> Result<Backup> {
+    let backup = repository.find(id)?;
+    let origin = backup.origin();
+    if let Some(namespace) = origin.namespace {
+        bail!(
+            "backup {} has only one namespace: start a cluster, then restore it with --only ns/{namespace}",
+            backup.id
+        );
+    }
+    if id.is_none() {
+        let all = repository.list()?;
+        if all.iter().filter_map(|other| other.origin().cluster).any(|other| Some(other) != origin.cluster) {
+            eprintln!(
+                "warning: several clusters use this repository; restoring {}, which node {} wrote",
+                backup.id, backup.host
+            );
+        }
+        if let Some(newer) =
+            all.iter().rfind(|other| !other.is_complete() && other.started_at > backup.started_at)
+        {
+            eprintln!("warning: backup {} is newer than {}, but partial", newer.id, backup.id);
+        }
+    }
+    Ok(backup)
+}
+
+/// Restores everything but the store, and returns its objects in the report.
+fn restore_files(
     instance: &Instance,
     contents: &Contents,
-    metadata: &BackupMetadata,
-    node_name: Option<&str>,
-    runtime: &Runtime,
-) -> Result<(usize, usize, Vec<Gap>)> {
-    let node = datadir::node_name(node_name, instance)?;
-    contents.restore(PKI_PATH.as_ref(), &instance.dir.join("pki"))?;
-    if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
-        contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
-    }
+    (backup, metadata): (&Backup, &BackupMetadata),
+    source: &Source,
+    flags: &NodeFlags,
+) -> Result<Report> {
+    let node = datadir::node_name(flags.node_name.as_deref(), instance)?;
     let lines = contents.read(OBJECTS_PATH.as_ref())?;
     let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
-    let stored = contents.list_dir(VOLUMES_PATH.as_ref())?;
-    // Computed again, because earlier releases recorded no gaps.
-    let gaps = gaps::find(&objects, &metadata.node, &stored.iter().map(String::as_str).collect());
-    if node != metadata.node && objects.iter().any(|object| is_core(object, "Node") && object.name() == node)
-    {
-        bail!(
-            "{node} is another node in this backup, which lacks its volumes: choose another name with --node-name"
-        );
+    let specs = volume_specs(contents)?;
+    let recovery = Recovery {
+        backup: backup.id.clone(),
+        leader: metadata.node.clone(),
+        is_single_node: backup.origin().cluster.is_none(),
+        volumes: specs.iter().map(|spec| (spec.name.clone(), data_path(instance, spec))).collect(),
+        gaps: metadata.gaps.clone(),
+        repository: source.name(&objects),
+        cluster: new_uid(),
+        nodes: NodeChoice {
+            local: node.clone(),
+            renamed: flags.map_node.iter().cloned().collect(),
+            keep: flags.keep_nodes,
+        },
+    };
+    let gaps = match recovery.is_single_node {
+        // The earliest releases recorded no gaps.
+        true => gaps::find(&objects, &metadata.node, &specs.iter().map(|spec| &*spec.name).collect()),
+        false => metadata.gaps.clone(),
+    };
+    let mut recovered = recovery.plan(objects).map_err(anyhow::Error::msg)?;
+    source.configure(&mut recovered.objects, &node, !recovered.awaited_nodes.is_empty())?;
+    recovered.objects.iter_mut().filter(|object| is_core(object, "Pod")).for_each(mark_unready);
+    recovered.objects.iter_mut().for_each(complete_metadata);
+
+    contents.restore(PKI_PATH.as_ref(), &instance.dir.join("pki"))?;
+    // A new etcd must not trust the old members.
+    let etcd_ca = instance.dir.join("pki/etcd");
+    if etcd_ca.exists() {
+        std::fs::remove_dir_all(&etcd_ca).with_context(|| format!("cannot remove {}", etcd_ca.display()))?;
     }
-    let mut data_paths = restore_volumes(instance, contents)?;
-    // Keep these PVCs, so that their pods wait. A StatefulSet would replace a dropped PVC with an empty one.
-    for gap in metadata.gaps.iter().filter(|gap| gap.kind == Kind::Missing && gap.node == metadata.node) {
-        let data_path = instance.dir.join("volumes").join(&gap.volume).join("data");
-        data_paths.insert(gap.volume.clone(), data_path.display().to_string());
+    if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
+        contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
     }
-    let mut objects = Relocation { from: &metadata.node, to: &node, volumes: &data_paths }.apply(objects);
-    objects.iter_mut().filter(|object| is_core(object, "Pod")).for_each(mark_unready);
-    runtime.block_on(populate_store(instance, &objects, metadata.revision))?;
-    if !metadata.node.is_empty() {
-        instance.save_node_name(&node)?;
+    restore_volumes(
+        instance,
+        contents,
+        specs.iter().filter(|spec| recovered.local_volumes.contains(&spec.name)),
+    )?;
+    save_identity(instance, &recovered.objects, &node)?;
+    let [applied, mut omitted] = restore_settings(instance, contents)?;
+    omitted.append(&mut recovered.floating_addresses);
+    omitted.sort();
+    omitted.dedup();
+    Ok(Report { flags: [applied, omitted], recovered, gaps })
+}
+
+/// Saves the node's name and address ranges. They come from the objects, which the backups of all releases have.
+fn save_identity(instance: &Instance, objects: &[Value], node: &str) -> Result<()> {
+    let find = |kind: &str, name: &str| {
+        objects.iter().find(|object| object["kind"] == kind && object.name() == name)
+    };
+    if let Some(object) = find("Node", node) {
+        instance.save_node_name(node)?;
+        if let Some(Ok(range)) =
+            object.annotation(POD_CIDR).or(object["spec"]["podCIDR"].as_str()).map(str::parse)
+        {
+            instance.save_pod_cidr(range)?;
+        }
     }
-    Ok((stored.len(), objects.len(), gaps))
+    let services = find("ServiceCIDR", "kubernetes")
+        .and_then(|object| object["spec"]["cidrs"][0].as_str()?.parse().ok());
+    services.map_or(Ok(()), |range| instance.save_service_cidr(range))
+}
+
+/// Returns the applied and the omitted flags.
+fn restore_settings(instance: &Instance, contents: &Contents) -> Result<[Vec<String>; 2]> {
+    let (base, mut flags) = (Path::new(SETTINGS_PATH), Default::default());
+    for name in contents.list_dir(base)? {
+        if name == SETTINGS_FILE {
+            flags =
+                cluster::settings::import(&String::from_utf8(contents.read(&base.join(name))?)?, instance)?;
+        } else if CONFIG_DIRS.contains(&name.as_str()) && !instance.dir.join(&name).exists() {
+            // The cleanup of an interrupted restore keeps these directories, so they must never be incomplete.
+            let staged = instance.dir.join("pki").join(&name);
+            contents.restore(&base.join(&name), &staged)?;
+            std::fs::rename(&staged, instance.dir.join(&name))?;
+        }
+    }
+    Ok(flags)
+}
+
+fn new_uid() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
+}
+
+/// Sets the fields that the API would, for an object that the restore has added.
+fn complete_metadata(object: &mut Value) {
+    if object.uid().is_empty() {
+        object["metadata"]["uid"] = new_uid().into();
+    }
+    if object["metadata"]["creationTimestamp"].is_null() {
+        object["metadata"]["creationTimestamp"] =
+            apimachinery::time::format_seconds(jiff::Timestamp::now()).into();
+    }
 }
 
 fn is_core(object: &Value, kind: &str) -> bool {
@@ -126,24 +236,42 @@ fn mark_unready(pod: &mut Value) {
     containers.into_iter().flatten().for_each(|container| container["ready"] = false.into());
 }
 
-/// Creates the volumes and restores their contents. Returns the data path of each.
-fn restore_volumes(instance: &Instance, contents: &Contents) -> Result<BTreeMap<String, String>> {
+fn volume_specs(contents: &Contents) -> Result<Vec<VolumeSpec>> {
+    let read = |name: String| {
+        let spec =
+            serde_json::from_slice(&contents.read(&Path::new(VOLUMES_PATH).join(&name).join(SPEC_FILE))?)?;
+        Ok(VolumeSpec { name, ..spec })
+    };
+    contents.list_dir(VOLUMES_PATH.as_ref())?.into_iter().map(read).collect()
+}
+
+/// Returns the path for a volume's PV. It only informs users: a node finds its volumes by name.
+fn data_path(instance: &Instance, spec: &VolumeSpec) -> String {
+    let data = match spec.backing {
+        Backing::Directory => "data",
+        Backing::Image if spec.is_device() => "image",
+        Backing::Image => "mount/data",
+    };
+    instance.dir.join("volumes").join(&spec.name).join(data).display().to_string()
+}
+
+/// Creates volumes and restores their contents.
+fn restore_volumes<'s>(
+    instance: &Instance,
+    contents: &Contents,
+    specs: impl Iterator<Item = &'s VolumeSpec>,
+) -> Result<()> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
-    let mut data_paths = BTreeMap::new();
-    for name in contents.list_dir(VOLUMES_PATH.as_ref())? {
-        let base = Path::new(VOLUMES_PATH).join(&name);
-        let spec: VolumeSpec = serde_json::from_slice(&contents.read(&base.join(SPEC_FILE))?)?;
-        let spec = VolumeSpec { name: name.clone(), ..spec };
-        super::print_progress("restoring", &spec);
-        let data_path = volumes.provision(&spec)?;
-        contents.restore(&base.join(if spec.is_device() { "image" } else { "data" }), &data_path)?;
+    for spec in specs {
+        super::print_progress("restoring", spec);
+        let from =
+            Path::new(VOLUMES_PATH).join(&spec.name).join(if spec.is_device() { "image" } else { "data" });
+        contents.restore(&from, &volumes.provision(spec)?)?;
         // Unmounting would not report write errors.
-        volumes.sync(&name)?;
-        data_paths.insert(name, data_path.display().to_string());
+        volumes.sync(&spec.name)?;
     }
     // This process leaves no mounts behind.
-    volumes.close_all()?;
-    Ok(data_paths)
+    Ok(volumes.close_all()?)
 }
 
 /// Creates the store file with these objects. Secrets are encrypted with a new key.

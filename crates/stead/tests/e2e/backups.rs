@@ -2,7 +2,9 @@
 
 mod bucket;
 mod custom;
+mod disaster;
 mod faults;
+mod maintenance;
 mod partial;
 mod schedules;
 mod selective;

@@ -176,6 +176,16 @@ impl Stead {
         this
     }
 
+    /// Like `start_prepared`, on a host and without any flags. Also returns the command's output.
+    pub(crate) fn start_prepared_on(host: &Arc<Host>, line: &str) -> (Self, String) {
+        let mut this = Self::connect(host, "");
+        std::fs::remove_dir_all(&this.dir).expect("removed");
+        let output = this.run(line);
+        this.subcommand = vec!["up".to_owned()];
+        this.up();
+        (this, output)
+    }
+
     /// Sets environment variables for subsequent commands.
     pub(crate) fn set_env(&mut self, variables: impl IntoIterator<Item = (&'static str, String)>) {
         self.env.extend(variables);

@@ -1,0 +1,70 @@
+//! Prints the result of a disaster recovery and the remaining steps.
+
+use cli::outln;
+use datadir::Instance;
+use planner::backup::gaps::{self, Gap};
+use planner::backup::recovery::Recovered;
+
+use crate::backup::format_volume_count;
+
+pub(super) struct Report {
+    pub(super) recovered: Recovered,
+    pub(super) gaps: Vec<Gap>,
+    /// The old flags that were applied, and those that were not.
+    pub(super) flags: [Vec<String>; 2],
+}
+
+impl Report {
+    pub(super) fn print(&self, backup: &str, instance: &Instance) {
+        let Self { recovered, gaps, flags: [applied, omitted] } = self;
+        outln!(
+            "{}backup {backup} is restored to {}, with {} and {} objects: start it with `{}`",
+            if gaps::is_partial(gaps) { "partial " } else { "" },
+            instance.dir.display(),
+            format_volume_count(recovered.local_volumes.len()),
+            recovered.objects.len(),
+            instance.command("up")
+        );
+        for (label, items, separator) in [
+            ("saved flags", applied, " "),
+            ("old flags to add if they fit this machine and the original is gone", omitted, " "),
+            ("merged nodes (--keep-nodes restores onto several machines)", &recovered.merged_nodes, ", "),
+            (
+                "workloads whose node selection or anti-affinity was adapted",
+                &recovered.adapted_workloads,
+                ", ",
+            ),
+            ("local PVs whose data is now in the data directory", &recovered.adopted_volumes, ", "),
+        ] {
+            if !items.is_empty() {
+                outln!("{label}: {}", items.join(separator));
+            }
+        }
+        self.print_joins(instance);
+        if !recovered.suspended_schedules.is_empty() {
+            outln!("the backup schedules are suspended; unless this is a rehearsal, resume them:");
+        }
+        for (namespace, name) in recovered.suspended_schedules.iter().filter_map(|key| key.split_once('/')) {
+            let patch = r#"--type merge -p '{"spec":{"suspend":false}}'"#;
+            outln!("  {} backupschedule {name} -n {namespace} {patch}", instance.command("patch"));
+        }
+        if !gaps.is_empty() {
+            outln!("warning: this data is not in the backup and was not restored:{}", gaps::lines(gaps));
+        }
+    }
+
+    fn print_joins(&self, instance: &Instance) {
+        let Recovered { awaited_nodes, servers, .. } = &self.recovered;
+        if awaited_nodes.keys().any(|node| servers.contains(node)) {
+            outln!("before other servers join, run `{} etcd`", instance.command("store move"));
+        }
+        for (node, volumes) in awaited_nodes {
+            outln!(
+                "node {node} ({}) is restored when it joins: run the command from `{}` there, with --node-name {node}{}",
+                format_volume_count(volumes.len()),
+                instance.command("node token"),
+                if servers.contains(node) { " --control-plane" } else { "" },
+            );
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Restores a three-node cluster from its repository and password alone.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::OffsiteStorage;
+use super::maintenance::restic;
+use crate::harness::{Hosts, Stead, poll, until};
+
+/// One pod on each node.
+const SET: &str = r#"
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  replicas: 3
+  podManagementPolicy: Parallel
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: db}}}
+      containers:
+      - {name: db, image: busybox, command: [sleep, infinity], volumeMounts: [{name: data, mountPath: /data}]}
+  volumeClaimTemplates:
+  - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+"#;
+
+/// A pod on node c with a `local` PV at PATH and an excluded PVC.
+const PINNED: &str = "
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk}, spec: {storageClassName: manual,
+  capacity: {storage: 1Mi}, accessModes: [ReadWriteOnce], local: {path: PATH}, nodeAffinity: {required: {
+  nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [c]}]}]}}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: manual}, spec: {storageClassName: manual,
+  accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: cache, annotations: {
+  stead.dev/exclude-from-backup: 'true'}}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
+---
+{apiVersion: v1, kind: Pod, metadata: {name: pinned}, spec: {terminationGracePeriodSeconds: 0,
+  nodeSelector: {kubernetes.io/hostname: c, disk: fast},
+  containers: [{name: main, image: busybox, command: [sleep, infinity],
+    volumeMounts: [{name: data, mountPath: /data}, {name: cache, mountPath: /cache}]}],
+  volumes: [{name: data, persistentVolumeClaim: {claimName: manual}},
+    {name: cache, persistentVolumeClaim: {claimName: cache}}]}}
+";
+const PODS: [&str; 4] = ["db-0", "db-1", "db-2", "pinned"];
+
+#[test]
+fn three_nodes_are_restored_onto_one_and_onto_three() {
+    let offsite = OffsiteStorage::new();
+    let nodes = back_up_and_lose_cluster(&offsite);
+    let id = restore_onto_one(&offsite);
+    restore_onto_three(offsite, &id, &nodes);
+}
+
+/// Backs up two servers and a worker twice, and returns the nodes of the pods.
+fn back_up_and_lose_cluster(offsite: &OffsiteStorage) -> String {
+    let (hosts, settings, disk) = (Hosts::new(3), offsite.path("stead.yaml"), offsite.path("disk"));
+    fs::write(&settings, "links: vxlan\nnode-ip: 10.0.0.1\n").expect("a file");
+    fs::create_dir(&disk).expect("a directory");
+    let a = hosts.up(
+        0,
+        &["busybox"],
+        &["--service-cidr=10.77.0.0/24", &format!("--config={}", settings.display())],
+    );
+    a.run("store move etcd");
+    let token = a.run("node token");
+    let _b = hosts.join(1, &format!("{token} --control-plane"), &["busybox"], &[]);
+    let _c = hosts.join(2, &token, &["busybox"], &[]);
+    a.run("label node c disk=fast");
+    a.apply(&format!("{SET}---{}", PINNED.replace("PATH", &json!(disk).to_string())));
+    for pod in PODS {
+        a.wait_for_pod_ready(pod);
+        a.shell(pod, "hostname > /data/row");
+    }
+    a.shell("pinned", "touch /cache/stale");
+    a.run(&offsite.backup_command("create", "--init"));
+    a.run("backup schedule --cron '0 0 29 2 *' --keep-last 1");
+    a.run("backup create");
+    fs::remove_file(disk.join("row")).expect("removed");
+    a.field("pods", ".items[*].spec.nodeName")
+}
+
+fn assert_data_is_restored(stead: &Stead) {
+    for pod in PODS {
+        stead.wait_for_pod_ready(pod);
+        assert_eq!(stead.shell(pod, "cat /data/row").trim(), pod);
+    }
+    assert_eq!(stead.shell("pinned", "ls /cache"), "");
+    assert_eq!(stead.field("svc/kubernetes", ".spec.clusterIP"), "10.77.0.1");
+    assert_eq!(stead.run("get controllerrevisions -o name").lines().count(), 1, "no rollout starts");
+}
+
+/// Returns the ID of the original cluster's last backup.
+fn restore_onto_one(offsite: &OffsiteStorage) -> String {
+    let hosts = Hosts::new(2);
+    let (stead, output) =
+        Stead::start_prepared_on(&hosts.share(1), &offsite.backup_command("restore", "--node-name one"));
+    for text in
+        ["with 4 volumes", "--links=vxlan", "--listen=10.0.0.2:6443", "gone: --node-ip", "are suspended"]
+    {
+        assert!(output.contains(text), "{text}: {output}");
+    }
+    assert_data_is_restored(&stead);
+    assert_eq!(stead.run("get nodes -o name"), "node/one\n");
+    let explanation = stead.run("why sts/db");
+    assert!(explanation.contains("is suspended because it was restored"), "{explanation}");
+
+    // The copy prunes its own backups, and the original's only on request.
+    let original = offsite.list(&stead);
+    stead.run("backup create");
+    stead.run("backup create");
+    let output = stead.run("backup prune --keep-last 1");
+    assert!(output.contains("removed 1 backup ") && output.contains("ignored 2 backups"), "{output}");
+    assert_eq!(offsite.list(&stead)[..2], original);
+    stead.run(&format!("backup prune --keep-last 1 --cluster-id {}", original[0]["cluster"]));
+    assert_eq!(offsite.list(&stead)[0], original[1]);
+    original[1]["id"].as_str().expect("an ID").to_owned()
+}
+
+fn restore_onto_three(mut offsite: OffsiteStorage, id: &str, old_nodes: &str) {
+    let moved = offsite.path("another disk");
+    fs::rename(&offsite.repository, &moved).expect("moved");
+    offsite.repository = moved.display().to_string();
+    let hosts = Hosts::new(3);
+    let restore = offsite.backup_command("restore", &format!("{id} --keep-nodes --map-node c=new"));
+    let (mut a, output) = Stead::start_prepared_on(&hosts.share(0), &restore);
+    assert!(
+        output.contains("--node-name b --control-plane") && output.contains("node new (2 volumes)"),
+        "{output}"
+    );
+    poll(|| match a.run("why pod/pinned") {
+        text if text.contains("no machine has joined as node new") => Ok(()),
+        text => Err(text),
+    });
+    a.kill();
+    a.up();
+    let old_uid = a.field("node/new", ".metadata.uid");
+    a.run("store move etcd");
+    let token = a.run("node token");
+    let _b = hosts.join(1, &format!("{token} --control-plane"), &[], &[]);
+
+    // The pod waits for as long as its volume cannot be restored.
+    fs::rename(moved.join("config"), offsite.path("config")).expect("moved");
+    let _c = hosts.join(2, &token, &[], &["--node-name=new"]);
+    until("the recovery reports its error", || a.run("why pod/pinned").contains("there are no backups"));
+    assert_eq!(a.field("pod/pinned", ".spec.nodeName"), "");
+    fs::rename(offsite.path("config"), moved.join("config")).expect("moved");
+
+    assert_data_is_restored(&a);
+    assert_eq!(a.field("pods", ".items[*].spec.nodeName"), old_nodes.replace('c', "new"));
+    assert_ne!(a.field("node/new", ".metadata.uid"), old_uid, "the old machine's certificate is revoked");
+    a.wait("delete", "backuprepository/stead-recovery-source");
+    restic(&offsite, &["check", "--read-data"]);
+}
