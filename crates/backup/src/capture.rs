@@ -34,6 +34,8 @@ const LARGE_FILE_BYTES: u64 = 32 << 20;
 const MAX_REFLINKS: usize = 256;
 /// A freeze is postponed if it would have to copy more than this without comparing.
 const MAX_UNTRACKED_BYTES: u64 = 128 << 20;
+/// Each chunk and block takes memory, and a container can create a sparse file of almost any size.
+const MAX_TRACKED_BYTES: u64 = 16 << 40;
 
 /// The destination of a capture.
 pub(crate) trait BlobStore: Sync {
@@ -81,9 +83,9 @@ impl FileState {
         self.blocks.as_ref().map_or(0, BlockMap::size)
     }
 
-    /// Returns whether most of the file is new, so that it is better stored than staged.
-    fn needs_upload(&self) -> bool {
-        self.blocks.is_none() || self.version.size / 2 > self.tracked_bytes()
+    /// Returns the number of bytes that [`Capture::copy_file`] stores.
+    fn upload_bytes(&self) -> u64 {
+        if self.blocks.is_none() { self.version.size } else { 0 }
     }
 }
 
@@ -110,7 +112,7 @@ impl Capture {
     pub(crate) fn store_unused(path: &Path, pipeline: &Pipeline<'_>) -> Result<Captured, Error> {
         let mut capture = Self::open(path)?;
         let listing = capture.root.scan(false)?;
-        let mut jobs = capture.take_changed(&listing);
+        let mut jobs = capture.take_changed(&listing)?;
         pipeline.progress.add_total(capture.tracked_bytes);
         run_jobs(&mut jobs, MAX_THREADS, |listed, state, threads| {
             let file = capture.open_file(listed, state)?;
@@ -139,18 +141,18 @@ impl Capture {
     pub(crate) fn copy_live(&mut self, pipeline: &Pipeline<'_>, stage: &Stage) -> Result<u64, Error> {
         self.frozen = None;
         let listing = self.root.scan(true)?;
-        let mut jobs = self.take_changed(&listing);
+        let mut jobs = self.take_changed(&listing)?;
         let settled = self.root.settle(&jobs.iter().map(|(listed, _)| *listed).collect::<Vec<_>>())?;
         for ((_, state), is_settled) in jobs.iter_mut().zip(settled) {
             state.is_settled = is_settled;
-            pipeline.progress.add_total(if state.needs_upload() { state.version.size } else { 0 });
+            pipeline.progress.add_total(state.upload_bytes());
         }
         let changed = AtomicU64::new(0);
         run_jobs(&mut jobs, MAX_THREADS, |listed, state, threads| {
             let file = match self.open_file(listed, state) {
                 Err(Error::Changes(changes::Error::Replaced(_))) => {
                     state.is_settled = false;
-                    pipeline.progress.add_done(if state.needs_upload() { state.version.size } else { 0 });
+                    pipeline.progress.add_done(state.upload_bytes());
                     return Ok(());
                 }
                 file => file?,
@@ -175,7 +177,7 @@ impl Capture {
     ) -> Result<bool, Error> {
         self.frozen = None;
         let listing = self.root.scan(false)?;
-        let mut jobs = self.take_changed(&listing);
+        let mut jobs = self.take_changed(&listing)?;
         for (listed, state) in
             jobs.iter_mut().filter(|(_, state)| self.wants_reflink(state)).take(MAX_REFLINKS)
         {
@@ -212,7 +214,7 @@ impl Capture {
         let mut jobs: Vec<Job<'_>> = jobs.collect();
         run_jobs(&mut jobs, MAX_THREADS, |_, state, threads| {
             if let Some(file) = state.reflink.take() {
-                pipeline.progress.add_total(if state.needs_upload() { file.size } else { 0 });
+                pipeline.progress.add_total(state.upload_bytes());
                 self.copy_file(&file, state, pipeline, stage, threads)?;
             }
             state
@@ -225,7 +227,7 @@ impl Capture {
     }
 
     /// Returns the files that may have changed since they were read, each once and with its new version.
-    fn take_changed<'l>(&mut self, listing: &'l Listing) -> Vec<Job<'l>> {
+    fn take_changed<'l>(&mut self, listing: &'l Listing) -> Result<Vec<Job<'l>>, Error> {
         let (mut jobs, mut taken) = (Vec::new(), HashSet::new());
         for listed in listing.files() {
             let (key, version) = (listed.entry.key, listed.entry.version);
@@ -234,14 +236,20 @@ impl Capture {
             {
                 continue;
             }
-            let tracked = self.files.remove(&key).filter(|state| state.blocks.is_some());
+            // A file that is mostly new starts again: it is better stored than staged, and may need larger blocks.
+            let tracked = self.files.remove(&key).filter(|state| state.tracked_bytes() > version.size / 2);
             let mut state = tracked.unwrap_or_else(|| FileState::new(version));
             (state.version, state.is_settled, state.reflink) = (version, false, None);
             self.tracked_bytes =
                 self.tracked_bytes.saturating_add(version.size.saturating_sub(state.tracked_bytes()));
             jobs.push((listed, state));
         }
-        jobs
+        if self.tracked_bytes > MAX_TRACKED_BYTES {
+            return Err(Error::Source(
+                "its changed files exceed the limit of 16Ti, counting their holes".to_owned(),
+            ));
+        }
+        Ok(jobs)
     }
 
     fn put_back(&mut self, jobs: Vec<Job<'_>>) {
@@ -269,9 +277,7 @@ impl Capture {
         stage: &Stage,
         threads: usize,
     ) -> Result<u64, Error> {
-        if !state.needs_upload()
-            && let Some(blocks) = &mut state.blocks
-        {
+        if let Some(blocks) = &mut state.blocks {
             return blocks.update(file, stage, threads, pipeline.checkpoint);
         }
         let blocks = state.blocks.insert(BlockMap::new(self.tracked_bytes));

@@ -26,6 +26,7 @@ thread_local! {
 #[derive(Debug)]
 pub struct BlockMap {
     block_bytes: usize,
+    base_size: u64,
     size: u64,
     /// The fingerprint of each block as it was last read.
     fingerprints: Vec<u64>,
@@ -44,7 +45,13 @@ impl BlockMap {
     pub fn new(total_bytes: u64) -> Self {
         let block_bytes =
             (total_bytes / MAX_BLOCKS).next_power_of_two().clamp(MIN_BLOCK_BYTES, SEGMENT_BYTES as u64);
-        Self { block_bytes: block_bytes as usize, size: 0, fingerprints: Vec::new(), staged: BTreeMap::new() }
+        Self {
+            block_bytes: block_bytes as usize,
+            base_size: 0,
+            size: 0,
+            fingerprints: Vec::new(),
+            staged: BTreeMap::new(),
+        }
     }
 
     /// Returns the size of the file when it was last read.
@@ -55,7 +62,8 @@ impl BlockMap {
     /// Appends to the base. All segments but the last must have [`SEGMENT_BYTES`].
     pub fn extend_base(&mut self, segment: &[u8]) {
         self.fingerprints.extend(segment.chunks(self.block_bytes).map(fingerprint));
-        self.size += segment.len() as u64;
+        self.base_size += segment.len() as u64;
+        self.size = self.base_size;
     }
 
     /// Reads the file and stages the blocks that have changed. Returns their total size. `checkpoint` is called
@@ -88,7 +96,8 @@ impl BlockMap {
                 for ((block, known), offset) in blocks.zip(known).zip((start..).step_by(block_bytes)) {
                     let current =
                         if has_data || block.len() < block_bytes { fingerprint(block) } else { hole };
-                    if std::mem::replace(known, current) != current {
+                    let is_new_hole = !has_data && *known == UNKNOWN && offset >= self.base_size;
+                    if std::mem::replace(known, current) != current && !is_new_hole {
                         let previous = staged().remove(&offset);
                         let slot = stage.write(block, previous.as_ref())?;
                         staged().insert(offset, slot);
@@ -108,7 +117,7 @@ impl BlockMap {
             .sum()
     }
 
-    /// Copies the staged blocks over `buffer`, which has the base's bytes at `offset`.
+    /// Copies the staged blocks over `buffer`, which has the base's bytes at `offset`, and zeros beyond the base.
     ///
     /// # Errors
     ///

@@ -95,6 +95,15 @@ fn full_disk_fails_only_large_changes_and_restores() {
 }
 
 #[test]
+fn huge_sparse_file_fails_its_volume() {
+    let fixture = Fixture::new("tmpfs");
+    let mut run = fixture.begin();
+    fixture.create("sparse", b"").set_len(1 << 60).unwrap();
+    run.session.copy_frozen(false).unwrap();
+    assert!(run.session.finish().unwrap().remove(0).unwrap_err().contains("limit of 16Ti"));
+}
+
+#[test]
 fn failed_upload_prevents_the_commit() {
     let fixture = Fixture::new("tmpfs");
     fixture.create("file", &noise(1 << 20));
