@@ -31,9 +31,10 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     // Build them separately, or feature unification would add the benchmark's features to stead.
     shipped::build(&compiler, profile.as_deref(), |build| runner.run(build))?;
     let mut bench = bench_command(&runner)?;
-    images::ensure(&["busybox:latest"], &root().join("target/images"))?;
+    images::ensure(&["busybox:latest", "postgres:17"], &root().join("target/images"))?;
     let etcd = ("etcd", "etcd-server", "the etcd backend is benchmarked, too");
-    bench.env("PATH", setup::path_with(&[etcd], &root().join("target/tools"))?);
+    let restic = ("restic", "restic", "backups are compared with its own");
+    bench.env("PATH", setup::path_with(&[etcd, restic], &root().join("target/tools"))?);
     runner.run(bench.args(&args.flags))
 }
 

@@ -7,6 +7,7 @@
 //! **Only user-visible behavior is measured**, and each result's name states what it includes.
 
 mod api;
+mod backup;
 mod daemon;
 mod disk;
 mod fake_nodes;
@@ -51,7 +52,7 @@ struct Args {
     /// The binary to measure
     #[arg(long, value_name = "PATH", default_value = "target/stead")]
     stead: PathBuf,
-    /// Directory containing busybox.tar
+    /// Directory containing busybox.tar and postgres.tar
     #[arg(long, value_name = "DIR", default_value = "target/images")]
     images: PathBuf,
     /// Directory for temporary instance data; removed afterwards
@@ -60,13 +61,15 @@ struct Args {
     /// Number of runs per measurement
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
-    /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd and machines
-    /// parts
+    /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines
+    /// and backup parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
     #[arg(long, value_name = "N", default_value_t = 1000)]
     jobs: usize,
+    #[command(flatten)]
+    backup: backup::Sizes,
     /// Run only these parts (default: all)
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<Part>,
@@ -99,12 +102,14 @@ enum Part {
     Crowd,
     /// An etcd store, a hundred nodes, and cross-node pod traffic
     Machines,
+    /// Backups and restores, compared with restic
+    Backup,
 }
 
 impl Args {
     fn is_selected(&self, part: Part) -> bool {
         match self.only.as_slice() {
-            [] => !(self.quick && matches!(part, Part::Crowd | Part::Jobs | Part::Machines | Part::Node)),
+            [] => !(self.quick && matches!(part, Part::Backup | Part::Crowd | Part::Jobs | Part::Machines | Part::Node)),
             only => only.contains(&part),
         }
     }
@@ -165,6 +170,7 @@ async fn run(args: &Args) -> Result<()> {
     if args.is_selected(Part::Machines) {
         multi_node::measure(&paths, args.runs, &mut report).await?;
     }
+    if args.is_selected(Part::Backup) { backup::measure(&paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?; }
     let text = if args.json {
         report.json()?
             + "

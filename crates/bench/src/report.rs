@@ -11,6 +11,7 @@ pub(crate) enum Unit {
     Megabytes,
     PercentOfCore,
     PerSecond,
+    Ratio,
     Gigabits,
     MegabytesPerSecond,
 }
@@ -23,7 +24,8 @@ impl Unit {
             Self::Megabytes => "MB",
             Self::PercentOfCore => "%",
             Self::PerSecond => "/s",
-            Self::Gigabits => "Gbit/s",
+            Self::Ratio => "×",
+Self::Gigabits => "Gbit/s",
             Self::MegabytesPerSecond => "MB/s",
         }
     }

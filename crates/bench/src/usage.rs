@@ -60,8 +60,20 @@ pub(crate) fn pss_megabytes(pid: u32) -> Result<f64> {
 
 /// One line of /proc/PID/smaps_rollup, in MB.
 pub(crate) fn smaps_rollup(pid: u32, line: &str) -> Result<f64> {
-    let path = format!("/proc/{pid}/smaps_rollup");
-    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    megabytes(&format!("/proc/{pid}/smaps_rollup"), line)
+}
+
+/// Returns the largest resident set size since [`reset_peak_memory`], in MB.
+pub(crate) fn peak_megabytes(pid: u32) -> Result<f64> {
+    megabytes(&format!("/proc/{pid}/status"), "VmHWM:")
+}
+
+pub(crate) fn reset_peak_memory(pid: u32) -> Result<()> {
+    Ok(fs::write(format!("/proc/{pid}/clear_refs"), "5")?)
+}
+
+fn megabytes(path: &str, line: &str) -> Result<f64> {
+    let text = fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
     let kib = text.lines().find_map(|l| l.strip_prefix(line)).and_then(|rest| rest.split_whitespace().next());
     let kib: f64 = kib.and_then(|n| n.parse().ok()).with_context(|| format!("{path} has no {line}"))?;
     Ok(kib * 1024.0 / 1e6)
