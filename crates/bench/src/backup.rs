@@ -28,7 +28,13 @@ pub(crate) struct Sizes {
     small_files: usize,
 }
 
-pub(crate) async fn measure(paths: &BenchPaths, images: &Path, sizes: &Sizes, runs: u32, report: &mut Report) -> Result<()> {
+pub(crate) async fn measure(
+    paths: &BenchPaths,
+    images: &Path,
+    sizes: &Sizes,
+    runs: u32,
+    report: &mut Report,
+) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "backup")?;
     daemon.run_cli(&["image", "import", &images.join("postgres.tar").to_string_lossy()])?;
     daemon.start(&[]).await?;
@@ -88,10 +94,18 @@ impl DataSet<'_> {
         self.stead(&["create", "namespace", self.namespace])?;
         self.stead(&["apply", "-f", &self.path("set.json")])?;
         self.stead(&["wait", "--for=condition=Available", "sts/db"])?;
-self.volume(self.namespace) }
+        self.volume(self.namespace)
+    }
 
-fn volume(&self, namespace: &str) -> Result<PathBuf> {
- let volume = self.daemon.run_cli(&["-n", namespace, "get", "pvc/data-db-0", "-o", "jsonpath={.spec.volumeName}"])?;
+    fn volume(&self, namespace: &str) -> Result<PathBuf> {
+        let volume = self.daemon.run_cli(&[
+            "-n",
+            namespace,
+            "get",
+            "pvc/data-db-0",
+            "-o",
+            "jsonpath={.spec.volumeName}",
+        ])?;
         Ok(disk::volume_dir(self.daemon.dir(), &volume))
     }
 
@@ -111,11 +125,15 @@ fn volume(&self, namespace: &str) -> Result<PathBuf> {
             usage::reset_peak_memory(self.daemon.pid()?)?;
             let ours = seconds(|| self.backup(&name, stead)).await?;
             let theirs = seconds(|| self.restic(restic)).await?;
-            self.record(report, operation, [
-                ("stead", Unit::Seconds, Goal::NONE, ours),
-                ("restic", Unit::Seconds, Goal::NONE, theirs),
-                ("stead / restic", Unit::Ratio, Goal::target(goal), ours / theirs),
-            ])?;
+            self.record(
+                report,
+                operation,
+                [
+                    ("stead", Unit::Seconds, Goal::NONE, ours),
+                    ("restic", Unit::Seconds, Goal::NONE, theirs),
+                    ("stead / restic", Unit::Ratio, Goal::target(goal), ours / theirs),
+                ],
+            )?;
         }
         // Otherwise the copy would stay in the trash.
         fs::remove_dir_all(self.volume(&name)?)?;
@@ -134,15 +152,25 @@ fn volume(&self, namespace: &str) -> Result<PathBuf> {
         let (before, _) = self.throughput(alone()).await?;
         usage::reset_peak_memory(self.daemon.pid()?)?;
         self.stead(&["delete", "backups.stead.dev", "--all"])?;
-        let (during, seconds) = self.throughput(async { self.backup(&format!("{}-1", self.namespace), &["create"]) }).await?;
+        let (during, seconds) =
+            self.throughput(async { self.backup(&format!("{}-1", self.namespace), &["create"]) }).await?;
         let (after, _) = self.throughput(alone()).await?;
         ensure!(after > 1.0, "pgbench has stopped");
-        let frozen = self.stead(&["get", "backups.stead.dev", "-o", "jsonpath={.items[0].status.frozenMilliseconds}"])?;
-        self.record(report, "under pgbench", [
-            ("backup", Unit::Seconds, Goal::NONE, seconds),
-            ("frozen", Unit::Milliseconds, Goal::target(1000.0), frozen.parse()?),
-            ("throughput kept", Unit::Ratio, Goal::target(0.8), during / f64::midpoint(before, after)),
+        let frozen = self.stead(&[
+            "get",
+            "backups.stead.dev",
+            "-o",
+            "jsonpath={.items[0].status.frozenMilliseconds}",
         ])?;
+        self.record(
+            report,
+            "under pgbench",
+            [
+                ("backup", Unit::Seconds, Goal::NONE, seconds),
+                ("frozen", Unit::Milliseconds, Goal::target(1000.0), frozen.parse()?),
+                ("throughput kept", Unit::Ratio, Goal::target(0.8), during / f64::midpoint(before, after)),
+            ],
+        )?;
         self.stead(&["delete", "namespace", self.namespace]).map(drop)
     }
 
@@ -155,8 +183,18 @@ fn volume(&self, namespace: &str) -> Result<PathBuf> {
         Ok(((last - first) / seconds, seconds))
     }
 
-    fn record(&self, report: &mut Report, operation: &str, values: [(&str, Unit, Goal, f64); 3]) -> Result<()> {
-        let memory = ("stead's peak memory", Unit::Megabytes, Goal::target(200.0), usage::peak_megabytes(self.daemon.pid()?)?);
+    fn record(
+        &self,
+        report: &mut Report,
+        operation: &str,
+        values: [(&str, Unit, Goal, f64); 3],
+    ) -> Result<()> {
+        let memory = (
+            "stead's peak memory",
+            Unit::Megabytes,
+            Goal::target(200.0),
+            usage::peak_megabytes(self.daemon.pid()?)?,
+        );
         for (what, unit, goal, value) in values.into_iter().chain([memory]) {
             let row = report.row(format!("{}, {operation}: {what}", self.label), unit, goal);
             report.add(row, value);
@@ -177,7 +215,11 @@ fn volume(&self, namespace: &str) -> Result<PathBuf> {
     }
 
     fn backup(&self, repository: &str, args: &[&str]) -> Result<()> {
-        self.stead(&[&["backup"], args, &["--password-file", &self.path("password"), &self.path(repository)]].concat()).map(drop)
+        self.stead(
+            &[&["backup"], args, &["--password-file", &self.path("password"), &self.path(repository)]]
+                .concat(),
+        )
+        .map(drop)
     }
 
     fn restic(&self, args: &[&str]) -> Result<()> {

@@ -109,7 +109,10 @@ enum Part {
 impl Args {
     fn is_selected(&self, part: Part) -> bool {
         match self.only.as_slice() {
-            [] => !(self.quick && matches!(part, Part::Backup | Part::Crowd | Part::Jobs | Part::Machines | Part::Node)),
+            [] => {
+                !(self.quick
+                    && matches!(part, Part::Backup | Part::Crowd | Part::Jobs | Part::Machines | Part::Node))
+            }
             only => only.contains(&part),
         }
     }
@@ -170,7 +173,9 @@ async fn run(args: &Args) -> Result<()> {
     if args.is_selected(Part::Machines) {
         multi_node::measure(&paths, args.runs, &mut report).await?;
     }
-    if args.is_selected(Part::Backup) { backup::measure(&paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?; }
+    if args.is_selected(Part::Backup) {
+        backup::measure(&paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?;
+    }
     let text = if args.json {
         report.json()?
             + "

@@ -25,7 +25,7 @@ impl Unit {
             Self::PercentOfCore => "%",
             Self::PerSecond => "/s",
             Self::Ratio => "×",
-Self::Gigabits => "Gbit/s",
+            Self::Gigabits => "Gbit/s",
             Self::MegabytesPerSecond => "MB/s",
         }
     }

@@ -1,6 +1,7 @@
 //! Tests restoring a whole cluster after the loss of its host.
 
 mod bucket;
+mod capture;
 mod custom;
 mod disaster;
 mod faults;
