@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use super::{Mac, NetworkError, POD_MAC};
 
 /// Returns the first six characters of the instance ID, which is all that fits into interface names.
-pub(super) fn instance_tag(instance: &str) -> Result<String, NetworkError> {
+pub(crate) fn instance_tag(instance: &str) -> Result<String, NetworkError> {
     match instance.get(..6) {
         Some(tag) if tag.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Ok(tag.to_owned()),
         _ => Err(NetworkError::Instance { instance: instance.to_owned() }),

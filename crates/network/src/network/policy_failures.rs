@@ -1,9 +1,11 @@
 //! Tests of policies that cannot be programmed.
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::common::{Namespace, config, in_host_namespace, ip};
 use crate::netlink::nft::{commit, set_owner};
-use crate::{AllowRule, DirectionRules, Peer, Policy, Port};
+use crate::{AllowRule, DirectionRules, Peer, PodRef, PodRules, Policy, Port};
 
 /// Returns a policy that allows `count` ports, starting at `first`.
 fn policy(name: &str, first: u16, count: u16) -> Arc<Policy> {

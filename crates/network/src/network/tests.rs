@@ -1,8 +1,10 @@
 //! Tests that the kernel's rules match the desired rules, even after external changes.
 
+use rustix::io::Errno;
+
 use super::*;
 use crate::common::{config, in_host_namespace};
-use crate::services;
+use crate::services::{self, Frontend, ServiceRule};
 
 fn open(dir: &std::path::Path) -> Arc<Network> {
     Network::open(&config(dir, "10.42.0.0/24")).unwrap()
