@@ -93,6 +93,11 @@ impl Table {
     pub(crate) fn for_policies(bridge: &str) -> Table {
         Table { family: NFPROTO_IPV4, name: format!("{bridge}-policies") }
     }
+
+    /// Returns the separate table for the API's floating address ([`crate::ApiRedirect`]).
+    pub(crate) fn for_api_address(bridge: &str) -> Table {
+        Table { family: NFPROTO_IPV4, name: format!("{bridge}-api") }
+    }
 }
 
 impl Firewall {
@@ -332,7 +337,7 @@ fn ranges(pods: &[Ipv4Cidr]) -> Vec<Element> {
 pub(crate) fn remove(bridge: &str, socket: &mut Socket) -> Result<(), NetlinkError> {
     host_firewall::remove_rules(socket, bridge)?;
     // Adding them first makes the deletion succeed when they were not there.
-    let tables = [Table::for_bridge(bridge), Table::for_policies(bridge)];
+    let tables = [Table::for_bridge(bridge), Table::for_policies(bridge), Table::for_api_address(bridge)];
     commit(socket, tables.iter().flat_map(|table| [table.add(), table.delete()]).collect())
         .map_err(|errno| NetlinkError::new(format!("cannot remove the nf_tables table {bridge}"), errno))
 }

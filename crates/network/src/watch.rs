@@ -64,6 +64,11 @@ impl AddressWatch {
         Ok(AddressWatch { socket: Socket::address_events()? })
     }
 
+    /// Watches links instead of routes.
+    pub(crate) fn with_links() -> Result<AddressWatch, NetworkError> {
+        Ok(AddressWatch { socket: Socket::interface_events()? })
+    }
+
     /// Returns whether anything changed since the last call. Does not block.
     pub fn poll_changed(&mut self) -> bool {
         let mut changed = false;

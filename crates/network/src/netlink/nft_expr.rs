@@ -313,6 +313,14 @@ impl Expressions {
         })
     }
 
+    /// Rewrites the destination address, and keeps the port.
+    pub(crate) fn dnat_to(self, address: Ipv4Addr) -> Expressions {
+        self.expr("immediate", |data| {
+            data.be32(1, NFT_REG32_00).nest(2, |value| value.attr(NFTA_DATA_VALUE, &address.octets()))
+        })
+        .expr("nat", |data| data.be32(1, NFT_NAT_DNAT).be32(2, u32::from(NFPROTO_IPV4)).be32(3, NFT_REG32_00))
+    }
+
     /// Rewrites the source address to that of the output interface.
     pub(crate) fn masquerade(self) -> Expressions {
         self.expr("masq", |data| data)

@@ -118,9 +118,17 @@ impl Socket {
     /// Subscribes to IPv4 address and route changes in the caller's network namespace; see
     /// [`Socket::read_notifications`].
     pub(crate) fn address_events() -> Result<Socket, NetlinkError> {
+        Socket::route_events(RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE | RTMGRP_IPV4_RULE)
+    }
+
+    /// Like [`Socket::address_events`], for IPv4 addresses and links.
+    pub(crate) fn interface_events() -> Result<Socket, NetlinkError> {
+        Socket::route_events(RTMGRP_IPV4_IFADDR | RTMGRP_LINK)
+    }
+
+    fn route_events(groups: u32) -> Result<Socket, NetlinkError> {
         let to_error = |errno| NetlinkError::new("cannot watch addresses", errno);
         let socket = Socket::open(None)?;
-        let groups = RTMGRP_IPV4_IFADDR | RTMGRP_IPV4_ROUTE | RTMGRP_IPV4_RULE;
         bind(&socket.fd, &netlink::SocketAddrNetlink::new(0, groups)).map_err(to_error)?;
         rustix::fs::fcntl_setfl(&socket.fd, rustix::fs::OFlags::NONBLOCK).map_err(to_error)?;
         Ok(socket)

@@ -1,0 +1,102 @@
+//! Delivers connections for the API's floating address to this server's listener.
+
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use crate::error::NetworkError;
+use crate::host::bridge_name;
+use crate::netlink::nft::{BaseChain, Expressions, Hook, Table, commit};
+use crate::netlink::nft_expr::{CmpOp, Ipv4Field};
+use crate::netlink::{Message, NetlinkError, Socket};
+use crate::network::instance_tag;
+use crate::services::Protocol;
+
+/// Ahead of the Service rules, so that `spec.externalIPs` cannot capture the API's traffic.
+const PRIORITY: i32 = -110;
+const OUTPUT: &str = "output";
+const CHAINS: [(&str, Hook); 2] = [("prerouting", Hook::Prerouting), (OUTPUT, Hook::Output)];
+const ICMP: u8 = 1;
+
+/// DNAT rules in a table of their own, because they are needed before the node starts. Local clients reach the local
+/// server through them, whichever server holds the address.
+pub struct ApiRedirect {
+    table: Table,
+    floating: Ipv4Addr,
+    listener: SocketAddrV4,
+}
+
+impl ApiRedirect {
+    /// Redirects the listener's port and pings from `floating` to the listener's address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects the rules.
+    pub fn install(instance: &str, floating: Ipv4Addr, listener: SocketAddrV4) -> Result<Self, NetworkError> {
+        let this = Self { table: table(instance)?, floating, listener };
+        this.write().map(|()| this)
+    }
+
+    /// Restores the rules if another program has removed them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects a request.
+    pub fn restore(&self) -> Result<(), NetworkError> {
+        let is_complete = self.table.all_rules(&mut Socket::netfilter()?)?.len() == self.rules().count();
+        if is_complete { Ok(()) } else { self.write() }
+    }
+
+    /// Removes the rules of an instance, if it has any.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the kernel rejects a request.
+    pub fn remove(instance: &str) -> Result<(), NetworkError> {
+        let table = table(instance)?;
+        apply(vec![table.add(), table.delete()])
+    }
+
+    fn write(&self) -> Result<(), NetworkError> {
+        let chains = CHAINS.into_iter().flat_map(|(name, hook)| {
+            let chain = BaseChain { name, kind: "nat", hook, priority: PRIORITY };
+            [self.table.add_base_chain(chain), self.table.flush_chain(name)]
+        });
+        apply([self.table.add()].into_iter().chain(chains).chain(self.rules()).collect())
+    }
+
+    fn rules(&self) -> impl Iterator<Item = Message> {
+        CHAINS.into_iter().flat_map(|(chain, _)| {
+            let redirect = |select: &dyn Fn(Expressions) -> Expressions| {
+                self.table.append_rule(chain, "floating API address", |rule| {
+                    select(rule.ipv4_in(
+                        Ipv4Field::Destination,
+                        CmpOp::Equal,
+                        self.floating,
+                        Ipv4Addr::BROADCAST,
+                    ))
+                    .dnat_to(*self.listener.ip())
+                })
+            };
+            [
+                redirect(&|rule| rule.protocol(Protocol::Tcp as u8).destination_port(self.listener.port())),
+                redirect(&|rule| rule.protocol(ICMP)),
+            ]
+        })
+    }
+}
+
+impl Drop for ApiRedirect {
+    /// Lets local clients reach the next holder. Remote clients that still use this host are refused without a delay.
+    fn drop(&mut self) {
+        // The table may be gone already.
+        let _ = apply(vec![self.table.flush_chain(OUTPUT)]);
+    }
+}
+
+fn table(instance: &str) -> Result<Table, NetworkError> {
+    Ok(Table::for_api_address(&bridge_name(&instance_tag(instance)?)))
+}
+
+fn apply(messages: Vec<Message>) -> Result<(), NetworkError> {
+    commit(&mut Socket::netfilter()?, messages)
+        .map_err(|errno| NetlinkError::new("cannot update the rules for the API address", errno).into())
+}
