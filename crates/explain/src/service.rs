@@ -111,6 +111,7 @@ fn proxy_problem(service: &Service) -> Option<Cause> {
     }
     let spec = service.spec.as_ref();
     let symptom = match spec.and_then(|spec| spec.type_.as_deref()) {
+        _ if problem.reason == reasons::ADDRESS_IN_USE => "is unreachable at its load balancer address",
         Some("LoadBalancer") => "has no load balancer address",
         _ => "is unreachable on some of its node ports",
     };
@@ -124,6 +125,10 @@ fn proxy_problem(service: &Service) -> Option<Cause> {
             "remove spec.loadBalancerIP, or set it to one of the host's addresses",
             "ip -4 addr",
         ),
+        reasons::RANGE_EXHAUSTED | reasons::ADDRESS_UNAVAILABLE | reasons::ADDRESS_IN_USE => Fix::from(
+            service_proxy::error_fix(problem),
+        )
+        .then(Fix::run(Remedy::Inspect, "see the assigned addresses", "stead get services -A")),
         _ => port_conflict_fix(
             &problem.message,
             edit_fix(

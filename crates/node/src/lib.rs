@@ -24,6 +24,7 @@ mod env_file;
 mod etc_files;
 mod exec;
 mod fence;
+mod floating;
 mod freeze;
 mod health_checks;
 mod hooks;
@@ -234,6 +235,7 @@ impl Node {
         tasks.spawn(pressure::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(provisioning::run(Arc::clone(&self.host)));
         tasks.spawn(services::run(Arc::clone(&self.host)));
+        tasks.spawn(floating::run(Arc::clone(&self.host)));
         tasks.spawn(policies::run(Arc::clone(&self.host)));
         tasks.spawn(overlay::run(Arc::clone(&self.host)));
         tasks.spawn(host_network::run(Arc::clone(&self.host), Arc::clone(&self.manager)));

@@ -14,7 +14,7 @@ use std::time::Duration;
 use backoff::Backoff;
 use network::{Frontend, Network, NetworkError, Protocol, RuleWatch, ServiceRule};
 use node_plan::service_proxy::{
-    FrontendKey, FrontendKind, HostAddresses, PendingChanges, PortError, Proxy, Rule,
+    AddressRange, FrontendKey, FrontendKind, HostAddresses, PendingChanges, PortError, Proxy, Rule,
 };
 use planner::{EventType, Key, overlay};
 use tokio::io::unix::AsyncFd;
@@ -22,6 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::async_fd;
+use crate::floating::FloatingAddresses;
 use crate::health_checks::HealthChecks;
 use crate::host::{Host, now};
 
@@ -40,6 +41,7 @@ pub(crate) struct ProxySyncState {
     are_addresses_stale: AtomicBool,
     requested_generation: AtomicU64,
     synced_generation: watch::Sender<u64>,
+    pub(crate) floating: FloatingAddresses,
 }
 
 impl Default for ProxySyncState {
@@ -50,6 +52,7 @@ impl Default for ProxySyncState {
             are_addresses_stale: AtomicBool::new(false),
             requested_generation: AtomicU64::new(0),
             synced_generation: watch::Sender::new(0),
+            floating: FloatingAddresses::default(),
         }
     }
 }
@@ -145,12 +148,15 @@ impl ProxyLoop {
         }
         self.addresses.other_nodes =
             overlay::load_balancer_nodes(&self.host.informers.world(), &self.host.config.name);
+        self.addresses.floating_range = AddressRange::of_cluster(&self.host.informers.world());
+        self.addresses.floating_conflicts = self.host.services.floating.conflicts();
         self.proxy.update(&self.host.informers.world(), self.addresses.clone(), changed);
         self.reserve_ports().await;
         let (changes, failures) = self.proxy.sync_rules();
         let programmed = self.program_rules(changes).await;
         if programmed.is_ok() {
             self.host.services.synced_generation.send_replace(generation);
+            self.host.services.floating.set_served(self.proxy.floating_addresses());
         }
         self.sync_health_checks(programmed.is_ok()).await;
         let written = self.report_status(&failures).await;
@@ -342,5 +348,5 @@ fn service_rule(network: &Network, rule: &Rule) -> ServiceRule {
 fn host_addresses(host: &Host) -> HostAddresses {
     let v4 = |address| if let IpAddr::V4(address) = address { Some(address) } else { None };
     let all = network::own_addresses().into_iter().flatten().filter_map(v4).collect();
-    HostAddresses { primary: host.host_network.load_balancer_address(), all, other_nodes: Vec::new() }
+    HostAddresses::new(host.host_network.load_balancer_address(), all)
 }

@@ -45,8 +45,8 @@ impl PendingChanges {
                 }
                 has_changed
             }
-            // Load balancers may use the node's address.
-            Some(Object::Node(_)) => true,
+            // Load balancers may use the node's address, or the range in a Namespace's annotation.
+            Some(Object::Node(_) | Object::Namespace(_)) => true,
             _ => false,
         }
     }

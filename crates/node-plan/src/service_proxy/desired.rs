@@ -228,12 +228,15 @@ impl ServiceView<'_> {
             &spec.external_traffic_policy
         };
         let local = policy.as_deref() == Some("Local");
+        // Another node announces the address, so only this node's own clients use the rule.
+        let is_remote = local && kind == FrontendKind::Floating && self.endpoints(port, true).is_empty();
+        let (kind, local) = if is_remote { (FrontendKind::External, false) } else { (kind, local) };
         let endpoints = self.endpoints(port, local);
         let sticky = spec.session_affinity.as_deref() == Some("ClientIP");
         let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());
         let seconds = config.and_then(|ip| ip.timeout_seconds).unwrap_or(DEFAULT_AFFINITY_SECONDS);
         let is_load_balancer = spec.type_.as_deref() == Some("LoadBalancer")
-            && matches!(kind, FrontendKind::Balancer | FrontendKind::External);
+            && matches!(kind, FrontendKind::Balancer | FrontendKind::Floating | FrontendKind::External);
         let ranges = spec.load_balancer_source_ranges.iter().flatten().filter(|_| is_load_balancer);
         Rule {
             frontend: FrontendKey { address, protocol: protocol(port.protocol.as_deref()), port: number },

@@ -1,5 +1,5 @@
 //! Services of type LoadBalancer use the host's own address, like k3s's servicelb (its `pkg/cloudprovider`; upstream
-//! leaves this to cloud providers).
+//! leaves this to cloud providers), unless the cluster has a range of [`floating`] addresses.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -14,7 +14,7 @@ use planner::plan::{EventType, Plan};
 use planner::world::{Key, World, object_ref};
 use serde_json::json;
 
-use super::{FIX_SEPARATOR, FrontendKind, HostAddresses, PortError, format_errors};
+use super::{FIX_SEPARATOR, FrontendKind, HostAddresses, PortError, floating, format_errors};
 
 /// The condition for a Service that cannot get its host ports. Upstream defines it for load balancers
 /// (`LoadBalancerPortsError`); stead also uses it for node ports.
@@ -25,12 +25,17 @@ fn is_load_balancer(service: &Service) -> bool {
 }
 
 /// Returns whether stead implements this load balancer, which requires that it has no `loadBalancerClass`.
-fn is_managed(service: &Service) -> bool {
+pub(super) fn is_managed(service: &Service) -> bool {
     let class = service.spec.as_ref().and_then(|spec| spec.load_balancer_class.as_deref());
     is_load_balancer(service) && class.is_none_or(str::is_empty)
 }
 
-fn ingress(service: &Service) -> &[LoadBalancerIngress] {
+/// Returns `spec.loadBalancerIP`.
+pub(super) fn requested_ip(service: &Service) -> Option<&str> {
+    service.spec.as_ref()?.load_balancer_ip.as_deref().filter(|ip| !ip.is_empty())
+}
+
+pub(super) fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
     balancer.and_then(|balancer| balancer.ingress.as_deref()).unwrap_or_default()
 }
@@ -54,8 +59,10 @@ pub(super) fn addresses<'s>(
         let addresses = vips.filter_map(|entry| entry.ip.as_deref()?.parse().ok()).collect();
         return Ok((FrontendKind::External, addresses));
     }
-    let requested = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref());
-    match requested.filter(|ip| !ip.is_empty()) {
+    if floating::is_floating(service, host) {
+        return Ok((FrontendKind::Floating, floating::current_address(service, host).into_iter().collect()));
+    }
+    match requested_ip(service) {
         None => Ok((FrontendKind::Balancer, vec![host.primary])),
         Some(requested) => match requested.parse() {
             Ok(ip) if host.all.contains(&ip) => Ok((FrontendKind::Balancer, vec![ip])),
@@ -73,9 +80,7 @@ pub(super) fn add_other_nodes(
     assigned: &mut BTreeSet<Ipv4Addr>,
 ) {
     let spec = service.spec.as_ref();
-    let has_fixed_ip =
-        spec.and_then(|spec| spec.load_balancer_ip.as_deref()).is_some_and(|ip| !ip.is_empty());
-    if assigned.is_empty() || others.is_empty() || has_fixed_ip {
+    if assigned.is_empty() || others.is_empty() || requested_ip(service).is_some() {
         return;
     }
     let is_local = spec.and_then(|spec| spec.external_traffic_policy.as_deref()) == Some("Local");
@@ -158,4 +163,9 @@ pub fn ports_error(service: &Service) -> Option<&Condition> {
 /// Returns the condition's message without the suggested fixes.
 pub fn error_cause(condition: &Condition) -> &str {
     condition.message.split_once(FIX_SEPARATOR).map_or(condition.message.as_str(), |(cause, _)| cause)
+}
+
+/// Returns the suggested fixes in the condition's message.
+pub fn error_fix(condition: &Condition) -> &str {
+    condition.message.split_once(FIX_SEPARATOR).map_or("", |(_, fix)| fix)
 }

@@ -1,5 +1,5 @@
 //! Computes a node's Service proxy rules, which map an address, protocol and port to endpoints (`pkg/proxy`), and the
-//! load balancers that use the node's address.
+//! addresses of load balancers.
 //!
 //! The node passes changes ([`PendingChanges`]), the host's addresses and the ports of other processes to its
 //! [`Proxy`], which recomputes only the affected Services. Endpoints come from EndpointSlices, but a pod known to be
@@ -9,19 +9,22 @@ mod allocation;
 mod changes;
 mod desired;
 mod endpoints;
+mod floating;
 mod health_check;
 mod load_balancers;
 mod proxy;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::Ipv4Addr;
 
 pub use changes::PendingChanges;
+pub use floating::{API_ADDRESS_ANNOTATION, AddressRange, RANGE_ANNOTATION, SETTINGS_NAMESPACE};
 pub use health_check::HealthCheck;
 pub use load_balancers::PORTS_ERROR_CONDITION;
-pub use load_balancers::{error_cause, ports_error};
+pub use load_balancers::{error_cause, error_fix, ports_error};
 pub use proxy::{PortReservations, Proxy};
 
 use planner::plan::ObjectRef;
@@ -34,6 +37,12 @@ pub mod reasons {
     pub const ADDRESS_NOT_HERE: &str = "AddressNotHere";
     /// The Service's ports, addresses and endpoints multiply to more entries than a node programs for one Service.
     pub const TOO_LARGE: &str = "ServiceTooLarge";
+    /// Every address of `--load-balancer-range` is assigned.
+    pub const RANGE_EXHAUSTED: &str = "RangeExhausted";
+    /// `spec.loadBalancerIP` is outside `--load-balancer-range`, or already assigned.
+    pub const ADDRESS_UNAVAILABLE: &str = "AddressUnavailable";
+    /// Another machine on the network uses the Service's floating address.
+    pub const ADDRESS_IN_USE: &str = "AddressInUse";
 }
 
 /// The addresses of the host.
@@ -45,6 +54,23 @@ pub struct HostAddresses {
     pub all: Vec<Ipv4Addr>,
     /// The names and advertised addresses of the other nodes that serve load balancers.
     pub other_nodes: Vec<(String, Ipv4Addr)>,
+    /// The range from which load balancers get their addresses instead.
+    pub floating_range: Option<AddressRange>,
+    /// The addresses of that range that other machines use, with their MAC addresses.
+    pub floating_conflicts: BTreeMap<Ipv4Addr, String>,
+}
+
+impl HostAddresses {
+    /// Describes a single node without floating addresses.
+    pub fn new(primary: Ipv4Addr, all: Vec<Ipv4Addr>) -> Self {
+        Self {
+            primary,
+            all,
+            other_nodes: Vec::new(),
+            floating_range: None,
+            floating_conflicts: BTreeMap::new(),
+        }
+    }
 }
 
 /// An address, protocol and port that clients connect to.
@@ -67,7 +93,9 @@ pub enum FrontendKind {
     NodePort,
     /// The host's address, for a service of type LoadBalancer.
     Balancer,
-    /// `spec.externalIPs`, and the addresses of an external load balancer.
+    /// An address from `--load-balancer-range` that this node may announce.
+    Floating,
+    /// `spec.externalIPs`, and the load balancer addresses that only other machines announce.
     External,
     /// A pod's `hostPort`.
     HostPort,
@@ -144,7 +172,7 @@ fn conflict_advice(kind: FrontendKind, has_process: bool) -> &'static str {
         (FrontendKind::NodePort, true) => {
             "end that process (ss -ltnup shows it), or change spec.ports[].nodePort of the Service"
         }
-        (FrontendKind::ClusterIp | FrontendKind::External, _) => {
+        (FrontendKind::ClusterIp | FrontendKind::Floating | FrontendKind::External, _) => {
             "change spec.ports[].port or spec.externalIPs of the Service"
         }
         (FrontendKind::HostPort, false) => "change the hostPort of the pod",

@@ -1,17 +1,18 @@
 //! The incrementally updated Service proxy state of one node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use jiff::Timestamp;
 use planner::objects::display_name;
-use planner::plan::Plan;
+use planner::plan::{ObjectRef, Plan};
 use planner::world::{Key, World};
 
 use super::allocation::{Allocation, ConflictKey};
 use super::desired::{DesiredRules, Owner, desired_rules};
 use super::{
     FrontendKey, FrontendKind, HealthCheck, HostAddresses, PendingChanges, PortError, Rule, conflict_advice,
-    load_balancers, reasons,
+    floating, load_balancers, reasons,
 };
 
 /// A node's proxy rules and port conflicts.
@@ -286,6 +287,17 @@ impl Proxy {
         &self.rules
     }
 
+    /// Returns the floating addresses that this node can serve, with their Services.
+    pub fn floating_addresses(&self) -> BTreeMap<Ipv4Addr, ObjectRef> {
+        let Some(range) = self.host.floating_range else { return BTreeMap::new() };
+        let rules = self.rules.range(FrontendKey { address: Some(range.first), protocol: "", port: 0 }..);
+        rules
+            .map_while(|(frontend, rule)| Some((frontend.address.filter(|ip| range.contains(*ip))?, rule)))
+            .filter(|(_, rule)| rule.kind == FrontendKind::Floating)
+            .map(|(address, rule)| (address, rule.owner.clone()))
+            .collect()
+    }
+
     /// Returns the health check responses by port.
     pub fn health_checks(&self) -> &BTreeMap<u16, HealthCheck> {
         &self.health_checks
@@ -295,7 +307,12 @@ impl Proxy {
     /// [`Self::mark_statuses_written`] is called.
     pub fn statuses(&self, world: &World, now: Timestamp) -> Plan {
         let mut plan = Plan { independent: true, ..Plan::default() };
-        for key in &self.dirty_statuses {
+        if self.dirty_statuses.is_empty() {
+            return plan;
+        }
+        // A change to one Service can free an address for another.
+        let floating = floating::assign(world, &self.host);
+        for key in self.dirty_statuses.iter().chain(floating.keys()).collect::<BTreeSet<_>>() {
             let Some(service) = world.services.get(&key.namespace, &key.name) else { continue };
             let assignment = self.assignments.get(&Owner::Service(key.clone()));
             let frontends = assignment.into_iter().flat_map(|assignment| &assignment.frontends);
@@ -310,8 +327,12 @@ impl Proxy {
                 (&self.node, &self.host.other_nodes),
                 &mut assigned,
             );
-            let port_errors = assignment.map_or(&[][..], |assignment| &assignment.errors);
-            load_balancers::do_plan_status(service, &assigned, port_errors, now, &mut plan);
+            let mut errors = assignment.map(|assignment| assignment.errors.clone()).unwrap_or_default();
+            if let Some((address, error)) = floating.get(key) {
+                assigned.extend(address);
+                errors.splice(..0, error.clone());
+            }
+            load_balancers::do_plan_status(service, &assigned, &errors, now, &mut plan);
         }
         plan
     }

@@ -15,7 +15,7 @@ const HOST: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
 
 fn host() -> HostAddresses {
     let all = vec![Ipv4Addr::LOCALHOST, HOST, Ipv4Addr::new(10, 42, 0, 1)];
-    HostAddresses { primary: HOST, all, other_nodes: Vec::new() }
+    HostAddresses::new(HOST, all)
 }
 
 /// Builds a `World` from JSON objects.
@@ -379,6 +379,7 @@ fn headless_slices_are_not_proxied() {
 }
 
 mod changes;
+mod floating;
 
 #[test]
 fn an_oversized_service_is_reported_and_does_not_affect_a_large_one() {

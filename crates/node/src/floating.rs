@@ -1,0 +1,115 @@
+//! Announces the floating addresses of LoadBalancer Services. It is idle while there are none.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use http::Method;
+use network::{AddressState, Announcer};
+use node_plan::service_proxy::SETTINGS_NAMESPACE;
+use planner::EventType;
+use planner::plan::ObjectRef;
+use serde_json::Value;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::host::{Host, lock};
+
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The state that the Service proxy shares with the announcer.
+#[derive(Default)]
+pub(crate) struct FloatingAddresses {
+    served: watch::Sender<BTreeMap<Ipv4Addr, ObjectRef>>,
+    states: Mutex<BTreeMap<Ipv4Addr, AddressState>>,
+}
+
+impl FloatingAddresses {
+    /// Sets the addresses whose rules are programmed, with their Services.
+    pub(crate) fn set_served(&self, served: BTreeMap<Ipv4Addr, ObjectRef>) {
+        self.served.send_if_modified(|current| std::mem::replace(current, served) != *current);
+    }
+
+    /// Returns the addresses that other machines use, with their MAC addresses.
+    pub(crate) fn conflicts(&self) -> BTreeMap<Ipv4Addr, String> {
+        let conflict = |(address, state): (&Ipv4Addr, &AddressState)| match state {
+            AddressState::InUse(mac) => Some((*address, mac.to_string())),
+            _ => None,
+        };
+        lock(&self.states).iter().filter_map(conflict).collect()
+    }
+}
+
+/// Runs until it is cancelled.
+pub(crate) async fn run(host: Arc<Host>) {
+    let mut served = host.services.floating.served.subscribe();
+    while served.wait_for(|served| !served.is_empty()).await.is_ok() {
+        let namespace = host.informers.world().namespaces.get("", SETTINGS_NAMESPACE).cloned();
+        let cluster = namespace.and_then(|namespace| namespace.metadata.uid.clone()).unwrap_or_default();
+        match Announcer::start(&cluster) {
+            Ok(announcer) => tokio::select! {
+                () = announce(&host, &announcer) => report(&host, &BTreeMap::new()),
+                () = check_health(&host, &announcer) => {}
+            },
+            Err(error) => {
+                tracing::warn!("cannot announce the addresses of LoadBalancer Services: {error}");
+                sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Returns when no address is left.
+async fn announce(host: &Host, announcer: &Announcer) {
+    let (mut served, mut states) = (host.services.floating.served.subscribe(), announcer.states());
+    while !served.borrow_and_update().is_empty() {
+        announcer.set_addresses(served.borrow().keys().copied().collect());
+        tokio::select! {
+            _ = served.changed() => {}
+            _ = states.changed() => {
+                let current = states.borrow_and_update().clone();
+                report(host, &current);
+            }
+        }
+    }
+}
+
+/// A node without the API may have outdated endpoints, so other nodes are preferred. Never returns.
+async fn check_health(host: &Host, announcer: &Announcer) {
+    loop {
+        let request = client::send_json(&host.client, Method::GET, "/version", &Value::Null);
+        if matches!(timeout(HEALTH_CHECK_TIMEOUT, request).await, Ok(Ok(_))) {
+            announcer.report_healthy();
+        }
+        sleep(HEALTH_CHECK_INTERVAL).await;
+    }
+}
+
+/// Records an event for each change, and passes conflicts to the Service proxy.
+fn report(host: &Host, states: &BTreeMap<Ipv4Addr, AddressState>) {
+    let (floating, node) = (&host.services.floating, &host.config.name);
+    let previous = std::mem::replace(&mut *lock(&floating.states), states.clone());
+    for (address, state) in states.iter().filter(|(address, state)| previous.get(address) != Some(state)) {
+        let Some(service) = floating.served.borrow().get(address).cloned() else { continue };
+        let failure = |cause: &str| {
+            (
+                EventType::Warning,
+                "AddressNotAnnounced",
+                format!("node {node} cannot announce {address}: {cause}"),
+            )
+        };
+        let (kind, reason, message) = match state {
+            AddressState::Standby => continue,
+            AddressState::Holding => {
+                (EventType::Normal, "AddressAnnounced", format!("node {node} announces {address}"))
+            }
+            AddressState::InUse(mac) => failure(&format!("the machine with MAC address {mac} uses it")),
+            AddressState::NoInterface => failure("no connected interface is on its subnet"),
+        };
+        host.recorder.record(&service, kind, reason, &message);
+    }
+    host.services.addresses_changed();
+}
