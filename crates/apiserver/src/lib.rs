@@ -52,6 +52,7 @@ pub use connections::incoming::Incoming;
 pub use connections::unavailable::respond_unavailable;
 pub use connections::witness::Witness;
 pub use endpoints::body::Body;
+pub use joining::members::NODE_REMOVED;
 pub use joining::servers::{Admission, Server};
 pub use service::ApiService;
 pub use tunnel::node_streams;

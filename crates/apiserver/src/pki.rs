@@ -1,5 +1,6 @@
 //! The instance's CA, serving and admin certificates, stored in `DIR/pki`.
 
+mod authority;
 mod files;
 mod inspect;
 mod issue;
@@ -13,7 +14,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use apimachinery::inject::Clock;
 use base64::Engine as _;
@@ -25,9 +26,11 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use tokio::sync::watch;
 
+pub use self::authority::{Authority, Rotation, RotationPhase};
 use self::files::{CertKeyPair, Role};
-pub use self::inspect::has_same_key;
+pub use self::inspect::{CertificateInfo, has_same_key, has_signed};
 use crate::authn::{DeferredCertVerifier, KeyError, TokenKey};
 
 /// An error from loading or generating certificates.
@@ -69,10 +72,19 @@ pub enum PkiError {
 /// The certificates of one instance.
 pub struct Pki {
     dir: PathBuf,
-    names: Mutex<BTreeSet<String>>,
+    /// The lock also serializes changes to the files.
+    names: Mutex<Names>,
     clock: Clock,
-    certificates: Mutex<Arc<Certificates>>,
+    certificates: watch::Sender<Arc<Certificates>>,
     tokens: Arc<TokenKey>,
+}
+
+/// The names in the serving certificate.
+#[derive(Clone, PartialEq, Eq)]
+struct Names {
+    server: BTreeSet<String>,
+    /// The names of the cluster as a whole, such as those of `--tls-san`.
+    cluster: BTreeSet<String>,
 }
 
 /// The front-proxy client certificate, its key and its CA, all PEM-encoded.
@@ -84,7 +96,7 @@ pub(crate) struct FrontProxy {
 
 /// The certificates that are in use.
 pub(crate) struct Certificates {
-    ca_pem: String,
+    authority: Authority,
     admin: CertKeyPair,
     /// The TLS configuration of the listener.
     pub(crate) server: Arc<rustls::ServerConfig>,
@@ -112,15 +124,30 @@ impl Pki {
     ///
     /// See [`Pki::load_or_create`].
     pub fn with_clock(dir: &Path, names: &[String], clock: Clock) -> Result<Self, PkiError> {
+        Self::open(dir, names, &[], clock)
+    }
+
+    /// Like [`Pki::load_or_create`], with the initial value for [`Pki::set_cluster_names`].
+    ///
+    /// # Errors
+    ///
+    /// See [`Pki::load_or_create`].
+    pub fn with_cluster_names(dir: &Path, names: &[String], cluster: &[String]) -> Result<Self, PkiError> {
+        Self::open(dir, names, cluster, Clock::new(Timestamp::now))
+    }
+
+    fn open(dir: &Path, names: &[String], cluster: &[String], clock: Clock) -> Result<Self, PkiError> {
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(dir)
             .map_err(|source| PkiError::File { path: dir.to_owned(), source })?;
-        let (dir, names) = (dir.to_owned(), server_names(names));
+        let dir = dir.to_owned();
+        let names = Names { server: server_names(names), cluster: cluster.iter().cloned().collect() };
         // First, so that the admin's certificate proves that this key has existed.
         let tokens = Arc::new(files::token_key(&dir)?);
-        let certificates = Mutex::new(Arc::new(Certificates::ensure(&dir, Role::Ca, &names, clock.now())?));
+        let certificates =
+            watch::Sender::new(Arc::new(Certificates::ensure(&dir, Role::Ca, &names, clock.now())?));
         Ok(Self { dir, names: Mutex::new(names), clock, certificates, tokens })
     }
 
@@ -135,7 +162,7 @@ impl Pki {
         if self.certificates().fresh_period.contains(&now) {
             return Ok(false);
         }
-        self.issue(now).map(|()| true)
+        self.issue(&self.names()).map(|()| true)
     }
 
     /// Replaces the additional SANs, and reissues the serving certificate if they changed.
@@ -144,21 +171,50 @@ impl Pki {
     ///
     /// See [`Pki::load_or_create`].
     pub fn set_server_names(&self, names: &[String]) -> Result<(), PkiError> {
-        let names = server_names(names);
-        {
-            let mut current = self.names.lock().unwrap_or_else(PoisonError::into_inner);
-            if *current == names {
-                return Ok(());
-            }
-            *current = names;
-        }
-        self.issue(self.clock.now())
+        self.update_names(|all| all.server = server_names(names))
     }
 
-    fn issue(&self, now: Timestamp) -> Result<(), PkiError> {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let certificates = Arc::new(Certificates::ensure(&self.dir, Role::LoadedCa, &names, now)?);
-        *self.certificates.lock().unwrap_or_else(PoisonError::into_inner) = certificates;
+    /// Like [`Pki::set_server_names`], for the separate list of names that all servers share.
+    ///
+    /// # Errors
+    ///
+    /// See [`Pki::load_or_create`].
+    pub fn set_cluster_names(&self, names: &[String]) -> Result<(), PkiError> {
+        self.update_names(|all| all.cluster = names.iter().cloned().collect())
+    }
+
+    /// Saves and uses `new`, unless the CA has changed since it was `old`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Pki::renew_if_needed`].
+    pub fn replace_authority(&self, old: &Authority, new: &Authority) -> Result<(), PkiError> {
+        let names = self.names();
+        if self.certificates().authority != *old || old == new {
+            return Ok(());
+        }
+        new.save(&self.dir)?;
+        self.issue(&names)
+    }
+
+    fn update_names(&self, change: impl FnOnce(&mut Names)) -> Result<(), PkiError> {
+        let mut current = self.names();
+        let mut names = current.clone();
+        change(&mut names);
+        if names != *current {
+            self.issue(&names)?;
+            *current = names;
+        }
+        Ok(())
+    }
+
+    fn names(&self) -> MutexGuard<'_, Names> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn issue(&self, names: &Names) -> Result<(), PkiError> {
+        let certificates = Certificates::ensure(&self.dir, Role::LoadedCa, names, self.clock.now())?;
+        self.certificates.send_replace(Arc::new(certificates));
         Ok(())
     }
 
@@ -169,12 +225,22 @@ impl Pki {
 
     /// Returns the current certificates.
     pub(crate) fn certificates(&self) -> Arc<Certificates> {
-        Arc::clone(&self.certificates.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.certificates.borrow())
     }
 
-    /// Returns the CA certificate in PEM.
+    /// Watches the certificates.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<Certificates>> {
+        self.certificates.subscribe()
+    }
+
+    /// Returns the CA with its key.
+    pub fn authority(&self) -> Authority {
+        self.certificates().authority.clone()
+    }
+
+    /// Returns the trusted CA certificates in PEM: one, or two during a rotation.
     pub fn ca_pem(&self) -> String {
-        self.certificates().ca_pem.clone()
+        self.certificates().authority.bundle()
     }
 
     /// Returns the client certificate for proxying to aggregated API servers. It has a separate CA, so that no user
@@ -199,9 +265,9 @@ impl Pki {
     /// Returns an admin kubeconfig with embedded certificates. `server` is the URL; `name` is used for the cluster,
     /// user and context.
     pub fn kubeconfig(&self, server: &str, name: &str) -> String {
-        let Certificates { ca_pem, admin, .. } = &*self.certificates();
+        let Certificates { authority, admin, .. } = &*self.certificates();
         let [ca, certificate, key] =
-            [ca_pem, &admin.certificate_pem, &admin.key_pem].map(|pem| BASE64.encode(pem));
+            [&authority.bundle(), &admin.certificate_pem, &admin.key_pem].map(|pem| BASE64.encode(pem));
         format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: {name}\n\
              clusters:\n- name: {name}\n  cluster:\n    server: {server}\n    certificate-authority-data: {ca}\n\
@@ -212,13 +278,11 @@ impl Pki {
 }
 
 impl Certificates {
-    fn ensure(dir: &Path, role: Role, names: &BTreeSet<String>, now: Timestamp) -> Result<Self, PkiError> {
+    fn ensure(dir: &Path, role: Role, names: &Names, now: Timestamp) -> Result<Self, PkiError> {
         let is_fresh = |pem: &str| inspect::fresh_period(pem).contains(&now);
-        let ca =
-            CertKeyPair::ensure(dir, ("ca", role), is_fresh, |key| issue::create_ca(now, "stead-ca", key))?;
-        let key = KeyPair::from_pem(&ca.key_pem)?;
-        let issuer = Issuer::from_ca_cert_pem(&ca.certificate_pem, key)?;
-        let is_valid = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &ca.certificate_pem);
+        let authority = Authority::ensure(dir, role, now)?;
+        let (issuer, names) = (authority.issuer()?, &(&names.server | &names.cluster));
+        let is_valid = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &authority.certificate);
         let server = CertKeyPair::ensure(
             dir,
             ("server", Role::Leaf),
@@ -227,11 +291,12 @@ impl Certificates {
         )?;
         let admin =
             CertKeyPair::ensure(dir, ("admin", Role::Leaf), is_valid, |_| issue::create_admin(now, &issuer))?;
-        let periods = [&ca, &server, &admin].map(|pair| inspect::fresh_period(&pair.certificate_pem));
+        let periods = [&authority.certificate, &server.certificate_pem, &admin.certificate_pem]
+            .map(|pem| inspect::fresh_period(pem));
         let fresh_period = periods.into_iter().reduce(|a, b| a.start.max(b.start)..a.end.min(b.end));
-        let (config, client_verifier) = server_config(&ca.certificate_pem, &server)?;
+        let (config, client_verifier) = server_config(&authority, &server)?;
         Ok(Self {
-            ca_pem: ca.certificate_pem,
+            authority,
             admin,
             server: Arc::new(config),
             client_verifier,
@@ -262,21 +327,21 @@ fn server_names(extra: &[String]) -> BTreeSet<String> {
 
 /// Builds the TLS server configuration and the client certificate verifier.
 fn server_config(
-    ca_pem: &str,
+    authority: &Authority,
     server: &CertKeyPair,
 ) -> Result<(rustls::ServerConfig, Arc<dyn ClientCertVerifier>), PkiError> {
     let tls = |error: &dyn std::fmt::Display| PkiError::Tls(error.to_string());
     let mut roots = RootCertStore::empty();
-    let ca = CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(|e| tls(&e))?;
-    roots.add(ca).map_err(|e| tls(&e))?;
+    let parse = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+    for ca in parse(&authority.bundle()).map_err(|e| tls(&e))? {
+        roots.add(ca).map_err(|e| tls(&e))?;
+    }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
         .allow_unauthenticated()
         .build()
         .map_err(|e| tls(&e))?;
-    // Include the CA certificate, because a joining node knows only its hash.
-    let chain = [&*server.certificate_pem, ca_pem].map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()));
-    let chain = chain.into_iter().collect::<Result<_, _>>().map_err(|e| tls(&e))?;
+    let chain = parse(&format!("{}\n{}", server.certificate_pem, authority.chain())).map_err(|e| tls(&e))?;
     let key = PrivateKeyDer::from_pem_slice(server.key_pem.as_bytes()).map_err(|e| tls(&e))?;
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -99,7 +99,10 @@ impl Client {
     fn renewal_hint(&self) -> String {
         match self.node() {
             Some(node) => {
-                format!("run `stead delete node {node}` on a server, then join again with a new token")
+                format!(
+                    "if the server's clock is right, run `stead delete node {node}` on a server, then join again \
+                     with a new token"
+                )
             }
             None if self.user.is_master() => "copy the kubeconfig again from the server's data directory \
                                               (by default /var/lib/stead/kubeconfig)"

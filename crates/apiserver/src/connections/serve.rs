@@ -16,7 +16,9 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use jiff::SignedDuration;
 use proxy::KeepAlive;
+use rustls_pki_types::CertificateDer;
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -68,6 +70,7 @@ impl ApiServer {
         let spawn_connection = |(stream, address): (TcpStream, SocketAddr)| {
             let connection = Connection {
                 api: self.clone(),
+                rotations: pki.subscribe(),
                 certificates: pki.certificates(),
                 registration: self.ha_state().connections.register(address, &draining),
                 limit: connections.clone(),
@@ -102,6 +105,7 @@ impl ApiServer {
 
 struct Connection {
     api: ApiServer,
+    rotations: watch::Receiver<Arc<Certificates>>,
     certificates: Arc<Certificates>,
     registration: Registration,
     limit: ClientLimit,
@@ -137,6 +141,7 @@ impl Connection {
         drop(handshake_guard);
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
         let client = Client::from_chain(chain, &*self.certificates.client_verifier, self.api.clock().now());
+        let verified_chain = (!client.user.is_anonymous()).then(|| chain.to_vec());
         // Clients without a valid certificate are identified by IP address.
         let client_key = match client.user.is_anonymous() || client.is_rejected(self.api.clock().now()) {
             true => self.address.to_string(),
@@ -167,7 +172,23 @@ impl Connection {
             connection.as_mut().graceful_shutdown();
             connection.await.map_err(|error| error.to_string())
         };
-        serve_until_stuck(serving, &origin).await;
+        tokio::select! {
+            biased;
+            Some(()) = self.distrusted(verified_chain) => {}
+            () = serve_until_stuck(serving, &origin) => {}
+        }
+    }
+
+    /// Returns `Some` when a rotation has removed the CA that signed the client's certificate.
+    async fn distrusted(&self, chain: Option<Vec<CertificateDer<'static>>>) -> Option<()> {
+        let (chain, mut rotations) = (chain?, self.rotations.clone());
+        loop {
+            rotations.changed().await.ok()?;
+            let verifier = Arc::clone(&rotations.borrow().client_verifier);
+            if Client::from_chain(&chain, &*verifier, self.api.clock().now()).user.is_anonymous() {
+                return Some(());
+            }
+        }
     }
 }
 

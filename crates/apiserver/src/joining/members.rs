@@ -11,6 +11,9 @@ use store::{Revision, Store};
 use crate::objects::index_cache::{Cache, Index};
 use crate::user::UserInfo;
 
+/// The cause in the `Status` for the certificate of a node that no longer exists.
+pub const NODE_REMOVED: &str = "NodeRemoved";
+
 /// The uid of each Node, by name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Members(HashMap<String, String>);
@@ -58,7 +61,10 @@ pub(crate) async fn check(
     {
         return Ok(());
     }
-    Err(Status::unauthorized())
+    Err(Status {
+        details: serde_json::json!({"causes": [{"reason": NODE_REMOVED}]}),
+        ..Status::unauthorized()
+    })
 }
 
 #[cfg(test)]

@@ -26,7 +26,7 @@ impl ApiServer {
             }
             let ca = pki.ca_pem();
             if ca != copied {
-                match self.update_token_secrets(&ca).await {
+                match self.update_token_secrets(&ca, &pki.authority().chain()).await {
                     Ok(()) => copied = ca,
                     Err(status) => tracing::warn!("cannot update the CA in a token Secret: {status}"),
                 }
@@ -34,8 +34,8 @@ impl ApiServer {
         }
     }
 
-    /// Replaces earlier certificates of this CA. One Secret that cannot be updated does not block the others.
-    async fn update_token_secrets(&self, ca: &str) -> Result<(), Status> {
+    /// Replaces the CA certificates in `history`. One Secret that cannot be updated does not block the others.
+    async fn update_token_secrets(&self, ca: &str, history: &str) -> Result<(), Status> {
         // New Secrets copy the published certificate.
         self.publish_ca(ca).await?;
         let Some(kind) = registry::by_resource("", "v1", "secrets") else { return Ok(()) };
@@ -43,7 +43,7 @@ impl ApiServer {
         let mut outcome = Ok(());
         for item in page.map_err(|error| Status::internal(error.to_string()))?.items {
             let secret: Value = serde_json::from_slice(&item.value).unwrap_or_default();
-            if !is_outdated(&secret, ca) {
+            if !is_outdated(&secret, ca, history) {
                 continue;
             }
             let (target, author, warnings) =
@@ -51,7 +51,7 @@ impl ApiServer {
             let update = Update { target, scope: UpdateScope::Main, dry_run: false, author, warnings };
             let updated = self.writer().update(update, |old, _: &mut Vec<String>| {
                 let mut new = old.clone();
-                if is_outdated(old, ca) {
+                if is_outdated(old, ca, history) {
                     new["data"]["ca.crt"] = BASE64_STANDARD.encode(ca).into();
                 }
                 Ok(new)
@@ -63,9 +63,9 @@ impl ApiServer {
     }
 }
 
-fn is_outdated(secret: &Value, ca: &str) -> bool {
+fn is_outdated(secret: &Value, ca: &str, history: &str) -> bool {
     let copy = || String::from_utf8(BASE64_STANDARD.decode(secret["data"]["ca.crt"].as_str()?).ok()?).ok();
     secret["type"] == TOKEN_TYPE
         && secret["immutable"] != true
-        && copy().is_some_and(|copy| copy != ca && pki::has_same_key(&copy, ca))
+        && copy().is_some_and(|copy| copy != ca && pki::has_same_key(&copy, history))
 }

@@ -8,12 +8,15 @@ use std::sync::{Mutex, PoisonError};
 use rcgen::KeyPair;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::PkiError;
 use crate::authn::TokenKey;
 
 /// A certificate and its key, both PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct CertKeyPair {
     pub(super) certificate_pem: String,
     pub(super) key_pem: String,
@@ -82,7 +85,7 @@ pub(super) fn token_key(dir: &Path) -> Result<TokenKey, PkiError> {
     TokenKey::from_pem(&pem).map_err(|error| PkiError::Damaged { path, why: error.to_string() })
 }
 
-fn read(path: &Path) -> Result<Option<String>, PkiError> {
+pub(super) fn read(path: &Path) -> Result<Option<String>, PkiError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -91,9 +94,19 @@ fn read(path: &Path) -> Result<Option<String>, PkiError> {
 }
 
 /// Writes a file atomically with mode 0600.
-fn write(path: &Path, text: &str) -> Result<(), PkiError> {
+pub(super) fn write(path: &Path, text: &str) -> Result<(), PkiError> {
     let written = atomic_file::write(path, text.as_bytes(), 0o600);
     written.map_err(|source| PkiError::File { path: path.to_owned(), source })
+}
+
+/// Removes a file if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), PkiError> {
+    match fs::remove_file(path) {
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(PkiError::File { path: path.to_owned(), source })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Returns whether the certificate holds the public half of `key`, or why it cannot be parsed.

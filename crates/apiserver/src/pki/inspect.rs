@@ -7,7 +7,9 @@ use std::ops::Range;
 use jiff::{SignedDuration, Timestamp};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
-use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate, X509Name};
 
 /// A certificate is renewed when less than this much validity remains.
 const RENEWAL_MARGIN: SignedDuration = SignedDuration::from_hours(365 * 24);
@@ -76,12 +78,59 @@ pub(super) fn is_signed_by(pem: &str, ca_pem: &str) -> bool {
     ca_key_id.is_some() && ca_key_id == issuer_key_id
 }
 
-/// Returns whether two PEM certificates have the same public key, as a CA has before and after its renewal.
+/// Returns whether two PEM bundles have a public key in common, as a CA has before and after its renewal.
 pub fn has_same_key(one: &str, other: &str) -> bool {
-    let key = |pem: &str| {
+    let keys = |pem: &str| -> BTreeSet<Vec<u8>> {
+        let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).map_while(Result::ok);
+        certificates
+            .filter_map(|der| Some(X509Certificate::from_der(&der).ok()?.1.public_key().raw.to_vec()))
+            .collect()
+    };
+    !keys(one).is_disjoint(&keys(other))
+}
+
+/// Returns whether the CA's key verifies the signature of a certificate. Both are PEM.
+pub fn has_signed(ca_pem: &str, pem: &str) -> bool {
+    let verify = || {
+        let [ca, der] = [ca_pem, pem].map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).ok());
+        let (ca, der) = ca.zip(der)?;
+        let (_, ca) = X509Certificate::from_der(&ca).ok()?;
+        let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+        certificate.verify_signature(Some(ca.public_key())).ok()
+    };
+    verify().is_some()
+}
+
+/// The description of a certificate.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CertificateInfo {
+    /// The subject's common name.
+    pub subject: String,
+    /// The issuer's common name.
+    pub issuer: String,
+    /// The end of the validity period.
+    pub expires: Timestamp,
+    /// The fingerprint, in hexadecimal.
+    pub sha256: String,
+    /// The DNS names and IP addresses.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub names: BTreeSet<String>,
+}
+
+impl CertificateInfo {
+    /// Describes the first certificate in `pem`.
+    pub fn parse(pem: &str) -> Option<Self> {
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).ok()?;
         let (_, certificate) = X509Certificate::from_der(&der).ok()?;
-        Some(certificate.public_key().raw.to_vec())
-    };
-    key(one).is_some_and(|one| Some(one) == key(other))
+        let common_name = |name: &X509Name<'_>| {
+            name.iter_common_name().last().and_then(|name| name.as_str().ok()).unwrap_or_default().to_owned()
+        };
+        Some(Self {
+            subject: common_name(certificate.subject()),
+            issuer: common_name(certificate.issuer()),
+            expires: Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()?,
+            sha256: hex::encode(Sha256::digest(&der)),
+            names: subject_alt_names(pem),
+        })
+    }
 }

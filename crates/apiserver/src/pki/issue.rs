@@ -21,13 +21,29 @@ pub(super) const MIN_ISSUE_TIME: i64 = 1_796_083_200;
 
 /// Creates a CA certificate. Reusing the previous key keeps existing certificates and copies of the CA valid.
 pub(super) fn create_ca(now: Timestamp, name: &str, key: Option<KeyPair>) -> Result<CertKeyPair, PkiError> {
+    let key = key.map_or_else(KeyPair::generate, Ok)?;
+    let certificate = ca_params(now, name)?.self_signed(&key)?;
+    Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+}
+
+/// Returns a certificate in which `issuer` vouches for another CA.
+pub(super) fn cross_sign(
+    now: Timestamp,
+    name: &str,
+    key: &KeyPair,
+    issuer: &Issuer<'_, KeyPair>,
+) -> Result<String, PkiError> {
+    let mut params = ca_params(now, name)?;
+    params.use_authority_key_identifier_extension = true;
+    Ok(params.signed_by(key, issuer)?.pem())
+}
+
+fn ca_params(now: Timestamp, name: &str) -> Result<CertificateParams, PkiError> {
     let mut params = params(now, CA_DAYS, name, None)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages =
         vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    let key = key.map_or_else(KeyPair::generate, Ok)?;
-    let certificate = params.self_signed(&key)?;
-    Ok(CertKeyPair { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
+    Ok(params)
 }
 
 /// Issues the serving certificate.

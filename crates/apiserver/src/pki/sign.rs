@@ -6,7 +6,6 @@ use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use super::files::{CertKeyPair, Role};
 use super::{Pki, PkiError, issue};
 use crate::joining::ParsedCsr;
 use crate::user::UserInfo;
@@ -37,7 +36,7 @@ impl Pki {
         let mut request = csr.params;
         let params = &mut request.params;
         let epoch = rcgen::date_time_ymd(1970, 1, 1);
-        // A server that boots with an unset clock must still accept its nodes, or they consider themselves removed.
+        // A server that boots with an unset clock must still accept its nodes.
         let is_membership = uid.is_some() && csr.expiration_seconds.is_none();
         let earliest = if is_membership { issue::MIN_ISSUE_TIME } else { 0 };
         let issued = epoch + Duration::from_secs(now.as_second().max(earliest).unsigned_abs());
@@ -69,8 +68,6 @@ impl Pki {
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {
-        let create = |key| issue::create_ca(self.clock.now(), "stead-ca", key);
-        let ca = CertKeyPair::ensure(&self.dir, ("ca", Role::LoadedCa), |_| true, create)?;
-        Ok(Issuer::from_ca_cert_pem(&ca.certificate_pem, KeyPair::from_pem(&ca.key_pem)?)?)
+        self.certificates().authority.issuer()
     }
 }

@@ -120,6 +120,10 @@ fn der(pem: &str) -> CertificateDer<'static> {
     CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM")
 }
 
+fn all_der(pem: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().expect("PEM")
+}
+
 /// A manually set clock.
 #[derive(Default)]
 struct ManualClock(Arc<AtomicI64>);
@@ -141,12 +145,13 @@ impl ManualClock {
 fn can_authenticate(pki: &Pki, ca_pem: &str, admin_pem: &str, now: Timestamp) -> bool {
     let server = fs::read_to_string(pki.dir.join("server.crt")).expect("a certificate");
     let mut roots = RootCertStore::empty();
-    roots.add(der(ca_pem)).expect("an authority");
+    roots.add_parsable_certificates(all_der(ca_pem));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let client = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build();
     let name = ServerName::try_from("localhost").expect("a name");
     let time = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().unsigned_abs()));
-    let verified = client.expect("a verifier").verify_server_cert(&der(&server), &[], &name, &[], time);
+    let chain = all_der(&pki.authority().chain());
+    let verified = client.expect("a verifier").verify_server_cert(&der(&server), &chain, &name, &[], time);
     let identity = Client::from_chain(&[der(admin_pem)], &*pki.certificates().client_verifier, now);
     verified.is_ok() && identity.user.is_master() && !identity.is_rejected(now)
 }
@@ -203,4 +208,46 @@ fn not_yet_valid_certificates_are_reissued_at_startup() {
     assert_ne!(pki.ca_pem(), old);
     assert!(can_authenticate(&pki, &pki.ca_pem(), &pki.certificates().admin.certificate_pem, now));
     assert_eq!(fs::read_to_string(dir.path().join("ca.key")).expect("a key"), key.serialize_pem());
+}
+
+#[test]
+fn servers_one_rotation_step_apart_accept_each_other_until_the_old_ca_is_removed() {
+    let (dirs, now) = ([(); 2].map(|()| tempfile::tempdir().expect("a directory")), Timestamp::now());
+    let leader = Pki::load_or_create(dirs[0].path(), &[]).expect("created");
+    leader.authority().save(dirs[1].path()).expect("saved");
+    let follower = Pki::load_or_create(dirs[1].path(), &[]).expect("loaded");
+    let admin = |pki: &Pki| pki.certificates().admin.certificate_pem.clone();
+    let (first_ca, first_admin) = (leader.ca_pem(), admin(&leader));
+    for step in 0..6 {
+        let old = leader.authority();
+        let new = if step % 3 == 0 { old.begin_rotation("id", true, now) } else { old.advance(now) };
+        leader.replace_authority(&old, &new.expect("generated")).expect("saved");
+        for (server, client) in [(&leader, &follower), (&follower, &leader)] {
+            assert!(can_authenticate(server, &client.ca_pem(), &admin(client), now), "{step}");
+        }
+        assert!(can_authenticate(&leader, &first_ca, &admin(&leader), now), "{step}");
+        assert_eq!(can_authenticate(&leader, &first_ca, &first_admin, now), step < 2, "{step}");
+        follower.replace_authority(&old, &leader.authority()).expect("saved");
+    }
+}
+
+#[test]
+fn interrupted_change_of_the_ca_is_completed_and_renewed_under_its_name() {
+    for blocked in ["ca.key", "ca.crt", "rotation.json", "server.crt", "admin.crt"] {
+        let (dir, clock) = (tempfile::tempdir().expect("a directory"), ManualClock::default());
+        let now = clock.set("2027-02-03T00:00:00Z");
+        let load = || Pki::with_clock(dir.path(), &[], clock.clock()).expect("loaded");
+        let (pki, obstacle) = (load(), atomic_file::temporary_path(&dir.path().join(blocked)));
+        let new = pki.authority().begin_rotation("id", true, now).and_then(|next| next.advance(now));
+        let new = new.expect("generated");
+        fs::create_dir(&obstacle).expect("created");
+        pki.replace_authority(&pki.authority(), &new).expect_err(blocked);
+        fs::remove_dir(&obstacle).expect("removed");
+        assert!(load().authority() == new, "{blocked}");
+        let now = clock.set("2035-02-03T00:00:00Z");
+        let pki = load();
+        assert_ne!(pki.authority().certificate, new.certificate);
+        assert!(can_authenticate(&pki, &new.certificate, &pki.certificates().admin.certificate_pem, now));
+        assert!(pki.authority().chain().contains(&new.certificate), "join tokens name it");
+    }
 }
