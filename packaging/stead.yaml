@@ -8,6 +8,13 @@
 # The API server's listen address. Use 0.0.0.0:6443 for all interfaces.
 #listen: 127.0.0.1:6443
 
+# Additional names for the certificates of all servers, a floating address for the API, and floating addresses for
+# LoadBalancer Services. Set on one server, they apply to the whole cluster. Examples:
+#tls-san:
+#- api.example.com
+#api-address: 10.0.0.100
+#load-balancer-range: 10.0.0.200-10.0.0.220
+
 # The node name. It defaults to the hostname and is fixed at the first start. An example:
 #node-name: db1
 

@@ -1,4 +1,4 @@
-//! The commands that need a data directory: `backup`, `image`, `secrets` and `volume`.
+//! The commands that need a data directory: `backup`, `certificate`, `image`, `secrets` and `volume`.
 //!
 //! They run on the machine that has the data, and several work while stead is stopped. Commands that need only the API
 //! are in `cli`, unless they share a parent command with these, as `backup create` does.
@@ -7,6 +7,7 @@
 //! write to the store directly, while they hold the directory's lock.
 
 pub mod backup;
+pub mod certificate;
 pub mod image;
 pub mod secrets;
 pub mod volume;

@@ -50,6 +50,7 @@ pub use command_line::parse;
 pub use connection::{Connection, DEFAULT_DATA_DIR, LocalTarget, is_default_data_dir};
 pub use duration::parse as parse_duration;
 use error::Error;
+pub use output::tabwriter::align as align_columns;
 use session::Out;
 pub use verbs::Command;
 pub use verbs::completion::Completion;

@@ -13,6 +13,7 @@ use tokio::sync::{Mutex, Notify, OnceCell, watch};
 
 use super::advertise;
 use super::keys::{self, KeyCoordinator};
+use crate::certificates::{self, CertificateCoordinator};
 use crate::join::{self, ServerJoinRequest, ServerJoinResponse};
 use crate::settings::Settings;
 use crate::state::{self, State, recovery};
@@ -29,6 +30,7 @@ pub struct StandaloneAdmission {
     /// The node's name, or `None` without a node.
     node: Option<String>,
     listen: SocketAddr,
+    certificates: Arc<CertificateCoordinator>,
     restart_requested: Notify,
     /// Set by the first join request. Enrolling again would fail, because the API server is stopping.
     enrolled: OnceCell<()>,
@@ -41,12 +43,14 @@ impl StandaloneAdmission {
         node: Option<String>,
         listen: SocketAddr,
         settings: &Settings,
+        certificates: Arc<CertificateCoordinator>,
     ) -> Arc<Self> {
         let node = node.filter(|_| !settings.no_node);
         Arc::new(Self {
             instance: instance.clone(),
             node,
             listen,
+            certificates,
             restart_requested: Notify::new(),
             enrolled: OnceCell::new(),
         })
@@ -102,9 +106,10 @@ impl Admission for StandaloneAdmission {
         })
     }
 
-    fn run_task<'a>(&'a self, task: &'a str, _: Value) -> BoxFuture<'a, Result<Value, Status>> {
+    fn run_task<'a>(&'a self, task: &'a str, request: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             match task {
+                certificates::ROTATION => self.certificates.rotate(request).await,
                 recovery::EPOCH => recovery::epoch_response(&self.instance),
                 _ => Err(Status::no_such_path()),
             }
@@ -149,6 +154,8 @@ pub struct Leader {
     pub peers: Arc<Peers>,
     /// Distributes encryption keys to the other servers.
     pub keys: Arc<KeyCoordinator>,
+    /// Distributes and rotates the CA.
+    pub certificates: Arc<CertificateCoordinator>,
     /// Weak, because the API server owns this struct and stops before the state.
     pub state: Weak<State>,
 }
@@ -172,7 +179,9 @@ impl Admission for Leader {
             self.peers.refresh(api).await?;
             let candidate = Candidate { name, address: address.to_string() };
             let store_info = state.admit(&candidate).await.map_err(bad_request)?;
-            let response = ServerJoinResponse::load(&self.instance, store_info).map_err(bad_request)?;
+            let response =
+                ServerJoinResponse::load(&self.instance, self.certificates.authority(), store_info)
+                    .map_err(bad_request)?;
             serde_json::to_value(response).map_err(|error| Status::internal(error.to_string()))
         })
     }
@@ -180,6 +189,8 @@ impl Admission for Leader {
     fn run_task<'a>(&'a self, task: &'a str, request: Value) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
             match task {
+                certificates::REPORT => self.certificates.handle_report(request),
+                certificates::ROTATION => self.certificates.rotate(request).await,
                 keys::KEYS => self.keys.handle_report(request).await,
                 keys::ROTATION => self.keys.rotate(request).await,
                 recovery::EPOCH => recovery::epoch_response(&self.instance),

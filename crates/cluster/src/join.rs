@@ -12,6 +12,7 @@ mod connector;
 mod join_config;
 mod membership;
 mod relocated;
+mod responses;
 mod server;
 #[cfg(test)]
 mod tests;

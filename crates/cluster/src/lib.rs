@@ -7,11 +7,15 @@
 //!
 //! **Invariant: after an interruption at any step, the data directory's record names a store with the complete state.**
 
+pub mod addresses;
 pub mod admission;
 pub mod advertise;
 pub mod catch_up;
+pub mod certificates;
+mod clock;
 pub mod join;
 pub mod keys;
+pub mod kubeconfig;
 pub mod listener;
 pub mod lost_keys;
 pub mod settings;

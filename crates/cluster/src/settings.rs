@@ -23,6 +23,7 @@ use planner::scheduler::SysctlPattern;
 pub use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
 pub use self::restore::{export, import};
+use crate::addresses::AddressSettings;
 use crate::state;
 
 /// The flag that selects a settings file. It cannot be set in the file itself.
@@ -46,6 +47,9 @@ pub struct Settings {
     /// Address and port of the API
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443", value_parser = parse_address)]
     pub listen: SocketAddr,
+    /// The names and floating addresses of the cluster.
+    #[command(flatten)]
+    pub addresses: AddressSettings,
     /// Node name (default: the hostname)
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,

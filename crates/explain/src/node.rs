@@ -85,6 +85,7 @@ impl Explainer<'_> {
         causes.extend(super::network_policy::unprogrammed_on(node));
         causes.extend(self.lagging_server(name));
         causes.extend(self.peer_connectivity_problems(name));
+        causes.extend(clock_skew(node));
         causes.extend(eviction_taints(node, name));
         let pods = format_pod_count(pods_on(self.world, name).count());
         if causes.is_empty() {
@@ -195,6 +196,15 @@ impl Explainer<'_> {
             Cause::new(text).fix(out_of_service(name))
         })
     }
+}
+
+/// Explains a node that reports a difference between its clock and the leader's.
+fn clock_skew(node: &Node) -> Option<Cause> {
+    let skew = objects::annotation(&node.metadata, nodes::CLOCK_SKEW)?;
+    Some(
+        Cause::new(format!("its clock is {skew} the API server's"))
+            .fix("set the clocks of both machines by NTP"),
+    )
 }
 
 /// Returns whether the node joined the cluster from another host.

@@ -70,6 +70,9 @@ pub const ETCD_LAGGING: &str = "stead.dev/etcd-behind";
 /// The annotation of a node whose host has stopped responding. Services do not use its pods, which may still run.
 pub const SILENT: &str = "stead.dev/silent";
 
+/// The annotation that a node sets while its clock differs from the leader's, such as `3h ahead of`.
+pub const CLOCK_SKEW: &str = "node.stead.dev/clock-skew";
+
 /// The well-known role label of control plane nodes.
 pub const CONTROL_PLANE: &str = "node-role.kubernetes.io/control-plane";
 

@@ -17,7 +17,7 @@ mod up;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use admin::{backup, image, secrets, volume};
+use admin::{backup, certificate, image, secrets, volume};
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::console::format_error;
 use cluster::state;
@@ -48,6 +48,8 @@ enum Command {
     Volume(volume::Volume),
     /// Back up objects and volumes, encrypted, to a directory or an S3 bucket, and restore them
     Backup(backup::Backup),
+    /// List and rotate the cluster's certificates and its CA
+    Certificate(certificate::Certificate),
     /// Rotate the key that encrypts Secrets
     Secrets(secrets::Secrets),
     /// Show, migrate, snapshot, restore or reset the cluster state
@@ -93,6 +95,7 @@ fn main() -> ExitCode {
         Command::Volume(volume) => target()
             .and_then(|local| with_advice(volume::run(&volume, &local.data_dir, &local.namespace), &local)),
         Command::Backup(backup) => backup::run(&backup, &args.connection),
+        Command::Certificate(args) => target().and_then(|local| certificate::run(&args, &local.data_dir)),
         Command::Secrets(secrets) => target().and_then(|local| secrets::run(&secrets, &local.data_dir)),
         Command::Store(store_args) => target().and_then(|local| state::run(&store_args, &local.data_dir)),
         Command::Client(command) => {

@@ -19,6 +19,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use apiserver::ApiServer;
 use cli::console::{warn, warn_user};
 use cli::outln;
+use cluster::addresses::{self, AddressSettings};
 use cluster::join::{self, JoinConfig};
 use cluster::lost_keys;
 use cluster::settings::{self, EffectiveSettings, Settings};
@@ -130,10 +131,11 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
         );
     }
     let cidr_check = if is_member { Ok(()) } else { check_cidrs(&effective.settings, &instance) };
-    if cidr_check.is_err() && is_new {
+    let checked = cidr_check.and_then(|()| check_addresses(up, &effective.settings, &instance, join_config));
+    if checked.is_err() && is_new {
         instance.remove_if_unused();
     }
-    cidr_check?;
+    checked?;
     if up.detach {
         let outcome = detach::run(up, &effective, &instance);
         if outcome.is_err() && is_new {
@@ -196,6 +198,22 @@ fn check(up: &Up, settings: &Settings) -> Result<()> {
             .with_context(|| format!("cannot read the manifests in {}", file.display()))?;
     }
     Ok(())
+}
+
+/// Validates the flags for the cluster's addresses, which only servers take.
+fn check_addresses(
+    up: &Up,
+    settings: &Settings,
+    instance: &Instance,
+    join: Option<&JoinConfig>,
+) -> Result<()> {
+    if instance.is_ha_server() || join.map_or(!instance.has_joined(), |join| join.as_server) {
+        return if up.for_shutdown { Ok(()) } else { addresses::check(instance, settings) };
+    }
+    match AddressSettings::FLAG_NAMES.into_iter().find(|name| up.settings.raw.has(name)) {
+        Some(flag) => bail!("--{flag} is a flag for servers: omit it here, and pass it to one of them"),
+        None => Ok(()),
+    }
 }
 
 /// Validates the CIDRs. The service CIDR cannot change while pods run, because they rely on Service IPs.
@@ -306,6 +324,7 @@ async fn serve(
                 closed?;
                 state::remove_local(instance)?;
                 instance.remove_membership()?;
+                addresses::remove(instance)?;
                 let removed = format!(
                     "this server was removed from the cluster: join again with a new token, or {}",
                     instance.purge_advice()

@@ -2,7 +2,7 @@
 //! with its own width. Used by `describe`, `events` and `rollout history`.
 
 /// Aligns `text`, with at least `padding` spaces between columns.
-pub(crate) fn align(text: &str, padding: usize) -> String {
+pub fn align(text: &str, padding: usize) -> String {
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     let mut widths = Vec::new();
     let mut out = String::new();

@@ -7,7 +7,7 @@ use datadir::Instance;
 use http::Request;
 use http::header::DATE;
 use http_body_util::BodyExt;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use kube::client::Body;
 use kube::{Client, Config};
 use rustls::pki_types::CertificateDer;
@@ -15,9 +15,8 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{JoinConfig, Membership, ca_discovery, certificate};
+use crate::clock::Skew;
 
-/// The maximum clock skew. Logs, events and pod tokens depend on the clocks.
-const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_mins(1);
 /// The maximum wait for another server to take over, followed by the retry interval.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -98,14 +97,8 @@ fn check_version(ours: &str, server: &str) -> Result<()> {
 
 /// Checks the clock skew against `date`, the response's Date header (RFC 9110 section 6.6.1).
 fn check_clock(now: Timestamp, date: &str) -> Result<()> {
-    let Ok(remote) = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date) else { return Ok(()) };
-    let ahead = now.duration_since(remote);
-    if ahead.abs() <= MAX_CLOCK_SKEW {
-        return Ok(());
-    }
-    let skew = apimachinery::time::human_duration(ahead.unsigned_abs());
-    let direction = if ahead.is_positive() { "ahead of" } else { "behind" };
-    bail!("the clock of this machine is {skew} {direction} the server's: set both by NTP, and join again")
+    let Some(skew) = Skew::from_date(now, date) else { return Ok(()) };
+    bail!("the clock of this machine is {skew} the server's: set both by NTP, and join again")
 }
 
 #[cfg(test)]

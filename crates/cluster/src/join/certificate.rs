@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use futures::{StreamExt, pin_mut};
-use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Client;
 use kube::api::{Api, PostParams, WatchEvent, WatchParams};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::json;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The timeout for a CSR to be signed.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,14 +72,4 @@ async fn wait_for_certificate(
         }
     }
     bail!("the server closed the connection before signing the certificate: try again")
-}
-
-/// Returns a certificate's expiry time, or the minimum timestamp if it cannot be parsed.
-pub(super) fn expiry(pem: &[u8]) -> Timestamp {
-    let read = || {
-        let der = CertificateDer::from_pem_slice(pem).ok()?;
-        let (_, certificate) = X509Certificate::from_der(&der).ok()?;
-        Timestamp::from_second(certificate.validity().not_after.timestamp()).ok()
-    };
-    read().unwrap_or(Timestamp::MIN)
 }

@@ -1,38 +1,34 @@
 //! The credentials of a joined node: `DIR/kubeconfig`, with the server's address and the node's certificate.
 
+mod renewal;
+
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::{Context, Result, anyhow, bail};
-use apiserver::pki::{Pki, has_same_key};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
+use client::Informers;
 use datadir::{Instance, files};
-use http::{Method, Request, Response};
-use jiff::{SignedDuration, Timestamp};
-use kube::client::Body;
+use http::{Method, Request};
+use jiff::Timestamp;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
 use network::Ipv4Cidr;
 use planner::overlay::POD_CIDR;
 use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::certificate::{self, Certificate};
+use super::certificate::Certificate;
 use super::connector::{self, Servers};
 use super::join_config::Address;
-
-/// A certificate is renewed when less than this remains: four months of its one-year lifetime.
-const RENEWAL_PERIOD: SignedDuration = SignedDuration::from_hours(120 * 24);
-/// The interval between checks for a due renewal.
-const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The delay after an unsuccessful renewal.
-const RENEWAL_RETRY_INTERVAL: Duration = Duration::from_secs(45);
+use super::responses;
+use crate::clock::Skew;
 
 /// This node's membership in a cluster with a remote server.
 pub struct Membership {
@@ -46,6 +42,9 @@ pub struct Membership {
     pub removed: CancellationToken,
     /// The servers that the client connects to.
     pub servers: Servers,
+    /// The difference between this machine's clock and that of the last response.
+    skew: watch::Sender<Option<Skew>>,
+    informers: OnceLock<Arc<Informers>>,
     path: PathBuf,
     purge_advice: String,
 }
@@ -97,9 +96,11 @@ impl Membership {
             .with_context(|| format!("{} is not a node kubeconfig", path.display()))?;
         let (node, config) = (node.to_owned(), client_config(config).await?);
         let server = Address(config.cluster_url.clone());
-        let removed = CancellationToken::new();
-        let client = detect_removal(connector::reloading_client(&path, &servers).await?, removed.clone());
-        Ok(Self { node, server, client, removed, servers, path, purge_advice: instance.purge_advice() })
+        let (removed, skew) = (CancellationToken::new(), watch::Sender::default());
+        let client = connector::reloading_client(&path, &servers).await?;
+        let client = responses::observe(client, removed.clone(), skew.clone());
+        let (informers, purge_advice) = (OnceLock::new(), instance.purge_advice());
+        Ok(Self { node, server, client, removed, servers, skew, informers, path, purge_advice })
     }
 
     /// Checks that the node is still a member. An unreachable server is not an error.
@@ -115,6 +116,14 @@ impl Membership {
                 self.server,
                 self.purge_advice
             ),
+            // The certificate is valid by this machine's clock. The difference has been logged, and may pass.
+            Err(kube::Error::Api(status))
+                if status.code == 401
+                    && self.skew.borrow().is_some()
+                    && self.certificate()?.expires > Timestamp::now() =>
+            {
+                Ok(())
+            }
             Err(error @ kube::Error::Api(_)) => Err(error.into()),
             Err(error) => {
                 tracing::warn!(
@@ -218,78 +227,12 @@ impl Membership {
         self.client.request(request).await
     }
 
-    /// Renews the certificate whenever it is due. Never returns.
-    pub async fn renew(&self) {
-        loop {
-            let is_due = || {
-                read(&self.path).is_ok_and(|config| {
-                    needs_renewal(&client_certificate(&config).certificate, Timestamp::now())
-                })
-            };
-            if is_due()
-                && let Err(error) = self.renew_now().await
-            {
-                tracing::warn!(
-                    "cannot renew the certificate of node {}: {}",
-                    self.node,
-                    cli::console::format_error(&error)
-                );
-            }
-            tokio::time::sleep(if is_due() { RENEWAL_RETRY_INTERVAL } else { RENEWAL_CHECK_INTERVAL }).await;
-        }
-    }
-
-    /// Obtains a new certificate and switches to it.
-    pub(super) async fn renew_now(&self) -> Result<()> {
-        let issued = certificate::obtain(&self.client, &self.node).await?;
-        let known = String::from_utf8(ca_data(&read(&self.path)?))?;
-        // Servers of earlier releases refuse this request.
-        let published =
-            self.get("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt").await.unwrap_or_default();
-        let renewed = published["data"]["ca.crt"].as_str().filter(|ca| has_same_key(ca, &known));
-        // Only the first certificate was compared.
-        let renewed = renewed.and_then(|ca| CertificateDer::from_pem_slice(ca.as_bytes()).ok());
-        self.save(&issued, &renewed.map_or(known, |ca| pem(&ca)))
-    }
-
-    /// Replaces the certificate of a server's node if it has expired, after a long downtime or a clock step.
-    pub fn reissue_if_expired(&self, pki: &Pki) -> Result<()> {
-        let old = client_certificate(&read(&self.path)?).certificate;
-        if certificate::expiry(old.as_bytes()) > Timestamp::now() {
-            return Ok(());
-        }
-        let (certificate, key) = pki.reissue_node(&old)?;
-        self.save(&Certificate { certificate, key }, &pki.ca_pem())
-    }
-
     fn save(&self, issued: &Certificate, ca: &str) -> Result<()> {
         let server =
             read(&self.path)?.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
         let text = kubeconfig(&server.unwrap_or_default(), ca.as_bytes(), &self.node, issued);
         files::replace(&self.path, &text, 0o600)
     }
-}
-
-/// Returns a client that cancels `removed` when the server rejects the node. An expired certificate does not count,
-/// because the server's clock may be wrong.
-fn detect_removal(client: Client, removed: CancellationToken) -> Client {
-    let service = tower::service_fn(move |request: Request<Body>| {
-        let (client, removed) = (client.clone(), removed.clone());
-        async move {
-            let response = client.send(request).await?;
-            if response.status() != 401 {
-                return Ok(response);
-            }
-            let (parts, body) = response.into_parts();
-            let body = body.collect_bytes().await?;
-            let status: Value = serde_json::from_slice(&body).unwrap_or_default();
-            if status["details"]["causes"][0]["reason"] != apiserver::CERTIFICATE_EXPIRED {
-                removed.cancel();
-            }
-            Ok::<_, kube::Error>(Response::from_parts(parts, Body::from(body)))
-        }
-    });
-    Client::new(service, "default")
 }
 
 fn read(path: &std::path::Path) -> Result<Kubeconfig> {
@@ -306,10 +249,6 @@ async fn client_config(kubeconfig: Kubeconfig) -> Result<Config> {
     let mut config = proxy::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     config.default_retry = false;
     Ok(config)
-}
-
-fn needs_renewal(certificate: &str, now: Timestamp) -> bool {
-    certificate::expiry(certificate.as_bytes()).duration_since(now) < RENEWAL_PERIOD
 }
 
 fn client_certificate(config: &Kubeconfig) -> Certificate {

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
+use apiserver::pki::Authority;
 use apiserver::{ApiServer, Server, UserInfo};
 use datadir::{Instance, files};
 use http::Method;
@@ -39,6 +40,9 @@ pub struct ServerJoinRequest {
 pub struct ServerJoinResponse {
     /// Files of `DIR/pki`.
     pki: BTreeMap<String, String>,
+    /// The CA in a consistent state, even during a rotation. It overrides the files; older releases send only those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    authority: Option<Authority>,
     /// The keys that encrypt Secrets.
     encryption_keys: String,
     /// The location of the state store.
@@ -47,7 +51,7 @@ pub struct ServerJoinResponse {
 
 impl ServerJoinResponse {
     /// Builds the response from this server's files.
-    pub fn load(instance: &Instance, state: StoreJoinInfo) -> Result<Self> {
+    pub fn load(instance: &Instance, authority: Authority, state: StoreJoinInfo) -> Result<Self> {
         let read = |path: &Path| {
             std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
         };
@@ -55,6 +59,7 @@ impl ServerJoinResponse {
             SHARED_PKI_FILES.map(|name| Ok((name.to_owned(), read(&instance.dir.join("pki").join(name))?)));
         Ok(Self {
             pki: pki.into_iter().collect::<Result<_>>()?,
+            authority: Some(authority),
             encryption_keys: read(&instance.encryption_keys())?,
             state,
         })
@@ -64,6 +69,9 @@ impl ServerJoinResponse {
         for name in SHARED_PKI_FILES {
             let text = self.pki.get(name).with_context(|| format!("the other server has not sent {name}"))?;
             files::replace(&instance.dir.join("pki").join(name), text, 0o600)?;
+        }
+        if let Some(authority) = &self.authority {
+            authority.save(&instance.dir.join("pki"))?;
         }
         store::Keys::replace(&instance.encryption_keys(), &self.encryption_keys)?;
         if !instance.is_ha_server() {

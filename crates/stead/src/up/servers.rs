@@ -3,26 +3,26 @@
 //!
 //! Each server's node runs like any joined node, so pods are unaffected by a leader change.
 
-use std::convert::Infallible;
 use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use apimachinery::status::Status;
-use apiserver::pki::Pki;
 use apiserver::{ApiServer, Server, Witness};
-use client::Clients;
+use cluster::addresses::{self, ClusterAddresses};
 use cluster::admission::{Leader, Peers};
+use cluster::certificates::{self, CertificateCoordinator};
 use cluster::join::{self, Membership};
 use cluster::keys::{self, KeyCoordinator};
+use cluster::kubeconfig::AdminKubeconfig;
 use cluster::listener::ConnectionRouter;
 use cluster::settings::EffectiveSettings;
 use cluster::state::{SharedStore, State};
 use cluster::store_discovery::StoreDiscovery;
+use cluster::tasks::TaskGroup;
 use cluster::{advertise, catch_up};
-use datadir::{Instance, files};
+use datadir::Instance;
 use network::Ipv4Cidr;
 use planner::nodes::WITH_SERVERS;
 use store::{Candidate, OpenEtcdError};
@@ -34,7 +34,7 @@ use super::worker::{self, LocalApi};
 use super::{Components, ExitAction, Up, announce_ready, apply_files, components, outage};
 use crate::node_link::NodeLink;
 
-/// The interval for republishing the leader's data and checking certificates.
+/// The interval for republishing the leader's data.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum time that the other servers may need a removed server's etcd.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -83,27 +83,20 @@ pub(super) async fn run(
 
     let services = instance.service_cidr()?.unwrap_or(settings.service_cidr);
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
-    let pki = Arc::new(Pki::load_or_create(&instance.dir.join("pki"), &names)?);
+    let pki = addresses::load_pki(instance, settings, &names)?;
     router.set_witness(Witness::new(&name, Arc::clone(&pki)));
     let local_address = api::local_address(address);
-    let admin = AdminKubeconfig {
-        pki: Arc::clone(&pki),
-        file: instance.kubeconfig(),
-        url: format!("https://{local_address}"),
-    };
-    admin.write()?;
+    let admin = AdminKubeconfig::new(instance, &pki, local_address);
+    let is_healthy = router.health_check();
+    let addresses = ClusterAddresses::start(instance, (settings, address), &admin, clients, is_healthy)?;
     outage::report(up, components, &shared_store, &router, &pki);
     // A new address must also apply to the start after a reset.
     effective.save(instance)?;
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy =
-        Candidacy { instance: instance.clone(), server, services, names, pki, router, role_tx, fatal_tx };
-    let (router, stop) = (candidacy.router.clone(), components.server.stop.clone());
-    let shared = Arc::clone(&shared_store);
-    components.server.spawn(async move {
-        let _withdrawn = candidacy.router.candidacy();
-        candidacy.run(&shared, &stop).await;
-    });
+        Candidacy { instance: instance.clone(), server, services, names, admin, router, role_tx, fatal_tx };
+    let (router, admin) = (candidacy.router.clone(), Arc::clone(&candidacy.admin));
+    candidacy.spawn(Arc::clone(&shared_store), &components.server);
 
     let discovery = StoreDiscovery::new(instance, candidate, &admin.file, shared_store.tracker());
     clients.spawn_until_stop(discovery.run());
@@ -119,6 +112,8 @@ pub(super) async fn run(
             LocalApi { address, clients: admin.clients(&membership).await?, serving: router.serving() };
         worker::start(effective, instance, components, &membership, Some(local_api)).await?;
         let client = join::reloading_client(&admin.file, &membership.servers).await?;
+        Arc::clone(&addresses).connect(client.clone(), clients, up.in_background).await;
+        clients.spawn_until_stop(certificates::follow(Arc::clone(&admin), name.clone(), client.clone()));
         clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
         advertise::publish_address(&client, &name, address).await?;
         catch_up::start(Arc::clone(&shared_store), (client, name.clone()), clients, up.in_background).await;
@@ -193,38 +188,6 @@ async fn run_until_removed(
     }
 }
 
-/// The admin's kubeconfig of this server.
-struct AdminKubeconfig {
-    pki: Arc<Pki>,
-    file: PathBuf,
-    url: String,
-}
-
-impl AdminKubeconfig {
-    fn write(&self) -> Result<()> {
-        files::replace(&self.file, &self.pki.kubeconfig(&self.url, "stead"), 0o600)
-    }
-
-    /// Periodically renews the certificates, since the clock may have been changed. Never returns.
-    async fn renew(&self, membership: &Membership) -> Infallible {
-        loop {
-            tokio::time::sleep(RESYNC_INTERVAL).await;
-            let renewed = self.pki.renew_if_needed().map_err(anyhow::Error::from).and_then(|_| self.write());
-            let renewed = renewed.and_then(|()| membership.reissue_if_expired(&self.pki));
-            renewed.unwrap_or_else(|error| tracing::warn!("cannot renew the certificates: {error:#}"));
-        }
-    }
-
-    /// Returns clients that use the node's certificate for the node, and impersonate the other components.
-    async fn clients(&self, membership: &Membership) -> Result<Clients> {
-        let admin = join::reloading_client(&self.file, &membership.servers).await?;
-        let (node, client) = (format!("system:node:{}", membership.node), membership.client.clone());
-        Ok(Clients::new(
-            move |user| if user == node { client.clone() } else { join::impersonate(&admin, user) },
-        ))
-    }
-}
-
 /// A server that runs for leader whenever it can.
 struct Candidacy {
     instance: Instance,
@@ -232,7 +195,7 @@ struct Candidacy {
     services: Ipv4Cidr,
     /// The names in this server's serving certificate.
     names: Vec<String>,
-    pki: Arc<Pki>,
+    admin: Arc<AdminKubeconfig>,
     router: ConnectionRouter,
     role_tx: mpsc::Sender<RoleChange>,
     /// Reports why this server can never lead, if there is no other leader.
@@ -250,6 +213,14 @@ enum TermEnd {
 }
 
 impl Candidacy {
+    fn spawn(self, shared_store: Arc<SharedStore>, tasks: &TaskGroup) {
+        let stop = tasks.stop.clone();
+        tasks.spawn(async move {
+            let _withdrawn = self.router.candidacy();
+            self.run(&shared_store, &stop).await;
+        });
+    }
+
     async fn run(self, shared_store: &SharedStore, stop: &CancellationToken) {
         loop {
             let state = match stop.run_until_cancelled(shared_store.lead()).await {
@@ -304,8 +275,8 @@ impl Candidacy {
     async fn lead(&self, state: &Arc<State>, components: &Components) -> Result<RoleChange> {
         let link = NodeLink::default();
         let (api, encrypted) =
-            api::open(&self.instance, self.services, (state, &self.pki), components, &link).await?;
-        api::start_aggregator_and_signer(&api, &self.pki, components);
+            api::open(&self.instance, self.services, (state, &self.admin.pki), components, &link).await?;
+        api::start_aggregator_and_signer(&api, &self.admin.pki, components);
         if let Some(role_change) = self.check_membership(&api).await? {
             return Ok(role_change);
         }
@@ -314,13 +285,16 @@ impl Candidacy {
         // At the end of the term, pending key requests return, and are retried on the next leader.
         let stop = components.clients.stop.clone();
         let keys = Arc::new(KeyCoordinator::new(&self.server.name, encrypted, peers.names(), stop));
+        let certificates = CertificateCoordinator::new(&self.admin, &self.server.name, peers.names());
+        components.clients.spawn_until_stop(Arc::clone(&certificates).run(api.clone()));
         api.set_server_admission(Arc::new(Leader {
             instance: self.instance.clone(),
+            certificates: Arc::clone(&certificates),
             keys: Arc::clone(&keys),
             peers: Arc::clone(&peers),
             state: Arc::downgrade(state),
         }));
-        let (server, pki, stop) = (api.clone(), Arc::clone(&self.pki), components.server.stop.clone());
+        let (server, pki, stop) = (api.clone(), Arc::clone(&self.admin.pki), components.server.stop.clone());
         let accepted = self.router.start_serving();
         components.server.spawn(async move { server.serve(accepted, &pki, stop.cancelled()).await });
         components.server.spawn_until_stop(async move { keys.run().await });
@@ -328,6 +302,7 @@ impl Candidacy {
         // Clients are already being served at this point.
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,
+            cause = certificates.wrong_clock() => Err(cause),
             () = state.reconcile_members(peers.names()) => {
                 api.retire_server(&self.server.name).await.map_err(status_error)?;
                 Ok(RoleChange::Standalone)
@@ -379,7 +354,7 @@ impl Candidacy {
     /// Adds all servers to the serving certificate, because clients reach the leader through any of them.
     fn update_certificate_names(&self, servers: &[Server]) -> Result<()> {
         let names = servers.iter().flat_map(|server| [server.name.clone(), server.address.ip().to_string()]);
-        Ok(self.pki.set_server_names(&self.names.iter().cloned().chain(names).collect::<Vec<_>>())?)
+        Ok(self.admin.pki.set_server_names(&self.names.iter().cloned().chain(names).collect::<Vec<_>>())?)
     }
 
     async fn publish(&self, api: &ApiServer, servers: &[Server]) -> Result<()> {
@@ -395,7 +370,7 @@ impl Candidacy {
         };
         let api_ips = servers.iter().filter(is_endpoint).filter_map(address).collect();
         let dns = self.instance.pod_cidr()?.map(Ipv4Cidr::gateway);
-        api::publish(api, &self.pki, &ClusterEndpoints { api: api_ips, port, dns })
+        api::publish(api, &self.admin.pki, &ClusterEndpoints { api: api_ips, port, dns })
             .await
             .map_err(status_error)
     }

@@ -5,14 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use apiserver::ApiServer;
-use apiserver::pki::Pki;
+use apiserver::{ApiServer, UserInfo};
+use cluster::addresses::{self, ClusterAddresses};
 use cluster::admission::StandaloneAdmission;
+use cluster::certificates::CertificateCoordinator;
+use cluster::kubeconfig::AdminKubeconfig;
 use cluster::settings::EffectiveSettings;
 use cluster::state::State;
-use datadir::{Instance, files};
+use datadir::Instance;
+use kube::Client;
 use network::Network;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use super::api::{self, ClusterEndpoints};
 use super::{Components, ExitAction, Up, announce_ready, apply_files, components};
@@ -56,7 +60,7 @@ async fn start(
     let address = listener.local_addr()?;
     let state = State::open(instance, Some(&settings.store)).await?;
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
-    let pki = Arc::new(Pki::load_or_create(&instance.dir.join("pki"), &names)?);
+    let pki = addresses::load_pki(instance, settings, &names)?;
     let (api, _) = api::open(instance, services, (&state, &pki), components, link).await?;
     components::start(effective, instance, (&api, address), components, link).await?;
     // Accept clients only once statuses are accurate: pods that stopped with stead are no longer Ready.
@@ -65,16 +69,8 @@ async fn start(
     let endpoints = ClusterEndpoints { api: api_ip.into_iter().collect(), port: address.port(), dns };
     let published = api::publish(&api, &pki, &endpoints).await;
     published.map_err(|status| anyhow!("cannot publish the API endpoints: {status}"))?;
-    let url = format!("https://{}", api::local_address(address));
-    let kubeconfig = instance.kubeconfig();
-    let (publisher, certificates) = (api.clone(), Arc::clone(&pki));
-    let (server, file) = (url.clone(), kubeconfig.clone());
-    components.server.spawn_until_stop(async move {
-        republish_loop(&publisher, &certificates, &endpoints, || {
-            files::replace(&file, &certificates.kubeconfig(&server, "stead"), 0o600)
-        })
-        .await;
-    });
+    let admin = AdminKubeconfig::new(instance, &pki, api::local_address(address));
+    components.server.spawn_until_stop(republish_loop(api.clone(), Arc::clone(&admin), endpoints));
     components.server.spawn_until_stop(api::watch_addresses(
         Arc::clone(&pki),
         settings.pod_cidr,
@@ -82,8 +78,10 @@ async fn start(
         address.ip(),
     ));
     api::start_aggregator_and_signer(&api, &pki, components);
-    let admission =
-        StandaloneAdmission::new(instance, datadir::node_name(None, instance).ok(), address, settings);
+    let node = datadir::node_name(None, instance).ok();
+    let no_peers = watch::Sender::default().subscribe();
+    let certificates = CertificateCoordinator::new(&admin, node.as_deref().unwrap_or_default(), no_peers);
+    let admission = StandaloneAdmission::new(instance, node, address, settings, Arc::clone(&certificates));
     admission.update_address(&api).await?;
     api.set_server_admission(Arc::clone(&admission) as _);
     for listener in std::iter::once(listener).chain(gateway_listener) {
@@ -91,23 +89,23 @@ async fn start(
         components.server.spawn(async move { server.serve(listener, &certificates, stop.cancelled()).await });
     }
 
-    files::replace(&kubeconfig, &pki.kubeconfig(&url, "stead"), 0o600)?;
+    let addresses =
+        ClusterAddresses::start(instance, (settings, address), &admin, &components.server, || true)?;
+    let client = Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
+    addresses.connect(client, &components.clients, up.in_background).await;
+    components.clients.spawn_until_stop(certificates.run(api));
     effective.save(instance)?;
     if let Some(summary) = effective.summary() {
         tracing::info!("{summary}");
     }
     // With `--detach` the parent process applies the manifests, because it has the terminal.
     if !up.in_background
-        && let Err(error) = apply_files(&up.files, &kubeconfig).await
+        && let Err(error) = apply_files(&up.files, &admin.file).await
     {
         tracing::error!("{error:#}");
     }
-    announce_ready(
-        up.in_background,
-        components,
-        &url,
-        &format!("{url} (kubeconfig {})", kubeconfig.display()),
-    );
+    let message = format!("{} (kubeconfig {})", admin.url, admin.file.display());
+    announce_ready(up.in_background, components, &admin.url, &message);
     Ok((state, admission))
 }
 
@@ -129,21 +127,13 @@ async fn listen_for_pods(
 
 /// Periodically republishes the API endpoints, in case they were deleted. Also renews certificates that a clock change
 /// has invalidated, and then rewrites the admin kubeconfig.
-async fn republish_loop(
-    api: &ApiServer,
-    pki: &Pki,
-    endpoints: &ClusterEndpoints,
-    write_kubeconfig: impl Fn() -> Result<()>,
-) {
-    let mut is_stale = false;
+async fn republish_loop(api: ApiServer, admin: Arc<AdminKubeconfig>, endpoints: ClusterEndpoints) {
     loop {
         tokio::time::sleep(PUBLISH_INTERVAL).await;
-        let renewed = pki.renew_if_needed().map(|renewed| is_stale |= renewed).map_err(anyhow::Error::from);
-        match renewed.and_then(|()| if is_stale { write_kubeconfig() } else { Ok(()) }) {
-            Ok(()) => is_stale = false,
-            Err(error) => tracing::warn!("cannot renew the certificates: {error:#}"),
+        if let Err(error) = admin.renew_if_needed() {
+            tracing::warn!("cannot renew the certificates: {error:#}");
         }
-        if let Err(status) = api::publish(api, pki, endpoints).await {
+        if let Err(status) = api::publish(&api, &admin.pki, &endpoints).await {
             tracing::warn!("cannot publish the API endpoints: {status}");
         }
     }

@@ -129,6 +129,7 @@ pub(super) async fn start(
     )
     .await?;
     components.clients.spawn_until_stop(node_link::serve_tunnel(client, node));
+    membership.set_informers(&informers);
     components.clients.spawn_until_stop(track_servers(informers, instance.clone(), servers));
     Ok(())
 }

@@ -6,10 +6,12 @@
 //! `cargo xtask test` builds the test images and passes their directory in `STEAD_IMAGES`.
 
 mod access;
+mod addresses;
 mod advice;
 mod autoscaling;
 mod backups;
 mod browser;
+mod certificates;
 mod chaos;
 mod clients;
 mod completion;

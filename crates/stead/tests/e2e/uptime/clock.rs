@@ -5,7 +5,7 @@ use std::path::Path;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kube::config::Kubeconfig;
 
-use crate::harness::{Client, Hosts, Stead, WallClock, command, until};
+use crate::harness::{Client, Hosts, Stead, WallClock, command, runbook, until};
 
 const DAY: i64 = 24 * 3600;
 const WORKLOADS: &str = r#"
@@ -158,6 +158,9 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
         renewed.contains(&BASE64_STANDARD.encode(published.stdout))
     });
 
+    // A join token names one certificate, so it would otherwise fail after a leader change.
+    until("both servers have the same CA certificate", || read(&a, "pki/ca.crt") == read(&b, "pki/ca.crt"));
+
     // The clock was wrong. The worker is still running, and its certificate is now due for renewal.
     let old = read(&worker, "kubeconfig");
     clock.step(-2580 * DAY);
@@ -171,8 +174,8 @@ fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     worker.stop();
     clock.step(400 * DAY);
     let error = worker.expect_failure("up");
-    a.run(error.split('`').nth(1).and_then(|advice| advice.strip_prefix("stead ")).expect(&error));
-    worker.run(&format!("{} --detach", a.run("node token").trim().trim_start_matches("stead ")));
+    assert!(error.contains("certificate expired") && error.contains("`stead delete node c`"), "{error}");
+    runbook::run_section("A node's certificate has expired", &[&a, &b, &worker]);
     until_heartbeat(&a, "c", &clock);
     until("the data is back", || a.try_run("exec db-0 -- cat /data/kept").status.success());
 }

@@ -1,0 +1,244 @@
+//! The cluster's stable addresses: `--tls-san`, `--api-address` and `--load-balancer-range`.
+//!
+//! A server publishes its flags as annotations of `kube-system`, so they apply to all machines and outlive that server.
+//! Each server keeps a copy, because it needs them before the API is available.
+
+mod api_address;
+mod settings;
+
+use std::net::{SocketAddr, SocketAddrV4};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use apimachinery::meta::ObjectExt;
+use apiserver::pki::Pki;
+use cli::console::{format_error, warn_user};
+use datadir::{Instance, files};
+use futures::TryStreamExt;
+use http::{Method, Request};
+use kube::Client;
+use kube::api::WatchEvent;
+use network::ApiRedirect;
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use self::api_address::ApiAddress;
+pub use self::settings::AddressSettings;
+use crate::advertise;
+use crate::kubeconfig::AdminKubeconfig;
+use crate::settings::Settings;
+use crate::tasks::TaskGroup;
+
+/// The object whose annotations hold cluster-wide settings.
+pub(crate) const SETTINGS_PATH: &str = "/api/v1/namespaces/kube-system";
+const WATCH_PATH: &str =
+    "/api/v1/namespaces?watch=true&allowWatchBookmarks=true&fieldSelector=metadata.name%3Dkube-system";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that startup waits for the cluster's settings.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The server's copy in the data directory.
+struct Saved {
+    /// This server's flags, as it last published them.
+    flags: AddressSettings,
+    cluster: AddressSettings,
+    /// The uid of `kube-system`.
+    cluster_id: String,
+}
+
+impl Saved {
+    fn path(instance: &Instance) -> PathBuf {
+        instance.dir.join("network/addresses.json")
+    }
+
+    /// A missing or damaged copy counts as empty, and is replaced from the API.
+    fn load(instance: &Instance) -> Self {
+        let bytes = std::fs::read(Self::path(instance)).unwrap_or_default();
+        let saved: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let [flags, cluster] =
+            ["flags", "cluster"].map(|field| AddressSettings::from_annotations(&saved[field]));
+        Self { flags, cluster, cluster_id: saved["clusterId"].as_str().unwrap_or_default().to_owned() }
+    }
+
+    fn save(&self, instance: &Instance) -> Result<()> {
+        let path = Self::path(instance);
+        if self.cluster == AddressSettings::default() && !path.exists() {
+            return Ok(());
+        }
+        let saved = json!({"flags": self.flags.to_annotations(), "cluster": self.cluster.to_annotations(),
+            "clusterId": self.cluster_id});
+        files::replace(&path, &saved.to_string(), 0o600)
+    }
+
+    /// Returns the cluster's settings as they will be once `flags` are published.
+    fn expected(&self, flags: &AddressSettings) -> AddressSettings {
+        self.cluster.merge(&self.flags, flags)
+    }
+}
+
+/// Checks a server's new flags. Unchanged ones never prevent a start, even if the host's network has changed.
+pub fn check(instance: &Instance, settings: &Settings) -> Result<()> {
+    let old = Saved::load(instance).flags;
+    if let Some(address) = settings.addresses.api_address.filter(|address| old.api_address != Some(*address))
+    {
+        advertise::advertise_address(settings.listen)
+            .with_context(|| format!("cannot use --api-address {address}"))?;
+    }
+    settings.addresses.check_changes(&old)
+}
+
+/// Loads a server's certificates, for its own `names` and the cluster's.
+pub fn load_pki(instance: &Instance, settings: &Settings, names: &[String]) -> Result<Arc<Pki>> {
+    let shared = Saved::load(instance).expected(&settings.addresses).certificate_names();
+    Ok(Arc::new(Pki::with_cluster_names(&instance.dir.join("pki"), names, &shared)?))
+}
+
+/// Removes the rules and settings of a machine that is no longer a server.
+pub fn remove(instance: &Instance) -> Result<()> {
+    if Saved::path(instance).exists() {
+        ApiRedirect::remove(&instance.id)?;
+        volumes::tear_down(&Saved::path(instance))?;
+    }
+    Ok(())
+}
+
+/// Applies the cluster's settings to this server's certificate, kubeconfig and floating address.
+pub struct ClusterAddresses {
+    instance: Instance,
+    flags: AddressSettings,
+    listen: SocketAddr,
+    admin: Arc<AdminKubeconfig>,
+    is_published: AtomicBool,
+    floating: Mutex<Option<ApiAddress>>,
+    changed: Notify,
+}
+
+impl ClusterAddresses {
+    /// Applies the saved settings and writes the kubeconfig. `is_healthy` returns whether the listener at `listen`
+    /// leads to a working API.
+    pub fn start(
+        instance: &Instance,
+        (settings, listen): (&Settings, SocketAddr),
+        admin: &Arc<AdminKubeconfig>,
+        tasks: &TaskGroup,
+        is_healthy: impl Fn() -> bool + Send + 'static,
+    ) -> Result<Arc<Self>> {
+        let this = Arc::new(Self {
+            instance: instance.clone(),
+            flags: settings.addresses.clone(),
+            listen,
+            admin: Arc::clone(admin),
+            is_published: AtomicBool::new(false),
+            floating: Mutex::default(),
+            changed: Notify::new(),
+        });
+        let saved = Saved::load(instance);
+        let expected = saved.expected(&this.flags);
+        if saved.cluster.api_address.is_some() && expected.api_address.is_none() {
+            ApiRedirect::remove(&instance.id)?;
+        }
+        this.apply(&expected, &saved.cluster_id)?;
+        tasks.spawn_until_stop(Arc::clone(&this).maintain(is_healthy));
+        Ok(this)
+    }
+
+    /// Publishes this server's flags, and follows the cluster's settings from then on.
+    pub async fn connect(self: Arc<Self>, client: Client, tasks: &TaskGroup, in_background: bool) {
+        let is_new = Saved::load(&self.instance).flags.api_address != self.flags.api_address;
+        if let Ok(Err(error)) = timeout(SYNC_TIMEOUT, self.publish(&client)).await {
+            let cause = format_error(&error);
+            warn_user(in_background, &format!("cannot apply the cluster's addresses yet: {cause}"));
+        }
+        let election = self.floating().as_ref().filter(|_| is_new).map(ApiAddress::first_problem);
+        if let Some(election) = election
+            && let Some(problem) = election.await
+        {
+            warn_user(in_background, &problem);
+        }
+        tasks.spawn_until_stop(async move {
+            loop {
+                if let Err(error) = self.follow(&client).await {
+                    tracing::debug!("cannot follow the cluster's addresses: {error:#}");
+                }
+                sleep(CHECK_INTERVAL).await;
+            }
+        });
+    }
+
+    async fn publish(&self, client: &Client) -> Result<()> {
+        let mut namespace = client::send_json(client, Method::GET, SETTINGS_PATH, &Value::Null).await?;
+        let current = AddressSettings::from_annotations(&namespace["metadata"]["annotations"]);
+        let merged = current.merge(&Saved::load(&self.instance).flags, &self.flags);
+        if merged != current {
+            let version = namespace.meta_str("resourceVersion");
+            let patch =
+                json!({"metadata": {"resourceVersion": version, "annotations": merged.to_annotations()}});
+            namespace = client::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
+        }
+        self.is_published.store(true, Ordering::Relaxed);
+        self.adopt(&namespace)
+    }
+
+    async fn follow(&self, client: &Client) -> Result<()> {
+        if !self.is_published.load(Ordering::Relaxed) {
+            self.publish(client).await?;
+        }
+        let events = client.request_events::<Value>(Request::get(WATCH_PATH).body(Vec::new())?).await?;
+        let mut events = std::pin::pin!(events);
+        while let Some(event) = events.try_next().await? {
+            if let WatchEvent::Added(namespace) | WatchEvent::Modified(namespace) = event {
+                self.adopt(&namespace)
+                    .inspect_err(|error| tracing::warn!("cannot apply the cluster's addresses: {error:#}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn adopt(&self, namespace: &Value) -> Result<()> {
+        let cluster = AddressSettings::from_annotations(&namespace["metadata"]["annotations"]);
+        let saved = Saved { flags: self.flags.clone(), cluster, cluster_id: namespace.uid().to_owned() };
+        self.apply(&saved.cluster, &saved.cluster_id).and(saved.save(&self.instance))
+    }
+
+    fn apply(&self, cluster: &AddressSettings, cluster_id: &str) -> Result<()> {
+        self.admin.pki.set_cluster_names(&cluster.certificate_names())?;
+        let mut floating = self.floating();
+        let is_outdated =
+            |old: &mut ApiAddress| Some(old.address) != cluster.api_address || old.cluster_id != cluster_id;
+        if floating.take_if(is_outdated).is_some() {
+            ApiRedirect::remove(&self.instance.id)?;
+        }
+        if let Some(address) = cluster.api_address.filter(|_| floating.is_none() && !cluster_id.is_empty())
+            && let Some(ip) = advertise::advertise_ip(self.listen)
+        {
+            let listener = SocketAddrV4::new(ip, self.listen.port());
+            *floating = Some(ApiAddress::start(&self.instance.id, cluster_id, address, listener)?);
+            self.changed.notify_one();
+        }
+        let address = floating.as_ref().map(|floating| floating.address);
+        // After a move to another network, commands and join tokens must not use the former address.
+        let address = address.filter(|address| network::is_on_local_subnet(*address));
+        self.admin.set_floating(address.map(|address| (address, self.listen.port()).into()))
+    }
+
+    async fn maintain(self: Arc<Self>, is_healthy: impl Fn() -> bool) {
+        loop {
+            let outcome = self.floating().as_mut().map(|floating| floating.maintain(is_healthy()));
+            if let Some(Err(error)) = &outcome {
+                tracing::warn!("{error:#}");
+            }
+            match outcome {
+                Some(_) => sleep(CHECK_INTERVAL).await,
+                None => self.changed.notified().await,
+            }
+        }
+    }
+
+    fn floating(&self) -> MutexGuard<'_, Option<ApiAddress>> {
+        self.floating.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
