@@ -6,7 +6,7 @@
 mod api_address;
 mod settings;
 
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -97,12 +97,23 @@ pub fn load_pki(instance: &Instance, settings: &Settings, names: &[String]) -> R
     Ok(Arc::new(Pki::with_cluster_names(&instance.dir.join("pki"), names, &shared)?))
 }
 
+/// Removes the rules that lead the API address to this machine. A server that was killed leaves them behind.
+pub fn remove_rules(instance: &Instance) -> Result<()> {
+    if api_address(instance).is_some() {
+        ApiRedirect::remove(&instance.id)?;
+    }
+    Ok(())
+}
+
+/// Returns the API's floating address, as a server last saw it.
+pub(crate) fn api_address(instance: &Instance) -> Option<IpAddr> {
+    Saved::load(instance).cluster.api_address.map(IpAddr::from)
+}
+
 /// Removes the rules and settings of a machine that is no longer a server.
 pub fn remove(instance: &Instance) -> Result<()> {
-    if Saved::path(instance).exists() {
-        ApiRedirect::remove(&instance.id)?;
-        volumes::tear_down(&Saved::path(instance))?;
-    }
+    remove_rules(instance)?;
+    volumes::tear_down(&Saved::path(instance))?;
     Ok(())
 }
 
@@ -138,8 +149,8 @@ impl ClusterAddresses {
         });
         let saved = Saved::load(instance);
         let expected = saved.expected(&this.flags);
-        if saved.cluster.api_address.is_some() && expected.api_address.is_none() {
-            ApiRedirect::remove(&instance.id)?;
+        if expected.api_address.is_none() {
+            remove_rules(instance)?;
         }
         this.apply(&expected, &saved.cluster_id)?;
         tasks.spawn_until_stop(Arc::clone(&this).maintain(is_healthy));

@@ -58,6 +58,9 @@ pub(crate) fn run(join: &Join, data_dir: &Path) -> Result<()> {
 
 /// Switches a joined node to the given server, and stops a daemon that still tries the previous addresses.
 fn prepare_rejoin(instance: &datadir::Instance, config: &JoinConfig) -> Result<()> {
+    if instance.lock_holder().is_none() {
+        cluster::addresses::remove_rules(instance)?;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if !runtime.block_on(cluster::join::is_rejoin(instance, config)) {
         return Ok(());

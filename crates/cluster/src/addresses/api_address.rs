@@ -7,8 +7,8 @@ use anyhow::Result;
 use network::{AddressState, Announcer, ApiRedirect};
 use tokio::time::timeout;
 
-/// Longer than an election takes.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than a health check and an election take.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// This server's candidacy for the address. Dropping it hands the address over.
 pub(super) struct ApiAddress {
@@ -28,7 +28,6 @@ impl ApiAddress {
     ) -> Result<Self> {
         let redirect = ApiRedirect::install(instance, address, listener)?;
         let announcer = Announcer::start(cluster_id)?;
-        announcer.set_addresses([address].into());
         Ok(Self {
             address,
             cluster_id: cluster_id.to_owned(),
@@ -43,6 +42,8 @@ impl ApiAddress {
         self.redirect.restore()?;
         if is_healthy {
             self.announcer.report_healthy();
+            // A server that has never reached a leader must not keep the address from one that was just reset.
+            self.announcer.set_addresses([self.address].into());
         }
         let address = self.address;
         let state = self.announcer.states().borrow().get(&address).copied().unwrap_or(self.logged);

@@ -9,6 +9,7 @@ use http::Request;
 use kube::config::Kubeconfig;
 
 use super::{JoinConfig, Servers, reloading_client};
+use crate::addresses;
 use crate::state::recovery;
 
 /// The timeout for the server to respond, which covers an election.
@@ -58,7 +59,9 @@ pub fn switch_server(instance: &Instance, config: &JoinConfig) -> Result<()> {
         let path = instance.kubeconfig();
         let text = std::fs::read_to_string(&path)?.replace(&kubeconfig_address(&path)?, &address);
         files::replace(&path, &text, 0o600)?;
-    } else if let Ok(ip) = config.host().0.parse() {
+    } else if let Ok(ip) = config.host().0.parse()
+        && addresses::api_address(instance) != Some(ip)
+    {
         recovery::add_endpoint(instance, ip)?;
     }
     let mut servers = instance.servers()?;

@@ -145,3 +145,24 @@ fn servers_change_their_addresses_and_are_lost_one_by_one() {
     run_section("Quorum is lost", &[survivor]);
     survivor.run("get configmap moved last");
 }
+
+#[test]
+fn renumbered_servers_rejoin_through_the_floating_address() {
+    let hosts = Hosts::new(3);
+    let a = &Node(hosts.up(0, &[], &["--links=vxlan", "--store=etcd", "--api-address=10.0.0.100"]));
+    let line = a.run("node token");
+    let [b, c] = &[1, 2].map(|host| Node(hosts.join(host, &line, &[], &["--control-plane"])));
+    wait_until_healthy(a);
+    concurrently([a, b, c], Node::crash);
+    concurrently(0..3, |host| change_address(&hosts[host], &format!("10.0.0.1{}", host + 1)));
+    // b runs without a quorum, and c still has the rules of the killed process.
+    concurrently([(a, "10.0.0.11"), (b, "10.0.0.12")], |(server, address)| {
+        server.expect_failure(&format!("up --detach --listen {address}:6443"));
+    });
+    a.run("store reset --yes");
+    assert!(a.run("node token").contains("https://10.0.0.100:6443"));
+    for server in [c, b] {
+        server.run(&format!("{} --control-plane --detach", line.trim().trim_start_matches("stead ")));
+    }
+    wait_until_healthy(a);
+}
