@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::Node;
 use serde::Serialize;
 
-use crate::nodes::{ETCD_LAGGING, LEADER, SERVER, VOTER, WITH_SERVERS, is_ready};
+use crate::nodes::{ETCD_LAGGING, LEADER, SERVER, VOTER, WITH_SERVERS, is_ready, is_silent};
 use crate::objects::{annotation, name};
 
 /// The control plane state according to the Node objects. A single server does not publish it.
@@ -50,7 +50,8 @@ impl Servers {
             _ => (1, count_healthy(&servers), false),
         };
         let leader = leader.map(|(leader, _)| leader.to_owned());
-        let ready = servers.iter().map(|node| (name(&node.metadata).to_owned(), is_ready(node))).collect();
+        let ready =
+            servers.iter().map(|node| (name(&node.metadata).to_owned(), is_available(node))).collect();
         let lagging = servers.iter().filter(|node| is_lagging(node));
         let lagging = lagging.map(|node| name(&node.metadata).to_owned()).collect();
         // The last remaining server keeps its address annotation.
@@ -81,11 +82,15 @@ impl Servers {
 
 /// Returns whether the server's etcd is lagging. The annotation of a node that is not Ready may be stale.
 fn is_lagging(node: &Node) -> bool {
-    is_ready(node) && annotation(&node.metadata, ETCD_LAGGING).is_some()
+    is_available(node) && annotation(&node.metadata, ETCD_LAGGING).is_some()
+}
+
+fn is_available(node: &Node) -> bool {
+    is_ready(node) && !is_silent(node)
 }
 
 fn count_healthy<'n>(nodes: impl IntoIterator<Item = &'n &'n Node>) -> usize {
-    nodes.into_iter().filter(|node| is_ready(node) && !is_lagging(node)).count()
+    nodes.into_iter().filter(|node| is_available(node) && !is_lagging(node)).count()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use apimachinery::status::Status;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use http::{Method, StatusCode};
-use planner::nodes::{CONTROL_PLANE, JOINED, LEADER, LEADER_ROLE, SERVER, VOTER};
+use planner::nodes::{CONTROL_PLANE, JOINED, LEADER, LEADER_ROLE, SERVER, SILENT, VOTER};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -34,7 +34,7 @@ pub struct Server {
     pub name: String,
     /// The server's API address.
     pub address: SocketAddr,
-    /// Whether the server's Node is ready.
+    /// Whether the server's Node is ready and its host responds.
     pub is_ready: bool,
 }
 
@@ -42,8 +42,8 @@ impl Server {
     fn from_node(node: &Value) -> Option<Self> {
         let address = node.annotation(SERVER)?.parse().ok()?;
         let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-        let is_ready =
-            conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
+        let is_ready = node.annotation(SILENT).is_none()
+            && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
         Some(Self { name: node.name().to_owned(), address, is_ready })
     }
 }

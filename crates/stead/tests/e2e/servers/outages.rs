@@ -1,4 +1,4 @@
-//! Tests three self-fencing servers under faults that must not stop pods, and then under one that must.
+//! Tests three servers and a worker, all self-fencing, under faults that must not stop pods, and then under one that must.
 
 use std::fs;
 use std::time::Instant;
@@ -7,7 +7,7 @@ use super::{healthy_leader, start_three};
 use crate::harness::{Hosts, PacketLoss, Stead, Suspended, etcd_of, until};
 
 const FENCE_SECONDS: f64 = 20.0;
-/// One pod per node. Each container logs the uptime of the shared machine to its own file.
+/// One pod per server. Each container logs the uptime of the shared machine to its own file.
 const SET: &str = r#"
 apiVersion: v1
 kind: Service
@@ -39,6 +39,7 @@ spec:
 "#;
 
 struct Cluster {
+    worker: Stead,
     servers: [Stead; 3],
     hosts: Hosts,
     times: tempfile::TempDir,
@@ -46,16 +47,18 @@ struct Cluster {
 
 #[test]
 fn pods_survive_control_plane_outages_and_leave_a_lost_node() {
-    let (times, hosts) = (tempfile::tempdir().expect("a directory"), Hosts::new(3));
-    let servers = start_three(&hosts, &["busybox"], &[&format!("--fence-after={FENCE_SECONDS}s")]);
+    let (times, hosts) = (tempfile::tempdir().expect("a directory"), Hosts::new(4));
+    let fence = format!("--fence-after={FENCE_SECONDS}s");
+    let servers = start_three(&hosts, &["busybox"], &[&fence]);
     let a = &servers[0];
     a.apply(&SET.replace("TIMES", &times.path().display().to_string()));
     until("each node has an endpoint", || ready_nodes(a).as_deref() == Some("abc"));
+    let worker = hosts.join(3, &a.run("node token --worker"), &["busybox"], &[&fence]);
     let policy =
         format!(r"'jsonpath={{.metadata.annotations.stead\.dev/fence-after}}={FENCE_SECONDS} a b c'");
-    a.wait(&policy, "lease/a lease/b lease/c -n kube-node-lease");
+    a.wait(&policy, "lease/a lease/b lease/c lease/d -n kube-node-lease");
 
-    let mut cluster = Cluster { servers, hosts, times };
+    let mut cluster = Cluster { worker, servers, hosts, times };
     until("all containers log", || cluster.lifetimes().len() == 3);
     cluster.stopped_agent_keeps_its_endpoints();
     cluster.server_reaches_the_leader_through_the_third();
@@ -126,6 +129,8 @@ impl Cluster {
         let suspended =
             [0, 1].map(|server| Suspended::new(etcd_of(&self.servers[server].dir().join("etcd"))));
         self.run_for(FENCE_SECONDS + 2.0);
+        let log = fs::read_to_string(self.worker.dir().with_extension("log")).expect("a log");
+        assert!(log.contains("pods keep running because a majority of the servers responds"), "{log}");
         drop(suspended);
         until("the API responds again", || ready_nodes(&self.servers[0]).as_deref() == Some("abc"));
     }
@@ -145,6 +150,10 @@ impl Cluster {
         let third = (standby + 1) % 3;
         disconnect(third, "standby");
         let cause = server.run("why service/db");
+        let api_addresses = || server.field("endpoints/kubernetes", ".subsets[*].addresses[*].ip");
+        until("pods no longer use the server's API", || {
+            !api_addresses().contains(&self.hosts[third].address())
+        });
         self.hosts[third].set_link_up(true);
         assert!(cause.contains("it does not respond, so Services do not use its pods"), "{cause}");
         healthy_leader(server);
