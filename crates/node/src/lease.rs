@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use client::send_json;
 use http::Method;
-use planner::fencing::{FENCE_AFTER, LEASE_NAMESPACE};
+use planner::fencing::{FENCE_AFTER, FencePolicy, LEASE_NAMESPACE};
 use runtime::fence::uptime;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
@@ -50,15 +50,22 @@ pub(crate) async fn run(host: Arc<Host>) {
 pub(crate) async fn renew(host: &Host, node_uid: Option<String>) -> Result<(), kube::Error> {
     let _exclusive = host.fence.renewal.lock().await;
     let sent = uptime().unwrap_or_default();
+    let policy = fence::begin_renewal(host);
+    let interval =
+        if policy.is_some() { host.fence.renewal_interval(RENEW_INTERVAL) } else { RENEW_INTERVAL };
     // A broken connection can hang for minutes after the network has recovered.
-    let renewed = timeout(host.fence.renewal_interval(RENEW_INTERVAL) * 2, write(host, node_uid)).await;
+    let renewed = timeout(2 * interval, write(host, node_uid, policy)).await;
     let renewed = renewed.map_err(|_| kube::Error::Service("the request timed out".into()))??;
     fence::on_lease_renewed(host, sent, &renewed).await;
     Ok(())
 }
 
-async fn write(host: &Host, node_uid: Option<String>) -> Result<Value, kube::Error> {
-    let (name, policy) = (&host.config.name, fence::begin_renewal(host));
+async fn write(
+    host: &Host,
+    node_uid: Option<String>,
+    policy: Option<FencePolicy>,
+) -> Result<Value, kube::Error> {
+    let name = &host.config.name;
     let mut lease = json!({
         "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
         "metadata": {"name": name, "namespace": LEASE_NAMESPACE},

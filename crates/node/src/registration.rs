@@ -1,4 +1,4 @@
-//! Node registration, status and heartbeats (`pkg/kubelet/kubelet_node_status.go`).
+//! Node registration and status (`pkg/kubelet/kubelet_node_status.go`).
 
 mod capacity;
 
