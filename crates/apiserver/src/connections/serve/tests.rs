@@ -327,3 +327,16 @@ async fn renewed_front_proxy_certificate_is_used_without_a_restart() {
     }
     assert!(used[0] == used[1] && used[1] != used[2]);
 }
+
+#[tokio::test]
+async fn lease_renewal_does_not_wait_behind_queued_requests() {
+    use futures::FutureExt;
+
+    let (api, node) = (api().await, UserInfo::component("system:node:b"));
+    let origin = origin::Origin::Connection(api.connection(node.clone()).0);
+    let acquire = |path: &str| api.acquire_permit(&node, path, &origin, true).now_or_never();
+    let _running: Vec<_> = std::iter::from_fn(|| acquire(CONFIG_MAPS)).collect();
+    let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+    assert!(acquire(&format!("{leases}/b")).is_some_and(|permit| permit.is_ok()));
+    assert!(acquire(&format!("{leases}/c")).is_none());
+}
