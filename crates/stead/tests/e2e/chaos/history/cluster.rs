@@ -21,7 +21,7 @@ pub(super) const SERVERS: usize = 3;
 /// The environment variable with the binary to test instead of the test build.
 const PROGRAM_ENV: &str = "STEAD_CHAOS_PROGRAM";
 /// The clock steps, in seconds.
-const CLOCK_STEPS: [i64; 4] = [-1800, -60, 3600, 30 * 86_400];
+const CLOCK_STEPS: [i64; 4] = [-400 * 86_400, -1800, 400 * 86_400, 3600];
 const LOSS_PERCENT: u8 = 10;
 const DELAY: Duration = Duration::from_millis(100);
 const JITTER: Duration = Duration::from_millis(50);
@@ -44,9 +44,11 @@ pub(super) enum Fault {
     FullDisk,
     /// Limits each server, with its etcd, to a tenth of a core.
     LimitCpu,
+    /// Two faults at once, so that a new leader starts under overload.
+    LimitCpuAndSuspendStead,
 }
 
-pub(super) const FAULTS: [Fault; 12] = [
+pub(super) const FAULTS: [Fault; 13] = [
     Fault::Partition,
     Fault::PartialPartition,
     Fault::DropInbound,
@@ -59,6 +61,7 @@ pub(super) const FAULTS: [Fault; 12] = [
     Fault::ClockJump,
     Fault::FullDisk,
     Fault::LimitCpu,
+    Fault::LimitCpuAndSuspendStead,
 ];
 
 /// The field order stops the servers before their hosts, clocks and disks are removed.
@@ -161,7 +164,8 @@ impl Cluster {
                 server.try_run("delete configmap large");
                 fs::remove_file(filler).expect("the filler exists");
             }
-            Fault::LimitCpu => {
+            Fault::LimitCpu | Fault::LimitCpuAndSuspendStead => {
+                let _suspended = (fault != Fault::LimitCpu).then(|| Suspended::new(self.daemon(target)));
                 hold(
                     [0, 1, 2].map(|server| CpuLimit::new(&[self.daemon(server), self.etcd(server)])),
                     length,
