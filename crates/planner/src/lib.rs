@@ -161,6 +161,8 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &fencing::Fencing,
     &rebuild::Rebuild,
     &snapshot::SnapshotController,
+    &group::SnapshotSchedulePlanner,
+    &group::GroupSnapshotPlanner,
     &restore::RestorePlanner,
     &restore::RehearsalPlanner,
     &cron_job::CronJobPlanner,

@@ -34,6 +34,7 @@ use crate::backup::maintenance::BackupMaintenance;
 use crate::backup::{Backup, BackupRepository, BackupSchedule};
 use crate::custom_resources::CustomResourceDefinition;
 use crate::endpoint_slice::{ServicesByLabel, SlicesByService};
+use crate::group::{GroupSnapshot, SnapshotSchedule};
 use crate::heartbeats::Heartbeats;
 use crate::horizontal_pod_autoscaler::AutoscalerStates;
 use crate::plan::ObjectRef;
@@ -497,6 +498,8 @@ world! {
     ip_addresses: IPAddress;
     resource_quotas: ResourceQuota;
     runtime_classes: RuntimeClass;
+    group_snapshots: GroupSnapshot;
+    snapshot_schedules: SnapshotSchedule;
     backup_repositories: BackupRepository;
     backup_schedules: BackupSchedule;
     backups: Backup;

@@ -113,6 +113,8 @@ pub static KINDS: &[&Kind] = &[
     &declared::devices::RESOURCE_CLAIM,
     &declared::devices::RESOURCE_CLAIM_TEMPLATE,
     &declared::devices::RESOURCE_SLICE,
+    &stead::group_snapshot::KIND,
+    &stead::snapshot_schedule::KIND,
     &stead::backup_repository::KIND,
     &stead::backup_schedule::KIND,
     &stead::backup::KIND,

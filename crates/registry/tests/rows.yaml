@@ -357,6 +357,12 @@
 - plural: volumesnapshotcontents
   given: {status: {readyToUse: true, restoreSize: 1024}}
   then: {Name: snapcontent-1, ReadyToUse: true, RestoreSize: 1024, DeletionPolicy: Delete, Driver: stead.dev/local, VolumeSnapshotClass: null, VolumeSnapshot: before-upgrade, VolumeSnapshotNamespace: default, Age: <unknown>}
+- plural: groupsnapshots
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {phase: Completed, snapshots: [a, b]}}
+  then: {Name: before-upgrade, StatefulSet: db, Status: Completed, Volumes: 2, Age: 60m}
+- plural: snapshotschedules
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {lastSuccessfulTime: "2026-01-01T11:30:00Z"}}
+  then: {Name: db, StatefulSet: db, Schedule: "*/15 * * * *", Status: Active, Last Snapshot: 30m, Age: 60m}
 - plural: backuprepositories
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {initialized: true, reason: WrongPassword}}
   then: {Name: nightly, URL: "s3://acme/db", Node: <none>, Status: WrongPassword, Age: 60m}

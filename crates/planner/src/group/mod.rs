@@ -3,6 +3,11 @@
 //! A StatefulSet is grouped with its pods and PVCs, a pod with the PVCs that it mounts, and objects of one namespace
 //! with each other if they have the same [`LABEL`]. Grouping is transitive.
 
+pub mod rollback;
+mod schedule;
+pub mod snapshot;
+mod types;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -14,6 +19,29 @@ use crate::pods::{claim_names, is_terminal};
 use crate::stateful_set::ordinal_of_claim;
 use crate::world::World;
 
+pub use schedule::SnapshotSchedulePlanner;
+pub use snapshot::GroupSnapshotPlanner;
+pub use types::{
+    GroupSnapshot, GroupSnapshotSpec, GroupSnapshotStatus, SnapshotSchedule, SnapshotScheduleSpec,
+    SnapshotScheduleStatus,
+};
+
+/// The reasons for which group snapshots and their schedules need attention.
+pub mod reasons {
+    /// The latest snapshot of a set failed.
+    pub const FAILED: &str = "GroupSnapshotFailed";
+    /// The schedule is suspended.
+    pub const SUSPENDED: &str = "SnapshotScheduleSuspended";
+    /// The schedule's StatefulSet is missing, or has volumes that cannot be copied.
+    pub const SOURCE_UNAVAILABLE: &str = "SnapshotSourceUnavailable";
+}
+
+/// The label that names the GroupSnapshot of a VolumeSnapshot and its content.
+pub const SNAPSHOT_LABEL: &str = "stead.dev/group-snapshot";
+/// The label that names the schedule of a GroupSnapshot, its VolumeSnapshots and their contents.
+pub const SCHEDULE_LABEL: &str = "stead.dev/snapshot-schedule";
+/// The annotation of a VolumeSnapshotContent whose data is not kept in the trash after its deletion.
+pub const SKIP_TRASH_ANNOTATION: &str = "stead.dev/skip-trash";
 /// The label that joins workloads, pods and PVCs into one group.
 pub const LABEL: &str = "stead.dev/consistency-group";
 /// The pod annotation that limits how long its group stays frozen, in seconds.

@@ -132,6 +132,9 @@ fn new_content(
     if let Some(node) = provisioner::node_of(world, volume) {
         content["metadata"]["labels"] = json!({MANAGED_BY: node});
     }
+    for (key, value) in crate::group::snapshot::content_labels(&snapshot.metadata) {
+        content["metadata"]["labels"][key] = value.into();
+    }
     content
 }
 

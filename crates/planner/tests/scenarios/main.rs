@@ -16,6 +16,7 @@ mod endpoints;
 mod ephemeral_volumes;
 mod expansion;
 mod garbage_collection;
+mod groups;
 mod inter_pod_affinity;
 mod invariants;
 mod jobs;

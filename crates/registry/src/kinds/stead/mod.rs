@@ -4,7 +4,9 @@ pub(super) mod backup;
 pub(super) mod backup_maintenance;
 pub(super) mod backup_repository;
 pub(super) mod backup_schedule;
+pub(super) mod group_snapshot;
 pub(super) mod restore;
+pub(super) mod snapshot_schedule;
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::schedule::{self, Schedule};
