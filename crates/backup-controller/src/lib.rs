@@ -11,6 +11,7 @@ mod context;
 mod data;
 mod failure;
 mod freeze;
+mod group_snapshot;
 pub mod layout;
 pub mod maintenance;
 mod metrics;

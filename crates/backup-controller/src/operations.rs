@@ -29,6 +29,9 @@ fn operation(
     cancel: CancellationToken,
 ) -> Option<BoxFuture<'static, anyhow::Result<()>>> {
     Some(match object {
+        Object::GroupSnapshot(group) if group.has_work() => {
+            crate::group_snapshot::run(cx, group, cancel).boxed()
+        }
         Object::Backup(backup) if !backup.status.phase.is_finished() => {
             crate::backups::run(cx, backup, cancel).boxed()
         }

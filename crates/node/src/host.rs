@@ -30,6 +30,7 @@ use crate::metrics::Operations;
 use crate::overlay::OverlayHandle;
 use crate::policies::Policies;
 use crate::pressure::{PressureConfig, PressureMonitor};
+use crate::provisioning::GroupCopies;
 use crate::services::ProxySyncState;
 use crate::tokens::Tokens;
 use crate::work::PodTasks;
@@ -132,6 +133,8 @@ pub(crate) struct Host {
     /// Serializes volume copies that run pod hooks. Otherwise a pod could resume writing after one copy while another
     /// is still running.
     pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The leader's requests for snapshots of groups.
+    pub(crate) group_copies: GroupCopies,
     pub(crate) images: Arc<ImageStore>,
     /// Serializes copies of images from other nodes, so that pods with the same image share one.
     pub(crate) image_copy_lock: tokio::sync::Mutex<()>,
@@ -194,6 +197,7 @@ impl Host {
             network: dependencies.network,
             volumes: dependencies.volumes,
             quiesce_lock: Arc::default(),
+            group_copies: GroupCopies::default(),
             trashed: Mutex::default(),
             images: dependencies.images,
             image_copy_lock: tokio::sync::Mutex::default(),

@@ -2,6 +2,7 @@
 //! external provisioner.
 
 mod copies;
+mod group_copy;
 mod writers;
 
 use std::collections::HashMap;
@@ -13,6 +14,8 @@ use apimachinery::quantity::Quantity;
 use apimachinery::size::format_bytes;
 use backoff::Backoff;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::group::SKIP_TRASH_ANNOTATION;
+use planner::objects::annotation;
 use planner::snapshot::types::VolumeSnapshotContent;
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
 use planner::volume_binder::expansion::{ExpansionStep, ResizeOperation};
@@ -23,11 +26,14 @@ use planner::{Action, EventType, Object, ObjectRef};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tunnel::service::ServiceStream;
 use volumes::{FsType, SnapshotSource, VolumeSpec};
 
 use crate::freeze::{self, Freezer};
 use crate::host::{Host, lock, now};
 use copies::Copies;
+pub(crate) use group_copy::GroupCopies;
+use group_copy::GroupWriters;
 use writers::PodWriters;
 
 /// The backoff after a failure.
@@ -93,7 +99,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
                 }
                 continue;
             }
-            let result = execute(host, action, CancellationToken::new()).await;
+            let result = execute(host, action, CancellationToken::new(), None).await;
             failed |= result.is_err();
             reporter.report(host, &object, result);
         }
@@ -107,6 +113,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
         let retry = copies.next_retry(started);
         tokio::select! {
             () = changed.notified() => {}
+            () = host.group_copies.added.notified() => {}
             () = &mut resuming, if !has_resumed => has_resumed = true,
             (object, result) = copies.next() => reporter.report(host, &object, result),
             () = copies::sleep_until_opt(retry) => {}
@@ -175,11 +182,13 @@ async fn delete(host: &Host, volume: ObjectRef) -> Result<(), Failure> {
     }
 }
 
-/// Executes a planned action. A copy stops soon after `cancellation` is cancelled.
+/// Executes a planned action. A copy stops soon after `cancellation` is cancelled. The snapshot of a group
+/// has a stream to the `leader`.
 async fn execute(
     host: &Arc<Host>,
     action: VolumeAction,
     cancellation: CancellationToken,
+    leader: Option<ServiceStream>,
 ) -> Result<(), Failure> {
     match action {
         VolumeAction::ProvisionVolume { claim, volume, source } => {
@@ -208,7 +217,7 @@ async fn execute(
         }
         VolumeAction::DeleteVolume { volume, .. } => delete(host, volume).await,
         VolumeAction::Expand(expansion) => expand(host, expansion).await,
-        VolumeAction::Snapshot(work) => snapshot(host, work, cancellation).await,
+        VolumeAction::Snapshot(work) => snapshot(host, work, cancellation, leader).await,
     }
 }
 
@@ -332,6 +341,7 @@ async fn snapshot(
     host: &Arc<Host>,
     work: SnapshotWork,
     cancellation: CancellationToken,
+    leader: Option<ServiceStream>,
 ) -> Result<(), Failure> {
     let content = host.informers.world().snapshot_contents.get("", &work.content.name).cloned();
     // The content was deleted, so there is nothing to do.
@@ -339,7 +349,10 @@ async fn snapshot(
     let (volumes, handle) = (Arc::clone(&host.volumes), work.handle.clone());
     let result = match work.step {
         SnapshotStep::Delete { on_success } => {
-            let deleted = blocking(move || volumes.delete(&handle, SystemTime::now())).await;
+            // Backdating leaves the slow removal to the next check of the trash.
+            let skips_trash = annotation(&content.metadata, SKIP_TRASH_ANNOTATION) == Some("true");
+            let deleted_at = SystemTime::now() - if skips_trash { TRASH_TTL } else { Duration::ZERO };
+            let deleted = blocking(move || volumes.delete(&handle, deleted_at)).await;
             deleted.map(|_| *on_success)
         }
         SnapshotStep::Import => {
@@ -349,7 +362,10 @@ async fn snapshot(
             let spec = snapshot_spec(host, &content, handle, &volume);
             let writers = writers_to(host, &volume, &snapshot_ref(&content), cancellation);
             let taken = blocking(move || {
-                volumes.copy(&spec, &volume, &writers)?;
+                match leader {
+                    Some(stream) => volumes.copy(&spec, &volume, &GroupWriters::new(writers, stream)),
+                    None => volumes.copy(&spec, &volume, &writers),
+                }?;
                 volumes.describe(&spec.name)
             });
             taken.await.map(|spec| ready(&content, &spec))

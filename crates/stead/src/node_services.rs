@@ -16,6 +16,7 @@ fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture
         backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
         backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
         volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),
+        tunnel::group_copy::SERVICE => node.serve_group_copy(stream).boxed(),
         tunnel::freeze::SERVICE => node.serve_freeze(stream).boxed(),
         planner::image_sharing::SERVICE => node.send_image(stream).boxed(),
         _ => return None,

@@ -15,6 +15,7 @@
 pub mod chunks;
 mod frames;
 pub mod freeze;
+pub mod group_copy;
 mod limits;
 mod link;
 pub mod metrics;

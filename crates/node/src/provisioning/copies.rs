@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{Failure, involved_object};
+use super::{Failure, group_copy, involved_object};
 use crate::host::Host;
 
 /// The number of concurrent copies, which share one disk.
@@ -58,16 +58,22 @@ impl Copies {
     pub(super) fn start(&mut self, host: &Arc<Host>, action: VolumeAction, now: Instant) {
         let object = involved_object(&action);
         let is_in_backoff = self.failed.get(&object).is_some_and(|(retry_at, _)| *retry_at > now);
-        if is_in_backoff || self.running.len() >= MAX_CONCURRENT_COPIES {
+        // The copies of a group wait for each other, so they are exempt from the limit.
+        let leader = if group_copy::needs_leader(host, &object) {
+            let Some(stream) = host.group_copies.take(&object.name) else { return };
+            Some(stream)
+        } else if is_in_backoff || self.running.len() >= MAX_CONCURRENT_COPIES {
             return;
-        }
+        } else {
+            None
+        };
         let cancellation = CancellationToken::new();
         self.running.insert(object.clone(), cancellation.clone());
         let (host, result_sender) = (Arc::clone(host), self.result_sender.clone());
         let task = {
             let host = Arc::clone(&host);
             async move {
-                let copying = super::execute(&host, action, cancellation.clone());
+                let copying = super::execute(&host, action, cancellation.clone(), leader);
                 tokio::pin!(copying);
                 let result = tokio::select! {
                     result = &mut copying => result,

@@ -41,7 +41,8 @@ pub(crate) struct TestNode {
     pub(crate) fence_after: Option<Duration>,
     stead: Option<tokio::runtime::Runtime>,
     node: Option<(oneshot::Sender<()>, tokio::task::JoinHandle<()>)>,
-    test: tokio::runtime::Runtime,
+    pub(crate) agent: Option<Node>,
+    pub(crate) test: tokio::runtime::Runtime,
 }
 
 impl TestNode {
@@ -81,6 +82,7 @@ impl TestNode {
             fence_after: None,
             stead: None,
             node: None,
+            agent: None,
             test,
         };
         this.populate_default_namespace();
@@ -138,6 +140,7 @@ impl TestNode {
                 images: ImageStore::open(&self.dir.path().join("images")).unwrap(),
             };
             let node = Node::start(config, dependencies).await.unwrap();
+            self.agent = Some(node.clone());
             let (stop_sender, stopped) = oneshot::channel::<()>();
             let running = tokio::spawn(node.run(async move {
                 // A crash drops both the sender and this task.
@@ -159,6 +162,7 @@ impl TestNode {
     pub(crate) fn crash(&mut self) {
         self.stead.take().expect("stead runs").shutdown_timeout(Duration::from_secs(5));
         self.node = None;
+        self.agent = None;
     }
 
     fn client(&self, user: &str) -> Client {

@@ -6,6 +6,7 @@ mod fencing;
 mod files;
 mod fixture;
 mod flaky;
+mod freeze;
 mod restarts;
 mod setup;
 mod stops;

@@ -53,6 +53,10 @@ const FINAL_ROUND_BYTES: u64 = 32 << 20;
 pub trait Writers {
     /// Returns whether there are any writers. Without them the volume does not change.
     fn exist(&self) -> bool;
+    /// Waits until the copies that share the freeze have finished their live rounds. Returns false if there are none.
+    fn wait_for_group(&self) -> bool {
+        false
+    }
     /// Freezes the writers. The volume does not change after this returns.
     ///
     /// # Errors
@@ -443,6 +447,10 @@ impl CopyJob<'_> {
                 break;
             }
             previous = written;
+        }
+        // Copy the changes that accumulated during the wait, or an idle volume, before the group's pods are frozen.
+        if self.writers.wait_for_group() {
+            round(true)?;
         }
         let guard = self.freeze()?;
         round(false)?;
