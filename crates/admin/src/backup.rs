@@ -21,8 +21,9 @@ use anyhow::Result;
 use tokio::runtime::Runtime;
 use volumes::VolumeSpec;
 
-use self::cluster::Cluster;
-use self::flags::{RepositoryArgs, RetentionArgs};
+pub(crate) use self::cluster::Cluster;
+use self::flags::RepositoryArgs;
+pub(crate) use self::flags::RetentionArgs;
 
 /// Flags of `stead backup`.
 #[derive(Clone, Debug, clap::Args)]
@@ -105,6 +106,6 @@ fn print_progress(action: &str, volume: &VolumeSpec) {
     }
 }
 
-fn format_volume_count(volumes: usize) -> String {
+pub(crate) fn format_volume_count(volumes: usize) -> String {
     if volumes == 1 { "1 volume".to_owned() } else { format!("{volumes} volumes") }
 }

@@ -4,9 +4,11 @@
 //! the API. So a volume can be restored from the trash while stead is stopped, and get its objects later. Every
 //! intermediate state shows in `ls`: a restored volume without objects is one to adopt.
 
+mod group;
 mod objects;
 mod output;
 mod removal;
+mod rollback;
 mod snapshots;
 
 use std::path::Path;
@@ -15,10 +17,13 @@ use std::time::SystemTime;
 use anyhow::{Context, Result, bail};
 use cli::outln;
 use datadir::Instance;
+use group::Target;
 use k8s_openapi::api::core::v1::PersistentVolume;
 pub(crate) use objects::ClusterView;
 use planner::volume_binder::adoption::OrphanedVolume;
 use volumes::{Backing, VolumeSpec, Volumes};
+
+use crate::backup::Cluster;
 
 /// Flags of `stead volume`.
 #[derive(Clone, Debug, clap::Args)]
@@ -35,14 +40,19 @@ enum VolumeCommand {
         #[arg(short, long, value_name = "FORMAT", value_enum)]
         output: Option<output::Format>,
     },
-    /// Take a snapshot of a PVC, and wait until it is complete
+    /// Take a snapshot of a PVC or a whole StatefulSet, and wait until it is complete
     Snapshot {
-        /// The PVC
-        claim: String,
-        /// Name of the snapshot (default: the PVC's name and a timestamp)
+        /// The PVC's name, or sts/NAME
+        #[arg(value_parser = Target::parse)]
+        target: Target,
+        /// Name of the snapshot (default: the target's name and a timestamp)
         #[arg(long, value_name = "NAME")]
         name: Option<String>,
     },
+    /// Take snapshots of a StatefulSet periodically (default: every 15 minutes, kept for a day)
+    Schedule(group::ScheduleArgs),
+    /// Return a StatefulSet or a PVC to a snapshot; the replaced data moves to the trash
+    Rollback(rollback::Args),
     /// Create a PVC from a VolumeSnapshot
     Restore {
         /// The VolumeSnapshot
@@ -100,7 +110,31 @@ enum VolumeCommand {
     },
 }
 
-/// Runs `stead volume …`.
+/// Runs a command that needs only the API. Returns `None` for those that need the data directory.
+pub fn run_with_api(volume: &Volume, connection: &cli::Connection) -> Option<Result<()>> {
+    Some(match &volume.verb {
+        VolumeCommand::Snapshot { target: Target::StatefulSet(set), name } => {
+            with_cluster(connection, async |cluster| group::snapshot(cluster, set, name.as_deref()).await)
+        }
+        VolumeCommand::Schedule(args) => {
+            with_cluster(connection, async |cluster| group::schedule(cluster, args).await)
+        }
+        VolumeCommand::Rollback(args) => {
+            with_cluster(connection, async |cluster| rollback::run(cluster, args).await)
+        }
+        _ => return None,
+    })
+}
+
+fn with_cluster(
+    connection: &cli::Connection,
+    command: impl AsyncFnOnce(&Cluster) -> Result<()>,
+) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async { command(&Cluster::connect(connection).await?).await })
+}
+
+/// Runs a command that [`run_with_api`] has not handled.
 pub fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
     let instance = Instance::find(data_dir)?;
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
@@ -109,7 +143,10 @@ pub fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
         let objects = ClusterView::load(&instance).await?;
         match &volume.verb {
             VolumeCommand::Ls { output } => ls(&instance, &volumes, objects.as_ref(), *output).await,
-            VolumeCommand::Snapshot { claim, name } => {
+            VolumeCommand::Snapshot { target: Target::StatefulSet(_), .. }
+            | VolumeCommand::Schedule(_)
+            | VolumeCommand::Rollback(_) => unreachable!("run_with_api handles these commands"),
+            VolumeCommand::Snapshot { target: Target::Claim(claim), name } => {
                 snapshots::take(
                     require_running(objects.as_ref(), &instance)?,
                     namespace,

@@ -92,8 +92,11 @@ fn main() -> ExitCode {
         Command::Image(image) => {
             target().and_then(|local| with_advice(image::run(image, &local.data_dir), &local))
         }
-        Command::Volume(volume) => target()
-            .and_then(|local| with_advice(volume::run(&volume, &local.data_dir, &local.namespace), &local)),
+        Command::Volume(volume) => volume::run_with_api(&volume, &args.connection).unwrap_or_else(|| {
+            target().and_then(|local| {
+                with_advice(volume::run(&volume, &local.data_dir, &local.namespace), &local)
+            })
+        }),
         Command::Backup(backup) => backup::run(&backup, &args.connection),
         Command::Certificate(args) => target().and_then(|local| certificate::run(&args, &local.data_dir)),
         Command::Secrets(secrets) => target().and_then(|local| secrets::run(&secrets, &local.data_dir)),

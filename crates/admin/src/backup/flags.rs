@@ -64,32 +64,32 @@ fn parse_rate(text: &str) -> Result<String, &'static str> {
 
 /// The backups to keep.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(super) struct RetentionArgs {
-    /// Keep the last N backups
+pub(crate) struct RetentionArgs {
+    /// Keep the last N
     #[arg(long, value_name = "N")]
     keep_last: Option<u32>,
-    /// Keep the last backup of each of N hours
+    /// Keep the last one of each of N hours
     #[arg(long, value_name = "N")]
     keep_hourly: Option<u32>,
-    /// Keep the last backup of each of N days
+    /// Keep the last one of each of N days
     #[arg(long, value_name = "N")]
     keep_daily: Option<u32>,
-    /// Keep the last backup of each of N weeks
+    /// Keep the last one of each of N weeks
     #[arg(long, value_name = "N")]
     keep_weekly: Option<u32>,
-    /// Keep the last backup of each of N months
+    /// Keep the last one of each of N months
     #[arg(long, value_name = "N")]
     keep_monthly: Option<u32>,
-    /// Keep the last backup of each of N years
+    /// Keep the last one of each of N years
     #[arg(long, value_name = "N")]
     keep_yearly: Option<u32>,
-    /// Keep all backups within this time of the newest, such as 48h or 7d
+    /// Keep all within this time of the newest, such as 48h or 7d
     #[arg(long, value_name = "DURATION")]
     keep_within: Option<String>,
 }
 
 impl RetentionArgs {
-    pub(super) fn retention(&self) -> Retention {
+    pub(crate) fn retention(&self) -> Retention {
         let Self { keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly, keep_within } =
             self.clone();
         // Durations in the API have no unit for days.

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::{Env, RepositoryArgs};
+pub(crate) use flags::parse_time;
 pub(super) use flags::{Flags, RehearsalFlags};
 
 /// Restores the selection of `flags` from `backup`, or from the latest one.
