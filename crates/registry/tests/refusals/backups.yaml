@@ -36,3 +36,10 @@ made:
 - when: {spec: {verify: null, prune: {cluster: other, retention: {keepLast: 1}}}}
   then:
   - "spec.prune.cluster: Forbidden: may be set only in the namespace kube-system"
+---
+plural: snapshotschedules
+made:
+- when: {spec: {statefulSet: null, retention: null}}
+  then:
+  - "spec.statefulSet: Required value"
+  - "spec.retention: Required value: snapshots would fill the disk; set a rule such as keepWithin: 24h"

@@ -3,6 +3,7 @@
 mod ephemeral;
 mod expansion;
 mod full_disk;
+mod groups;
 mod images;
 mod postgres;
 mod snapshots;

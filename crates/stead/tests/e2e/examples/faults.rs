@@ -6,6 +6,7 @@
 mod cluster;
 mod entry;
 mod inject;
+mod restore;
 mod workload;
 
 use std::fs;
@@ -86,6 +87,9 @@ fn run_case(cluster: &mut Cluster<'_>, index: usize, case: &Case) {
     let before = workload.wait_for_writes();
     cluster.promised.extend(&before);
     cluster.retry(&cluster.entry.settled);
+    if case.fault == Fault::Restore {
+        return restore::run_case(cluster, workload);
+    }
     if case.keeps == Keeps::Replicated {
         cluster.wait_for_promised_writes();
     }
@@ -111,6 +115,7 @@ fn every_replicated_example_has_every_case() {
         (Fault::Kill, "primary"),
         (Fault::Kill, "replica"),
         (Fault::StopAll, "primary"),
+        (Fault::Restore, "primary"),
         (Fault::LoseVolume, "primary"),
         (Fault::LoseVolumeStopped, "primary"),
     ];

@@ -205,7 +205,7 @@ impl<'a> Cluster<'a> {
         });
     }
 
-    fn read(&self, member: &str) -> Result<BTreeSet<u64>, String> {
+    pub(super) fn read(&self, member: &str) -> Result<BTreeSet<u64>, String> {
         let output = self.query(member, &self.entry.read)?;
         let words = output.split(|letter: char| !letter.is_alphanumeric());
         Ok(words.filter_map(|word| word.strip_prefix('w')?.parse().ok()).collect())

@@ -107,6 +107,8 @@ pub(super) enum Fault {
     LoseVolumeStopped,
     /// The member and one other lose their PVCs while the set is scaled to 0.
     LoseTwoVolumes,
+    /// The set is backed up under load, and later restored in place.
+    Restore,
 }
 
 /// The writes that the example's README promises to keep.

@@ -15,6 +15,7 @@ cases:
 - {fault: lose-volume}
 - {fault: kill}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all, ci: true}
 - {fault: kill-all}
 # A message that repeats shows that the wait is not transient.

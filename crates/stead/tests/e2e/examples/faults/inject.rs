@@ -81,8 +81,8 @@ pub(super) fn inject(cluster: &Cluster<'_>, fault: Fault, member: &str) {
     let stead = &cluster.stead;
     let claims = stead.field(&format!("pod/{member}"), ".spec.volumes[*].persistentVolumeClaim.claimName");
     match fault {
-        // Injected by `Cluster::deploy`.
-        Fault::FirstStart => {}
+        // Injected by `Cluster::deploy` and `restore::run_case`.
+        Fault::FirstStart | Fault::Restore => {}
         Fault::Kill => kill_databases(cluster, &[member.to_owned()]),
         Fault::KillAll => kill_databases(cluster, &cluster.members),
         Fault::StopAll => while_stopped(cluster, || {}),

@@ -12,6 +12,7 @@ cases:
 - {fault: first-start, member: "1", at: 'Requesting state transfer: success', ci: true}
 - {fault: kill, member: primary}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume}

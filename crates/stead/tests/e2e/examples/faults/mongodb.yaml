@@ -37,6 +37,7 @@ cases:
 - {fault: first-start, member: "1", at: 'createCollection'}
 - {fault: kill, member: primary}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume}

@@ -15,6 +15,7 @@ cases:
 - {fault: first-start, member: "0", at: 'ready for connections', ci: true}
 - {fault: kill, member: replica, ci: true}
 - {fault: kill, member: primary}
+- {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume, keeps: replicated}

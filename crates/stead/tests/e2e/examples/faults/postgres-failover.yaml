@@ -15,6 +15,7 @@ cases:
 - {fault: first-start, member: "0", at: 'syncing data to disk'}
 - {fault: kill, member: primary}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume}

@@ -12,6 +12,7 @@ cases:
 - {fault: first-start, member: "0", at: 'creating configuration files', ci: true}
 - {fault: kill, member: primary}
 - {fault: kill, member: replica}
+- {fault: restore, ci: true}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume, member: replica}

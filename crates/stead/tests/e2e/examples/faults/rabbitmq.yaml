@@ -24,6 +24,7 @@ cases:
 - {fault: lose-volume}
 - {fault: kill}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all}
 # A message that repeats shows that the wait is not transient.
 - {fault: lose-two-volumes, stops: '(?s)(waiting: this volume is empty.*){15}'}

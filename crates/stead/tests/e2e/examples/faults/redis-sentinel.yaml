@@ -15,6 +15,7 @@ cases:
 - {fault: lose-volume, ci: true}
 - {fault: kill}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume-stopped, member: replica}

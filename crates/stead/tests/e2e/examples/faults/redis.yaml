@@ -9,6 +9,7 @@ cases:
 - {fault: lose-volume, keeps: replicated, ci: true}
 - {fault: kill}
 - {fault: kill, member: replica}
+- {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-two-volumes, keeps: replicated}
