@@ -14,7 +14,7 @@ use volumes::VolumeSpec;
 
 use crate::layout::VOLUMES_PATH;
 use crate::{Context, blocking};
-pub(crate) use group::{Member, capture_group};
+pub(crate) use group::{GroupResult, Member, capture_group};
 pub(crate) use images::capture_images;
 
 /// Opens a stream to the data service of a node.

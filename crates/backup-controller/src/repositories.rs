@@ -95,7 +95,12 @@ impl Context {
             message: failure.map(Failure::to_string).unwrap_or_default(),
         };
         if status != object.status {
-            self.patch_status(&target, json!(status)).await?;
+            let mut patch = json!(status);
+            // Another task may have initialized the repository since `object` was read.
+            if let Some(fields) = patch.as_object_mut().filter(|_| opened.is_err()) {
+                fields.remove("initialized");
+            }
+            self.patch_status(&target, patch).await?;
         }
         Ok(opened?.own_only(OBJECTS_PATH).owned_by(&self.cluster_id()))
     }

@@ -39,7 +39,7 @@ impl Stored {
 }
 
 impl Job {
-    pub(super) async fn attempt(&self, number: u32, transfer: Transfer) -> Result<Stored, Failure> {
+    pub(super) async fn attempt(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored, Failure> {
         let (origin, scope) = (self.origin(), self.backup.scope());
         let repository = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository).await?;
         let (repository, mut parents) =
@@ -56,7 +56,7 @@ impl Job {
         // Objects are listed first, so that every volume that they refer to already exists.
         let objects = objects::list(&self.cx.client, scope).await?;
         let Captured { volumes, gaps, frozen } =
-            self.capture_volumes(&writer, &objects.world, number).await?;
+            self.capture_volumes(&writer, &objects.world, may_repeat).await?;
         let description = format!(
             "{volumes} volume{}, {} objects{}",
             if volumes == 1 { "" } else { "s" },

@@ -35,6 +35,10 @@ const LONG_ATTEMPT: Duration = Duration::from_secs(600);
 const LOCK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// The limit that ends a backup which keeps crashing the leader.
 const MAX_ATTEMPTS: u32 = 30;
+/// The number of interruptions after which a backup is stored as partial.
+const MAX_INTERRUPTIONS: u32 = 3;
+/// The time for which a backup waits for running restores to release their PVCs.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running backup.
@@ -69,13 +73,15 @@ impl Job {
             name(&found.metadata).clone_into(&mut self.repository);
         }
         self.wait_in_queue().await;
+        self.wait_for_restores().await;
         let started = self.backup.status.start_time.clone().unwrap_or_else(|| Time(Timestamp::now()));
         let (mut attempt, mut backoff, mut failing_since) = (self.backup.status.attempts + 1, BACKOFF, None);
+        let mut interruptions = 0;
         while attempt <= MAX_ATTEMPTS {
             let status = json!({"phase": Phase::Running, "repository": self.repository, "startTime": started,
                 "attempts": attempt});
             let attempt_start = Instant::now();
-            let failure = match self.attempt_with_progress(attempt, status).await {
+            let failure = match self.attempt_with_progress(interruptions < MAX_INTERRUPTIONS, status).await {
                 Ok(stored) => return Ok(stored),
                 Err(failure) => failure,
             };
@@ -85,7 +91,10 @@ impl Job {
             let (_, since) = *failing_since.get_or_insert((failure.reason, Instant::now()));
             let may_retry = failure.is_transient()
                 && since.elapsed() < if is_locked { LOCK_TIMEOUT } else { RETRY_PERIOD };
-            if !may_retry && failure.reason != volumes::NODE_LOST {
+            if failure.reason == volumes::INTERRUPTED {
+                interruptions += 1;
+                self.wait_for_restores().await;
+            } else if !may_retry {
                 return Err(failure);
             }
             attempt += u32::from(!is_locked);
@@ -113,7 +122,19 @@ impl Job {
         }
     }
 
-    async fn attempt_with_progress(&self, attempt: u32, status: Value) -> Result<Stored, Failure> {
+    async fn wait_for_restores(&self) {
+        let Some(restore) = self.backup.blocking_restore(&self.cx.informers.world()) else { return };
+        self.report(
+            "Queued",
+            &format!("waiting for restore/{} in namespace {}", restore.name, restore.namespace),
+        )
+        .await;
+        let released = self.cx.wait_for(|world| self.backup.blocking_restore(world).is_none().then_some(()));
+        // The PVCs that are still held afterwards make the backup partial.
+        tokio::time::timeout(RESTORE_TIMEOUT, released).await.ok();
+    }
+
+    async fn attempt_with_progress(&self, may_repeat: bool, status: Value) -> Result<Stored, Failure> {
         self.patch_status(status).await?;
         let limit =
             self.backup.spec.bandwidth_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
@@ -132,7 +153,7 @@ impl Job {
         };
         tokio::select! {
             biased;
-            outcome = self.attempt(attempt, transfer) => outcome,
+            outcome = self.attempt(may_repeat, transfer) => outcome,
             never = report_progress => never,
         }
     }

@@ -17,11 +17,9 @@ use super::Job;
 use crate::Failure;
 use crate::data::{self, Member};
 
-/// The reason of an attempt that is repeated because a node disconnected.
-pub(super) const NODE_LOST: &str = "NodeDisconnected";
-/// From this attempt on, a node that disconnects makes the backup partial instead.
-const PARTIAL_FROM_ATTEMPT: u32 = 4;
-/// The time for a Ready node to reconnect, as after a restart or a leader change.
+/// The reason of an attempt that is repeated because a node disconnected or a restore began.
+pub(super) const INTERRUPTED: &str = "Interrupted";
+/// The time for a node to reconnect, as after a restart or a leader change.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 
@@ -40,12 +38,12 @@ pub(super) struct Captured {
 
 impl Job {
     /// Stores the volumes that the objects in `listed` refer to. For the whole cluster, it adds orphaned volumes and
-    /// imported images.
+    /// imported images. An interruption is an error if `may_repeat` is set, and otherwise leaves gaps.
     pub(super) async fn capture_volumes(
         &self,
         writer: &Arc<Writer>,
         listed: &World,
-        attempt: u32,
+        may_repeat: bool,
     ) -> Result<Captured, Failure> {
         let (mut captured, scope) = (Captured::default(), self.backup.scope());
         let selected = selection::select(listed, scope);
@@ -59,20 +57,9 @@ impl Job {
         self.report("", "").await;
         let groups = self.plan_groups(selected, listed, &inventory, &mut captured.gaps);
         for group in groups {
-            let members = group.iter().map(|source| member(listed, source)).collect();
-            let result = data::capture_group(&self.cx, writer, members).await?;
-            if let Some(node) = result.lost_node.filter(|_| attempt < PARTIAL_FROM_ATTEMPT) {
-                return Err(Failure {
-                    reason: NODE_LOST,
-                    message: format!("the connection to node {node} was lost"),
-                });
-            }
-            captured.frozen = captured.frozen.max(result.frozen);
-            for (source, outcome) in group.iter().zip(result.volumes) {
-                match source.check(&self.cx.informers.world(), outcome) {
-                    Ok(()) => captured.volumes += 1,
-                    Err(gap) => captured.gaps.push(gap),
-                }
+            let interruption = self.capture_group(writer, listed, &group, &mut captured).await?;
+            if let Some(message) = interruption.filter(|_| may_repeat) {
+                return Err(Failure { reason: INTERRUPTED, message });
             }
         }
         if scope.is_none() {
@@ -83,6 +70,41 @@ impl Job {
         }
         captured.gaps.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(captured)
+    }
+
+    /// Adds a group to `captured`, and returns the interruption if there was one.
+    async fn capture_group(
+        &self,
+        writer: &Arc<Writer>,
+        listed: &World,
+        group: &[Source],
+        captured: &mut Captured,
+    ) -> Result<Option<String>, Failure> {
+        let members = group.iter().map(|source| member(listed, source)).collect();
+        // A restore replaces volumes one by one, and can begin and end during the capture.
+        let mut restored = None;
+        let watch_restores = async {
+            let held = self
+                .cx
+                .wait_for(|world| group.iter().find_map(|source| source.check(world, Ok(())).err()))
+                .await;
+            restored = Some(format!("a restore of PVC {} began", held.name));
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            never = watch_restores => never,
+            result = data::capture_group(&self.cx, writer, members) => result,
+        };
+        let data::GroupResult { volumes, frozen, lost_node } = result?;
+        captured.frozen = captured.frozen.max(frozen);
+        for (source, outcome) in group.iter().zip(volumes) {
+            match source.check(&self.cx.informers.world(), restored.clone().map_or(outcome, Err)) {
+                Ok(()) => captured.volumes += 1,
+                Err(gap) => captured.gaps.push(gap),
+            }
+        }
+        Ok(restored.or(lost_node.map(|node| format!("the connection to node {node} was lost"))))
     }
 
     /// Groups the sources that their nodes have, and adds the others to `gaps`.
@@ -118,17 +140,13 @@ impl Job {
                 Ok(names) => return Ok(names),
                 Err(error) => error.to_string(),
             };
-            let is_ready = self
-                .cx
-                .informers
-                .world()
-                .nodes
-                .get("", node)
-                .is_some_and(|node| planner::nodes::is_ready(node));
-            if !is_ready || start.elapsed() > RECONNECT_TIMEOUT {
+            let object = self.cx.informers.world().nodes.get("", node).cloned();
+            if object.is_none_or(|object| planner::nodes::is_out_of_service(&object))
+                || start.elapsed() > RECONNECT_TIMEOUT
+            {
                 return Err(error);
             }
-            self.report(NODE_LOST, &format!("waiting for node {node} to connect")).await;
+            self.report("NodeDisconnected", &format!("waiting for node {node} to connect")).await;
             tokio::time::sleep(RECONNECT_DELAY).await;
         }
     }

@@ -66,6 +66,17 @@ impl Backup {
         Some(name(&earlier.metadata).to_owned())
     }
 
+    /// Returns a running Restore that holds a PVC which this backup covers.
+    pub fn blocking_restore(&self, world: &World) -> Option<Key> {
+        let claims = world.claims.iter();
+        let covered =
+            claims.filter(|claim| self.scope().is_none_or(|scope| scope == namespace(&claim.metadata)));
+        covered.filter_map(|claim| crate::restore::held_by(claim)).find(|key| {
+            let restore = world.restores.get(&key.namespace, &key.name);
+            restore.is_some_and(|restore| restore.is_running() && restore.spec.rehearsal.is_none())
+        })
+    }
+
     /// Returns the backups of the same scope and repository that finished later.
     fn successors<'w>(&'w self, world: &'w World) -> impl Iterator<Item = &'w Self> {
         let repository = &self.status.repository;

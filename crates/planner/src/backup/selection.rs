@@ -44,10 +44,14 @@ impl Source {
     /// Returns the gap if the data is unusable. Data that has been deleted since it was selected is only skipped.
     pub fn check(&self, world: &World, outcome: Result<(), String>) -> Result<(), Gap> {
         let claim = self.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
-        if claim.is_some_and(|claim| annotation(&claim.metadata, "stead.dev/restoring").is_some()) {
+        if claim.is_some_and(|claim| crate::restore::held_by(claim).is_some()) {
             return Err(self.gap(GapKind::Missing, "it is being restored"));
         }
         let Err(reason) = outcome else { return Ok(()) };
+        // Otherwise the volumes that were retained on a lost machine would make every later backup partial.
+        if self.claim.is_none() && world.nodes.get("", &self.node).is_none() {
+            return Err(self.gap(GapKind::Skipped, format!("its node {} is not in the cluster", self.node)));
+        }
         let exists =
             claim.is_some() || select(world, None).iter().flatten().any(|other| other.volume == self.volume);
         Err(if exists {

@@ -136,6 +136,19 @@ fn only_data_that_still_has_an_owner_makes_a_backup_partial() {
     assert_eq!(check("data", Err("unreadable".into())), Err(GapKind::Missing));
     assert_eq!(check("deleted", Err("unreadable".into())), Err(GapKind::Skipped));
     assert_eq!(check("held", Ok(())), Err(GapKind::Missing));
+    let cluster_wide = json!({"metadata": {"namespace": "kube-system"}, "spec": {"allNamespaces": true}});
+    let backup: planner::backup::Backup = serde_json::from_value(cluster_wide).expect("a Backup");
+    for (phase, blocker) in [("Staging", Some(Key::new("shop", "undo"))), ("Failed", None)] {
+        let mut world = world.clone();
+        add(
+            &mut world,
+            "Restore",
+            json!({"metadata": {"name": "undo", "namespace": "shop"}, "status": {"phase": phase}}),
+        );
+        assert_eq!(backup.blocking_restore(&world), blocker);
+    }
+    let on_removed_node = Source { node: "z".into(), ..Source::default() }.check(&world, Err("down".into()));
+    assert_eq!(on_removed_node.expect_err("a gap").reason, "its node z is not in the cluster");
     let found = orphans(
         [&World::default(), &world],
         ["pvc-data", "pvc-old", "pvc-/../pki"].map(|name| (name, "b")).into(),

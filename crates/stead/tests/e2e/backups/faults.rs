@@ -1,5 +1,5 @@
-//! Faults during backups of three servers, with PostgreSQL under load. Each ends in a clear status, and harms no earlier
-//! backup.
+//! Faults during backups of three servers, with PostgreSQL under load. Each ends in a clear status, and harms no
+//! earlier backup.
 
 use std::fs;
 use std::path::PathBuf;
@@ -142,6 +142,12 @@ fn faults_during_a_backup_end_in_a_clear_status_and_harm_no_earlier_backup() {
     let error =
         a.expect_failure(&format!("backup create s3 --password-file '{}'", offsite.path("wrong").display()));
     assert!(error.contains("wrong password"), "{error}");
+
+    let status = cluster.interrupt(0, "s3", |servers| {
+        servers[0].run("annotate pvc b stead.dev/restoring=default/brief");
+        servers[0].run("annotate pvc b stead.dev/restoring-");
+    });
+    assert!(status["phase"] == "Completed" && status["attempts"].as_u64() > Some(1), "{status:#}");
 
     let status = cluster.interrupt(0, "s3", |_| drop(bucket));
     assert!(status["phase"] == "Failed" && status["reason"] == "RepositoryUnavailable", "{status:#}");
