@@ -13,10 +13,11 @@ mod verify;
 
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 pub use prune::Pruned;
 pub use verify::{Share, Verified};
 
-use crate::format::id::Id;
+use crate::format::blob::Encoded;
 use crate::format::key::Key;
 use crate::format::pack::Blob;
 use crate::storage::StorageError;
@@ -47,10 +48,7 @@ fn ciphertext<'b>(bytes: &'b [u8], start: u32, blob: &Blob) -> Option<&'b [u8]> 
 }
 
 /// Decrypts and decompresses a blob. Returns `None` if it is damaged.
-fn plaintext(key: &Key, ciphertext: &[u8], blob: &Blob) -> Option<Vec<u8>> {
-    let mut plain = key.decrypt(ciphertext).ok()?;
-    if let Some(length) = blob.uncompressed_length {
-        plain = zstd::bulk::decompress(&plain, length as usize).ok()?;
-    }
-    (Id::digest(&plain) == blob.id).then_some(plain)
+fn plaintext(key: &Key, ciphertext: &[u8], blob: &Blob) -> Option<Bytes> {
+    let bytes = key.decrypt(ciphertext).ok()?.into();
+    Encoded { bytes, uncompressed_length: blob.uncompressed_length }.decode(&blob.id).ok()
 }

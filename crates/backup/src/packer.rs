@@ -22,8 +22,8 @@ use crate::storage::{self, EncryptedFiles, StorageError};
 use crate::transfer::{RateLimiter, Transfer};
 
 /// The size and the blob count at which a pack is full.
-const TARGET_PACK_BYTES: u64 = 16 << 20;
-const MAX_BLOBS_PER_PACK: usize = 10_000;
+pub(crate) const TARGET_PACK_BYTES: u64 = 16 << 20;
+pub(crate) const MAX_BLOBS_PER_PACK: usize = 10_000;
 /// A pack is uploaded at full speed, so under a bandwidth limit it holds a second's worth, but at least this much.
 const MIN_PACK_BYTES: u64 = 2 << 20;
 /// An index is written after this many blobs or this much time, so that an interrupted backup's data can be reused.

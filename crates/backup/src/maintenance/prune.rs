@@ -15,12 +15,10 @@ use crate::format::index::Pack;
 use crate::format::pack::{self, Blob};
 use crate::inventory::{self, Inventory, Listing, MAX_BLOBS_PER_FILE};
 use crate::lock::{Lock, Mode};
+use crate::packer::{MAX_BLOBS_PER_PACK, TARGET_PACK_BYTES};
 use crate::repository::{Backup, Repository};
 use crate::storage::{EncryptedFiles, Kind, StorageError};
 
-/// The size and the blob count at which a new pack is full.
-const TARGET_PACK_BYTES: usize = 16 << 20;
-const MAX_BLOBS_PER_PACK: usize = 10_000;
 /// The number of packs that are rewritten before the old ones are deleted. It doubles from the first value to the
 /// second, so that a prune can start on a nearly full disk.
 const FIRST_BATCH: usize = 2;
@@ -163,7 +161,7 @@ impl Prune<'_> {
                 blobs
                     .push(Blob { offset: blobs.last().map_or(0, |last| last.offset + last.length), ..*blob });
                 bytes.extend_from_slice(intact);
-                if bytes.len() >= TARGET_PACK_BYTES || blobs.len() >= MAX_BLOBS_PER_PACK {
+                if bytes.len() as u64 >= TARGET_PACK_BYTES || blobs.len() >= MAX_BLOBS_PER_PACK {
                     copies.push(self.write_pack(std::mem::take(blobs), std::mem::take(bytes))?);
                 }
             }

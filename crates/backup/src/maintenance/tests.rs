@@ -8,6 +8,7 @@ use memory::{Access, Files, Memory, check_with_restic};
 use tokio::runtime::Runtime;
 
 use super::*;
+use crate::format::id::Id;
 use crate::format::index::Pack;
 use crate::format::pack;
 use crate::inventory::Inventory;
