@@ -93,8 +93,8 @@ pub fn run(backup: &Backup, connection: &cli::Connection) -> Result<()> {
         BackupCommand::Restore { repository, backup, selective, .. } if selective.is_selective() => {
             env.runtime.block_on(selective::run(selective, repository, backup.as_deref(), &env))
         }
-        BackupCommand::Restore { repository, backup, nodes, .. } => {
-            restore::run(repository, backup.as_deref(), nodes, &env)
+        BackupCommand::Restore { repository, backup, nodes, selective } => {
+            restore::run(repository, backup.as_deref(), selective.at, nodes, &env)
         }
     }
 }

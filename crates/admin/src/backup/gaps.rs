@@ -1,12 +1,12 @@
-//! Finds the data that the objects of a backup refer to and that the backup does not contain.
+//! Finds the data that a backup of an earlier release lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::ObjectExt;
+use planner::backup::gaps::{Gap, GapKind as Kind};
 use planner::snapshot::MANAGED_BY;
 use planner::volume_binder::provisioner::PROVISIONED_BY;
 use registry::bootstrap::PROVISIONER;
-pub(super) use planner::backup::gaps::{Gap, GapKind as Kind, is_partial, lines};
 use serde_json::Value;
 
 /// Returns the gaps of a backup that was taken on `node` and contains the volumes `stored`, sorted by name.

@@ -2,11 +2,11 @@
 
 mod report;
 mod repository;
+mod state;
 
 use std::path::Path;
-use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use backup::{Backup, Contents, Repository};
 use backup_controller::layout::{
@@ -14,23 +14,16 @@ use backup_controller::layout::{
     SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
 };
 use datadir::Instance;
-use futures::{StreamExt, TryStreamExt};
+use jiff::Timestamp;
 use planner::backup::recovery::{NodeChoice, Recovery};
 use planner::overlay::POD_CIDR;
-use registry::Catalogue;
 use serde_json::Value;
-use store::{Durability, Embedded, Encrypted, Expect, Store, Write};
 use volumes::{Backing, VolumeSpec, Volumes};
 
 use self::report::Report;
 use self::repository::Source;
+use self::state::populate_store;
 use super::{Env, RepositoryArgs, gaps, registration};
-
-/// The offset added to the backup's revision, because clients may have seen later revisions on the original host (like
-/// `etcdutl snapshot restore --bump-revision`).
-const REVISION_BUMP: u64 = 1_000_000_000;
-/// The maximum number of store writes in flight.
-const MAX_CONCURRENT_WRITES: usize = 256;
 
 /// The flags that choose the nodes of the new cluster.
 #[derive(Clone, Debug, clap::Args)]
@@ -52,7 +45,13 @@ fn parse_mapping(text: &str) -> Result<(String, String), &'static str> {
 }
 
 /// Restores a backup, either completely or not at all.
-pub(super) fn run(args: &RepositoryArgs, id: Option<&str>, flags: &NodeFlags, env: &Env) -> Result<()> {
+pub(super) fn run(
+    args: &RepositoryArgs,
+    id: Option<&str>,
+    at: Option<Timestamp>,
+    flags: &NodeFlags,
+    env: &Env,
+) -> Result<()> {
     let location = args.repository.as_deref().context(
         "specify --only KIND/NAME to restore into the running cluster, or a repository to restore a whole cluster from",
     )?;
@@ -61,7 +60,7 @@ pub(super) fn run(args: &RepositoryArgs, id: Option<&str>, flags: &NodeFlags, en
     let (repository, password) = args.open_with_password(&env.runtime, &data_dir)?;
     let source = Source { url: registration::absolute_url(location)?, password: password.text().to_owned() };
     let _repository_lock = repository.lock_for_reading()?;
-    let backup = select(&repository, id)?;
+    let backup = select(&repository, id, at)?;
     let contents = repository.contents(&backup)?;
     let metadata: BackupMetadata = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)
         .with_context(|| format!("backup {} was not made by stead", backup.id))?;
@@ -87,8 +86,18 @@ pub(super) fn run(args: &RepositoryArgs, id: Option<&str>, flags: &NodeFlags, en
     Ok(())
 }
 
-fn select(repository: &Repository, id: Option<&str>) -> Result<Backup> {
-    let backup = repository.find(id)?;
+fn select(repository: &Repository, id: Option<&str>, at: Option<Timestamp>) -> Result<Backup> {
+    let mut all = repository.list()?;
+    all.retain(|backup| backup.origin().namespace.is_none());
+    let backup = match at {
+        None => repository.find(id)?,
+        Some(at) => {
+            // Listings show whole seconds.
+            all.retain(|backup| backup.started_at.as_second() <= at.as_second());
+            let latest = all.iter().rfind(|backup| backup.is_complete()).cloned();
+            latest.with_context(|| format!("no complete backup was made by {at}: see `stead backup ls`"))?
+        }
+    };
     let origin = backup.origin();
     if let Some(namespace) = origin.namespace {
         bail!(
@@ -97,7 +106,6 @@ fn select(repository: &Repository, id: Option<&str>) -> Result<Backup> {
         );
     }
     if id.is_none() {
-        let all = repository.list()?;
         if all.iter().filter_map(|other| other.origin().cluster).any(|other| Some(other) != origin.cluster) {
             eprintln!(
                 "warning: several clusters use this repository; restoring {}, which node {} wrote",
@@ -217,8 +225,7 @@ fn complete_metadata(object: &mut Value) {
         object["metadata"]["uid"] = new_uid().into();
     }
     if object["metadata"]["creationTimestamp"].is_null() {
-        object["metadata"]["creationTimestamp"] =
-            apimachinery::time::format_seconds(jiff::Timestamp::now()).into();
+        object["metadata"]["creationTimestamp"] = apimachinery::time::format_seconds(Timestamp::now()).into();
     }
 }
 
@@ -272,37 +279,4 @@ fn restore_volumes<'s>(
     }
     // This process leaves no mounts behind.
     Ok(volumes.close_all()?)
-}
-
-/// Creates the store file with these objects. Secrets are encrypted with a new key.
-async fn populate_store(instance: &Instance, objects: &[Value], revision: u64) -> Result<()> {
-    Embedded::create_after(instance.state(), revision + REVISION_BUMP)?;
-    let database = Embedded::open(instance.state())?;
-    let inner = Arc::clone(&database) as Arc<dyn Store>;
-    let store = Encrypted::open(inner, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
-    let store = &store;
-    let mut kinds = Catalogue::default();
-    for definition in objects.iter().filter(|object| object["kind"] == "CustomResourceDefinition") {
-        kinds.apply(definition.name(), Some((definition, revision)));
-    }
-    let writes = objects.iter().map(|object| {
-        let [version, kind] = ["apiVersion", "kind"].map(|field| object[field].as_str().unwrap_or_default());
-        // A custom resource may be stored in a version that is not served any more.
-        let group = version.split('/').next();
-        let custom = || kinds.custom().find(|known| known.kind == kind && Some(known.group) == group);
-        let kind = registry::by_gvk(version, kind).or_else(custom).ok_or_else(|| {
-            anyhow!("this version of stead does not support {kind} in {version}: use a newer one")
-        })?;
-        Ok(Write {
-            key: registry::key(kind, object.namespace(), object.name()).into(),
-            value: Some(apiserver::encode_for_storage(kind, object)),
-            expect: Expect::Absent,
-            durability: Durability::Deferred,
-        })
-    });
-    let written = futures::stream::iter(writes)
-        .map(|write: Result<Write>| async move { Ok::<_, anyhow::Error>(store.write(write?).await?) })
-        .buffer_unordered(MAX_CONCURRENT_WRITES);
-    written.try_for_each(|_| std::future::ready(Ok(()))).await?;
-    Ok(database.close().await?)
 }

@@ -82,6 +82,13 @@ fn prune(
         let verdicts =
             verdicts.map_err(|refusal| Failure { reason: REFUSED, message: refusal.to_string() })?;
         considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();
+        if let Some(id) = spec.cluster.as_ref().filter(|_| considered == 0) {
+            let message = format!(
+                "{} has no backups of cluster {id:?}: see `stead backup ls -o json`",
+                repository.location()
+            );
+            return Err(Failure { reason: REFUSED, message });
+        }
         foreign = backups.len() - considered;
         let expired = backups.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::Remove);
         Ok::<_, Failure>(expired.map(|(backup, _)| backup).collect())

@@ -257,6 +257,12 @@ fn restore_from_s3_covers_every_backing_and_is_atomic() {
         assert_eq!(stead.shell(pod, "cat /data/sub/row; stat -c %u:%a /data/sub"), "precious\n70:700\n");
     }
     assert_eq!(stead.shell("raw", "head -c 8 /dev/disk"), "precious");
+
+    let original = offsite.list(&stead)[0]["cluster"].as_str().expect("an ID").to_owned();
+    let output = stead.run(&format!("backup prune --keep-last 1 --cluster-id {original}"));
+    assert!(output.contains("removed 1 backup "), "{output}");
+    stead.run("backup verify");
+    offsite.check_with_restic(&bucket.dir().join("of/one"));
 }
 
 #[test]

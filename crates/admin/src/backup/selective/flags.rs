@@ -19,8 +19,8 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "NAMESPACE", conflicts_with = "rehearse")]
     to_namespace: Option<String>,
     /// Use the latest backup made by this time, such as '2026-12-20 12:00' (UTC, unless it has an offset)
-    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "selective", conflicts_with = "backup")]
-    at: Option<Timestamp>,
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "backup")]
+    pub(crate) at: Option<Timestamp>,
     /// Bring back the data and objects that this Restore replaced
     #[arg(long, value_name = "RESTORE", conflicts_with_all = ["only", "to_namespace", "at", "rehearse", "backup"])]
     undo: Option<String>,

@@ -5,7 +5,6 @@ use std::fs;
 use serde_json::json;
 
 use super::OffsiteStorage;
-use super::maintenance::restic;
 use crate::harness::{Hosts, Stead, poll, until};
 
 /// One pod on each node.
@@ -56,8 +55,8 @@ const PODS: [&str; 4] = ["db-0", "db-1", "db-2", "pinned"];
 fn three_nodes_are_restored_onto_one_and_onto_three() {
     let offsite = OffsiteStorage::new();
     let nodes = back_up_and_lose_cluster(&offsite);
-    let id = restore_onto_one(&offsite);
-    restore_onto_three(offsite, &id, &nodes);
+    let time = restore_onto_one(&offsite);
+    restore_onto_three(offsite, &time, &nodes);
 }
 
 /// Backs up two servers and a worker twice, and returns the nodes of the pods.
@@ -98,7 +97,7 @@ fn assert_data_is_restored(stead: &Stead) {
     assert_eq!(stead.run("get controllerrevisions -o name").lines().count(), 1, "no rollout starts");
 }
 
-/// Returns the ID of the original cluster's last backup.
+/// Returns the time of the original cluster's last backup.
 fn restore_onto_one(offsite: &OffsiteStorage) -> String {
     let hosts = Hosts::new(2);
     let (stead, output) =
@@ -120,17 +119,22 @@ fn restore_onto_one(offsite: &OffsiteStorage) -> String {
     let output = stead.run("backup prune --keep-last 1");
     assert!(output.contains("removed 1 backup ") && output.contains("ignored 2 backups"), "{output}");
     assert_eq!(offsite.list(&stead)[..2], original);
-    stead.run(&format!("backup prune --keep-last 1 --cluster-id {}", original[0]["cluster"]));
+    let prune = format!(
+        "backup prune --keep-last 1 --cluster-id {}",
+        original[0]["cluster"].as_str().expect("an ID")
+    );
+    assert!(stead.expect_failure(&format!("{prune}0")).contains("has no backups of cluster"));
+    stead.run(&prune);
     assert_eq!(offsite.list(&stead)[0], original[1]);
-    original[1]["id"].as_str().expect("an ID").to_owned()
+    original[1]["time"].as_str().expect("a time").to_owned()
 }
 
-fn restore_onto_three(mut offsite: OffsiteStorage, id: &str, old_nodes: &str) {
+fn restore_onto_three(mut offsite: OffsiteStorage, time: &str, old_nodes: &str) {
     let moved = offsite.path("another disk");
     fs::rename(&offsite.repository, &moved).expect("moved");
     offsite.repository = moved.display().to_string();
     let hosts = Hosts::new(3);
-    let restore = offsite.backup_command("restore", &format!("{id} --keep-nodes --map-node c=new"));
+    let restore = offsite.backup_command("restore", &format!("--at {time} --keep-nodes --map-node c=new"));
     let (mut a, output) = Stead::start_prepared_on(&hosts.share(0), &restore);
     assert!(
         output.contains("--node-name b --control-plane") && output.contains("node new (2 volumes)"),
@@ -158,5 +162,5 @@ fn restore_onto_three(mut offsite: OffsiteStorage, id: &str, old_nodes: &str) {
     assert_eq!(a.field("pods", ".items[*].spec.nodeName"), old_nodes.replace('c', "new"));
     assert_ne!(a.field("node/new", ".metadata.uid"), old_uid, "the old machine's certificate is revoked");
     a.wait("delete", "backuprepository/stead-recovery-source");
-    restic(&offsite, &["check", "--read-data"]);
+    offsite.check_with_restic(offsite.repository.as_ref());
 }

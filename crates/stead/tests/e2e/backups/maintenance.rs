@@ -16,11 +16,6 @@ fn restic_command(offsite: &OffsiteStorage, args: &[&str]) -> Command {
     command
 }
 
-pub(super) fn restic(offsite: &OffsiteStorage, args: &[&str]) {
-    let output = restic_command(offsite, args).output().expect("restic");
-    assert!(output.status.success(), "{output:?}");
-}
-
 fn ids(stead: &Stead, flags: &str) -> Vec<String> {
     stead.run(&format!("backup ls -o name {flags}")).lines().map(str::to_owned).collect()
 }
@@ -62,7 +57,7 @@ fn folder_on_a_worker_is_listed_verified_and_pruned() {
     assert_contains(&stead.run(&offsite.backup_command("verify", "")), "found no errors");
     assert_contains(&stead.expect_failure(&offsite.backup_command("prune", "--keep-last 1")), "--cluster-id");
     stead.up();
-    restic(&offsite, &["check", "--read-data"]);
+    offsite.check_with_restic(offsite.repository.as_ref());
 }
 
 fn corrupt_and_repair(stead: &Stead, offsite: &OffsiteStorage) {
@@ -130,6 +125,7 @@ fn prune_on_schedule(stead: &Stead) {
     let mut since = stead.field("backupschedule/rare", ".metadata.creationTimestamp");
     let uid = stead.field("backupschedule/rare", ".metadata.uid");
     for name in ["first", "second"] {
+        stead.run("backup schedule -n default --suspend");
         stead.apply(&format!(
             "{{apiVersion: stead.dev/v1, kind: Backup, spec: {{}}, metadata: {{name: {name}, labels: \
              {{stead.dev/backup-schedule: rare}}, ownerReferences: [{{apiVersion: stead.dev/v1, kind: BackupSchedule, \
@@ -137,6 +133,9 @@ fn prune_on_schedule(stead: &Stead) {
         ));
         let [verify, prune] =
             ["verify", "prune"].map(|operation| format!("backupmaintenance/{name}-{operation}"));
+        stead.wait("jsonpath={.status.phase}=Completed", &format!("backup/{name}"));
+        assert_contains(&stead.expect_failure(&format!("get {verify}")), "not found");
+        stead.run("backup schedule -n default --resume");
         stead.wait("create", &prune);
         stead.wait("jsonpath={.status.phase}=Completed", &prune);
         assert_eq!(stead.field(&verify, ".status.phase"), "Completed");

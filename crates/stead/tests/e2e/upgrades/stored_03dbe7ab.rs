@@ -28,6 +28,9 @@ fn a_backup_is_restored_and_its_repository_takes_new_backups() {
     assert_cluster_works(&stead);
     stead.run(&format!("backup create {repository}"));
     assert_eq!(stead.run(&format!("backup ls {repository} -o name")).lines().count(), 2);
+    let output = stead.run("backup prune --keep-last 1");
+    assert!(output.contains("removed 0 backups") && output.contains("ignored 1 backup "), "{output}");
+    assert!(stead.run("backup verify").contains("verified 2 backups"));
 }
 
 fn assert_cluster_works(stead: &Stead) {
