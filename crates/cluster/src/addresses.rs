@@ -38,6 +38,7 @@ pub(crate) const SETTINGS_PATH: &str = "/api/v1/namespaces/kube-system";
 const WATCH_PATH: &str =
     "/api/v1/namespaces?watch=true&allowWatchBookmarks=true&fieldSelector=metadata.name%3Dkube-system";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that startup waits for the cluster's settings.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -117,6 +118,27 @@ pub fn remove(instance: &Instance) -> Result<()> {
     Ok(())
 }
 
+/// Publishes a new range before the node starts, which would otherwise take their addresses from restored Services.
+pub async fn publish_new_range(instance: &Instance, settings: &Settings, client: &Client) {
+    if settings.addresses.load_balancer_range != Saved::load(instance).flags.load_balancer_range {
+        // `ClusterAddresses::connect` tries again, and reports a failure.
+        let _ = timeout(SYNC_TIMEOUT, publish_flags(instance, &settings.addresses, client)).await;
+    }
+}
+
+/// Merges `flags` into the cluster's settings, and returns the Namespace that holds them.
+async fn publish_flags(instance: &Instance, flags: &AddressSettings, client: &Client) -> Result<Value> {
+    let mut namespace = client::send_json(client, Method::GET, SETTINGS_PATH, &Value::Null).await?;
+    let current = AddressSettings::from_annotations(&namespace["metadata"]["annotations"]);
+    let merged = current.merge(&Saved::load(instance).flags, flags);
+    if merged != current {
+        let version = namespace.meta_str("resourceVersion");
+        let patch = json!({"metadata": {"resourceVersion": version, "annotations": merged.to_annotations()}});
+        namespace = client::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
+    }
+    Ok(namespace)
+}
+
 /// Applies the cluster's settings to this server's certificate, kubeconfig and floating address.
 pub struct ClusterAddresses {
     instance: Instance,
@@ -129,14 +151,12 @@ pub struct ClusterAddresses {
 }
 
 impl ClusterAddresses {
-    /// Applies the saved settings and writes the kubeconfig. `is_healthy` returns whether the listener at `listen`
-    /// leads to a working API.
+    /// Applies the saved settings and writes the kubeconfig, for the API's listener at `listen`.
     pub fn start(
         instance: &Instance,
-        (settings, listen): (&Settings, SocketAddr),
+        settings: &Settings,
+        listen: SocketAddr,
         admin: &Arc<AdminKubeconfig>,
-        tasks: &TaskGroup,
-        is_healthy: impl Fn() -> bool + Send + 'static,
     ) -> Result<Arc<Self>> {
         let this = Arc::new(Self {
             instance: instance.clone(),
@@ -153,12 +173,13 @@ impl ClusterAddresses {
             remove_rules(instance)?;
         }
         this.apply(&expected, &saved.cluster_id)?;
-        tasks.spawn_until_stop(Arc::clone(&this).maintain(is_healthy));
         Ok(this)
     }
 
-    /// Publishes this server's flags, and follows the cluster's settings from then on.
+    /// Publishes this server's flags, and follows the cluster's settings from then on. `client` must connect through
+    /// this server.
     pub async fn connect(self: Arc<Self>, client: Client, tasks: &TaskGroup, in_background: bool) {
+        tasks.spawn_until_stop(Arc::clone(&self).maintain(client.clone()));
         let is_new = Saved::load(&self.instance).flags.api_address != self.flags.api_address;
         if let Ok(Err(error)) = timeout(SYNC_TIMEOUT, self.publish(&client)).await {
             let cause = format_error(&error);
@@ -181,15 +202,7 @@ impl ClusterAddresses {
     }
 
     async fn publish(&self, client: &Client) -> Result<()> {
-        let mut namespace = client::send_json(client, Method::GET, SETTINGS_PATH, &Value::Null).await?;
-        let current = AddressSettings::from_annotations(&namespace["metadata"]["annotations"]);
-        let merged = current.merge(&Saved::load(&self.instance).flags, &self.flags);
-        if merged != current {
-            let version = namespace.meta_str("resourceVersion");
-            let patch =
-                json!({"metadata": {"resourceVersion": version, "annotations": merged.to_annotations()}});
-            namespace = client::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
-        }
+        let namespace = publish_flags(&self.instance, &self.flags, client).await?;
         self.is_published.store(true, Ordering::Relaxed);
         self.adopt(&namespace)
     }
@@ -236,16 +249,19 @@ impl ClusterAddresses {
         self.admin.set_floating(address.map(|address| (address, self.listen.port()).into()))
     }
 
-    async fn maintain(self: Arc<Self>, is_healthy: impl Fn() -> bool) {
+    /// The server is healthy while requests through it succeed. Knowing a leader is not enough: it may be cut off.
+    async fn maintain(self: Arc<Self>, client: Client) {
         loop {
-            let outcome = self.floating().as_mut().map(|floating| floating.maintain(is_healthy()));
-            if let Some(Err(error)) = &outcome {
+            while self.floating().is_none() {
+                self.changed.notified().await;
+            }
+            let request = client::send_json(&client, Method::GET, "/version", &Value::Null);
+            let is_healthy = matches!(timeout(HEALTH_CHECK_TIMEOUT, request).await, Ok(Ok(_)));
+            let outcome = self.floating().as_mut().map(|floating| floating.maintain(is_healthy));
+            if let Some(Err(error)) = outcome {
                 tracing::warn!("{error:#}");
             }
-            match outcome {
-                Some(_) => sleep(CHECK_INTERVAL).await,
-                None => self.changed.notified().await,
-            }
+            sleep(CHECK_INTERVAL).await;
         }
     }
 

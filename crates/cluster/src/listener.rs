@@ -128,12 +128,6 @@ impl ConnectionRouter {
         !matches!(self.destination(), Destination::NoLeader)
     }
 
-    /// Returns [`Self::has_leader`] as a function that owns its router.
-    pub fn health_check(&self) -> impl Fn() -> bool + Send + use<> {
-        let router = self.clone();
-        move || router.has_leader()
-    }
-
     /// Waits until a server serves the API.
     pub async fn wait_for_leader(&self) {
         loop {

@@ -24,7 +24,7 @@ pub struct AddressSettings {
     /// Floating addresses for LoadBalancer Services: unused addresses on the nodes' subnet (e.g.
     /// 10.0.0.200-10.0.0.220)
     #[arg(long, value_name = "A-B")]
-    load_balancer_range: Option<AddressRange>,
+    pub(super) load_balancer_range: Option<AddressRange>,
 }
 
 /// Returns a name in the form in which it is read back from a certificate.

@@ -87,8 +87,7 @@ pub(super) async fn run(
     router.set_witness(Witness::new(&name, Arc::clone(&pki)));
     let local_address = api::local_address(address);
     let admin = AdminKubeconfig::new(instance, &pki, local_address);
-    let is_healthy = router.health_check();
-    let addresses = ClusterAddresses::start(instance, (settings, address), &admin, clients, is_healthy)?;
+    let addresses = ClusterAddresses::start(instance, settings, address, &admin)?;
     outage::report(up, components, &shared_store, &router, &pki);
     // A new address must also apply to the start after a reset.
     effective.save(instance)?;

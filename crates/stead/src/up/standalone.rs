@@ -62,6 +62,8 @@ async fn start(
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
     let pki = addresses::load_pki(instance, settings, &names)?;
     let (api, _) = api::open(instance, services, (&state, &pki), components, link).await?;
+    let client = Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
+    addresses::publish_new_range(instance, settings, &client).await;
     components::start(effective, instance, (&api, address), components, link).await?;
     // Accept clients only once statuses are accurate: pods that stopped with stead are no longer Ready.
     let (api_ip, gateway_listener) = listen_for_pods(components.network.get(), address).await?;
@@ -89,9 +91,7 @@ async fn start(
         components.server.spawn(async move { server.serve(listener, &certificates, stop.cancelled()).await });
     }
 
-    let addresses =
-        ClusterAddresses::start(instance, (settings, address), &admin, &components.server, || true)?;
-    let client = Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
+    let addresses = ClusterAddresses::start(instance, settings, address, &admin)?;
     addresses.connect(client, &components.clients, up.in_background).await;
     components.clients.spawn_until_stop(certificates.run(api));
     effective.save(instance)?;
