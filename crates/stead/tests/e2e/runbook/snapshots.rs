@@ -40,7 +40,7 @@ fn restore_keeps_volumes_and_never_runs_an_identity_twice() {
         "get events --field-selector involvedObject.name=moved-0",
         "node b may still run newer pods",
     );
-    a.wait_for_output("why pod/moved-0", "stead node off b");
+    a.wait_for_output("why pod/moved-0", "node b has not confirmed");
     a.expect_failure("exec moved-0 -- true");
     b.run("up --detach");
     a.expect_starts("moved", 1);
