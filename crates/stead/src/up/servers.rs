@@ -90,7 +90,9 @@ pub(super) async fn run(
     let addresses = ClusterAddresses::start(instance, settings, address, &admin)?;
     outage::report(up, components, &shared_store, &router, &pki);
     // A new address must also apply to the start after a reset.
-    effective.save(instance)?;
+    if !instance.servers()?.contains(&candidate.address) {
+        effective.save(instance)?;
+    }
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy =
         Candidacy { instance: instance.clone(), server, services, names, admin, router, role_tx, fatal_tx };
@@ -114,6 +116,7 @@ pub(super) async fn run(
         Arc::clone(&addresses).connect(client.clone(), clients, up.in_background).await;
         clients.spawn_until_stop(certificates::follow(Arc::clone(&admin), name.clone(), client.clone()));
         clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
+        effective.save(instance)?;
         advertise::publish_address(&client, &name, address).await?;
         catch_up::start(Arc::clone(&shared_store), (client, name.clone()), clients, up.in_background).await;
         run_until_removed(up, components, &admin, &membership, &router).await;
