@@ -1,8 +1,8 @@
 //! Keeps pod identities unique after `stead store restore`.
 //!
 //! Any node may run pods that an older state does not contain. The restore therefore marks every Node
-//! ([`UNCONFIRMED`]), and a node removes its mark once those pods have terminated. No node starts a pod until every mark
-//! is removed or its node is declared off.
+//! ([`UNCONFIRMED`]), and a node removes its mark once those pods have terminated. No node starts a pod until every
+//! mark is removed or its node is declared off.
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -72,8 +72,9 @@ pub enum OpenError {
     },
     /// The file is corrupt or is not a store.
     #[error(
-        "{} is damaged or not a state file of stead ({reason}): restore it from a backup; to start empty, \
-         which stops all pods and loses all objects, move it and its journal away",
+        "{} is damaged or not a state file of stead ({reason}): run `stead store restore`, or restore it \
+         from a backup; to start empty, which stops all pods and loses all objects, move it and its \
+         journal away",
         path.display()
     )]
     Damaged {

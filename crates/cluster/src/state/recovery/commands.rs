@@ -105,7 +105,7 @@ pub(in crate::state) async fn restore(instance: &Instance, name: Option<&str>, y
     let (path, description) = select(instance, name)?;
     let mut contents = Contents::load(&path)?;
     outln!(
-        "All objects except Nodes return to snapshot {description}. Later changes are lost, and pods created since \
+        "The objects return to snapshot {description}. Later changes are lost, and pods created since \
          then are stopped. No volume is deleted, and volumes keep their current data."
     );
     confirm("Restore the state?", yes)?;
@@ -123,6 +123,9 @@ pub(in crate::state) async fn restore(instance: &Instance, name: Option<&str>, y
     };
     let config = next_config(&record, revision.max(latest.contents.revision).max(contents.revision));
     plan::roll_back(&mut contents, &latest, config.epoch);
+    for schedule in plan::suspended_schedules(&contents) {
+        outln!("warning: {schedule} is suspended: check its retention, then set spec.suspend to false");
+    }
     let former = replace(instance, exclusive, Rebuild { config, contents, is_previous_damaged }).await?;
     if !former.is_empty() && instance.lock_holder().is_some() {
         outln!("waiting for the other servers ({}) to rejoin", former.join(", "));

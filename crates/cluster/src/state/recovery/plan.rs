@@ -4,6 +4,7 @@ use apimachinery::meta::ObjectExt;
 use planner::nodes::{
     CONTROL_PLANE, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, OUT_OF_SERVICE, SERVER, VOTER,
 };
+use planner::restore::HOLD;
 use planner::state_restore::UNCONFIRMED;
 use serde_json::Value;
 use store::Revision;
@@ -14,8 +15,14 @@ const NODES: &str = "/core/nodes/";
 const VOLUMES: &str = "/core/persistentvolumes/";
 /// An old Lease may declare a fencing timeout that its node no longer enforces. Nodes create new ones.
 const NODE_LEASES: &str = "/coordination.k8s.io/leases/kube-node-lease/";
-/// Resuming a restore of volumes that has since completed would overwrite newer data.
-const VOLUME_RESTORES: &str = "/stead.dev/restores/";
+const CLAIMS: &str = "/core/persistentvolumeclaims/";
+/// It identifies the cluster, and records its floating addresses and certificate rotations.
+const SYSTEM_NAMESPACE: &str = "/core/namespaces/kube-system";
+/// Resuming an operation that has since completed would overwrite or prune newer data.
+const OPERATIONS: [&str; 3] =
+    ["/stead.dev/restores/", "/stead.dev/backupmaintenances/", "/stead.dev/backups/"];
+/// An outdated retention policy would delete backups and volume snapshots.
+const SCHEDULES: [&str; 2] = ["/stead.dev/backupschedules/", "/stead.dev/snapshotschedules/"];
 const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
 
 /// The most recent state that is known at the time of a restore.
@@ -27,7 +34,7 @@ pub(super) struct Latest {
 
 /// Returns whether two states belong to the same cluster. A store that was deleted and created again does not.
 pub(super) fn is_same_cluster(one: &Contents, other: &Contents) -> bool {
-    let uid = |contents| object(contents, "/core/namespaces/kube-system").uid().to_owned();
+    let uid = |contents| object(contents, SYSTEM_NAMESPACE).uid().to_owned();
     uid(one) == uid(other)
 }
 
@@ -47,13 +54,39 @@ pub(super) fn make_only_server(contents: &mut Contents, survivor: &str) -> Vec<S
     former
 }
 
+/// Returns the kinds and names of the suspended schedules.
+pub(super) fn suspended_schedules(contents: &Contents) -> Vec<String> {
+    let keys = contents.values.keys().filter(|key| SCHEDULES.iter().any(|prefix| key.starts_with(prefix)));
+    let suspended =
+        keys.map(|key| object(contents, key)).filter(|schedule| schedule["spec"]["suspend"] == true);
+    let describe = |schedule: Value| {
+        format!(
+            "{} {}/{}",
+            schedule["kind"].as_str().unwrap_or_default(),
+            schedule.namespace(),
+            schedule.name()
+        )
+    };
+    suspended.map(describe).collect()
+}
+
 /// Prepares a snapshot to become the state at revision `epoch`.
 pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revision) {
+    for prefix in SCHEDULES {
+        edit(snapshot, prefix, |schedule| schedule["spec"]["suspend"] = true.into());
+    }
+    let is_in = |key: &str, prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     // Membership does not go back: newer nodes may run pods, and removed ones must not regain access.
-    snapshot
-        .values
-        .retain(|key, _| ![NODES, NODE_LEASES, VOLUME_RESTORES].iter().any(|prefix| key.starts_with(prefix)));
-    let is_kept = |key: &str| key.starts_with(NODES) || latest.is_current && key.starts_with(VOLUME_RESTORES);
+    snapshot.values.retain(|key, _| !is_in(key, &[NODES, NODE_LEASES]) && !is_in(key, &OPERATIONS));
+    let original = snapshot.clone();
+    let is_kept = |key: &str| {
+        let namespace = || format!("/core/namespaces/{}", key.split('/').nth(3).unwrap_or_default());
+        let is_operation = is_in(key, &OPERATIONS) && original.values.contains_key(&namespace());
+        let is_schedule = is_in(key, &SCHEDULES) && original.values.contains_key(key);
+        key.starts_with(NODES)
+            || key == SYSTEM_NAMESPACE
+            || (latest.is_current && (is_operation || is_schedule))
+    };
     let kept = latest.contents.values.iter().filter(|(key, _)| is_kept(key));
     snapshot.values.extend(kept.map(|(key, value)| (key.clone(), value.clone())));
     edit(snapshot, NODES, |node| {
@@ -65,8 +98,16 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
             taints.retain(|taint| taint["key"] != OUT_OF_SERVICE);
         }
     });
+    // A hold describes the volume's data, which does not go back.
+    edit(snapshot, CLAIMS, |claim| {
+        let newer = object(&latest.contents, &format!("{CLAIMS}{}/{}", claim.namespace(), claim.name()));
+        match newer.annotation(HOLD) {
+            _ if newer.uid() != claim.uid() => {}
+            Some(holder) => claim["metadata"]["annotations"][HOLD] = holder.into(),
+            None => remove(claim, &[HOLD]),
+        }
+    });
     // A deletion that was in progress must not be repeated: the volume may have been undeleted since.
-    let original = snapshot.clone();
     edit(snapshot, VOLUMES, |volume| {
         let newer = object(&latest.contents, &format!("{VOLUMES}{}", volume.name()));
         if newer["spec"][RECLAIM_POLICY] == "Retain" || is_claim_deleted(&original, volume) {
@@ -81,7 +122,7 @@ fn is_claim_deleted(contents: &Contents, volume: &Value) -> bool {
     else {
         return false;
     };
-    let claim = object(contents, &format!("/core/persistentvolumeclaims/{namespace}/{name}"));
+    let claim = object(contents, &format!("{CLAIMS}{namespace}/{name}"));
     claim.uid() != uid || !claim["metadata"]["deletionTimestamp"].is_null()
 }
 
@@ -90,11 +131,13 @@ fn object(contents: &Contents, key: &str) -> Value {
     contents.values.get(key).and_then(|value| serde_json::from_slice(value).ok()).unwrap_or_default()
 }
 
-/// Changes the objects of a core kind.
+/// Changes the objects of a built-in kind.
 fn edit(contents: &mut Contents, prefix: &str, mut change: impl FnMut(&mut Value)) {
     for (_, value) in contents.values.iter_mut().filter(|(key, _)| key.starts_with(prefix)) {
         if let Ok(mut object) = serde_json::from_slice::<Value>(value)
-            && let Some(kind) = object["kind"].as_str().and_then(|kind| registry::by_gvk("v1", kind))
+            && let Some(kind) = object["kind"]
+                .as_str()
+                .and_then(|kind| registry::by_gvk(object["apiVersion"].as_str()?, kind))
         {
             change(&mut object);
             *value = apiserver::encode_for_storage(kind, &object);
@@ -126,13 +169,13 @@ mod tests {
 
     #[test]
     fn membership_leases_and_volume_restores_do_not_go_back() {
-        let node = |name| json!({"kind": "Node", "metadata": {"name": name}, "spec": {"taints": [{"key": OUT_OF_SERVICE}]}});
+        let node = |name| json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "spec": {"taints": [{"key": OUT_OF_SERVICE}]}});
         let other = json!({"metadata": {"name": "old"}});
         for (is_current, taints) in [(true, 1), (false, 0)] {
             let mut snapshot = state(&[
                 (NODES, node("removed")),
                 (NODE_LEASES, other.clone()),
-                (VOLUME_RESTORES, other.clone()),
+                (OPERATIONS[0], other.clone()),
             ]);
             roll_back(&mut snapshot, &Latest { contents: state(&[(NODES, node("new"))]), is_current }, 9);
             assert_eq!(snapshot.values.keys().collect::<Vec<_>>(), ["/core/nodes/new"]);
@@ -143,11 +186,41 @@ mod tests {
     }
 
     #[test]
+    fn finished_operations_holds_and_old_retention_policies_do_not_return() {
+        let cluster = |is_old: bool| {
+            let item = |version: &str, kind: &str| {
+                let annotations = if is_old { json!({HOLD: "n/x"}) } else { json!({}) };
+                json!({"apiVersion": version, "kind": kind, "spec": {"old": is_old},
+                    "metadata": {"namespace": "n", "name": "x", "uid": "1", "annotations": annotations}})
+            };
+            state(&[
+                ("/core/namespaces/", json!({"metadata": {"name": "n"}})),
+                ("/core/persistentvolumeclaims/n/", item("v1", "PersistentVolumeClaim")),
+                ("/stead.dev/backupmaintenances/n/", item("stead.dev/v1", "BackupMaintenance")),
+                ("/stead.dev/snapshotschedules/n/", item("stead.dev/v1", "SnapshotSchedule")),
+            ])
+        };
+        for (is_current, prune, schedule) in [
+            (true, json!({"old": false}), json!({"old": false})),
+            (false, Value::Null, json!({"old": true, "suspend": true})),
+        ] {
+            let mut snapshot = cluster(true);
+            roll_back(&mut snapshot, &Latest { contents: cluster(false), is_current }, 9);
+            assert_eq!(object(&snapshot, "/stead.dev/backupmaintenances/n/x")["spec"], prune);
+            assert_eq!(object(&snapshot, "/stead.dev/snapshotschedules/n/x")["spec"], schedule);
+            assert_eq!(object(&snapshot, "/core/persistentvolumeclaims/n/x").annotation(HOLD), None);
+        }
+    }
+
+    #[test]
     fn volume_is_retained_if_its_claim_was_being_deleted_or_it_has_been_retained_since() {
         let volume = |policy| {
             let spec =
                 json!({RECLAIM_POLICY: policy, "claimRef": {"namespace": "n", "name": "c", "uid": "1"}});
-            (VOLUMES, json!({"kind": "PersistentVolume", "metadata": {"name": "v"}, "spec": spec}))
+            (
+                VOLUMES,
+                json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "v"}, "spec": spec}),
+            )
         };
         for (claim, newer, expected) in [
             (json!({"name": "c", "uid": "1"}), "Delete", "Delete"),

@@ -1,8 +1,11 @@
 //! Restores of the embedded store.
 
+use std::process::Command;
+
 use super::Node;
-use crate::harness::Hosts;
+use crate::encryption::{ENCODED, has_password};
 use crate::harness::runbook::run_section;
+use crate::harness::{Hosts, command};
 
 #[test]
 fn restore_keeps_volumes_and_never_runs_an_identity_twice() {
@@ -11,12 +14,17 @@ fn restore_keeps_volumes_and_never_runs_an_identity_twice() {
     a.start_set("kept", "a", true);
     a.start_set("deleted", "a", true);
     a.start_set("moved", "a", false);
-    a.run("create secret generic login --from-literal=password=swordfish");
+    a.run("create secret generic login --from-literal=password=hunter2-hunter2");
     a.wait_for_output("store snapshots", "scheduled-1-");
     a.run("store snapshot");
+    let saved =
+        command::run(Command::new("sh").args(["-c", "zcat state-snapshots/manual-*"]).current_dir(a.dir()))
+            .stdout;
+    assert!(String::from_utf8_lossy(&saved).contains("/secrets/default/login") && !has_password(&saved));
     assert!(a.expect_failure("store restore nothing --yes").contains("there is no snapshot \"nothing\""));
 
-    // The snapshot knows neither this node, nor its pod, nor the new volume, nor the new key.
+    // The snapshot knows neither this node, nor its pod, nor the new volume, nor the new keys.
+    a.run("certificate rotate --ca --yes");
     let b = &Node(hosts.join(1, &a.run("node token"), &["busybox"], &[]));
     a.run("delete sts moved deleted --cascade=foreground");
     a.run("delete pvc data-deleted-0");
@@ -35,7 +43,7 @@ fn restore_keeps_volumes_and_never_runs_an_identity_twice() {
     run_section("Objects were deleted or changed by mistake", &[a]);
     assert!(a.expect_failure("get configmap later").contains("NotFound"));
     assert!(a.write("restored") > before);
-    assert_eq!(a.field("secret login", ".data.password"), "c3dvcmRmaXNo");
+    assert_eq!(a.field("secret login", ".data.password").as_bytes(), ENCODED);
     a.wait_for_output(
         "get events --field-selector involvedObject.name=moved-0",
         "node b may still run newer pods",
@@ -52,7 +60,7 @@ fn restore_keeps_volumes_and_never_runs_an_identity_twice() {
     b.run("down");
     a.crash();
     std::fs::write(a.dir().join("state.redb"), [7; 8192]).expect("the store is overwritten");
-    println!("{}", a.expect_failure("up --detach"));
+    assert!(a.expect_failure("up --detach").contains("run `stead store restore`"));
     assert!(run_section("The store is damaged", &[a]).contains("the unreadable store is kept in"));
     assert!(a.write("repaired") > before);
     a.wait_for_output("why pod/kept-0", "Running and Ready");
