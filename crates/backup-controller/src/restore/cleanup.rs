@@ -32,7 +32,8 @@ impl Job {
             let Ok(target) = self.target(volume) else { continue };
             if !restore.status.replaced && !volume.staged_as.is_empty() {
                 // In an undo or an interrupted exchange, the staged volume may be the only copy of its data.
-                let is_unique = restore.spec.undo.is_some() || (volume.incomplete && !volume.created);
+                let is_unique =
+                    restore.spec.undo.is_some() || (volume.incomplete && restore.spec.rehearsal.is_none());
                 self.discard(&target, if is_unique { ReplaceStep::Trash } else { ReplaceStep::Purge }).await;
             }
             targets.push(target);

@@ -133,6 +133,8 @@ impl Job {
             Step::Start => {
                 self.restore_objects(source).await?;
                 self.release_claims().await?;
+                // Pruning need not wait for the test.
+                source.backup = None;
                 match restore.spec.rehearsal {
                     Some(_) => self.enter(RestorePhase::Testing).await,
                     None => self.finish(None).await,

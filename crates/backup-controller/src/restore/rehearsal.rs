@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use jiff::Timestamp;
-use planner::objects::{annotation, name, uid};
-use planner::restore::parse_selection;
+use planner::objects::{annotation, name, namespace, uid};
+use planner::restore::{Restore, parse_selection};
 use planner::stateful_set::{Ordinals, pod_name};
 use planner::{World, pods};
 use serde_json::json;
@@ -20,6 +20,24 @@ const DEFAULT_TIMEOUT_SECONDS: i64 = 600;
 const MAX_OUTPUT: usize = 1024;
 
 impl Job {
+    /// Runs a namespace's rehearsals one at a time, because its quota does not limit them.
+    pub(super) async fn wait_for_earlier_rehearsals(&self) -> Result<()> {
+        let order =
+            |restore: &Restore| (restore.metadata.creation_timestamp.clone(), restore.metadata.name.clone());
+        let is_first = |world: &World| {
+            let mut others = world.restores.in_namespace(namespace(&self.restore.metadata));
+            !others.any(|other| {
+                other.spec.rehearsal.is_some() && other.has_work() && order(other) < order(&self.restore)
+            })
+        };
+        if self.restore.spec.rehearsal.is_none() || is_first(&self.cx.informers.world()) {
+            return Ok(());
+        }
+        self.patch_status(json!({"progress": "waiting for an earlier rehearsal"})).await?;
+        self.cx.wait_for(|world| is_first(world).then_some(())).await;
+        Ok(())
+    }
+
     /// Awaits `work`. A rehearsal is unattended, so it fails if the current phase exceeds its timeout.
     pub(super) async fn with_deadline<T>(&self, subject: &str, work: impl Future<Output = T>) -> Result<T> {
         let Some(rehearsal) = &self.restore.spec.rehearsal else { return Ok(work.await) };

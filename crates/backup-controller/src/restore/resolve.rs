@@ -61,7 +61,7 @@ impl Job {
 }
 
 /// Returns the volumes to restore and the warnings, or the reason why the restore is impossible.
-pub(super) fn plan(
+fn plan(
     world: &World,
     restore: &Restore,
     source: &Source,

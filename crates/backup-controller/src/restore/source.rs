@@ -53,7 +53,7 @@ struct Search {
 }
 
 /// A backup that contains the selection.
-struct Found {
+struct SelectedBackup {
     backup: Backup,
     contents: Arc<Contents>,
     namespace: Value,
@@ -63,7 +63,7 @@ struct Found {
 }
 
 impl Search {
-    fn run(&self, repository: &Repository) -> Result<Found> {
+    fn run(&self, repository: &Repository) -> Result<SelectedBackup> {
         let (spec, ns) = (&self.restore.spec, self.restore.source_namespace());
         let subject =
             if spec.only.is_empty() { String::new() } else { format!("{} of ", spec.only.join(" and ")) };
@@ -97,7 +97,7 @@ impl Search {
 
     /// Reads a backup if it has the selection. A namespace with the same name but another uid may have had another
     /// owner, so it matches only with `any_uid`.
-    fn read(&self, repository: &Repository, backup: Backup, any_uid: bool) -> Result<Option<Found>> {
+    fn read(&self, repository: &Repository, backup: Backup, any_uid: bool) -> Result<Option<SelectedBackup>> {
         let (contents, ns) = (Arc::new(repository.contents(&backup)?), self.restore.source_namespace());
         let stored = contents.list_dir(VOLUMES_PATH.as_ref())?;
         let (mut namespace, mut objects, mut volumes) = (Value::Null, Vec::new(), Vec::new());
@@ -116,11 +116,11 @@ impl Search {
         let matches =
             !namespace.is_null() && (any_uid || self.namespace_uid.as_deref() == Some(namespace.uid()));
         let selected = selection::select(&objects, &self.restore.spec.only).ok().filter(|_| matches);
-        Ok(selected.map(|selected| Found { backup, contents, namespace, selected, volumes }))
+        Ok(selected.map(|selected| SelectedBackup { backup, contents, namespace, selected, volumes }))
     }
 }
 
-impl Found {
+impl SelectedBackup {
     /// Returns a PVC's data. Users control `spec.volumeName`, so the PV must refer back to the PVC.
     fn data_of(&self, claim: &Value) -> Option<Data> {
         let volume = self.volumes.iter().find(|volume| {
@@ -133,10 +133,12 @@ impl Found {
     }
 
     /// Fails if a PVC without data was requested by name, or if its data was meant to be in the backup.
-    fn check_may_be_empty(&self, claim: &Value, restore: &Restore) -> Result<()> {
+    fn check_may_be_empty(&self, world: &World, claim: &Value, restore: &Restore) -> Result<()> {
         let mut only = restore.spec.only.iter().filter_map(|entry| planner::restore::parse_selection(entry));
+        let is_skipped = self.backup.skipped().contains(&&*format!("{}/{}", claim.namespace(), claim.name()));
+        let exists = world.claims.get(&restore.target_namespace(), claim.name()).is_some();
         let is_excluded = claim.annotation(planner::backup::EXCLUDE_ANNOTATION) == Some("true")
-            || self.backup.skipped().contains(&&*format!("{}/{}", claim.namespace(), claim.name()));
+            || (is_skipped && (exists || restore.spec.only.is_empty()));
         let had_volume = claim["status"]["phase"] != "Pending";
         if only.any(|entry| entry == (CLAIM, claim.name())) || (had_volume && !is_excluded) {
             bail!(Fatal(format!(
@@ -169,7 +171,7 @@ impl Found {
             if let Some(data) = self.data_of(object) {
                 source.data.insert(object.name().to_owned(), data);
             } else {
-                self.check_may_be_empty(object, restore)?;
+                self.check_may_be_empty(world, object, restore)?;
                 source.warnings.push(format!(
                     "the data of pvc/{} is not in the backup and is not restored",
                     object.name()
@@ -205,6 +207,7 @@ impl Job {
     /// Checks the user's permissions and reads the source.
     pub(super) async fn load_source(&self) -> Result<Source> {
         self.authorize().await?;
+        self.wait_for_earlier_rehearsals().await?;
         let spec = &self.restore.spec;
         if let Some(undone) = &spec.undo {
             return self.load_undo(undone).await;
@@ -242,7 +245,9 @@ impl Job {
         let search = Search { restore, cluster: self.cx.cluster_id(), namespace_uid, is_admin };
         let (lock, found) =
             blocking(move || anyhow::Ok((repository.lock_for_reading()?, search.run(&repository)?))).await?;
-        let source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
+        let is_foreign = found.backup.origin().cluster.is_some_and(|cluster| cluster != self.cx.cluster_id());
+        let mut source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
+        source.warnings.extend(is_foreign.then(|| "the backup was made by another cluster".to_owned()));
         if self.restore.is_copy() && self.restore.spec.rehearsal.is_none() {
             for resource in
                 source.objects.iter().map(|object| self.resource(object)).collect::<Result<BTreeSet<_>>>()?

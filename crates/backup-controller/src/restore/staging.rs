@@ -127,7 +127,12 @@ impl Job {
         for volume in &self.current().status.volumes {
             let operation = uid(&self.restore.metadata).to_owned();
             let step = ReplaceStep::Commit { operation, keep_empty: volume.had_data };
-            let result = self.request(&self.target(volume)?, step).await?;
+            let target = self.target(volume)?;
+            let result = self.request(&target, step).await?;
+            if result.is_err() {
+                // The staged volume has no PV, so a user may have moved it to the trash.
+                self.request(&target, ReplaceStep::StageTrashed).await?.ok();
+            }
             result.map_err(|error| anyhow!("cannot replace the data of pvc/{}: {error}", volume.claim))?;
         }
         Ok(())
