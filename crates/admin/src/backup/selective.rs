@@ -28,10 +28,16 @@ pub(super) async fn run(
 ) -> Result<()> {
     let cluster = env.connect().await?;
     let (source, mut spec) = flags.spec(&cluster.namespace)?;
-    spec.backup = backup.map(str::to_owned);
-    if spec.undo.is_none() {
-        spec.repository = Some(cluster.repository(repository, env, false).await?);
+    if let Some(undone) = &spec.undo {
+        let path = format!("/apis/{API_VERSION}/namespaces/{source}/restores/{undone}");
+        let undone = cluster.send(Method::GET, &path, &Value::Null).await?;
+        spec.from_namespace = undone["spec"]["fromNamespace"].as_str().map(str::to_owned);
+        return submit(&cluster, &source, spec, flags.yes).await;
     }
+    let mut repository = repository.clone();
+    spec.backup =
+        backup.map(str::to_owned).or_else(|| repository.repository.take_if(|text| is_backup_id(text)));
+    spec.repository = Some(cluster.repository(&repository, env, false).await?);
     let found = client::send_json(
         &cluster.client,
         Method::GET,
@@ -48,6 +54,13 @@ pub(super) async fn run(
         return submit(&cluster, SYSTEM_NAMESPACE, spec, flags.yes).await;
     }
     submit(&cluster, &source, spec, flags.yes).await
+}
+
+/// Returns whether a single argument names a backup in the default repository.
+fn is_backup_id(text: &str) -> bool {
+    text.len() >= 8
+        && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && !std::path::Path::new(text).exists()
 }
 
 /// Runs a restore and prints its result. A restore in place needs confirmation, unless `yes` is set.
