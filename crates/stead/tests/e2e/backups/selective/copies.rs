@@ -63,6 +63,7 @@ fn a_copy_reaches_only_its_own_namespace_and_a_rehearsal_leaves_nothing() {
         until(address, || connects("db-0 -n copy", address));
     }
     assert_fails(&stead, "backup restore --only sts/db --to-namespace copy", "namespace copy has pods");
+    offsite.check_with_restic(&offsite.path("backups"));
 }
 
 fn rehearse(stead: &Stead) {

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{assert_fails, in_pod, stateful_set, undo_command};
 use crate::backups::OffsiteStorage;
-use crate::harness::Stead;
+use crate::harness::{Stead, until};
 
 const RESTORE: &str = "backup restore --only sts/db --yes";
 
@@ -30,7 +30,8 @@ fn a_set_is_restored_in_place_and_the_restore_is_undone() {
     assert_fails(&stead, &format!("{RESTORE} --at 2001-01-01"), "no complete backup made by 2001");
     assert_eq!(stead.run("get restores -o name"), "");
 
-    let undo = undo_command(&stead.run(RESTORE));
+    let id = offsite.list(&stead)[0]["id"].as_str().expect("an ID").to_owned();
+    let undo = undo_command(&stead.run(&format!("{RESTORE} {id}")));
     let state = |pod| in_pod(&stead, pod, "echo $(cat /data/row) $PASSWORD");
     assert_eq!(["db-0", "db-1"].map(state), ["old old"; 2]);
     assert_eq!(stead.field("sts/db", ".spec.replicas"), "2");
@@ -39,7 +40,30 @@ fn a_set_is_restored_in_place_and_the_restore_is_undone() {
     assert_eq!(["db-0", "db-1", "db-2"].map(state), ["new new"; 3]);
     assert_fails(&stead, &undo, "has already been undone");
 
+    cancelling_keeps_the_current_data(&stead);
     resumes_after_a_kill_in_each_phase(&mut stead);
+    offsite.check_with_restic(&offsite.path("backups"));
+}
+
+fn cancelling_keeps_the_current_data(stead: &Stead) {
+    let volumes = stead.run("volume ls -o name");
+    // PID 1 ignores SIGTERM, so the restore has to wait for this pod.
+    stead.apply(
+        "{apiVersion: v1, kind: Pod, metadata: {name: slow}, spec: {terminationGracePeriodSeconds: 600, \
+         containers: [{name: main, image: busybox, command: [sleep, '600']}], \
+         volumes: [{name: data, persistentVolumeClaim: {claimName: data-db-0}}]}}",
+    );
+    stead.wait_for_pod_ready("slow");
+    stead.run("delete pod slow --wait=false");
+    stead.apply("{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: stuck}, spec: {only: [sts/db]}}");
+    until("the restore waits", || {
+        stead.run("why restore/stuck").contains("waiting for pod/slow to terminate")
+    });
+    assert_fails(stead, RESTORE, "restore default/stuck is using the same PVCs");
+    stead.run("delete restore stuck");
+    stead.run("delete pod slow --grace-period=1");
+    assert_eq!(in_pod(stead, "db-0", "echo $(cat /data/row) $PASSWORD"), "new new");
+    assert_eq!(stead.run("volume ls -o name"), volumes);
 }
 
 fn resumes_after_a_kill_in_each_phase(stead: &mut Stead) {
@@ -104,10 +128,11 @@ fn no_pod_starts_on_a_volume_whose_restore_failed() {
     stead.run("delete pod pinned");
     stead.run(RESTORE);
     assert_eq!(in_pod(&stead, "db-0", "cat /data/starts"), "[]\n[old]");
+    offsite.check_with_restic(&offsite.path("backups"));
 }
 
 #[test]
-fn image_and_local_volumes_are_restored_in_place_and_with_their_namespace() {
+fn image_block_and_local_volumes_are_restored_in_place_and_with_their_namespace() {
     let (offsite, stead) = (OffsiteStorage::new(), Stead::start("restore-kinds", &["busybox"]));
     fs::create_dir(offsite.path("disk")).expect("a directory");
     let node = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [stead.field("nodes", ".items[0].metadata.name")]});
@@ -124,17 +149,23 @@ fn image_and_local_volumes_are_restored_in_place_and_with_their_namespace() {
     );
     for class in ["image", "manual"] {
         stead.run(&format!("create namespace {class}"));
-        stead.apply(&stateful_set(class, 1, class).to_string());
-        in_pod(&stead, &format!("db-0 -n {class}"), "echo old > /data/row");
+        let mut set = stateful_set(class, 1, class);
+        let mut device = stateful_set(class, 1, "image")["spec"]["volumeClaimTemplates"][0].take();
+        (device["metadata"]["name"], device["spec"]["volumeMode"]) = ("raw".into(), "Block".into());
+        set["spec"]["volumeClaimTemplates"].as_array_mut().expect("a list").push(device);
+        set["spec"]["template"]["spec"]["containers"][0]["volumeDevices"] =
+            json!([{"name": "raw", "devicePath": "/dev/raw"}]);
+        stead.apply(&set.to_string());
+        in_pod(&stead, &format!("db-0 -n {class}"), "echo old | tee /data/row > /dev/raw; sync /dev/raw");
     }
     stead.run(&offsite.backup_command("create", "--init"));
     for class in ["image", "manual"] {
         let run = |script| in_pod(&stead, &format!("db-0 -n {class}"), script);
-        run("rm /data/row; echo new > /data/rows");
+        run("rm /data/row; echo new | tee /data/rows > /dev/raw; sync /dev/raw");
         let undo = undo_command(&stead.run(&format!("{RESTORE} -n {class}")));
-        assert_eq!(run("cat /data/row*"), "old", "{class}");
+        assert_eq!(run("cat /data/row*; head -c 3 /dev/raw"), "old\nold", "{class}");
         stead.run(&undo);
-        assert_eq!(run("cat /data/row*"), "new", "{class}");
+        assert_eq!(run("cat /data/row*; head -c 3 /dev/raw"), "new\nnew", "{class}");
     }
     stead.run("delete namespace image manual");
     for class in ["image", "manual"] {
@@ -142,4 +173,5 @@ fn image_and_local_volumes_are_restored_in_place_and_with_their_namespace() {
         assert_eq!(in_pod(&stead, &format!("db-0 -n {class}"), "cat /data/starts"), "[]\n[old]", "{class}");
     }
     assert!(offsite.path("disk/rows").exists(), "the retained PV is unchanged");
+    offsite.check_with_restic(&offsite.path("backups"));
 }

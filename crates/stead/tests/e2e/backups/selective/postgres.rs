@@ -50,6 +50,12 @@ fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
     until("the load has written 100 rows", || acknowledged().len() > 2);
     let rows = acknowledged();
     stead.run(&offsite.backup_command("create", "--init"));
+    assert_ne!(acknowledged(), rows, "the load continued during the backup");
+    sql(
+        &stead,
+        "postgres-0",
+        "select pg_terminate_backend(pid) from pg_stat_activity where application_name = \\$\\$pgbench\\$\\$",
+    );
     let count = format!("select count(*) from t where id between 1 and {rows}");
 
     let output = stead.run(&format!(
@@ -82,6 +88,7 @@ fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
     stead.run("backup restore --only pvc/data-postgres-0 --at '2999-12-20 12:00' --to-namespace look");
     stead.apply(VIEWER);
     assert_eq!(sql(&stead, "viewer -n look", &count), rows);
+    offsite.check_with_restic(&bucket.dir().join("db"));
 }
 
 /// A server on the restored PVC.
