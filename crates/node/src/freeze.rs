@@ -135,7 +135,7 @@ impl Freezer {
     pub(crate) async fn thaw(&mut self) -> Result<(), String> {
         let stayed_frozen = self.stayed_frozen().await;
         self.release();
-        let reason = || "a pod that mounts the volume started or stopped during the copy".to_owned();
+        let reason = || "a pod that mounts the volume started, stopped or resumed during the copy".to_owned();
         stayed_frozen.then_some(()).ok_or_else(reason)
     }
 

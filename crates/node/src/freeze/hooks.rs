@@ -65,7 +65,11 @@ async fn run_hook(host: &Host, pod: &Pod, select: fn(SnapshotHooks) -> Vec<Strin
     }
     let description = format!("command {argv:?} in container {container} of {pod_name}");
     let sandbox = pod.metadata.uid.clone().unwrap_or_default();
-    let containers = host.runtime.containers(&sandbox).await.map_err(|e| format!("{description}: {e}"))?;
+    let containers = match host.runtime.containers(&sandbox).await {
+        // The pod has not started.
+        Err(runtime::Error::NotFound { .. }) => return Ok(()),
+        listed => listed.map_err(|error| format!("{description}: {error}"))?,
+    };
     let is_running = |state: &ContainerState| matches!(state, ContainerState::Running { .. });
     let is_target = |id: &str| id.rsplit_once('.').is_some_and(|(name, _)| name == container);
     let running =
