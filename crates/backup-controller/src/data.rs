@@ -62,18 +62,7 @@ pub(crate) async fn restore_volume(
     transfer: Transfer,
 ) -> Result<PathBuf, Error> {
     let from = Path::new(VOLUMES_PATH).join(source).join(data_name(spec.is_device()));
-    restore_path(cx, contents, from, node, serde_json::json!(spec), transfer).await
-}
-
-/// Restores a path of the backup to the volume `spec`, or to [`backup::remote::IMAGE_STORE`].
-pub(crate) async fn restore_path(
-    cx: &Context,
-    contents: Arc<Contents>,
-    from: PathBuf,
-    node: &str,
-    spec: serde_json::Value,
-    transfer: Transfer,
-) -> Result<PathBuf, Error> {
+    let spec = serde_json::json!(spec);
     let cancel = transfer.cancel.child_token();
     let connection = connect(cx, node, &cancel).await?;
     let _cancel_on_drop = cancel.drop_guard();

@@ -21,5 +21,3 @@ pub use session::{CapturedTree, Session};
 
 /// The name of the node's service.
 pub const SERVICE: &str = "backup-data";
-/// In place of a volume's spec, restores to the node's image store.
-pub const IMAGE_STORE: &str = "images";

@@ -3,8 +3,6 @@
 //! Several processes may have the store open. Any operation that changes names or deletes data locks the file `lock`.
 //! Readers detect changes by other processes when `refs.json` is replaced.
 
-mod restore;
-
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Read};

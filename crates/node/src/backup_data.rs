@@ -81,12 +81,6 @@ impl NodeStorage for Storage {
     }
 
     fn create_volume(&self, spec: Value, fill: Fill<'_>) -> Result<PathBuf, Error> {
-        if spec == remote::IMAGE_STORE {
-            let images = &self.host.images;
-            let restored = images
-                .restore::<Box<dyn std::error::Error>>(|path| Ok(fill(path, self.host.volumes.headroom()?)?));
-            return restored.map(|()| images.dir().to_owned()).map_err(Error::node);
-        }
         let spec: VolumeSpec = serde_json::from_value(spec).map_err(Error::node)?;
         let created = self.host.volumes.populate::<Box<dyn std::error::Error>>(&spec, |path| {
             // An image is allocated beforehand, and may be filled completely.

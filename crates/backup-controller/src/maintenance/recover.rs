@@ -1,10 +1,9 @@
-//! The second half of a disaster recovery: restores a node's images and volumes once it has joined.
+//! The second half of a disaster recovery: restores a node's volumes once it has joined.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use backup::remote::IMAGE_STORE;
 use backup::{Contents, Transfer};
 use planner::backup::SYSTEM_NAMESPACE;
 use planner::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
@@ -17,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 
 use super::execute::completed;
-use crate::layout::{IMAGES_PATH, SPEC_FILE, VOLUMES_PATH};
+use crate::layout::{SPEC_FILE, VOLUMES_PATH};
 use crate::{Context, blocking, data};
 
 /// Returns the final status. An error is recorded in the status, and the caller retries without a limit.
@@ -57,17 +56,10 @@ async fn restore(
     let open = move || {
         let lock = repository.lock_for_reading()?;
         let contents = repository.contents(&repository.find(Some(&id))?)?;
-        let has_images = !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty();
-        anyhow::Ok((lock, Arc::new(contents), has_images))
+        anyhow::Ok((lock, Arc::new(contents)))
     };
-    let (lock, contents, has_images) = blocking(open).await?;
+    let (lock, contents) = blocking(open).await?;
     let mut outcome = Ok(());
-    if has_images {
-        let (from, to) = (IMAGES_PATH.into(), IMAGE_STORE.into());
-        let restored =
-            data::restore_path(cx, Arc::clone(&contents), from, &spec.node, to, transfer.clone()).await;
-        outcome = restored.map(drop).context("cannot restore the imported images");
-    }
     for volume in &spec.volumes {
         // One damaged volume must not hold back the others.
         let restored = restore_volume(cx, &contents, volume, &spec.node, transfer).await;
