@@ -8,7 +8,8 @@
 //!
 //! **Invariant: an unreadable or corrupt file is an error and is never skipped.**
 //!
-//! The format is hand-written, and tested against restic. `maintenance` explains why `rustic_core` is not used.
+//! The format is hand-written, and tested against restic. So is pruning, because `rustic_core` deletes a used blob if a
+//! file and a directory listing have the same bytes.
 //!
 //! ```
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,8 +1,7 @@
 //! Verifies and prunes repositories.
 //!
 //! Pruning does not use `rustic_core`. Version 0.13 identifies a used blob by its ID without its type, so it deletes a
-//! directory listing or a file if another blob has the same bytes, and any pod can write such a file. Its threads also
-//! panic after a failed read, which would abort the server.
+//! directory listing or a file if another blob has the same bytes, and any pod can write such a file.
 
 mod plan;
 mod prune;

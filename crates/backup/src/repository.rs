@@ -144,8 +144,8 @@ impl Repository {
         Self { marker: Some(marker), ..self }
     }
 
-    /// Declares this process the leader of a cluster. It then removes the locks of that cluster's former leaders without
-    /// waiting for them to expire.
+    /// Declares this process the leader of a cluster. It then removes the locks of that cluster's former leaders
+    /// without waiting for them to expire.
     #[must_use]
     pub fn owned_by(self, cluster: &str) -> Self {
         Self { cluster: Some(cluster.to_owned()), ..self }

@@ -196,8 +196,8 @@ impl ApiServer {
         Ok((created_by_this_csr || has_condition(request, "Approved")).then(|| node.uid().to_owned()))
     }
 
-    /// Deletes a restored Node that waits for a machine, and copies its labels and taints to `node`. The new UID revokes
-    /// the certificate of the machine that had the name.
+    /// Deletes a restored Node that waits for a machine, and copies its labels and taints to `node`. The new UID
+    /// revokes the certificate of the machine that had the name.
     async fn replace_awaited_node(&self, target: &Target, node: &mut Value) -> Result<(), Status> {
         let stored = match self.storage().read(target).await {
             Err(status) if status.reason == "NotFound" => return Ok(()),

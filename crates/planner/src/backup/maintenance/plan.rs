@@ -94,8 +94,8 @@ fn remove_temporary_repository(world: &World, run: &BackupMaintenance) -> Option
     (is_temporary && recoveries.all(|run| run.status.phase.is_finished())).then(|| delete(&**repository))
 }
 
-/// Returns the object to create for a schedule. Verification comes first, because the damage that it finds stops a prune
-/// from removing the older backups.
+/// Returns the object to create for a schedule. Verification comes first, because the damage that it finds stops a
+/// prune from removing the older backups.
 fn next_run(world: &World, schedule: &BackupSchedule) -> Option<Value> {
     let (meta, spec) = (&schedule.metadata, &schedule.spec);
     let runs = || world.backup_maintenances.owned_by(meta);

@@ -8,7 +8,11 @@ use serde_json::{Value, json};
 use super::{Recovered, Recovery, is_core, remove, text};
 use crate::backup::gaps::GapKind;
 use crate::fencing::{FENCE_AFTER, FENCED_ANNOTATION};
-use crate::nodes::{CONTROL_PLANE, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, SERVER, VOTER};
+use crate::image_sharing::IMPORTED_IMAGES;
+use crate::nodes::{
+    CLOCK_SKEW, CONTROL_PLANE, DATA_DIR, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, SERVER, SILENT, VOTER,
+};
+use crate::state_restore::UNCONFIRMED;
 
 /// The value of [`JOINED`] for a node that a restore created.
 const RESTORED: &str = "restored";
@@ -32,8 +36,8 @@ pub fn is_awaited(node: &Value) -> bool {
         && text(&node["status"]["nodeInfo"]["kubeletVersion"]).is_empty()
 }
 
-/// Returns the old node that the first machine replaces, and the new name of each old node. A node whose data the backup
-/// lacks is omitted and stays as it is, because it may have survived.
+/// Returns the old node that the first machine replaces, and the new name of each old node. A node whose data the
+/// backup lacks is omitted and stays as it is, because it may have survived.
 pub(super) fn new_names(
     recovery: &Recovery,
     objects: &[Value],
@@ -79,7 +83,7 @@ pub(super) fn rebuild(objects: &mut Vec<Value>, own: &str, names: &Names, result
     let mut rebuilt: BTreeMap<&str, Value> = BTreeMap::new();
     for mut node in nodes {
         let was_server = node.annotation(SERVER).is_some();
-        remove(&mut node, "/metadata/annotations", &[SERVER, LEADER, VOTER, ETCD_LAGGING]);
+        remove(&mut node, "/metadata/annotations", &[SERVER, LEADER, VOTER, ETCD_LAGGING, UNCONFIRMED]);
         remove(&mut node, "/metadata/labels", &[LEADER_ROLE]);
         let Some(name) = names.get(node.name()) else {
             objects.push(node);
@@ -98,6 +102,7 @@ pub(super) fn rebuild(objects: &mut Vec<Value>, own: &str, names: &Names, result
             continue;
         }
         remove(&mut node, "/metadata/annotations", &[JOINED, FENCE_AFTER, FENCED_ANNOTATION]);
+        remove(&mut node, "/metadata/annotations", &[SILENT, CLOCK_SKEW, DATA_DIR, IMPORTED_IMAGES]);
         if node.name() != own {
             remove(&mut node, "/metadata/labels", &[CONTROL_PLANE]);
             node["metadata"]["annotations"][JOINED] = json!(RESTORED);

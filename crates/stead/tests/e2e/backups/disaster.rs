@@ -62,7 +62,8 @@ fn three_nodes_are_restored_onto_one_and_onto_three() {
 /// Backs up two servers and a worker twice, and returns the nodes of the pods.
 fn back_up_and_lose_cluster(offsite: &OffsiteStorage) -> String {
     let (hosts, settings, disk) = (Hosts::new(3), offsite.path("stead.yaml"), offsite.path("disk"));
-    fs::write(&settings, "links: vxlan\nnode-ip: 10.0.0.1\n").expect("a file");
+    fs::write(&settings, "links: vxlan\nnode-ip: 10.0.0.1\nload-balancer-range: 10.0.0.200-10.0.0.201\n")
+        .expect("a file");
     fs::create_dir(&disk).expect("a directory");
     let a = hosts.up(
         0,
@@ -102,13 +103,18 @@ fn restore_onto_one(offsite: &OffsiteStorage) -> String {
     let hosts = Hosts::new(2);
     let (stead, output) =
         Stead::start_prepared_on(&hosts.share(1), &offsite.backup_command("restore", "--node-name one"));
-    for text in
-        ["with 4 volumes", "--links=vxlan", "--listen=10.0.0.2:6443", "gone: --node-ip", "are suspended"]
-    {
+    for text in [
+        "with 4 volumes",
+        "--links=vxlan",
+        "--listen=10.0.0.2:6443",
+        "gone: --load-balancer-range=10.0.0.200-10.0.0.201 --node-ip",
+        "are suspended",
+    ] {
         assert!(output.contains(text), "{text}: {output}");
     }
     assert_data_is_restored(&stead);
     assert_eq!(stead.run("get nodes -o name"), "node/one\n");
+    assert!(!stead.run("get namespace kube-system -o json").contains("10.0.0.200"));
     let explanation = stead.run("why sts/db");
     assert!(explanation.contains("is suspended because it was restored"), "{explanation}");
 
@@ -163,4 +169,29 @@ fn restore_onto_three(mut offsite: OffsiteStorage, time: &str, old_nodes: &str) 
     assert_ne!(a.field("node/new", ".metadata.uid"), old_uid, "the old machine's certificate is revoked");
     a.wait("delete", "backuprepository/stead-recovery-source");
     offsite.check_with_restic(offsite.repository.as_ref());
+}
+
+#[test]
+fn surviving_worker_reconnects_and_keeps_its_newer_data() {
+    let (offsite, hosts) = (OffsiteStorage::new(), Hosts::new(2));
+    let mut lost = hosts.up(0, &["busybox"], &[]);
+    let _worker = hosts.join(1, &lost.run("node token --worker"), &["busybox"], &[]);
+    lost.apply(&SET.replace("replicas: 3", "replicas: 2"));
+    let pods = &PODS[..2];
+    for pod in pods {
+        lost.wait_for_pod_ready(pod);
+        lost.shell(pod, "echo old > /data/row");
+    }
+    lost.run(&offsite.backup_command("create", "--init"));
+    pods.iter().for_each(|pod| drop(lost.shell(pod, "echo new > /data/row")));
+    lost.kill();
+    drop(lost);
+
+    let (stead, _) =
+        Stead::start_prepared_on(&hosts.share(0), &offsite.backup_command("restore", "--keep-nodes"));
+    for pod in pods {
+        stead.wait_for_pod_ready(pod);
+        let has_survived = stead.field(&format!("pod/{pod}"), ".spec.nodeName") == "b";
+        assert_eq!(stead.shell(pod, "cat /data/row"), if has_survived { "new\n" } else { "old\n" });
+    }
 }
