@@ -1,4 +1,4 @@
-//! Tests three servers and a worker, all self-fencing, under faults that must not stop pods, and then under one that must.
+//! Tests three self-fencing servers and a worker under faults that must not stop pods, then under one that must.
 
 use std::fs;
 use std::time::Instant;
