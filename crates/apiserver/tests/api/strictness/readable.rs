@@ -73,7 +73,19 @@ fn overlay(object: &mut Value, case: &Value) {
     }
 }
 
-/// Covers every field, whether or not validation would reject the value afterwards.
+/// The counts and sizes of stead's own kinds are unsigned, which the schema cannot express. Returns whether validation
+/// rejects such an object because of a negative number.
+fn is_rejected_as_negative(api_version: &str, kind: &str, object: &Value) -> bool {
+    let Some(kind) = registry::by_gvk(api_version, kind).filter(|kind| kind.group == registry::STEAD_GROUP)
+    else {
+        return false;
+    };
+    let mut errors =
+        kind.strategy.validate(object).into_iter().chain(kind.strategy.validate_status(object, object));
+    errors.any(|error| error.to_string().contains(&format!("Invalid value: {}:", i32::MIN)))
+}
+
+/// Covers every field of upstream's kinds, whether or not validation would reject the value afterwards.
 #[test]
 fn every_decoded_object_is_readable() {
     let mut seen = BTreeSet::new();
@@ -82,7 +94,9 @@ fn every_decoded_object_is_readable() {
         let mut decoded = 0;
         for mut object in edge_cases(type_id, &mut seen) {
             overlay(&mut object, &json!({"apiVersion": api_version, "kind": kind}));
-            if check::decode(&mut object, type_id).is_ok() {
+            if check::decode(&mut object, type_id).is_ok()
+                && !is_rejected_as_negative(api_version, kind, &object)
+            {
                 assert_readable(&object);
                 decoded += 1;
             }

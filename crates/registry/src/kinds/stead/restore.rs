@@ -39,7 +39,9 @@ struct RestoreStrategy;
 
 impl Strategy for RestoreStrategy {
     fn set_requester(&self, restore: &mut Value, user: &Value) {
-        restore["spec"]["requester"] = user.clone();
+        if let Some(spec) = crate::value::object(restore, "spec") {
+            crate::value::set_or_remove(spec, "requester", user);
+        }
     }
 
     fn prepare_for_update(&self, new: &mut Value, old: &Value) {
