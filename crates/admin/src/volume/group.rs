@@ -109,16 +109,22 @@ pub(super) async fn schedule(cluster: &Cluster, args: &ScheduleArgs) -> Result<(
     let name = args.name.as_deref().unwrap_or(set);
     let resource = format!("snapshotschedules/{name}");
     let existing = get(cluster, &format!("apis/{API_VERSION}"), &resource).await?;
-    let mut spec = json!({"statefulSet": set, "schedule": args.cron, "timeZone": args.time_zone});
+    let mut spec =
+        json!({"statefulSet": set, "schedule": args.cron, "timeZone": args.time_zone, "suspend": false});
     spec["retention"] = match (args.retention.retention(), &existing) {
         (retention, _) if !retention.is_empty() => json!(retention),
         (_, Some(existing)) => existing["spec"]["retention"].clone(),
         (_, None) => json!({"keepWithin": "24h"}),
     };
-    let verb = if let Some(mut schedule) = existing {
-        schedule["spec"] = spec;
+    let verb = if let Some(existing) = existing {
+        // A merge patch removes only the rules that it sets to null. A replacement would race with status updates.
+        for rule in existing["spec"]["retention"].as_object().into_iter().flat_map(|rules| rules.keys()) {
+            if spec["retention"].get(rule).is_none() {
+                spec["retention"][rule] = Value::Null;
+            }
+        }
         let path = format!("/apis/{API_VERSION}/namespaces/{namespace}/{resource}");
-        cluster.send(Method::PUT, &path, &schedule).await?;
+        cluster.send(Method::PATCH, &path, &json!({"spec": spec})).await?;
         "configured"
     } else {
         let metadata = json!({"name": name, "namespace": namespace});
