@@ -111,12 +111,6 @@ pub enum VolumeError {
         /// The expected path.
         path: PathBuf,
     },
-    /// A snapshot operation was applied to a volume.
-    #[error("volume {name} is not a snapshot: `stead volume rm` deletes it with its data")]
-    NotSnapshot {
-        /// The volume.
-        name: String,
-    },
     /// The volume to restore is not in the trash.
     #[error("volume {name} is not in the trash: `stead volume ls` lists all volumes")]
     NotInTrash {

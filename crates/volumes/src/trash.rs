@@ -149,24 +149,6 @@ impl Volumes {
         tree::reclaim(directory.as_fd(), trashed.dir.file_name().unwrap_or_default(), &trashed.dir)
     }
 
-    /// Permanently removes a temporary snapshot, bypassing the trash's retention.
-    ///
-    /// # Errors
-    ///
-    /// Fails if it is not a snapshot, or on an I/O error.
-    pub fn discard_snapshot(&self, name: &str) -> Result<(), VolumeError> {
-        if self.describe(name)?.snapshot.is_none() {
-            return Err(VolumeError::NotSnapshot { name: name.to_owned() });
-        }
-        self.delete(name, SystemTime::now())?;
-        let Some(directory) = self.lock_trash()? else { return Ok(()) };
-        for trashed in self.trash()?.into_iter().filter(|trashed| trashed.name == name) {
-            let entry = trashed.dir.file_name().unwrap_or_default();
-            tree::reclaim(directory.as_fd(), entry, &trashed.dir)?;
-        }
-        Ok(())
-    }
-
     /// Returns the trash directory, creating it if necessary.
     pub(crate) fn ensure_trash(&self) -> Result<PathBuf, VolumeError> {
         let trash = self.trash_dir();
@@ -215,19 +197,6 @@ mod tests {
 
     fn at(seconds: u64) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(seconds)
-    }
-
-    #[test]
-    fn only_snapshots_can_bypass_trash() {
-        let (dir, volumes) = open();
-        volumes.provision(&spec("pvc-1")).unwrap();
-        let snapshot = Some(crate::SnapshotSource { volume: "pvc-1".into(), taken_at: 0 });
-        volumes.copy(&VolumeSpec { snapshot, ..spec("snapshot-1") }, "pvc-1", &crate::NoWriters).unwrap();
-        assert!(volumes.discard_snapshot("pvc-1").unwrap_err().to_string().contains("is not a snapshot"));
-        volumes.discard_snapshot("snapshot-1").unwrap();
-        assert_eq!(volumes.list().unwrap().len(), 1);
-        assert_eq!(volumes.trash().unwrap(), []);
-        assert!(dir.path().join("volumes/pvc-1/data").exists());
     }
 
     #[test]
