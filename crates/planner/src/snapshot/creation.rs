@@ -26,6 +26,12 @@ struct SnapshotBlocker {
 
 /// Reconciles a snapshot that is not being deleted.
 pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &mut Plan) {
+    let status =
+        snapshot.status.as_ref().filter(|status| status.bound_volume_snapshot_content_name.is_some());
+    // `stead why` cannot read contents for a namespace's user.
+    if let Some(status) = status.filter(|_| world.is_hidden("VolumeSnapshotContent")) {
+        return report_progress(snapshot, status.clone(), plan);
+    }
     if let Some(content) = content_of(world, snapshot) {
         if let Some(claim) =
             super::unbound_source(world, content).filter(|_| !world.is_hidden("PersistentVolume"))
@@ -236,8 +242,12 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
             plan.record(&snapshot_ref, EventType::Warning, "SnapshotCreationFailed", failure);
         }
     }
-    if after.ready_to_use != Some(true) {
-        match after.error.and_then(|error| error.message) {
+    report_progress(snapshot, after, plan);
+}
+
+fn report_progress(snapshot: &VolumeSnapshot, status: VolumeSnapshotStatus, plan: &mut Plan) {
+    if status.ready_to_use != Some(true) {
+        match status.error.and_then(|error| error.message) {
             Some(failure) => {
                 let cause = StorageWait::SnapshotFailed { error: failure };
                 plan.wait(snapshot, snapshot, reasons::FAILED, cause);

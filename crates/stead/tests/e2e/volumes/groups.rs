@@ -131,7 +131,10 @@ fn set_is_captured_at_one_instant_across_nodes() {
     failed_hook_fails_the_whole_snapshot(&server, &ring);
     assert_contains(&server.expect_failure("volume rollback sts/ring --yes"), "has no complete snapshot");
 
-    print!("measured: {}", server.run("volume snapshot sts/ring --name first"));
+    server.run("create rolebinding ann --clusterrole=edit --user=ann");
+    print!("measured: {}", server.run("volume snapshot sts/ring --name first --as=ann"));
+    let why = server.run("why vs/first-data-ring-0 --as=ann");
+    assert!(!why.contains("is missing"), "{why}");
     let captured = ring.check_snapshot(&server, "first");
     pods_thaw_while_the_leader_hangs(&server, &c, &ring);
     snapshot_resumes_after_a_kill(&mut server, &ring);
@@ -142,7 +145,7 @@ fn set_is_captured_at_one_instant_across_nodes() {
         &server.expect_failure("volume rollback pvc/data-ring-0 first"),
         "will not be consistent",
     );
-    server.run("volume rollback sts/ring first --yes");
+    server.run("volume rollback sts/ring first --yes --as=ann");
     assert_eq!(ring.check_start(&server), captured);
     ring.wait_for_progress();
 
