@@ -44,7 +44,10 @@ impl Cluster {
 
     /// Connects to the selected cluster, and checks that it serves stead's kinds.
     pub(crate) async fn connect(connection: &cli::Connection) -> Result<Self> {
-        let (client, namespace) = connection.client().await?;
+        let (client, namespace) = connection
+            .client()
+            .await
+            .map_err(|error| anyhow!("{}", error.to_string().trim_start_matches("error: ")))?;
         match send_json(&client, Method::GET, &format!("/apis/{API_VERSION}"), &Value::Null).await {
             Ok(_) => Ok(Self {
                 is_namespace_explicit: connection.namespace().is_some(),

@@ -148,7 +148,9 @@ impl Job {
             loop {
                 tokio::time::sleep(PROGRESS_INTERVAL).await;
                 let progress = Progress::new(counters.done(), counters.total(), start.elapsed());
-                self.patch_status(json!({"progress": progress})).await.ok();
+                self.patch_status(json!({"progress": (progress.bytes_total > 0).then_some(progress)}))
+                    .await
+                    .ok();
             }
         };
         tokio::select! {

@@ -122,12 +122,10 @@ fn every_volume_that_a_backup_lacks_is_named() {
     restored.stop_with("down --purge --yes");
     assert!(
         restored
-            .expect_failure(&offsite.backup_command("restore", "--node-name b --keep-nodes"))
+            .expect_failure(&offsite.backup_command("restore", &format!("{partial} --node-name b")))
             .contains("b is another node")
     );
-    assert_names_all(
-        &restored.run(&offsite.backup_command("restore", &format!("{partial} --node-name a --keep-nodes"))),
-    );
+    assert_names_all(&restored.run(&offsite.backup_command("restore", &format!("{partial} --node-name a"))));
     restored.up();
     assert_eq!(restored.field("pod/far", ".status.containerStatuses[0].ready"), "false");
     assert_eq!(restored.field("pvc/lost", ".spec.volumeName"), lost);
