@@ -47,9 +47,6 @@ pub struct Settings {
     /// Address and port of the API
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:6443", value_parser = parse_address)]
     pub listen: SocketAddr,
-    /// The names and floating addresses of the cluster.
-    #[command(flatten)]
-    pub addresses: AddressSettings,
     /// Node name (default: the hostname)
     #[arg(long, value_name = "NAME")]
     pub node_name: Option<String>,
@@ -85,6 +82,9 @@ pub struct Settings {
     /// Mirror to try first for a registry's images
     #[arg(long, value_name = "HOST=URL")]
     pub registry_mirror: Vec<Mirror>,
+    /// The names and floating addresses of the cluster.
+    #[command(flatten)]
+    pub addresses: AddressSettings,
     /// The location of the state.
     #[command(flatten)]
     pub store: state::Flags,
