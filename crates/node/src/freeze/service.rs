@@ -46,8 +46,8 @@ impl Node {
 async fn run_steps(freezer: &mut Freezer, request: &Request, stream: &mut ServiceStream) -> Response {
     while_connected(stream, freezer.lock_hooks()).await?;
     advance_to(stream, Step::Prepare).await?;
-    let prepared = while_connected(stream, freezer.run_before_hooks()).await?;
-    prepared.map_err(|message| (FreezeErrorKind::Hook, message))?;
+    // A cancelled command keeps running for a while, and could pause the application after `after-snapshot`.
+    freezer.run_before_hooks().await.map_err(|message| (FreezeErrorKind::Hook, message))?;
     advance_to(stream, Step::Freeze).await?;
     let interrupted = |message| (FreezeErrorKind::Interrupted, message);
     let frozen = async {

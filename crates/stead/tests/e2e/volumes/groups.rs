@@ -97,8 +97,8 @@ fn pods_thaw_while_the_leader_hangs(server: &Stead, node_c: &Stead, ring: &Ring)
 fn snapshot_resumes_after_a_kill(server: &mut Stead, ring: &Ring) {
     start_held_snapshot(server, ring, "killed");
     server.kill();
-    until("the worker runs its after-snapshot hook", || !ring.on("b").data.join("hooked").exists());
     fs::remove_file(ring.on("b").data.join("hold")).expect("the marker");
+    until("the worker runs its after-snapshot hook", || !ring.on("b").data.join("hooked").exists());
     server.up();
     assert_completes_on_retry(server, ring, "killed");
 }
