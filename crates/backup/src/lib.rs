@@ -19,7 +19,7 @@
 //! let runtime = tokio::runtime::Runtime::new()?;
 //! let place = RepositoryLocation::prepare(&dir.path().join("backups").display().to_string(), runtime.handle())?;
 //! let repository = Repository::create(&place, "correct horse")?;
-//! let hello = Part { path: "/hello".into(), content: Content::Bytes(b"world".to_vec()), hold: None };
+//! let hello = Part { path: "/hello".into(), content: Content::Bytes(b"world".to_vec()) };
 //! let stored = repository.store("node-1", "one file", [Ok(hello)])?;
 //! assert_eq!(repository.contents(&stored)?.read("/hello".as_ref())?, b"world");
 //! # Ok(())

@@ -374,7 +374,7 @@ pub(crate) mod tests {
             };
             repository.files.write(Kind::Snapshot, &other).unwrap();
         }
-        let part = Part { path: "/a".into(), content: crate::Content::Bytes(b"1".to_vec()), hold: None };
+        let part = Part { path: "/a".into(), content: crate::Content::Bytes(b"1".to_vec()) };
         let stored = repository.store("node", "", [Ok(part)]).unwrap();
         assert_eq!(repository.contents(&stored).unwrap().read("/a".as_ref()).unwrap(), b"1");
         assert_eq!(repository.list().unwrap().len(), 1);

@@ -1,8 +1,6 @@
 //! Stores file trees as backups, and opens them for reading.
 
-use std::any::Any;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use crate::error::Error;
 use crate::index::Index;
@@ -17,8 +15,6 @@ pub struct Part {
     pub path: PathBuf,
     /// The source of the data.
     pub content: Content,
-    /// A guard that is dropped after this part is read and before the next is requested.
-    pub hold: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl Repository {

@@ -129,7 +129,7 @@ fn works_with_required_checksum_and_no_bulk_delete() {
     let location =
         RepositoryLocation::with_settings("s3://bucket/of/one", &settings, runtime.handle()).unwrap();
     let repository = Repository::create(&location, "secret").unwrap();
-    let part = Part { path: "/a".into(), content: Content::Bytes(vec![7; 3 << 20]), hold: None };
+    let part = Part { path: "/a".into(), content: Content::Bytes(vec![7; 3 << 20]) };
     repository.store("node", "", [Ok(part)]).unwrap();
     let backup = repository.find(None).unwrap();
     assert_eq!(repository.contents(&backup).unwrap().read("/a".as_ref()).unwrap(), vec![7; 3 << 20]);

@@ -46,7 +46,7 @@ fn content(letter: char) -> Vec<u8> {
 }
 
 fn part(path: &str, content: Content) -> Result<Part, Error> {
-    Ok(Part { path: path.into(), content, hold: None })
+    Ok(Part { path: path.into(), content })
 }
 
 fn store(repository: &Repository, letters: &str) -> Backup {

@@ -48,7 +48,7 @@ impl TestEnv {
 }
 
 fn part(path: &str, from: &Path) -> Result<Part, Error> {
-    Ok(Part { path: path.into(), content: Content::Disk(from.to_owned()), hold: None })
+    Ok(Part { path: path.into(), content: Content::Disk(from.to_owned()) })
 }
 
 fn random_bytes(length: usize, seed: u64) -> Vec<u8> {

@@ -86,9 +86,7 @@ fn snapshots_of_restic_are_neither_listed_nor_removed() {
 fn restic_removes_nothing_while_a_backup_is_made() {
     let world = TestEnv::new();
     let repository = Repository::create(&world.location(), "secret").unwrap();
-    let store = |path: &str| {
-        Ok(Part { path: path.into(), content: Content::Bytes(random_bytes(9999, 3)), hold: None })
-    };
+    let store = |path: &str| Ok(Part { path: path.into(), content: Content::Bytes(random_bytes(9999, 3)) });
     let parts = std::iter::once_with(|| {
         let refusal = restic(&world, &["prune"]);
         let output = String::from_utf8_lossy(&refusal.stderr).into_owned();
