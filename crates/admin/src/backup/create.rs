@@ -60,7 +60,10 @@ pub(super) async fn run(args: &Args, env: &Env) -> Result<()> {
     match status.phase {
         Phase::Failed => bail!("the backup failed: {}", status.message),
         Phase::Partial if !args.allow_partial => {
-            bail!("{}\nIt is never restored by default: correct the cause and back up again", format_summary(&status))
+            bail!(
+                "{}\nIt is never restored by default: correct the cause and back up again",
+                format_summary(&status)
+            )
         }
         _ => outln!("{}", format_summary(&status)),
     }
@@ -71,7 +74,9 @@ fn check(backup: &Value) -> ControlFlow<BackupStatus, String> {
     let status = BackupStatus::deserialize(&backup["status"]).unwrap_or_default();
     match status.progress {
         _ if status.phase.is_finished() => ControlFlow::Break(status),
-        Some(progress) if status.message.is_empty() => ControlFlow::Continue(format!("backing up: {progress}")),
+        Some(progress) if status.message.is_empty() => {
+            ControlFlow::Continue(format!("backing up: {progress}"))
+        }
         _ => ControlFlow::Continue(status.message),
     }
 }

@@ -40,7 +40,11 @@ impl Password {
         }
         let saved_path = Instance::backup_password(data_dir);
         match std::fs::read_to_string(&saved_path) {
-            Ok(text) => Ok(Some(Self { text: text.trim().to_owned(), is_generated: true, saved_path: Some(saved_path) })),
+            Ok(text) => Ok(Some(Self {
+                text: text.trim().to_owned(),
+                is_generated: true,
+                saved_path: Some(saved_path),
+            })),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", saved_path.display())),
         }
@@ -79,7 +83,8 @@ impl Password {
         if !self.is_generated {
             return format!("backups in {repository} are encrypted with the password given: {warning}\n");
         }
-        let copy = self.saved_path.as_ref().map(|path| format!("A local copy is stored in {}.\n", path.display()));
+        let copy =
+            self.saved_path.as_ref().map(|path| format!("A local copy is stored in {}.\n", path.display()));
         format!(
             "backups in {repository} are encrypted with this password:\n\
              \n    {}\n\
