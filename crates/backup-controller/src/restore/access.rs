@@ -1,6 +1,6 @@
 //! Acts with the permissions of the user who created a Restore.
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use http::{Method, Request};
 use k8s_openapi::api::authentication::v1::UserInfo;
 use planner::backup::{SYSTEM_NAMESPACE, USER};
@@ -8,7 +8,7 @@ use planner::objects::namespace;
 use planner::restore::Restore;
 use serde_json::{Value, json};
 
-use super::{Fatal, Job};
+use super::{Fatal, Job, adapt};
 use crate::Context;
 
 /// The creator of a Restore.
@@ -82,6 +82,24 @@ impl Job {
             return Ok(namespace(&self.restore.metadata) == SYSTEM_NAMESPACE);
         }
         self.requester.may("create", "restores.stead.dev", SYSTEM_NAMESPACE).await
+    }
+
+    /// Checks that the original's namespace admits a rehearsal's pods. Admission rules that select it by name, and its
+    /// quota, do not apply to the temporary namespace.
+    pub(super) async fn admit_rehearsal(&self, objects: &[Value]) -> Result<()> {
+        if self.restore.spec.rehearsal.is_none() || self.is_admin().await? {
+            return Ok(());
+        }
+        let source = self.restore.source_namespace();
+        let path = format!("/api/v1/namespaces/{source}/pods?dryRun=All");
+        for workload in objects {
+            let Some(pod) = adapt::pod_of(workload) else { continue };
+            let response = self.requester.send(Method::POST, &path, &pod).await;
+            response.with_context(|| {
+                format!("namespace {source} does not admit the pods of {}", adapt::id(workload))
+            })?;
+        }
+        Ok(())
     }
 
     /// Writes to the target namespace. A rehearsal's namespace belongs to the controller.

@@ -97,6 +97,21 @@ fn unpublish(spec: &mut Value) {
     items(spec, "ports").for_each(|port| remove(port, &["nodePort"]));
 }
 
+/// Returns a pod like those of a StatefulSet or Deployment.
+pub(super) fn pod_of(workload: &Value) -> Option<Value> {
+    let mut pod = workload.pointer("/spec/template")?.clone();
+    (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+    remove(&mut pod["metadata"], &["name", "namespace"]);
+    pod["metadata"]["generateName"] = format!("{}-", workload.name()).into();
+    let mut volumes = pod["spec"]["volumes"].as_array().cloned().unwrap_or_default();
+    for claim in workload["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten() {
+        volumes.retain(|volume| volume["name"] != claim.name());
+        volumes.push(json!({"name": claim.name(), "persistentVolumeClaim": {"claimName": claim.name()}}));
+    }
+    pod["spec"]["volumes"] = volumes.into();
+    Some(pod)
+}
+
 /// Returns the feature with which the object's pods could write outside their namespace.
 pub(super) fn host_access(object: &Value) -> Option<&'static str> {
     let pod = object.pointer(pod_spec_pointer(kind(object))?)?;

@@ -248,6 +248,7 @@ impl Job {
         let is_foreign = found.backup.origin().cluster.is_some_and(|cluster| cluster != self.cx.cluster_id());
         let mut source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
         source.warnings.extend(is_foreign.then(|| "the backup was made by another cluster".to_owned()));
+        self.admit_rehearsal(&source.objects).await?;
         if self.restore.is_copy() && self.restore.spec.rehearsal.is_none() {
             for resource in
                 source.objects.iter().map(|object| self.resource(object)).collect::<Result<BTreeSet<_>>>()?

@@ -28,6 +28,10 @@ fn a_namespace_user_restores_only_with_their_own_permissions() {
         "cannot create pods in namespace default",
     );
 
+    stead.run("label namespace shop pod-security.kubernetes.io/enforce=restricted");
+    assert_fails(&stead, &restore("--rehearse sts/db"), "does not admit the pods of statefulset/db");
+    stead.run("label namespace shop pod-security.kubernetes.io/enforce-");
+
     let apply = |user: &str, kind: &str, spec: &str| {
         let object =
             format!("{{apiVersion: stead.dev/v1, kind: {kind}, metadata: {{name: own}}, spec: {{{spec}}}}}");
