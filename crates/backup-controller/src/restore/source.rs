@@ -123,6 +123,10 @@ impl Search {
 impl SelectedBackup {
     /// Returns a PVC's data. Users control `spec.volumeName`, so the PV must refer back to the PVC.
     fn data_of(&self, claim: &Value) -> Option<Data> {
+        // A volume can be stored and found to be inconsistent afterwards.
+        if self.backup.missing().contains(&&*format!("{}/{}", claim.namespace(), claim.name())) {
+            return None;
+        }
         let volume = self.volumes.iter().find(|volume| {
             claim["spec"]["volumeName"] == volume.name() && volume["spec"]["claimRef"]["uid"] == claim.uid()
         })?;
