@@ -51,7 +51,7 @@ impl ApiAddress {
             match problem(address, state) {
                 Some(problem) => tracing::warn!("{problem}"),
                 None if state == AddressState::Holding => {
-                    tracing::info!("this server holds the API address {address}")
+                    tracing::info!("this server holds the API address {address}");
                 }
                 None => tracing::info!("this server is a standby for the API address {address}"),
             }

@@ -100,7 +100,7 @@ impl Servers {
                     }
                     let mut unanswered = Unanswered { servers: self.clone(), address: Some(address) };
                     return Ok(Box::new(InspectReader::new(stream, move |bytes: &[u8]| {
-                        unanswered.on_read(bytes)
+                        unanswered.on_read(bytes);
                     })));
                 }
                 Some((Err(error), _)) => failure = error,

@@ -1,12 +1,14 @@
 //! Tests that the freeze barrier reports a freeze that did not hold.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use node::Node;
 use tokio::sync::watch;
 use tunnel::freeze::{FreezeError, FreezeErrorKind, Frozen, Request, freeze};
+use tunnel::node_streams::NodeStreams;
 use tunnel::service::{NodeServices, ServiceStream};
 
 use crate::fixture::TestNode;
@@ -34,6 +36,10 @@ impl NodeServices for Nodes {
             });
             Ok(Box::pin(tokio::io::join(leader_in, leader_out)) as ServiceStream)
         })
+    }
+
+    fn streams(&self, _: &str) -> io::Result<Arc<dyn NodeStreams>> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     fn is_local(&self, _: &str) -> bool {

@@ -73,7 +73,7 @@ pub(super) fn check(records: &[Record], events: &[Event]) -> Result<(), String> 
             // search from growing exponentially.
             Operation::Swap { to, outcome: Outcome::Unknown, .. } if !observed.contains(&to) => continue,
             Operation::Swap { from, to, outcome } if outcome != Outcome::Conflict => {
-                applied.extend([(from, to)])
+                applied.extend([(from, to)]);
             }
             _ => {}
         }

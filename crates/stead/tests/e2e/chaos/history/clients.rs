@@ -213,7 +213,7 @@ impl Watcher {
                 Ok(WatchEvent::Bookmark(bookmark)) => self.advance(Some(&bookmark.metadata.resource_version)),
                 Ok(WatchEvent::Deleted(register)) => panic!("no client deleted {register:?}"),
                 Ok(WatchEvent::Error(status)) | Err(kube::Error::Api(status)) => {
-                    self.is_synced = status.code != 410
+                    self.is_synced = status.code != 410;
                 }
                 Err(_) => return None,
             }
