@@ -44,7 +44,10 @@ impl Fix {
         for step in &mut self.steps {
             let Some(command) = &mut step.command else { continue };
             *command = command.replace(" && ", &format!("{flag} && ")) + &flag;
-            step.text += &format!(" (run on node {node})");
+            // The warning stays next to the command.
+            let warning =
+                step.remedy.and_then(Remedy::data_loss).map_or(0, |warning| warning.len() + " ()".len());
+            step.text.insert_str(step.text.len() - warning, &format!(" (run on node {node})"));
             step.node = Some(node.to_owned());
         }
         self
