@@ -307,6 +307,12 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
     host.informers.on_change(move |_, change| {
         let needs_update = match (&change.old, &change.new) {
             (Some(Object::Node(node)), None) => node.metadata.name.as_ref() == Some(&name),
+            // A server that was restored from a backup has the Node without its status.
+            (Some(Object::Node(old)), Some(Object::Node(node)))
+                if planner::nodes::is_ready(old) && !planner::nodes::is_ready(node) =>
+            {
+                node.metadata.name.as_ref() == Some(&name)
+            }
             (_, Some(Object::Node(node))) => {
                 let is_stale = node.status.as_ref().is_some_and(capacity::is_allocatable_stale);
                 node.metadata.name.as_ref() == Some(&name)
