@@ -6,7 +6,7 @@ use std::sync::Arc;
 use apimachinery::inject::Clock;
 use client::{Clients, Executor, Informers, Recorder};
 use jiff::Timestamp;
-use planner::backup::{SYSTEM_NAMESPACE, USER};
+use planner::backup::SYSTEM_NAMESPACE;
 use planner::{EventType, ObjectRef, World};
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
@@ -14,6 +14,9 @@ use tunnel::service::NodeServices;
 
 /// Returns the current settings in the format of a settings file.
 pub type ExportSettings = Box<dyn Fn() -> String + Send + Sync>;
+
+/// The controller's user. Unlike that of the planners, it may read and write every kind.
+pub(crate) const CONTROLLER_USER: &str = "system:serviceaccount:kube-system:backup-controller";
 
 /// The leader's access to the API, the nodes and its data directory.
 pub struct Context {
@@ -49,7 +52,7 @@ impl Context {
         host: String,
         settings: ExportSettings,
     ) -> Arc<Self> {
-        let client = clients.for_user(USER);
+        let client = clients.for_user(CONTROLLER_USER);
         let recorder = Recorder::new(client.clone(), "backup-controller", &host, Clock::new(Timestamp::now));
         let executor = Executor::new(client.clone(), Arc::clone(&informers), recorder.clone());
         let changed = watch::Sender::new(());

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Fatal, Job, adapt};
 use crate::Context;
+use crate::context::CONTROLLER_USER;
 
 /// The creator of a Restore.
 pub(super) struct Requester {
@@ -19,7 +20,12 @@ pub(super) struct Requester {
 
 impl Requester {
     pub(super) fn new(cx: &Context, restore: &Restore) -> Self {
-        Self { client: cx.client.clone(), user: restore.spec.requester.clone().unwrap_or_default() }
+        let mut user = restore.spec.requester.clone().unwrap_or_default();
+        // A planner creates the rehearsals of schedules, and has no permission to create pods.
+        if restore.spec.rehearsal.is_some() && user.username.as_deref() == Some(USER) {
+            user.username = Some(CONTROLLER_USER.to_owned());
+        }
+        Self { client: cx.client.clone(), user }
     }
 
     fn name(&self) -> &str {
@@ -78,7 +84,7 @@ impl Job {
 
     /// Returns whether the user may restore every namespace. A schedule has only the rights of its namespace.
     pub(super) async fn is_admin(&self) -> Result<bool> {
-        if self.requester.name() == USER {
+        if self.requester.name() == CONTROLLER_USER {
             return Ok(namespace(&self.restore.metadata) == SYSTEM_NAMESPACE);
         }
         self.requester.may("create", "restores.stead.dev", SYSTEM_NAMESPACE).await

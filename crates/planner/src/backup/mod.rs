@@ -26,8 +26,8 @@ pub use types::{Backup, BackupSchedule, BackupScheduleSpec, BackupScheduleStatus
 pub const API_VERSION: &str = "stead.dev/v1";
 /// The namespace of repository Secrets, and of objects that cover the whole cluster.
 pub const SYSTEM_NAMESPACE: &str = "kube-system";
-/// The user of the backup controller and its planners.
-pub const USER: &str = "system:serviceaccount:kube-system:backup-controller";
+/// The user of the planners of `stead.dev/v1`.
+pub const USER: &str = "system:serviceaccount:kube-system:backup-scheduler";
 /// The label that names the schedule of a Backup.
 pub const SCHEDULE_LABEL: &str = "stead.dev/backup-schedule";
 /// The annotation that excludes a PVC's data from backups if it is `true`.
