@@ -107,7 +107,7 @@ impl Search {
             match (adapt::api_version(&object), kind(&object)) {
                 ("v1", "Namespace") if object.name() == ns => namespace = object,
                 ("v1", "PersistentVolume") if stored.iter().any(|name| name == object.name()) => {
-                    volumes.push(object)
+                    volumes.push(object);
                 }
                 _ if object.namespace() == ns => objects.push(object),
                 _ => {}

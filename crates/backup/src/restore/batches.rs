@@ -95,7 +95,7 @@ impl Contents {
                 match &mut writes[..] {
                     // Small files are created with their batch, and so in parallel.
                     [whole] if entry.hole_bytes == 0 && !entry.path.is_root() => {
-                        whole.file = Some(Box::new(entry.node))
+                        whole.file = Some(Box::new(entry.node));
                     }
                     _ => target.create(entry)?,
                 }
