@@ -50,6 +50,8 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
     let snapshot = json!({"time": "2026-01-02T03:04:05Z", "tree": id, "tags": null, "summary": {}});
     let mut link = tree::Node::new("a\n\\u00e9\\x41".as_ref(), tree::Kind::Symlink);
     link.set_target(b"\xff");
+    let mut directory = tree::TreeBuilder::new();
+    directory.push(&link);
     vec![
         file(b'c', json!(Config::new()), false),
         file(b'i', json!({"packs": [{"id": id, "blobs": [blob]}]}), false),
@@ -57,6 +59,6 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
         file(b's', snapshot, true),
         file(b'k', json!({"kdf": "scrypt", "N": 2, "r": 1, "p": 1, "salt": "YQ==", "data": null}), false),
         [vec![b'p'], vec![0; 37]].concat(),
-        [vec![b't'], tree::write(vec![link]).unwrap()].concat(),
+        [vec![b't'], directory.finish()].concat(),
     ]
 }
