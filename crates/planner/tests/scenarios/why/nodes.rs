@@ -279,7 +279,7 @@ fn lost_node_reports_eviction_and_failover_steps() {
     └ node/node-a has 1 pod and needs attention
       └ it has not been Ready for 60s (NodeStatusUnknown)
           Kubelet stopped posting node status.
-        → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+        → restart stead with its node enabled (run on node node-a): stead stop && stead up --detach --no-node=false
     └ it will be evicted in 4m unless node node-a loses the taint node.kubernetes.io/unreachable
       → to let it stay longer, add a toleration to its template (spec.tolerations)
     "#);
@@ -291,14 +291,14 @@ fn lost_node_reports_eviction_and_failover_steps() {
       └ node/node-a has 1 pod and needs attention
         └ it has not been Ready for 6m (NodeStatusUnknown)
             Kubelet stopped posting node status.
-          → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+          → restart stead with its node enabled (run on node node-a): stead stop && stead up --detach --no-node=false
       → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
     "#);
     insta::assert_snapshot!(why(&sim, "node/node-a"), @r#"
     node/node-a has 1 pod and needs attention
     └ it has not been Ready for 6m (NodeStatusUnknown)
         Kubelet stopped posting node status.
-      → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+      → restart stead with its node enabled (run on node node-a): stead stop && stead up --detach --no-node=false
     node/node-a cannot confirm that its containers have stopped: 1 pod stuck terminating
     → if you are sure that node node-a is powered off, force-delete all its pods: stead node off node-a
     "#);
@@ -311,7 +311,7 @@ fn lost_node_reports_eviction_and_failover_steps() {
     node/node-a has 0 pods and needs attention
     └ it has not been Ready for 6m (NodeStatusUnknown)
         Kubelet stopped posting node status.
-      → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+      → restart stead with its node enabled (run on node node-a): stead stop && stead up --detach --no-node=false
     └ it was declared powered off (node.kubernetes.io/out-of-service): its pods are considered stopped
       → remove the taint before the node runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
     "#);
@@ -320,7 +320,7 @@ fn lost_node_reports_eviction_and_failover_steps() {
     └ node/node-a has 0 pods and needs attention
       └ it has not been Ready for 6m (NodeStatusUnknown)
           Kubelet stopped posting node status.
-        → restart stead with its node enabled: stead stop && stead up --detach --no-node=false
+        → restart stead with its node enabled (run on node node-a): stead stop && stead up --detach --no-node=false
       └ it was declared powered off (node.kubernetes.io/out-of-service): its pods are considered stopped
         → remove the taint before the node runs pods again: stead patch node node-a --type=json -p '[{"op":"test","path":"/spec/taints/2/key","value":"node.kubernetes.io/out-of-service"},{"op":"remove","path":"/spec/taints/2"}]'
     └ node/node-b has the taint only:NoSchedule, which the pod does not tolerate
