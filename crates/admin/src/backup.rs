@@ -23,7 +23,7 @@ use volumes::VolumeSpec;
 
 pub(crate) use self::cluster::Cluster;
 use self::flags::RepositoryArgs;
-pub(crate) use self::flags::RetentionArgs;
+pub(crate) use self::flags::{RetentionArgs, parse_cron, parse_time_zone};
 
 /// Flags of `stead backup`.
 #[derive(Clone, Debug, clap::Args)]

@@ -83,7 +83,7 @@ fn check(backup: &Value) -> ControlFlow<BackupStatus, String> {
 
 fn format_summary(status: &BackupStatus) -> String {
     format!(
-        "{}backup {} is stored: {}, {} in all, of which {} are new{}",
+        "{}backup {} is stored: {}, {} in total, {} added{}",
         if status.phase == Phase::Partial { "partial " } else { "" },
         status.id,
         status.message,

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use apimachinery::quantity::Quantity;
+use apimachinery::schedule::{self, Schedule};
 use backup::{Repository, RepositoryLocation};
 use backup_controller::layout::OBJECTS_PATH;
 use planner::backup::retention::Retention;
@@ -60,6 +61,17 @@ fn parse_rate(text: &str) -> Result<String, &'static str> {
     Quantity::parse(text)
         .map(|_| text.to_owned())
         .map_err(|_| "write bytes per second, such as 500Ki or 10Mi")
+}
+
+/// Validates `--cron`, so that an error names the flag instead of a field of the generated object.
+pub(crate) fn parse_cron(text: &str) -> Result<String, String> {
+    let example = "write minute, hour, day, month and weekday, such as '15 3 * * *'";
+    Schedule::parse(text, None).map(|_| text.to_owned()).map_err(|error| format!("{error}; {example}"))
+}
+
+/// Validates `--time-zone`.
+pub(crate) fn parse_time_zone(name: &str) -> Result<String, String> {
+    schedule::time_zone(name).map(|_| name.to_owned())
 }
 
 /// The backups to keep.

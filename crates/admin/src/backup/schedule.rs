@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Scope, collection_of, path_of};
-use super::flags::BackupArgs;
+use super::flags::{BackupArgs, parse_cron, parse_time_zone};
 use super::registration::base_name;
 use super::{Env, RepositoryArgs, RetentionArgs};
 
@@ -23,10 +23,10 @@ pub(super) struct Args {
     #[command(flatten)]
     repository: RepositoryArgs,
     /// Times of the backups in cron format, such as '15 3 * * *'
-    #[arg(long, value_name = "SCHEDULE")]
+    #[arg(long, value_name = "SCHEDULE", value_parser = parse_cron)]
     cron: Option<String>,
     /// Time zone of the schedule, such as Europe/Berlin (default: UTC)
-    #[arg(long, value_name = "ZONE")]
+    #[arg(long, value_name = "ZONE", value_parser = parse_time_zone)]
     time_zone: Option<String>,
     /// Name of the schedule (default: that of the repository)
     #[arg(long)]

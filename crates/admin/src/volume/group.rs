@@ -10,7 +10,7 @@ use http::Method;
 use planner::backup::API_VERSION;
 use serde_json::{Value, json};
 
-use crate::backup::{Cluster, RetentionArgs};
+use crate::backup::{Cluster, RetentionArgs, parse_cron, parse_time_zone};
 
 /// The part of a set's name that fits into a snapshot's name, besides the time and a random suffix.
 const MAX_PREFIX_LEN: usize = 41;
@@ -83,10 +83,10 @@ pub(super) struct ScheduleArgs {
     #[arg(value_parser = Target::parse)]
     target: Target,
     /// Times in cron format
-    #[arg(long, value_name = "SCHEDULE", default_value = "*/15 * * * *")]
+    #[arg(long, value_name = "SCHEDULE", default_value = "*/15 * * * *", value_parser = parse_cron)]
     cron: String,
     /// Time zone of the schedule, like Europe/Berlin (default: UTC)
-    #[arg(long, value_name = "ZONE")]
+    #[arg(long, value_name = "ZONE", value_parser = parse_time_zone)]
     time_zone: Option<String>,
     /// Name of the SnapshotSchedule (default: the StatefulSet's name)
     #[arg(long, value_name = "NAME")]

@@ -52,6 +52,8 @@ fn a_schedule_backs_up_and_reports_failures() {
     stead.wait("condition=Available", "sts/db");
     assert!(!stead.run("why sts/db").contains("backup "));
     let error = stead.expect_failure(&offsite.backup_command("schedule", "--cron '61 * * * *'"));
+    assert!(error.contains("'61 * * * *' for '--cron") && !offsite.path("backups").exists(), "{error}");
+    let error = stead.expect_failure(&offsite.backup_command("schedule", "--cron '0 0 30 2 *'"));
     assert!(error.contains("spec.schedule") && !offsite.path("backups").exists(), "{error}");
     let output = stead.run(&offsite.backup_command("schedule", "--cron '@every 3s' --verify=false"));
     assert!(output.contains("backupschedule.stead.dev/backups created"), "{output}");
