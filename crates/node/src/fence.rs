@@ -15,8 +15,6 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::node_pressure::Eviction;
 use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, FenceDeadline, FencePolicy, LEASE_NAMESPACE};
-use planner::nodes::{JOINED, SERVER};
-use planner::objects::{annotation, name};
 use runtime::fence;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -107,14 +105,8 @@ pub(crate) fn begin_renewal(host: &Host) -> Option<FencePolicy> {
     let fence = &host.fence;
     let policy = fence.timeout.filter(|_| fence.is_armed.load(Ordering::Acquire)).map(|timeout| {
         let world = host.informers.world();
-        let servers = world.nodes.iter().map(|node| &node.metadata);
-        let servers = servers.filter(|node| fence.witnesses.is_some() && annotation(node, SERVER).is_some());
-        // The last remaining server keeps its address annotation, but runs no witness.
-        let servers = servers.filter(|node| annotation(node, JOINED).is_some());
-        FencePolicy {
-            timeout: signed(timeout),
-            witnesses: servers.map(|node| name(node).to_owned()).collect(),
-        }
+        let nodes = world.nodes.iter().map(|node| &node.metadata).filter(|_| fence.witnesses.is_some());
+        FencePolicy { timeout: signed(timeout), witnesses: witnesses::names(nodes).collect() }
     });
     lock(&fence.deadline).on_renewing(policy.as_ref());
     policy

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::StreamExt;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use planner::nodes::{JOINED, SERVER};
+use planner::objects::{annotation, name};
 use runtime::fence::uptime;
 
 use super::signed;
@@ -11,6 +14,13 @@ use crate::host::{Host, lock};
 
 /// The number of checks for an overdue renewal per fencing timeout.
 const CHECKS_PER_TIMEOUT: u32 = 12;
+
+/// Returns the names of the nodes that run a witness. The last remaining server keeps its address annotation, but runs
+/// none.
+pub(super) fn names<'n>(nodes: impl Iterator<Item = &'n ObjectMeta>) -> impl Iterator<Item = String> {
+    let has_witness = |node: &&ObjectMeta| [SERVER, JOINED].iter().all(|key| annotation(node, key).is_some());
+    nodes.filter(has_witness).map(|node| name(node).to_owned())
+}
 
 /// Contacts the witnesses whenever a renewal is overdue. Returns at once if the node does not need them.
 pub(crate) async fn run(host: Arc<Host>) {
@@ -35,5 +45,21 @@ pub(crate) async fn run(host: Arc<Host>) {
                 break;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workers_and_a_sole_remaining_server_are_not_witnesses() {
+        let node = |name: &str, keys: &[&str]| ObjectMeta {
+            name: Some(name.to_owned()),
+            annotations: Some(keys.iter().map(|key| ((*key).to_owned(), "x".to_owned())).collect()),
+            ..ObjectMeta::default()
+        };
+        let nodes = [node("server", &[SERVER, JOINED]), node("sole", &[SERVER]), node("worker", &[JOINED])];
+        assert_eq!(names(nodes.iter()).collect::<Vec<_>>(), ["server"]);
     }
 }
