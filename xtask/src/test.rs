@@ -62,12 +62,18 @@ pub(crate) fn run() -> Result<()> {
             // The receiver is gone after an interrupt.
             let _ = to.send(program);
         });
+        let (clock_free, others) = other_binaries.iter().partition::<Vec<_>, _>(TestBinary::is_clock_free);
+        let mut early = Vec::new();
+        if let (true, Ok(environment)) = (is_built, environment.wait()) {
+            let run = |program| suites::run_binary(runner, environment, "clock-free tests", program);
+            early.extend(clock_free.into_iter().map(run));
+        }
         for step in background_task.join().expect("the background steps do not panic") {
             step.report_to(&mut report);
         }
         scope.spawn(move || {
             if let (true, Ok(environment)) = (is_built, environment.wait()) {
-                suites::run_others(runner, environment, other_binaries, &on_ended);
+                suites::run_others(runner, environment, others, &on_ended);
             }
         });
         let mut results = Results::default();
@@ -75,7 +81,7 @@ pub(crate) fn run() -> Result<()> {
             Ok(_) if !is_built => bail!("not all tests were built"),
             Ok(environment) => {
                 let doctests = suites::run_doctests(runner, environment);
-                suites::print_results(ended.into_iter().chain([doctests]), &mut results)
+                suites::print_results(early.into_iter().chain(ended).chain([doctests]), &mut results)
             }
             Err(error) => bail!("{error:#}"),
         });

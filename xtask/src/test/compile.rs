@@ -14,9 +14,18 @@ use crate::{cargo, root};
 
 /// The source of the end-to-end tests, which are mostly idle.
 const E2E_SOURCE: &str = "crates/stead/tests/e2e/main.rs";
-/// The source prefixes of CPU-bound tests.
-const CPU_BOUND_SOURCES: [&str; 3] =
-    ["crates/apiserver/tests/", "crates/planner/", "crates/simulator/tests/"];
+/// The source prefix of the CPU-bound tests that have real timeouts.
+const CPU_BOUND_SOURCE: &str = "crates/apiserver/tests/";
+/// The source prefixes of tests that use no real clock, so that load cannot fail them.
+const CLOCK_FREE_SOURCES: [&str; 7] = [
+    "crates/apimachinery/",
+    "crates/cel/",
+    "crates/explain/",
+    "crates/node-plan/",
+    "crates/planner/",
+    "crates/registry/",
+    "crates/simulator/",
+];
 /// The `nice` value of the compiler and of CPU-bound tests.
 pub(super) const NICE: &str = "10";
 
@@ -38,7 +47,12 @@ impl TestBinary {
 
     /// Returns whether the tests are CPU-bound.
     pub(super) fn is_cpu_bound(&self) -> bool {
-        CPU_BOUND_SOURCES.iter().any(|dir| self.source.starts_with(dir))
+        self.source.starts_with(CPU_BOUND_SOURCE) || self.is_clock_free()
+    }
+
+    /// Returns whether the tests can run under any load.
+    pub(super) fn is_clock_free(&self) -> bool {
+        CLOCK_FREE_SOURCES.iter().any(|dir| self.source.starts_with(dir))
     }
 
     /// Runs it in its package's directory, as cargo would.

@@ -1,11 +1,11 @@
-//! Runs the test binaries. The end-to-end tests run beside the compiler, which uses the CPU while they wait. All others
-//! run afterwards: under that load, tests with real timeouts (etcd's leases, for example) would starve.
+//! Runs the test binaries. While the end-to-end tests wait, the CPU is used by the compiler and then by the tests that
+//! need no real clock. All others run afterwards: under that load, their timeouts (etcd's leases, for example) expire.
 
 use std::iter::from_fn;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
@@ -66,27 +66,30 @@ pub(super) struct FinishedSuite {
     step: BackgroundStep,
 }
 
+/// Runs a test binary, at a lower priority if it is CPU-bound. Binaries that run at once need different `lane`s.
+pub(super) fn run_binary(
+    runner: &Runner,
+    environment: &TestEnv,
+    lane: &'static str,
+    program: TestBinary,
+) -> FinishedSuite {
+    let (mut command, start) = (Command::new("nice"), Instant::now());
+    let nice = if program.is_cpu_bound() { NICE } else { "0" };
+    command.args(["-n", nice]).arg(&program.path).arg("--show-output").current_dir(&program.dir);
+    let step = environment.run(runner, lane, &mut command).with_failure_summary(failure_summary).buffered();
+    FinishedSuite { name: program.source, elapsed: start.elapsed(), step }
+}
+
 /// Runs all other binaries, even if some fail, and sends each outcome to `finished`. Those that wait for etcd, the disk
-/// or the kernel run two at a time; the CPU-bound ones run beside them, one at a time and at a lower priority.
+/// or the kernel run two at a time; the CPU-bound ones run beside them, one at a time.
 pub(super) fn run_others(
     runner: &Runner,
     environment: &TestEnv,
-    programs: Receiver<TestBinary>,
+    programs: Vec<TestBinary>,
     finished: &Sender<FinishedSuite>,
 ) {
-    let command_for = |program: &TestBinary| {
-        let mut command = Command::new("nice");
-        let nice = if program.is_cpu_bound() { NICE } else { "0" };
-        command.args(["-n", nice]).arg(&program.path).arg("--show-output").current_dir(&program.dir);
-        command
-    };
-    let run = |lane: &'static str, program: TestBinary| {
-        let start = Instant::now();
-        let step = environment.run(runner, lane, &mut command_for(&program));
-        let step = step.with_failure_summary(failure_summary).buffered();
-        // The receiver is gone after an interrupt.
-        let _ = finished.send(FinishedSuite { name: program.source, elapsed: start.elapsed(), step });
-    };
+    // The receiver is gone after an interrupt.
+    let run = |lane, program| drop(finished.send(run_binary(runner, environment, lane, program)));
     let (at_once, left) = channel();
     let left = Mutex::new(left);
     let next = || left.lock().expect("no lane panics").recv().ok();
