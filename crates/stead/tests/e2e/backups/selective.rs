@@ -3,6 +3,7 @@
 mod access;
 mod copies;
 mod in_place;
+mod options;
 mod postgres;
 
 use serde_json::{Value, json};

@@ -129,7 +129,7 @@ impl Stead {
     }
 
     /// Returns a handle that runs commands on `host` against the remote cluster of `kubeconfig`.
-    pub(super) fn connect(host: &Arc<Host>, kubeconfig: &str) -> Self {
+    pub(crate) fn connect(host: &Arc<Host>, kubeconfig: &str) -> Self {
         let dir = host.data_dir();
         std::fs::create_dir_all(&dir).expect("a folder");
         std::fs::write(dir.join("kubeconfig"), kubeconfig).expect("a kubeconfig");
@@ -179,11 +179,18 @@ impl Stead {
     /// Like `start_prepared`, on a host and without any flags. Also returns the command's output.
     pub(crate) fn start_prepared_on(host: &Arc<Host>, line: &str) -> (Self, String) {
         let mut this = Self::connect(host, "");
-        std::fs::remove_dir_all(&this.dir).expect("removed");
-        let output = this.run(line);
-        this.subcommand = vec!["up".to_owned()];
-        this.up();
+        let output = this.prepare_and_start(line);
         (this, output)
+    }
+
+    /// Turns a client from `connect` into an instance whose data directory the command `line` creates. Returns the
+    /// command's output.
+    pub(crate) fn prepare_and_start(&mut self, line: &str) -> String {
+        std::fs::remove_dir_all(&self.dir).expect("removed");
+        let output = self.run(line);
+        self.subcommand = vec!["up".to_owned()];
+        self.up();
+        output
     }
 
     /// Sets environment variables for subsequent commands.

@@ -21,7 +21,10 @@ fn assert_replicated(stead: &Stead, namespace: &str, rows: &str) {
     let summary = "select count(*), min(id), sum(id) from t";
     let expected = query(0, summary);
     for replica in [1, 2] {
-        until("the replica has the primary's rows", || query(replica, summary) == expected);
+        // The replica may not have replayed the creation or renaming of the table yet.
+        let has_table =
+            || query(replica, "select count(*) from pg_tables where tablename = \\$\\$t\\$\\$") == "1";
+        until("the replica has the primary's rows", || has_table() && query(replica, summary) == expected);
     }
 }
 
@@ -89,6 +92,18 @@ fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
     stead.apply(VIEWER);
     assert_eq!(sql(&stead, "viewer -n look", &count), rows);
     offsite.check_with_restic(&bucket.dir().join("db"));
+
+    drop((workers, stead));
+    recover_from_disaster(&hosts, &offsite, &bucket, &rows);
+}
+
+/// Rebuilds the cluster on three empty machines. Even the image comes from the backup.
+fn recover_from_disaster(hosts: &Hosts, offsite: &OffsiteStorage, bucket: &Bucket, rows: &str) {
+    let mut stead = Stead::connect(&hosts.share(0), "");
+    stead.set_env(bucket.env_vars());
+    stead.prepare_and_start(&offsite.backup_command("restore", "--keep-nodes"));
+    let _workers = [1, 2].map(|host| hosts.join(host, &stead.run("node token --worker"), &[], &[]));
+    assert_replicated(&stead, "default", rows);
 }
 
 /// A server on the restored PVC.
