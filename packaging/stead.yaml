@@ -40,6 +40,11 @@
 #- docker.io=http://10.0.0.5:5000
 #- quay.io=https://mirror.example.com
 
+# Directories on other disks that a StorageClass may name in parameters.path. Examples:
+#volume-path:
+#- /mnt/ssd
+#- /mnt/hdd
+
 # Unsafe sysctls that pods may set; a trailing * matches any suffix. Examples:
 #allowed-unsafe-sysctls:
 #- net.core.somaxconn

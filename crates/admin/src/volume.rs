@@ -138,6 +138,9 @@ fn with_cluster(
 pub fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
     let instance = Instance::find(data_dir)?;
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
+    for error in volumes.disk_errors() {
+        eprintln!("warning: {error}");
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let objects = ClusterView::load(&instance).await?;
@@ -325,6 +328,8 @@ async fn adopt(
         is_image: spec.backing == Backing::Image,
         fs_type: spec.fs_type.map(|fs_type| fs_type.name().to_owned()),
         mount_options: spec.mount_options.clone(),
+        disk: spec.disk.as_ref().map(|disk| disk.display().to_string()),
+        enforce_size: spec.enforce_size,
     };
     match existing {
         None => {

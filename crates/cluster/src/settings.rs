@@ -19,6 +19,7 @@ use clap::{Arg, ArgMatches, Args, FromArgMatches};
 use images::Mirror;
 use network::{Ipv4Cidr, Transport};
 use planner::scheduler::SysctlPattern;
+use planner::volume_binder::parameters::normalize_path;
 
 pub use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
@@ -82,6 +83,9 @@ pub struct Settings {
     /// Mirror to try first for a registry's images
     #[arg(long, value_name = "HOST=URL")]
     pub registry_mirror: Vec<Mirror>,
+    /// Directory on another disk that a StorageClass may name in parameters.path; can be repeated
+    #[arg(long, value_name = "DIR", value_parser = |path: &str| normalize_path(path).map(PathBuf::from))]
+    pub volume_path: Vec<PathBuf>,
     /// The names and floating addresses of the cluster.
     #[command(flatten)]
     pub addresses: AddressSettings,

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use volumes::fstab::{missing_mount, mount_points, resolve};
 
 use crate::files;
 use crate::instance::instance_id;
@@ -24,7 +25,7 @@ type Record = BTreeMap<PathBuf, PathBuf>;
 pub fn check(dir: &Path) -> Result<()> {
     let Some(mounted) = mount_points() else { return Ok(()) };
     let dir = resolve(dir);
-    if let Some(mount) = unmounted_in_fstab(&read_lossy("/etc/fstab").unwrap_or_default(), &dir, &mounted) {
+    if let Some(mount) = missing_mount(&data_dirs(&dir).collect::<Vec<_>>()) {
         bail!(
             "{} needs {}, which is listed in /etc/fstab and is not mounted: mount it, or remove its entry if the disk \
              is no longer used",
@@ -81,79 +82,8 @@ fn data_dirs(dir: &Path) -> impl Iterator<Item = PathBuf> {
     std::iter::once(dir.to_owned()).chain(SUBDIRS.map(|name| dir.join(name)))
 }
 
-/// Returns the first entry of fstab(5) that `dir` needs and that is not `mounted`.
-fn unmounted_in_fstab(fstab: &str, dir: &Path, mounted: &[PathBuf]) -> Option<PathBuf> {
-    let directories: Vec<PathBuf> = data_dirs(dir).map(|directory| resolve(&directory)).collect();
-    let entries = fstab.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let targets = entries.filter_map(|line| line.split_whitespace().nth(1)).map(unescape);
-    // Mounted entries are not resolved: that would hang on an unrelated, dead NFS server.
-    let unmounted = targets.filter(|target| target.is_absolute() && !mounted.contains(target));
-    unmounted.map(|target| resolve(&target)).find(|target| {
-        target.parent().is_some()
-            && !mounted.contains(target)
-            && directories.iter().any(|directory| directory.starts_with(target))
-    })
-}
-
-fn mount_points() -> Option<Vec<PathBuf>> {
-    let mounts = read_lossy("/proc/self/mounts")?;
-    Some(mounts.lines().filter_map(|line| line.split(' ').nth(1)).map(unescape).collect())
-}
-
-fn read_lossy(path: &str) -> Option<String> {
-    Some(String::from_utf8_lossy(&fs::read(path).ok()?).into_owned())
-}
-
-/// Decodes the escapes of getmntent(3).
-fn unescape(field: &str) -> PathBuf {
-    field.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\012", "\n").replace(r"\134", r"\").into()
-}
-
-/// Resolves symbolic links in the part of the path that exists.
-fn resolve(path: &Path) -> PathBuf {
-    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let resolved = path.ancestors().find_map(|ancestor| {
-        let mut resolved = ancestor.canonicalize().ok()?;
-        resolved.extend(path.strip_prefix(ancestor).ok()?);
-        Some(resolved)
-    });
-    resolved.unwrap_or(path)
-}
-
 /// Hidden entries do not count: listing volumes creates some.
 fn is_empty(directory: &Path) -> bool {
     let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.all(|entry| entry.file_name().as_encoded_bytes().starts_with(b"."))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_unmounted_fstab_entries_that_hold_data_are_reported() {
-        let fstab = "UUID=1 / ext4 defaults 0 1\n #/dev/old /no-a ext4\n/dev/s none swap sw\n\
-                     /dev/b\t/no\\040b/ xfs nofail\n/dev/c /no-c/stead/volumes ext4 noauto\n/dev/d /no-d ext4\n";
-        for (dir, expected) in [
-            ("/no-a/stead", None),
-            ("/no b", Some("/no b")),
-            ("/no b/deep/stead", Some("/no b")),
-            ("/no bb/stead", None),
-            ("/no-c/stead", Some("/no-c/stead/volumes")),
-            ("/no-d/stead", None),
-        ] {
-            let found = unmounted_in_fstab(fstab, dir.as_ref(), &["/no-d".into()]);
-            assert_eq!(found.as_deref(), expected.map(Path::new), "{dir}");
-        }
-    }
-
-    #[test]
-    fn a_link_to_an_unmounted_disk_is_followed() {
-        let home = tempfile::tempdir().unwrap();
-        let (disk, link) = (resolve(&home.path().join("disk")), home.path().join("link"));
-        fs::create_dir(&disk).unwrap();
-        std::os::unix::fs::symlink(&disk, &link).unwrap();
-        let fstab = format!("/dev/b {} ext4", disk.display().to_string().replace(' ', r"\040"));
-        assert_eq!(unmounted_in_fstab(&fstab, &link.join("stead"), &[]), Some(disk));
-    }
 }

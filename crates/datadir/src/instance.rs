@@ -151,9 +151,18 @@ impl Instance {
         }
     }
 
-    /// Deletes all of stead's files, including volume data, and the data directory if it is then empty. Returns the
-    /// remaining entries.
+    /// Deletes all of stead's files, including volumes on any disk, and the data directory if it is then empty.
+    /// Returns the remaining entries.
     pub fn purge(&self) -> Result<Vec<OsString>> {
+        let volumes_dir = self.dir.join("volumes");
+        if volumes_dir.is_dir() {
+            for dir in volumes::Volumes::open(&volumes_dir)?.purge_disks()? {
+                eprintln!(
+                    "warning: {} was not removed: its disk is not mounted, or another data directory uses it",
+                    dir.display()
+                );
+            }
+        }
         // Remove the lock last, so that an interrupted purge can be found again.
         let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
         let files = files.flat_map(files::with_leftovers);

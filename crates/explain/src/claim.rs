@@ -12,7 +12,7 @@ use planner::scheduler::SELECTED_NODE;
 use planner::snapshot::CLAIM_CLONED;
 use planner::stateful_set::parent_and_ordinal;
 use planner::volume_binder::matching::{class_name, volume_name, volume_of};
-use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER};
+use planner::volume_binder::provisioner::{PROVISIONED_BY, PROVISIONER, disk_error};
 use planner::volume_binder::source::{self, Source};
 use planner::volume_binder::{VolumeBinder, reasons};
 use planner::world::Key;
@@ -31,11 +31,14 @@ impl Explainer<'_> {
         };
         let plan = VolumeBinder.plan(self.world, &Key::new(ns, claim_name), self.now);
         let waiting = plan.waiting_on.into_iter().next();
+        let is_held_by_clones =
+            is_terminating(&claim.metadata) && has_finalizer(&claim.metadata, CLAIM_CLONED);
         if let Some(waiting) = &waiting
             && self.depends_on_hidden_kinds(waiting)
         {
             return match held_by(claim) {
                 Some(holder) => self.held_claim(claim, &holder),
+                None if is_held_by_clones => self.clone_source(claim),
                 None => self.claim_from_events(claim, ns, claim_name),
             };
         }
@@ -48,8 +51,11 @@ impl Explainer<'_> {
             if let Some(blocked) = external_finalizers("pvc", &claim.metadata) {
                 return Cause::new(format!("pvc/{claim_name} is being deleted")).because([blocked]);
             }
-            if is_terminating(&claim.metadata) && has_finalizer(&claim.metadata, CLAIM_CLONED) {
+            if is_held_by_clones {
                 return self.clone_source(claim);
+            }
+            if let Some(error) = volume_of(world, claim).and_then(|volume| disk_error(world, volume)) {
+                return Cause::new(format!("pvc/{claim_name} cannot be mounted: {error}"));
             }
             return match volume_name(claim) {
                 Some(volume) => Cause::healthy(format!("pvc/{claim_name} is bound to volume {volume}")),
@@ -92,6 +98,7 @@ impl Explainer<'_> {
                 Cause::new(text).because(consumers)
             }
             reasons::PROVISIONING => self.provisioning(claim, class),
+reasons::NO_SUITABLE_DISK => cause.because(self.unfit_disks(claim)),
             reasons::SOURCE_NOT_READY => self.unpopulated_claim(claim, claim_name, message),
             reasons::PROVISIONING_FAILED => cause.fix(
                 "the PVC spec and StorageClass parameters are immutable: delete and recreate the \
@@ -127,6 +134,7 @@ impl Explainer<'_> {
         let required_kinds: &[&str] = match waiting.reason {
             reasons::CLAIM_IN_USE | reasons::SOURCE_NOT_READY => return false,
             reasons::VOLUME_MISSING | reasons::VOLUME_TAKEN | reasons::CLAIM_LOST => &["PersistentVolume"],
+            reasons::NO_SUITABLE_DISK => &["PersistentVolume", "StorageClass", "Node"],
             _ => &["PersistentVolume", "StorageClass"],
         };
         required_kinds.iter().any(|kind| self.world.is_hidden(kind))
@@ -216,10 +224,20 @@ impl Explainer<'_> {
         let (world, pvc_name) = (self.world, name(&claim.metadata));
         let text =
             format!("pvc/{pvc_name} is being deleted: deletion is blocked until its clones are populated");
-        let clones = source::pending_clones(world, claim).map(|copy| name(&copy.metadata));
-        let causes =
-            clones.map(|copy| self.explain_object("PersistentVolumeClaim", namespace(&claim.metadata), copy));
-        Cause::new(text).because(causes.collect::<Vec<_>>())
+        let ns = namespace(&claim.metadata);
+        let mut clones: Vec<&str> =
+            source::pending_clones(world, claim).map(|copy| name(&copy.metadata)).collect();
+        let causes = clones.iter().map(|copy| self.explain_object("PersistentVolumeClaim", ns, copy));
+        let cause = Cause::new(text).because(causes.collect::<Vec<_>>());
+        clones.retain(|copy| {
+            !world.pods.in_namespace(ns).any(|pod| claim_names(pod).any(|used| used == *copy))
+        });
+        if clones.is_empty() {
+            return cause;
+        }
+        let keep = format!("to keep the data, start a pod that mounts {}", clones.join(" and "));
+        let command = format!("stead delete pvc {}{}", clones.join(" "), namespace_flag(ns));
+        cause.fix(Fix::from(keep).then(Fix::run(Remedy::CancelClone, "or cancel the copy", command)))
     }
 
     /// Returns the advice for a PVC that no existing PV matches.
@@ -255,7 +273,12 @@ impl Explainer<'_> {
     }
 
     /// Explains a PVC that is waiting for its data source.
-    fn unpopulated_claim(&mut self, claim: &PersistentVolumeClaim, claim_name: &str, message: &str) -> Cause {
+    pub(super) fn unpopulated_claim(
+        &mut self,
+        claim: &PersistentVolumeClaim,
+        claim_name: &str,
+        message: &str,
+    ) -> Cause {
         let cause = Cause::new(format!("pvc/{claim_name} is not populated yet: {message}"));
         let ns = namespace(&claim.metadata);
         let (kind, source) = match source::data_source(claim) {

@@ -7,7 +7,7 @@ use planner::objects::{name, namespace};
 use planner::pods::{claimed_volumes, spec};
 use planner::volume_binder::matching::{class_name, requested_storage, volume_of};
 use planner::volume_binder::parameters::Backing;
-use planner::volume_binder::provisioner::{backing, is_provisioned_by_stead};
+use planner::volume_binder::provisioner::{backing, enforces_size, is_provisioned_by_stead};
 use serde_json::json;
 
 use super::{Cause, Explainer, Fix, Remedy, container, message, namespace_flag, probe};
@@ -79,6 +79,9 @@ impl Explainer<'_> {
                 _ => free_disk,
             });
         };
+        if volume_of(self.world, claim).is_some_and(enforces_size) {
+            return cause.fix(self.expand(claim).then("if the node's disk is full too, free space on it"));
+        }
         let is_directory =
             volume_of(self.world, claim).is_some_and(|volume| match is_provisioned_by_stead(volume) {
                 true => backing(volume) == Backing::Directory,

@@ -15,6 +15,7 @@ mod container;
 mod crashes;
 mod custom;
 mod data_version;
+mod disk;
 mod fix;
 mod full_volume;
 mod governing_service;

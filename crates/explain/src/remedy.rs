@@ -78,6 +78,8 @@ pub enum Remedy {
     ReuseVolume,
     /// Deletes an unpopulated PVC that holds a terminating snapshot.
     CancelRestore,
+    /// Deletes an unused clone that holds its terminating source.
+    CancelClone,
     /// Deletes a PVC that occupies an ephemeral volume's name.
     DeleteConflictingClaim,
     /// Restarts a lost replica with empty volumes, retaining the old ones.
@@ -115,6 +117,7 @@ impl Remedy {
             }
             Self::RevertToVolume => "this deletes the data written since the rebuild",
             Self::CancelRestore => "this deletes the snapshot's data, unless its deletion policy is Retain",
+            Self::CancelClone => "this deletes the source's data, unless its reclaim policy is Retain",
             Self::ForgetVolume => "the cluster loses access to its data",
             Self::RemoveNode => "the cluster loses access to the data of its volumes",
             Self::DeleteForeignPod => "this deletes the data that it keeps outside PVCs",

@@ -17,10 +17,10 @@ use planner::scheduler::{
 use planner::volume_binder::matching::volume_name;
 use planner::world::Key;
 
-use super::{Cause, Explainer, Fix, Remedy, edit_fix, namespace_flag, node};
+use super::{Cause, Explainer, Fix, Remedy, disk, edit_fix, namespace_flag, node};
 
 /// The maximum number of nodes explained. The rest are counted.
-const MAX_NODES: usize = 5;
+pub(super) const MAX_NODES: usize = 5;
 /// The maximum number of pods listed as consumers of a resource.
 const MAX_PODS: usize = 3;
 
@@ -29,6 +29,14 @@ impl<'w> Explainer<'w> {
     pub(super) fn explain_filter_failures(&mut self, pod: &Pod) -> Vec<Cause> {
         let world = self.world;
         let by_node = failures_by_node(world, pod, &self.assumed_pods());
+        // A missing data source affects every node alike.
+        for (node, failures) in &by_node {
+            if let Some(failure) =
+                failures.iter().find(|failure| matches!(failure, FilterFailure::SourceNotReady(..)))
+            {
+                return vec![self.explain_filter_failure(pod, node, failure)];
+            }
+        }
         let mut causes = Vec::new();
         for (node, failures) in by_node.iter().take(MAX_NODES) {
             causes.extend(failures.iter().map(|failure| self.explain_filter_failure(pod, node, failure)));
@@ -167,6 +175,13 @@ impl<'w> Explainer<'w> {
             }
             FilterFailure::InsufficientResource(shortage) => self.insufficient_resource(node, shortage),
             FilterFailure::VolumeNodeConflict(claim) => self.volume_node_conflict(claim, node_name),
+            FilterFailure::DiskUnfit(claim, unfit) => disk::unfit_disk(claim, node, unfit),
+            FilterFailure::SourceOnOtherNode(claim, source) => {
+                disk::source_on_other_node(claim, source, node_name)
+            }
+            FilterFailure::SourceNotReady(claim, reason) => {
+                self.unpopulated_claim(claim, name(&claim.metadata), reason)
+            }
             FilterFailure::ClaimInUse(claim, holder) => Cause::new(format!(
                 "pvc/{} is ReadWriteOncePod, and pod/{} uses it",
                 name(&claim.metadata),

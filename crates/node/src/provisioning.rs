@@ -3,14 +3,14 @@
 
 mod copies;
 mod group_copy;
+mod report;
 mod writers;
 
-use std::collections::HashMap;
-use std::path::PathBuf;
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-use apimachinery::quantity::Quantity;
 use apimachinery::size::format_bytes;
 use backoff::Backoff;
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -19,15 +19,14 @@ use planner::objects::annotation;
 use planner::snapshot::types::VolumeSnapshotContent;
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
 use planner::volume_binder::expansion::{ExpansionStep, ResizeOperation};
-use planner::volume_binder::parameters::Backing;
 use planner::volume_binder::provisioner::{self, VolumeAction};
 use planner::world::to_value;
 use planner::{Action, EventType, Object, ObjectRef};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
-use volumes::{FsType, SnapshotSource, VolumeSpec};
+use volumes::{DiskProblem, SnapshotSource, VolumeError, VolumeSpec, Volumes};
 
 use crate::freeze::{self, Freezer};
 use crate::host::{Host, lock, now};
@@ -42,6 +41,9 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from
 pub const TRASH_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between checks for expired trash.
 const TRASH_CHECK_INTERVAL: Duration = Duration::from_secs(45);
+/// The maximum number of failed PVCs in the node's report.
+const MAX_FAILED_CLAIMS: usize = 256;
+const PROVISIONING_FAILED: &str = "ProvisioningFailed";
 
 /// Reconciles PVCs and volumes. Never returns.
 pub(crate) async fn run(host: Arc<Host>) {
@@ -68,13 +70,14 @@ pub(crate) async fn run(host: Arc<Host>) {
     if let Err(error) = blocking(move || volumes.remove_unfinished_copies()).await {
         tracing::warn!("cannot remove unfinished volume copies: {error}");
     }
-    tokio::join!(provision(&host, &changed), empty_trash(&host));
+    let reporter = FailureReporter::default();
+    let report = report::run(&host, reporter.failed_claims.subscribe());
+    tokio::join!(provision(&host, &changed, reporter), empty_trash(&host), report);
 }
 
-async fn provision(host: &Arc<Host>, changed: &Notify) {
+async fn provision(host: &Arc<Host>, changed: &Notify, mut reporter: FailureReporter) {
     let mut backoff = BACKOFF;
     let mut copies = Copies::new();
-    let mut reporter = FailureReporter::default();
     // Run the `after-snapshot` hooks of interrupted copies before starting new ones.
     let (resuming, mut has_resumed) = (freeze::resume_interrupted(host), false);
     tokio::pin!(resuming);
@@ -86,6 +89,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
             provisioner::plan(&world, &host.config.name, &dir)
         };
         copies.cancel_unplanned(&actions);
+        reporter.forget_unplanned(&actions);
         let started = Instant::now();
         let mut failed = false;
         for action in actions {
@@ -122,18 +126,39 @@ async fn provision(host: &Arc<Host>, changed: &Notify) {
     }
 }
 
-/// The last failure reported for each object, to avoid duplicate events.
+/// Reports failures as events, and to the scheduler.
 #[derive(Default)]
-struct FailureReporter(HashMap<ObjectRef, String>);
+struct FailureReporter {
+    /// The last failure of each object, to avoid duplicate events.
+    messages: HashMap<ObjectRef, String>,
+    /// The UIDs of the PVCs that could not be provisioned.
+    failed_claims: watch::Sender<BTreeSet<String>>,
+}
 
 impl FailureReporter {
+    fn forget_unplanned(&self, actions: &[VolumeAction]) {
+        self.failed_claims.send_if_modified(|failed| {
+            let count = failed.len();
+            failed.retain(|uid| actions.iter().any(|action| involved_object(action).uid == *uid));
+            failed.len() != count
+        });
+    }
+
     fn report(&mut self, host: &Host, object: &ObjectRef, result: Result<(), Failure>) {
         match result {
             Ok(()) => {
-                self.0.remove(object);
+                self.messages.remove(object);
+                self.failed_claims.send_modify(|failed| {
+                    failed.remove(&object.uid);
+                });
             }
             Err(Failure { reason, message }) => {
-                if self.0.insert(object.clone(), message.clone()).as_ref() != Some(&message) {
+                if reason == PROVISIONING_FAILED {
+                    self.failed_claims.send_if_modified(|failed| {
+                        failed.len() < MAX_FAILED_CLAIMS && failed.insert(object.uid.clone())
+                    });
+                }
+                if self.messages.insert(object.clone(), message.clone()).as_ref() != Some(&message) {
                     host.provisioner.recorder.record(object, EventType::Warning, reason, &message);
                 }
             }
@@ -167,11 +192,14 @@ struct Failure {
 
 /// Moves a volume's data to the trash, then deletes its object. The data is moved only once: the object may stay in the
 /// cache for a while, during which a user may already have restored the data.
-async fn delete(host: &Host, volume: ObjectRef) -> Result<(), Failure> {
+async fn delete(host: &Host, volume: ObjectRef, disk: Option<String>) -> Result<(), Failure> {
     let failed = |message: String| Failure { reason: "VolumeFailedDelete", message };
     if !lock(&host.trashed).contains(&volume.uid) {
         let (name, volumes) = (volume.name.clone(), Arc::clone(&host.volumes));
-        let deleted = blocking(move || volumes.delete(&name, SystemTime::now())).await;
+        let deleted = blocking(move || {
+            volumes.on_disk(disk.as_deref().map(Path::new))?.delete(&name, SystemTime::now())
+        })
+        .await;
         deleted.map_err(|e| failed(e.to_string()))?;
         lock(&host.trashed).insert(volume.uid.clone());
     }
@@ -192,7 +220,7 @@ async fn execute(
 ) -> Result<(), Failure> {
     match action {
         VolumeAction::ProvisionVolume { claim, volume, source } => {
-            let failed = |message: String| Failure { reason: "ProvisioningFailed", message };
+            let failed = |message: String| Failure { reason: PROVISIONING_FAILED, message };
             let name = volume.metadata.name.clone().unwrap_or_default();
             let path = create_volume(host, &claim, &volume, source, cancellation).await.map_err(failed)?;
             let mut volume = *volume;
@@ -210,12 +238,17 @@ async fn execute(
                         "ProvisioningSucceeded",
                         &message,
                     );
-                    warn_if_larger_than_disk(host, &claim, capacity(&volume));
+                    warn_if_larger_than_disk(
+                        host,
+                        &claim,
+                        &name,
+                        VolumeSpec::from_volume(&volume).capacity_bytes,
+                    );
                     Ok(())
                 }
             }
         }
-        VolumeAction::DeleteVolume { volume, .. } => delete(host, volume).await,
+        VolumeAction::DeleteVolume { volume, disk } => delete(host, volume, disk).await,
         VolumeAction::Expand(expansion) => expand(host, expansion).await,
         VolumeAction::Snapshot(work) => snapshot(host, work, cancellation, leader).await,
     }
@@ -250,7 +283,7 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
     });
     expanded.await.map_err(|e| failed(format!("failed to expand volume {}: {e}", expansion.volume)))?;
     if let ResizeOperation::Volume { bytes } = work {
-        warn_if_larger_than_disk(host, &expansion.claim, bytes);
+        warn_if_larger_than_disk(host, &expansion.claim, &expansion.volume, bytes);
     }
     for action in &expansion.on_success {
         match host.provisioner.executor.execute_action(action).await {
@@ -264,22 +297,16 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
 }
 
 /// Records a warning on the PVC if its volume is larger than the disk. This can only happen for a directory volume,
-/// whose size is not enforced.
-fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, bytes: u64) {
-    let Some(space) = host.volumes.space().ok().filter(|space| bytes > space.total) else { return };
+/// which reserves no space.
+fn warn_if_larger_than_disk(host: &Host, claim: &ObjectRef, volume: &str, bytes: u64) {
+    let space = host.volumes.locate(volume).and_then(|disk| disk.space());
+    let Some(space) = space.ok().filter(|space| bytes > space.total) else { return };
     let [requested, total, available] = [bytes, space.total, space.available].map(format_bytes);
     let message = format!(
         "the PVC requests {requested}, but the disk has only {total}, of which {available} is free and \
          shared by all volumes"
     );
     host.provisioner.recorder.record(claim, EventType::Warning, "VolumeLargerThanDisk", &message);
-}
-
-/// Returns the volume's capacity in bytes.
-fn capacity(volume: &PersistentVolume) -> u64 {
-    let capacity = volume.spec.as_ref().and_then(|spec| spec.capacity.as_ref()?.get("storage"));
-    let bytes = capacity.and_then(|q| Quantity::parse(&q.0).ok()).map_or(0, Quantity::value);
-    u64::try_from(bytes).unwrap_or(0)
 }
 
 /// Creates the volume's storage and returns its path. Error messages include the fix.
@@ -290,22 +317,11 @@ async fn create_volume(
     source: Option<String>,
     cancellation: CancellationToken,
 ) -> Result<PathBuf, String> {
-    let pv_spec = volume.spec.clone().unwrap_or_default();
-    let spec = VolumeSpec {
-        name: volume.metadata.name.clone().unwrap_or_default(),
-        capacity_bytes: capacity(volume),
-        namespace: claim.namespace.clone(),
-        claim: claim.name.clone(),
-        backing: match provisioner::backing(volume) {
-            Backing::Directory => volumes::Backing::Directory,
-            Backing::Image => volumes::Backing::Image,
-        },
-        fs_type: pv_spec.local.and_then(|local| FsType::from_name(&local.fs_type?)),
-        mount_options: pv_spec.mount_options.unwrap_or_default(),
-        storage_class: pv_spec.storage_class_name.unwrap_or_default(),
-        access_modes: pv_spec.access_modes.unwrap_or_default(),
-        snapshot: None,
-    };
+    let spec = VolumeSpec::from_volume(volume);
+    let failed = |error: VolumeError| format!("failed to provision volume for claim {}: {error}", claim.name);
+    if let Some(path) = spec.disk.clone().filter(|path| !host.volumes.allowed_disks().contains(path)) {
+        return Err(failed(VolumeError::Disk { path, problem: DiskProblem::NotAllowed }));
+    }
     let volumes = Arc::clone(&host.volumes);
     let created = match source {
         None => blocking(move || volumes.provision(&spec)).await,
@@ -314,7 +330,7 @@ async fn create_volume(
             blocking(move || volumes.copy(&spec, &from, &writers)).await
         }
     };
-    created.map_err(|e| format!("failed to provision volume for claim {}: {e}", claim.name))
+    created.map_err(failed)
 }
 
 /// Returns the pods that write to a volume on this node. A snapshot has none.
@@ -352,8 +368,8 @@ async fn snapshot(
             // Backdating leaves the slow removal to the next check of the trash.
             let skips_trash = annotation(&content.metadata, SKIP_TRASH_ANNOTATION) == Some("true");
             let deleted_at = SystemTime::now() - if skips_trash { TRASH_TTL } else { Duration::ZERO };
-            let deleted = blocking(move || volumes.delete(&handle, deleted_at)).await;
-            deleted.map(|_| *on_success)
+            let deleted = blocking(move || delete_snapshot(&volumes, &handle, deleted_at)).await;
+            deleted.map(|()| *on_success)
         }
         SnapshotStep::Import => {
             blocking(move || volumes.describe(&handle)).await.map(|spec| ready(&content, &spec))
@@ -373,7 +389,7 @@ async fn snapshot(
     };
     let (write, failure) = match result {
         Ok(write) => (Some(write), None),
-        Err(volumes::VolumeError::Cancelled) => return Ok(()),
+        Err(VolumeError::Cancelled) => return Ok(()),
         Err(error) => {
             let write = work::mark_failed(&content, &now().to_string(), &error.to_string());
             // Events of cluster-scoped objects are stored in `default`, and the error may contain a command's output.
@@ -393,6 +409,14 @@ async fn snapshot(
         }
     }
     failure.map_or(Ok(()), Err)
+}
+
+/// Moves a snapshot to the trash. Its object names no disk, so it is known to be gone only if all disks are mounted.
+fn delete_snapshot(volumes: &Volumes, handle: &str, now: SystemTime) -> Result<(), VolumeError> {
+    if volumes.delete(handle, now)? || volumes.trash()?.iter().any(|trashed| trashed.name == handle) {
+        return Ok(());
+    }
+    volumes.disk_errors().pop().map_or(Ok(()), Err)
 }
 
 fn ready(content: &VolumeSnapshotContent, spec: &VolumeSpec) -> Action {
@@ -418,7 +442,15 @@ fn snapshot_spec(host: &Host, content: &VolumeSnapshotContent, name: String, vol
     let is_device = content.spec.source_volume_mode.as_deref() == Some("Block");
     let backing = if is_device { volumes::Backing::Image } else { volumes::Backing::Directory };
     let snapshot = Some(SnapshotSource { volume: volume.to_owned(), taken_at: 0 });
-    VolumeSpec { name, backing, fs_type: None, mount_options: Vec::new(), snapshot, ..source_spec }
+    VolumeSpec {
+        name,
+        backing,
+        fs_type: None,
+        mount_options: Vec::new(),
+        enforce_size: false,
+        snapshot,
+        ..source_spec
+    }
 }
 
 async fn empty_trash(host: &Arc<Host>) {

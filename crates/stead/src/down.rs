@@ -131,7 +131,10 @@ fn describe_leftovers(dir: &Path, others: &[OsString]) -> String {
 }
 
 fn confirm_purge(instance: &Instance) -> Result<bool> {
-    print!("Remove {} with all volumes and their data? [y/N] ", instance.dir.display());
+    let others = Volumes::open(&instance.dir.join("volumes"))?.other_dirs();
+    let dirs: Vec<_> =
+        std::iter::once(&instance.dir).chain(&others).map(|dir| dir.to_string_lossy()).collect();
+    print!("Remove {} with all volumes and their data? [y/N] ", dirs.join(" and "));
     std::io::stdout().flush()?;
     let mut response = String::new();
     std::io::stdin().read_line(&mut response)?;

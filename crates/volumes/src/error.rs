@@ -5,6 +5,32 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::size::format_bytes;
 
+/// The reason why a disk cannot be used. The message follows the disk's name.
+#[derive(Debug, thiserror::Error)]
+pub enum DiskProblem {
+    /// The node's settings do not list the path.
+    #[error("is not allowed on this node: restart stead with it as a --volume-path")]
+    NotAllowed,
+    /// The path has never been used, and does not exist.
+    #[error("does not exist: mount the disk, or create the directory")]
+    NotFound,
+    /// The path has never been used, and belongs to a file system that is not mounted.
+    #[error("is not mounted: mount {}, which /etc/fstab lists", mount.display())]
+    ListedInFstab {
+        /// The mount point.
+        mount: PathBuf,
+    },
+    /// The disk's volume directory has disappeared.
+    #[error("is not mounted: mount it or, if an empty disk has replaced it, create the directory {}", dir.display())]
+    NotMounted {
+        /// The volume directory.
+        dir: PathBuf,
+    },
+    /// The file system reports an error.
+    #[error("cannot be read ({0}): repair the disk and mount it again")]
+    Unreadable(io::Error),
+}
+
 /// The error of a volume operation.
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
@@ -16,6 +42,39 @@ pub enum VolumeError {
     Name {
         /// The invalid name.
         name: String,
+    },
+    /// A disk cannot be used.
+    #[error("disk {} {problem}", path.display())]
+    Disk {
+        /// The disk's `--volume-path`.
+        path: PathBuf,
+        /// The cause.
+        problem: DiskProblem,
+    },
+    /// Two disks have a volume of this name.
+    #[error("volume {name} exists in both {} and {}: move the outdated one away", first.display(), second.display())]
+    Ambiguous {
+        /// The volume.
+        name: String,
+        /// The volume directory of one disk.
+        first: PathBuf,
+        /// The volume directory of the other.
+        second: PathBuf,
+    },
+    /// The volume is not on the disk on which it is needed.
+    #[error("volume {name} exists on another disk, in {}: `stead volume ls` shows its state", path.display())]
+    OnOtherDisk {
+        /// The volume.
+        name: String,
+        /// The volume directory that has it.
+        path: PathBuf,
+    },
+    /// The size of a directory cannot be enforced.
+    #[error("the file system of {} does not enforce project quotas, which enforceSize needs: mount XFS or ext4 \
+         with the option prjquota, or use backing image", path.display())]
+    QuotasUnsupported {
+        /// The volumes directory.
+        path: PathBuf,
     },
     /// The capacity exceeds the size of the file system.
     #[error("volume {name} is to hold {}, but the file system of {} has only {}: request less, or move --data-dir \
@@ -103,7 +162,7 @@ pub enum VolumeError {
         claim: String,
     },
     /// The volume's directory does not exist.
-    #[error("volume {name} has no directory {}: it was never provisioned here, or was removed by hand",
+    #[error("volume {name} has no directory {}: its data is missing; mount its disk, or restore it from a backup",
             path.display())]
     Missing {
         /// The volume.

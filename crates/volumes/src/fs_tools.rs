@@ -39,7 +39,7 @@ pub(crate) fn run(
     Err(VolumeError::ToolFailed { program, path: target.to_owned(), output: last_line })
 }
 
-fn find(program: &str) -> Option<PathBuf> {
+pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path).chain(SBIN_DIRS.iter().map(PathBuf::from));
     dirs.map(|dir| dir.join(program)).find(|path| path.is_file())

@@ -64,8 +64,18 @@ impl Volumes {
         sync(dir)
     }
 
-    /// Mounts the image's file system if necessary, and returns its data directory.
+    /// Mounts a new image, and returns its data directory, which it creates if necessary.
     pub(crate) fn open_image(&self, dir: &Path, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
+        let mount = self.mount_image(dir, spec)?;
+        if !mount.join(DATA).exists() {
+            // The mounted root has its own mode, which hides that of the mount point.
+            set_mode(&mount, 0o700)?;
+        }
+        ensure_data_dir(&mount)
+    }
+
+    /// Mounts the image's file system if necessary, and returns the mount point.
+    pub(crate) fn mount_image(&self, dir: &Path, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
         let _guard = self.attach_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let mount = dir.join(MOUNT);
         ensure_dir(&mount, 0o700)?;
@@ -84,11 +94,7 @@ impl Volumes {
                 }
             })?;
         }
-        if !mount.join(DATA).exists() {
-            // The mounted root has its own mode, which hides that of the mount point.
-            set_mode(&mount, 0o700)?;
-        }
-        ensure_data_dir(&mount)
+        Ok(mount)
     }
 
     /// Returns the device of a block volume (`volumeMode: Block`).
@@ -97,7 +103,7 @@ impl Volumes {
     ///
     /// Fails if the volume is missing or has a file system, or no loop device is available.
     pub fn device(&self, name: &str) -> Result<PathBuf, VolumeError> {
-        let dir = self.volume_dir(name)?;
+        let dir = self.find_dir(name)?;
         let image = dir.join(IMAGE);
         let is_device = record::read(&dir).is_some_and(|spec| spec.is_device());
         if !is_device || !image.exists() {
@@ -114,7 +120,7 @@ impl Volumes {
     ///
     /// Fails on an I/O error.
     pub fn flush_device(&self, name: &str) -> Result<(), VolumeError> {
-        let dir = self.volume_dir(name)?;
+        let dir = self.find_dir(name)?;
         if !record::read(&dir).is_some_and(|spec| spec.is_device()) {
             return Ok(());
         }
@@ -158,9 +164,11 @@ impl Volumes {
     ///
     /// Fails if an unmount fails. A retry continues from there.
     pub fn close_all(&self) -> Result<(), VolumeError> {
-        mounts::unmount_all(&self.dir)?;
-        for name in entries(&self.dir)?.into_iter().filter(|name| is_volume_name(name)) {
-            self.close_image(&name, &self.dir.join(&name))?;
+        for disk in self.available_disks() {
+            mounts::unmount_all(&disk.dir)?;
+            for name in entries(&disk.dir)?.into_iter().filter(|name| is_volume_name(name)) {
+                disk.close_image(&name, &disk.dir.join(&name))?;
+            }
         }
         Ok(())
     }
@@ -172,21 +180,23 @@ impl Volumes {
     ///
     /// Fails if the volume is missing or there is not enough space. Its size is then unchanged.
     pub fn grow(&self, name: &str, capacity_bytes: u64) -> Result<(), VolumeError> {
-        let dir = self.volume_dir(name)?;
+        let disk = self.locate(name)?;
+        let dir = disk.volume_dir(name)?;
         let Some(spec) = record::read(&dir) else {
             return Err(VolumeError::Missing { name: name.to_owned(), path: dir });
         };
         if capacity_bytes <= spec.capacity_bytes {
             return Ok(());
         }
+        let spec = VolumeSpec { capacity_bytes, ..spec };
         match spec.backing {
-            Backing::Directory => {}
-            Backing::Image => self.grow_image(name, &dir.join(IMAGE), whole_pages(capacity_bytes))?,
+            Backing::Directory => disk.apply_quota(&dir, &spec)?,
+            Backing::Image => disk.grow_image(name, &dir.join(IMAGE), whole_pages(capacity_bytes))?,
         }
-        record::write(&dir, &VolumeSpec { capacity_bytes, ..spec })
+        record::write(&dir, &spec)
     }
 
-    fn grow_image(&self, name: &str, image: &Path, bytes: u64) -> Result<(), VolumeError> {
+    pub(crate) fn grow_image(&self, name: &str, image: &Path, bytes: u64) -> Result<(), VolumeError> {
         let file = OpenOptions::new().read(true).write(true).open(image);
         let file = file.map_err(VolumeError::io("open", image))?;
         let old_size = file.metadata().map_err(VolumeError::io("stat", image))?.len();
@@ -206,10 +216,17 @@ impl Volumes {
     ///
     /// Fails if the volume is missing, or the resize tool fails or is not installed.
     pub fn grow_file_system(&self, name: &str) -> Result<(), VolumeError> {
-        let dir = self.volume_dir(name)?;
-        let spec = record::read(&dir).unwrap_or_default();
+        let dir = self.find_dir(name)?;
+        if !dir.exists() {
+            return Err(VolumeError::Missing { name: name.to_owned(), path: dir });
+        }
+        self.grow_file_system_in(name, &dir)
+    }
+
+    pub(crate) fn grow_file_system_in(&self, name: &str, dir: &Path) -> Result<(), VolumeError> {
+        let spec = record::read(dir).unwrap_or_default();
         let Some(fs_type) = spec.fs_type.filter(|_| spec.backing == Backing::Image) else { return Ok(()) };
-        self.open_image(&dir, &spec)?;
+        self.mount_image(dir, &spec)?;
         let image = dir.join(IMAGE);
         let device = LoopDevice::find(&image).map_err(VolumeError::io("find the block device of", &image))?;
         let Some(device) = device else {
@@ -296,7 +313,7 @@ fn explain_resize_error(error: VolumeError) -> VolumeError {
     }
 }
 
-fn whole_pages(bytes: u64) -> u64 {
+pub(crate) fn whole_pages(bytes: u64) -> u64 {
     bytes.div_ceil(PAGE_SIZE).saturating_mul(PAGE_SIZE).max(PAGE_SIZE)
 }
 

@@ -3,7 +3,7 @@
 //! [`Volumes`] manages persistent volumes. [`set_up_empty_dir`], [`set_up_projected`] and [`write_projected`] create
 //! pod volumes; [`tear_down`] removes them, and [`unmount_below`] only unmounts them. [`apply_fs_group`] sets group
 //! ownership on either kind. [`Volumes::copy`] creates snapshots, and volumes from them. The crate handles only files
-//! and is independent of Kubernetes objects. All calls block. **Invariant: data is removed only at paths that the
+//! and makes no API requests. All calls block. **Invariant: data is removed only at paths that the
 //! caller names. Mounts there are unmounted and never emptied, symbolic links are removed and never followed, and a
 //! deleted volume moves to the trash first.**
 //!
@@ -33,17 +33,21 @@
 //!   is stopped, and an interrupted one leaves a volume to adopt.
 
 mod copy;
+mod disks;
 mod empty_dir;
 mod error;
 mod files;
+mod from_volume;
 mod fs_group;
 mod fs_tools;
+pub mod fstab;
 mod image;
 mod loop_device;
 mod mount_options;
 mod mounts;
 mod persistent;
 mod projected;
+mod quota;
 mod record;
 mod replace;
 mod teardown;
@@ -53,8 +57,9 @@ mod usage;
 mod xfs;
 
 pub use copy::{NoWriters, Writers};
+pub use disks::DiskStatus;
 pub use empty_dir::{EmptyDir, Medium, set_up_empty_dir};
-pub use error::VolumeError;
+pub use error::{DiskProblem, VolumeError};
 pub use fs_group::{FsGroupChangePolicy, apply_fs_group};
 pub use persistent::{Space, Volume, Volumes};
 pub use projected::{ProjectedFile, set_up_projected, write_projected};

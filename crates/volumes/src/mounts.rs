@@ -116,7 +116,7 @@ fn parse_mount_points(text: &[u8]) -> impl Iterator<Item = PathBuf> {
 }
 
 /// Undoes the kernel's escapes: space, tab, newline and backslash as `\` and three octal digits.
-fn unescape(field: &[u8]) -> OsString {
+pub(crate) fn unescape(field: &[u8]) -> OsString {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field;
     while let Some((first, after)) = rest.split_first() {

@@ -6,10 +6,11 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use crate::disks::DiskTable;
 use crate::error::VolumeError;
 use crate::files::{ensure_data_dir, ensure_dir, entries, set_mode, sync, sync_file_system};
 use crate::record::{self, Backing, VolumeSpec};
-use crate::trash::TrashedVolume;
+use crate::trash::{TrashedVolume, rename_no_replace};
 use crate::{image, usage};
 
 /// The name of the data directory within a volume's directory.
@@ -37,10 +38,16 @@ pub struct Space {
     pub available: u64,
 }
 
-/// The directory that holds all persistent volumes.
+/// A node's persistent volumes.
+///
+/// A handle belongs to one disk, whose space it reports. Methods that take a name find the volume on any available
+/// disk, and those that take a [`VolumeSpec`] create it on the disk that the specification names.
 #[derive(Clone, Debug)]
 pub struct Volumes {
+    /// The volume directory of this handle's disk.
     pub(crate) dir: PathBuf,
+    pub(crate) disk: Option<PathBuf>,
+    pub(crate) table: Arc<DiskTable>,
     /// Held while a loop device is attached or detached.
     pub(crate) attach_lock: Arc<Mutex<()>>,
 }
@@ -55,7 +62,8 @@ impl Volumes {
         DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(VolumeError::io("create", dir))?;
         set_mode(dir, 0o700)?;
         let dir = dir.canonicalize().map_err(VolumeError::io("resolve", dir))?;
-        let volumes = Volumes { dir, attach_lock: Arc::default() };
+        let table = Arc::new(DiskTable::load(&dir)?);
+        let volumes = Volumes { dir, disk: None, table, attach_lock: Arc::default() };
         // Create the trash now, so that deletion still works on a full disk. A failure is harmless, because each
         // deletion tries again.
         if let Err(error) = volumes.ensure_trash() {
@@ -72,7 +80,8 @@ impl Volumes {
     /// Fails if the name is invalid, the disk is full, the volume belongs to another PVC, or on an I/O error. A new
     /// volume is then removed again.
     pub fn provision(&self, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
-        let volume_dir = self.volume_dir(&spec.name)?;
+        let disk = self.target_disk(spec)?;
+        let volume_dir = disk.volume_dir(&spec.name)?;
         let existing = record::read(&volume_dir);
         if let Some(existing) = &existing
             && (&existing.namespace, &existing.claim) != (&spec.namespace, &spec.claim)
@@ -83,9 +92,9 @@ impl Volumes {
                 claim: format!("{}/{}", spec.namespace, spec.claim),
             });
         }
-        self.check_total(spec)?;
+        disk.check_total(spec)?;
         let is_new = ensure_dir(&volume_dir, 0o700)?;
-        let result = self.create(&volume_dir, existing.as_ref(), spec);
+        let result = disk.create(&volume_dir, existing.as_ref(), spec);
         // An existing directory may hold data, even without a record.
         if result.is_err() && is_new {
             image::remove_unfinished(&volume_dir);
@@ -105,6 +114,7 @@ impl Volumes {
         let data = match spec.backing {
             Backing::Directory => {
                 let data = ensure_data_dir(volume_dir)?;
+                self.apply_quota(volume_dir, spec)?;
                 sync(&data)?;
                 data
             }
@@ -128,7 +138,7 @@ impl Volumes {
     ///
     /// Fails if any data could not be written.
     pub fn sync(&self, name: &str) -> Result<(), VolumeError> {
-        let volume_dir = self.volume_dir(name)?;
+        let volume_dir = self.find_dir(name)?;
         self.sync_image(&volume_dir)?;
         sync_file_system(&volume_dir)
     }
@@ -139,16 +149,24 @@ impl Volumes {
     ///
     /// Fails if the volume is missing, is a block device ([`Volumes::device`]), or cannot be mounted.
     pub fn path(&self, name: &str) -> Result<PathBuf, VolumeError> {
-        let volume_dir = self.volume_dir(name)?;
-        if let Some(spec) = record::read(&volume_dir).filter(|spec| spec.backing == Backing::Image) {
+        let disk = self.locate(name)?;
+        let volume_dir = disk.volume_dir(name)?;
+        let spec = record::read(&volume_dir).unwrap_or_default();
+        let mut path = volume_dir.join(DATA);
+        if spec.backing == Backing::Image {
             if spec.is_device() || !volume_dir.join(image::IMAGE).is_file() {
-                return Err(VolumeError::Missing { name: name.to_owned(), path: volume_dir.join(DATA) });
+                return Err(VolumeError::Missing { name: name.to_owned(), path });
             }
-            return self.open_image(&volume_dir, &spec);
+            path = disk.mount_image(&volume_dir, &spec)?.join(DATA);
         }
-        let path = volume_dir.join(DATA);
         match fs::symlink_metadata(&path) {
-            Ok(metadata) if metadata.is_dir() => Ok(path),
+            Ok(metadata) if metadata.is_dir() => {
+                // The data stays accessible on a disk that was mounted again without quotas.
+                if let Err(error) = disk.apply_quota(&volume_dir, &spec) {
+                    tracing::warn!(%error, "the size of volume {name} is not enforced");
+                }
+                Ok(path)
+            }
             Ok(_) => Err(VolumeError::Missing { name: name.to_owned(), path }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 Err(VolumeError::Missing { name: name.to_owned(), path })
@@ -163,7 +181,7 @@ impl Volumes {
     ///
     /// See [`Volumes::path`].
     pub fn data_path(&self, name: &str) -> Result<PathBuf, VolumeError> {
-        let volume_dir = self.volume_dir(name)?;
+        let volume_dir = self.find_dir(name)?;
         let image = volume_dir.join(image::IMAGE);
         let is_device = record::read(&volume_dir).is_some_and(|spec| spec.is_device());
         if is_device && image.is_file() { Ok(image) } else { self.path(name) }
@@ -175,14 +193,16 @@ impl Volumes {
     ///
     /// Fails if the directory cannot be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
-        let mut volumes: Vec<Volume> = entries(&self.dir)?
-            .into_iter()
-            .filter(|name| is_volume_name(name))
-            .map(|name| {
-                let volume_dir = self.dir.join(&name);
-                Volume { path: volume_dir.join(DATA), spec: record::read(&volume_dir), name }
-            })
-            .collect();
+        let mut volumes = Vec::new();
+        for disk in self.available_disks() {
+            for name in entries(&disk.dir)?.into_iter().filter(|name| is_volume_name(name)) {
+                volumes.push(Volume {
+                    path: disk.dir.join(&name).join(DATA),
+                    spec: disk.read_record(&name),
+                    name,
+                });
+            }
+        }
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(volumes)
     }
@@ -193,7 +213,7 @@ impl Volumes {
     ///
     /// Fails if the name is invalid.
     pub fn used(&self, name: &str) -> Result<Option<u64>, VolumeError> {
-        let volume_dir = self.volume_dir(name)?;
+        let volume_dir = self.find_dir(name)?;
         if volume_dir.join(image::IMAGE).exists() {
             return Ok(self.used_in_image(&volume_dir));
         }
@@ -211,7 +231,7 @@ impl Volumes {
     ///
     /// Fails if the volume is missing, or on an I/O error.
     pub fn reassign(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
-        let volume_dir = self.volume_dir(&spec.name)?;
+        let volume_dir = self.find_dir(&spec.name)?;
         if !volume_dir.is_dir() {
             return Err(VolumeError::Missing { name: spec.name.clone(), path: volume_dir });
         }
@@ -220,6 +240,36 @@ impl Volumes {
             return Ok(());
         }
         record::write(&volume_dir, spec)
+    }
+
+    /// Durably renames a volume on its disk. Its record is updated if there is space for that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume is missing or in use, or any disk has the new name.
+    pub fn rename(&self, name: &str, new_name: &str) -> Result<(), VolumeError> {
+        let disk = self.locate(name)?;
+        let (from, to) = (disk.volume_dir(name)?, disk.volume_dir(new_name)?);
+        if !from.exists() {
+            return Err(VolumeError::Missing { name: name.to_owned(), path: from });
+        }
+        let holder = disk.locate(new_name)?;
+        if holder.dir != disk.dir {
+            return Err(VolumeError::OnOtherDisk { name: new_name.to_owned(), path: holder.dir });
+        }
+        disk.close_image(name, &from)?;
+        rename_no_replace(&from, &to).map_err(VolumeError::io("rename", &from))?;
+        sync(&disk.dir)?;
+        if let Some(Err(error)) = disk.read_record(new_name).map(|spec| record::write(&to, &spec)) {
+            tracing::warn!(%error, "the record of volume {new_name} keeps its previous name");
+        }
+        Ok(())
+    }
+
+    /// Reads the record of a volume on this disk. Its actual name and disk override the recorded ones.
+    pub(crate) fn read_record(&self, name: &str) -> Option<VolumeSpec> {
+        let spec = record::read(&self.dir.join(name))?;
+        Some(VolumeSpec { name: name.to_owned(), disk: self.disk.clone(), ..spec })
     }
 
     /// Checks that an image fits the file system's total size. Directories are exempt: their size is only recorded, and

@@ -1,19 +1,19 @@
 //! A volume's metadata, stored in `volume.json` next to its data so that it can be identified without its API objects.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::error::VolumeError;
 
-const RECORD_FILE: &str = "volume.json";
+pub(crate) const RECORD_FILE: &str = "volume.json";
 
 /// The storage that backs a volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Backing {
-    /// A directory on the host's file system. Its capacity is not enforced.
+    /// A directory on the host's file system. Only a project quota enforces its capacity.
     #[default]
     Directory,
     /// A fully allocated file that holds a file system or serves as a block device.
@@ -73,6 +73,12 @@ pub struct VolumeSpec {
     /// The mount options for the file system in an image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mount_options: Vec<String>,
+    /// The `parameters.path` of the volume's disk; `None` for the data directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<PathBuf>,
+    /// Whether a project quota limits a directory to its capacity.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub enforce_size: bool,
     /// The source, if this is a snapshot. Snapshots are never written to, and a file system snapshot is a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,

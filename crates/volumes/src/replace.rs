@@ -64,14 +64,19 @@ impl Volumes {
         match step {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
             ReplaceStep::StageSnapshot(snapshot) => self.copy(staged, snapshot, &NoWriters).map(drop),
-            ReplaceStep::StageTrashed if self.volume_dir(&staged.name)?.exists() => Ok(()),
-            ReplaceStep::StageTrashed => self.undelete(&staged.name),
+            ReplaceStep::StageTrashed => {
+                if !self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists() {
+                    self.undelete(&staged.name)?;
+                }
+                // The volume may have moved to another disk since its data was replaced.
+                self.target_disk(staged).map(drop)
+            }
             ReplaceStep::Trash => self.delete(&staged.name, SystemTime::now()).map(drop),
             ReplaceStep::Purge => self.purge(&staged.name),
             ReplaceStep::Commit { operation, keep_empty } => {
                 match external {
                     Some(path) => self.exchange_contents(path, staged, operation)?,
-                    None => self.exchange(volume, staged, operation)?,
+                    None => self.target_disk(staged)?.exchange(volume, staged, operation)?,
                 }
                 if !keep_empty && external.is_none() && self.has_no_files(&staged.name) {
                     return self.purge(&staged.name);
@@ -82,7 +87,7 @@ impl Volumes {
     }
 
     fn exchange(&self, volume: &str, staged: &VolumeSpec, operation: &str) -> Result<(), VolumeError> {
-        let (live_dir, staged_dir) = (self.volume_dir(volume)?, self.volume_dir(&staged.name)?);
+        let (live_dir, staged_dir) = (self.find_dir(volume)?, self.volume_dir(&staged.name)?);
         if !is_marked(&live_dir, operation) {
             // The PVC may have been expanded since the staged volume was created.
             if self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {

@@ -44,21 +44,34 @@ impl Volumes {
     ///
     /// Fails if the name is invalid, the volume is in use, or on an I/O error.
     pub fn delete(&self, name: &str, now: SystemTime) -> Result<bool, VolumeError> {
-        let directory = self.volume_dir(name)?;
-        self.close_image(name, &directory)?;
-        let trash = self.ensure_trash()?;
+        self.delete_as(name, name, now)
+    }
+
+    /// Like [`Volumes::delete`], but the entry in the trash is named `trash_name`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a name is invalid, the volume is in use, or on an I/O error.
+    pub fn delete_as(&self, name: &str, trash_name: &str, now: SystemTime) -> Result<bool, VolumeError> {
+        if !is_volume_name(trash_name) {
+            return Err(VolumeError::Name { name: trash_name.to_owned() });
+        }
+        let disk = self.locate(name)?;
+        let directory = disk.volume_dir(name)?;
+        disk.close_image(name, &directory)?;
+        let trash = disk.ensure_trash()?;
         let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let mut target = trash.join(format!("{name}@{seconds}"));
+        let mut target = trash.join(format!("{trash_name}@{seconds}"));
         for attempt in 1.. {
             match rename_no_replace(&directory, &target) {
                 Ok(()) => break,
                 Err(Errno::NOENT) => return Ok(false),
-                Err(Errno::EXIST) => target = trash.join(format!("{name}@{seconds}.{attempt}")),
+                Err(Errno::EXIST) => target = trash.join(format!("{trash_name}@{seconds}.{attempt}")),
                 Err(errno) => return Err(VolumeError::io("move to the trash", &directory)(errno)),
             }
         }
         sync(&trash)?;
-        sync(&self.dir)?;
+        sync(&disk.dir)?;
         Ok(true)
     }
 
@@ -68,11 +81,20 @@ impl Volumes {
     ///
     /// Fails if the trash cannot be read.
     pub fn trash(&self) -> Result<Vec<TrashedVolume>, VolumeError> {
+        let mut all = Vec::new();
+        for disk in self.available_disks() {
+            all.extend(disk.trash_of_disk()?);
+        }
+        all.sort_by(|a, b| (&a.name, a.deleted_at, &a.dir).cmp(&(&b.name, b.deleted_at, &b.dir)));
+        Ok(all)
+    }
+
+    fn trash_of_disk(&self) -> Result<Vec<TrashedVolume>, VolumeError> {
         let trash = self.trash_dir();
         if !trash.exists() {
             return Ok(Vec::new());
         }
-        let mut all: Vec<TrashedVolume> = entries(&trash)?
+        let all = entries(&trash)?
             .into_iter()
             .filter_map(|entry| {
                 let (name, deleted_at) = parse(&entry)?;
@@ -85,7 +107,6 @@ impl Volumes {
                 })
             })
             .collect();
-        all.sort_by(|a, b| (&a.name, a.deleted_at, &a.dir).cmp(&(&b.name, b.deleted_at, &b.dir)));
         Ok(all)
     }
 
@@ -96,19 +117,28 @@ impl Volumes {
     ///
     /// Fails if the volume is not in the trash, another volume has its name, or on an I/O error.
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
-        let directory = self.volume_dir(name)?;
-        let _lock = self.lock_trash()?;
+        let existing = self.find_dir(name)?;
+        let _locks = self.available_disks().iter().map(Self::lock_trash).collect::<Result<Vec<_>, _>>()?;
         let last = self.trash()?.into_iter().rfind(|trashed| trashed.name == name);
         let Some(trashed) = last else {
             return Err(VolumeError::NotInTrash { name: name.to_owned() });
         };
-        match rename_no_replace(&trashed.dir, &directory) {
+        if existing.exists() {
+            return Err(VolumeError::NameTaken { name: name.to_owned() });
+        }
+        let disk = self.disk_of(&trashed)?;
+        match rename_no_replace(&trashed.dir, &disk.volume_dir(name)?) {
             Ok(()) => {}
             Err(Errno::EXIST) => return Err(VolumeError::NameTaken { name: name.to_owned() }),
             Err(errno) => return Err(VolumeError::io("restore", &trashed.dir)(errno)),
         }
-        sync(&self.dir)?;
-        sync(&self.trash_dir())
+        sync(&disk.dir)?;
+        sync(&disk.trash_dir())
+    }
+
+    fn disk_of(&self, trashed: &TrashedVolume) -> Result<Volumes, VolumeError> {
+        let disk = self.available_disks().into_iter().find(|disk| trashed.dir.starts_with(disk.trash_dir()));
+        disk.ok_or_else(|| VolumeError::NotInTrash { name: trashed.name.clone() })
     }
 
     /// Permanently removes the entries that are at least `retention` old, and returns their names. Entries that cannot
@@ -118,6 +148,15 @@ impl Volumes {
     ///
     /// Fails if the trash cannot be read.
     pub fn empty_trash(&self, now: SystemTime, retention: Duration) -> Result<Vec<String>, VolumeError> {
+        let mut removed = Vec::new();
+        for disk in self.available_disks() {
+            removed.extend(disk.empty_trash_of_disk(now, retention)?);
+        }
+        removed.sort();
+        Ok(removed)
+    }
+
+    fn empty_trash_of_disk(&self, now: SystemTime, retention: Duration) -> Result<Vec<String>, VolumeError> {
         let trash = self.trash_dir();
         let Some(directory) = self.lock_trash()? else { return Ok(Vec::new()) };
         let mut removed = Vec::new();
@@ -130,7 +169,6 @@ impl Volumes {
                 }
             }
         }
-        removed.sort();
         Ok(removed)
     }
 
@@ -141,7 +179,7 @@ impl Volumes {
     /// Fails if the entry no longer exists, or on an I/O error.
     pub fn remove_trashed(&self, trashed: &TrashedVolume) -> Result<(), VolumeError> {
         let missing = || VolumeError::NotInTrash { name: trashed.name.clone() };
-        let directory = self.lock_trash()?.ok_or_else(missing)?;
+        let directory = self.disk_of(trashed)?.lock_trash()?.ok_or_else(missing)?;
         // Another process may have restored it in the meantime.
         if !self.trash()?.contains(trashed) {
             return Err(missing());
@@ -174,7 +212,7 @@ impl Volumes {
 }
 
 /// Renames without replacing an existing target.
-fn rename_no_replace(from: &Path, to: &Path) -> Result<(), Errno> {
+pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), Errno> {
     renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
 }
 

@@ -87,10 +87,10 @@ impl FsStats {
 }
 
 impl Volumes {
-    /// Returns the statistics of a volume's file system, which for directory volumes is the host's. Returns `None` if
-    /// the volume is missing or its image is not mounted.
+    /// Returns the statistics of a volume's file system, which for a directory is the disk's or its quota's. Returns
+    /// `None` if the volume is missing or its image is not mounted.
     pub fn stats(&self, name: &str) -> Option<FsStats> {
-        let dir = self.volume_dir(name).ok()?;
+        let dir = self.find_dir(name).ok()?;
         let data_path = match record::read(&dir)?.backing {
             Backing::Directory => dir.join(DATA),
             Backing::Image => dir.join(MOUNT),

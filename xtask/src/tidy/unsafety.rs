@@ -16,6 +16,7 @@ const MODULES: &[&str] = &[
     "crates/stead/src/nss.rs",
     "crates/stead/src/up/memory.rs",
     "crates/volumes/src/loop_device/sys.rs",
+    "crates/volumes/src/quota/sys.rs",
     "crates/volumes/src/xfs.rs",
 ];
 

@@ -1,5 +1,6 @@
 //! `stead backup restore`: creates the data directory of a new cluster's first machine from a backup.
 
+mod disks;
 mod report;
 mod repository;
 mod state;
@@ -18,7 +19,7 @@ use jiff::Timestamp;
 use planner::backup::recovery::{NodeChoice, Recovery};
 use planner::overlay::POD_CIDR;
 use serde_json::Value;
-use volumes::{Backing, VolumeSpec, Volumes};
+use volumes::{Backing, VolumeSpec};
 
 use self::report::Report;
 use self::repository::Source;
@@ -167,13 +168,10 @@ fn restore_files(
     if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
         contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
     }
-    restore_volumes(
-        instance,
-        contents,
-        specs.iter().filter(|spec| recovered.local_volumes.contains(&spec.name)),
-    )?;
     save_identity(instance, &recovered.objects, &node)?;
     let [applied, mut omitted] = restore_settings(instance, contents)?;
+    let local = specs.iter().filter(|spec| recovered.local_volumes.contains(&spec.name));
+    disks::restore_volumes(instance, contents, local, &mut recovered.objects)?;
     omitted.append(&mut recovered.floating_addresses);
     omitted.sort();
     omitted.dedup();
@@ -260,23 +258,4 @@ fn data_path(instance: &Instance, spec: &VolumeSpec) -> String {
         Backing::Image => "mount/data",
     };
     instance.dir.join("volumes").join(&spec.name).join(data).display().to_string()
-}
-
-/// Creates volumes and restores their contents.
-fn restore_volumes<'s>(
-    instance: &Instance,
-    contents: &Contents,
-    specs: impl Iterator<Item = &'s VolumeSpec>,
-) -> Result<()> {
-    let volumes = Volumes::open(&instance.dir.join("volumes"))?;
-    for spec in specs {
-        super::print_progress("restoring", spec);
-        let from =
-            Path::new(VOLUMES_PATH).join(&spec.name).join(if spec.is_device() { "image" } else { "data" });
-        contents.restore(&from, &volumes.provision(spec)?)?;
-        // Unmounting would not report write errors.
-        volumes.sync(&spec.name)?;
-    }
-    // This process leaves no mounts behind.
-    Ok(volumes.close_all()?)
 }

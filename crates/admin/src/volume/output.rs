@@ -1,6 +1,7 @@
 //! Formats volumes for output.
 
 use std::fmt::Write;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
@@ -33,6 +34,8 @@ pub(super) enum State {
     OnDisk,
     /// The PV exists, but its data does not.
     Missing,
+    /// The PV exists, and its disk is not available.
+    Unmounted,
     /// The PV's phase, and the other node that stores the data.
     OnOtherNode(String, String),
     /// Snapshot data, with the name of its VolumeSnapshot if there is one.
@@ -50,6 +53,8 @@ pub(super) struct Row {
     used: Option<u64>,
     /// `directory`, `ext4`, `xfs` or `block`.
     backing: &'static str,
+    /// The `--volume-path` of its disk.
+    disk: Option<PathBuf>,
     state: State,
 }
 
@@ -68,6 +73,7 @@ impl Row {
             size: spec.map(|spec| spec.capacity_bytes),
             used,
             backing: spec.map_or("-", backing),
+            disk: spec.and_then(|spec| spec.disk.clone()),
             state,
         }
     }
@@ -116,8 +122,13 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -
         // The data of a volume goes to the trash before its object is deleted.
         let is_local =
             |name: &str| on_disk.iter().any(|v| v.name == name) || trash.iter().any(|t| t.name == name);
+        let disks = volumes.available_disks();
         for name in inventory::provisioned_volumes(world).filter(|name| !is_local(name)) {
             let mut row = Row::new(name, None, None, State::Missing);
+            row.disk = world.volumes.get("", name).and_then(|volume| VolumeSpec::from_volume(volume).disk);
+            if !disks.iter().any(|disk| disk.disk() == row.disk.as_deref()) {
+                row.state = State::Unmounted;
+            }
             if let Some(VolumeUse { phase, claim, stateful_set, pods }) = inventory::volume_use(world, name) {
                 (row.claim, row.stateful_set, row.pods) = (claim, stateful_set, pods);
                 if let Some(owner_node) =
@@ -160,6 +171,7 @@ fn to_json(row: &Row) -> Value {
     json!({
         "name": row.name, "claim": row.claim, "set": row.stateful_set, "pods": row.pods, "size": row.size,
         "used": row.used, "backing": row.backing, "state": state_name(&row.state), "deleted": deleted,
+        "disk": row.disk,
     })
 }
 
@@ -170,6 +182,7 @@ fn state_name(state: &State) -> &str {
         State::Orphaned => "Found",
         State::OnDisk => "OnDisk",
         State::Missing => "Missing",
+        State::Unmounted => "Unmounted",
         State::Snapshot(_) => "Snapshot",
     }
 }
@@ -191,7 +204,10 @@ fn table(rows: &[Row], now: SystemTime) -> String {
             or_dash(&row.pods.join(",")),
             bytes(row.size),
             bytes(row.used),
-            row.backing.to_owned(),
+            match &row.disk {
+                Some(disk) => format!("{} ({})", row.backing, disk.display()),
+                None => row.backing.to_owned(),
+            },
             state,
         ]
     });
@@ -224,6 +240,9 @@ fn advice(rows: &[Row]) -> String {
             State::Missing => format!(
                 "{name} has a PersistentVolume, but no data on this disk: restore its folder from a backup\n"
             ),
+            State::Unmounted => {
+                format!("{name} is on a disk that is not mounted: its pods wait until it is\n")
+            }
             State::Snapshot(None) => {
                 format!("{name} has no VolumeSnapshot: `stead volume adopt {name}` creates one\n")
             }
@@ -258,6 +277,7 @@ mod tests {
             claim: Some("default/data-db-0".to_owned()),
             stateful_set: Some("db".to_owned()),
             pods: vec!["db-0".to_owned()],
+            disk: None,
             size: Some(10 << 30),
             used: Some(1_500_000),
             backing: "ext4",

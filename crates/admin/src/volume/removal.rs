@@ -123,7 +123,8 @@ fn find(
     if let Some(owner_node) = owner_node.filter(|owner_node| *owner_node != local_node) {
         bail!("volume {name} is on the disk of node {owner_node}: run this there");
     }
-    if objects.is_some_and(|objects| objects.world.volumes.get("", name).is_some()) {
+    if let Some(volume) = objects.and_then(|objects| objects.world.volumes.get("", name)) {
+        volumes.on_disk(volumes::VolumeSpec::from_volume(volume).disk.as_deref())?;
         bail!("volume {name} has no data on this disk; `stead delete pv {name}` deletes its object");
     }
     bail!("there is no volume {name}: `stead volume ls` lists all volumes")

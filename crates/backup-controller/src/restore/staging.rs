@@ -9,12 +9,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt};
 use planner::backup::Progress;
 use planner::objects::{name, uid};
 use planner::restore::{RestoredVolume, placement};
-use planner::volume_binder::matching::capacity;
-use planner::volume_binder::parameters::Backing;
-use planner::volume_binder::provisioner;
 use serde_json::json;
 use tunnel::service::{receive, send};
-use volumes::{FsType, REPLACE_SERVICE, ReplaceRequest, ReplaceStep, VolumeSpec};
+use volumes::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep, VolumeSpec};
 
 use super::source::{Data, Source};
 use super::{Fatal, Job};
@@ -43,20 +40,7 @@ impl Job {
             recorded if recorded.starts_with(&prefix) => recorded.to_owned(),
             _ => bail!(Fatal(format!("pvc/{} has been recreated with another volume", restored.claim))),
         };
-        let spec = volume.spec.clone().unwrap_or_default();
-        let is_image = provisioner::backing(volume) == Backing::Image;
-        let staged = VolumeSpec {
-            name: staged_name,
-            capacity_bytes: u64::try_from(capacity(volume).value()).unwrap_or(0),
-            namespace: self.namespace.clone(),
-            claim: restored.claim.clone(),
-            storage_class: spec.storage_class_name.unwrap_or_default(),
-            access_modes: spec.access_modes.unwrap_or_default(),
-            backing: if is_image { volumes::Backing::Image } else { volumes::Backing::Directory },
-            fs_type: spec.local.filter(|_| is_image).and_then(|local| FsType::from_name(&local.fs_type?)),
-            mount_options: spec.mount_options.unwrap_or_default(),
-            snapshot: None,
-        };
+        let staged = VolumeSpec { name: staged_name, ..VolumeSpec::from_volume(volume) };
         Ok(Target { node: node.to_owned(), volume: name(&volume.metadata).to_owned(), staged })
     }
 

@@ -10,11 +10,13 @@ use crate::nodes::{DATA_DIR, SERVER};
 use crate::objects::{annotation, name};
 use crate::overlay::{ENDPOINT, Ipv4Cidr, POD_CIDR, PUBLIC_KEY, TRANSPORT, internal_ip, pod_cidr_of};
 use crate::state_restore::UNCONFIRMED;
+use crate::volume_binder::capacity::STORAGE;
 use crate::volume_binder::provisioner::HOSTNAME_LABEL;
 use crate::world::World;
 
 /// The `stead.dev/` annotations that a node reports itself. The others define the control plane's membership.
-const SELF_REPORTED: &[&str] = &[DATA_DIR, ENDPOINT, IMPORTED_IMAGES, POD_CIDR, PUBLIC_KEY, TRANSPORT];
+const SELF_REPORTED: &[&str] =
+    &[DATA_DIR, ENDPOINT, IMPORTED_IMAGES, POD_CIDR, PUBLIC_KEY, STORAGE, TRANSPORT];
 
 pub(super) fn lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
     let affects_others = new_range(write).is_some()

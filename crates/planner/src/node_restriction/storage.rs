@@ -14,8 +14,11 @@ use crate::scheduler::{SELECTED_NODE, node_of_volume};
 use crate::snapshot::{self, CONTENT_BOUND, work};
 use crate::volume_binder::adoption::ADOPTED;
 use crate::volume_binder::matching::{class_name, requested_storage, volume_name, volume_of};
+use crate::volume_binder::parameters::Parameters;
 use crate::volume_binder::protection::VOLUME_FINALIZER;
-use crate::volume_binder::provisioner::{self, BACKING, HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
+use crate::volume_binder::provisioner::{
+    self, BACKING, DISK, ENFORCE_SIZE, HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER,
+};
 use crate::volume_binder::source::{self, Source};
 use crate::world::World;
 
@@ -25,6 +28,8 @@ const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
 const PROVISIONED_FIELDS: &[FieldPath<'static>] = &[
     &["metadata", "annotations", PROVISIONED_BY],
     &["metadata", "annotations", BACKING],
+    &["metadata", "annotations", DISK],
+    &["metadata", "annotations", ENFORCE_SIZE],
     &["metadata", "annotations", ADOPTED],
     &["metadata", "finalizers"],
     &["spec", "accessModes"],
@@ -122,6 +127,12 @@ fn admit_new_volume(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> 
         world.nodes.get("", node).is_some_and(|node| provisioner::is_assigned_to(world, claim, node));
     require(is_assigned, format!("is not assigned to provision {pvc}"))?;
     let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
+    let parameters = class.and_then(|class| Parameters::from_class(class).ok()).unwrap_or_default();
+    require(
+        new.annotation(DISK) == parameters.path.as_deref()
+            && new.annotation(ENFORCE_SIZE) == parameters.enforce_size.then_some("true"),
+        format!("must use the path and enforceSize of the StorageClass of {pvc}"),
+    )?;
     let matches = spec["storageClassName"].as_str() == class_name(claim)
         && spec[RECLAIM_POLICY]
             == class.and_then(|class| class.reclaim_policy.as_deref()).unwrap_or("Delete")

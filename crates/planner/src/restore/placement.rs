@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 use crate::objects::{annotation, name, namespace};
 use crate::scheduler::{SELECTED_NODE, matches_node_affinity, node_of_claim, untolerated};
 use crate::stateful_set::{claim_names, ordinal_of_claim};
+use crate::volume_binder::new_volume::NewVolume;
 use crate::volume_binder::provisioner::{is_on_node, node_of};
 use crate::volume_binder::volume_of;
 use crate::{World, nodes, snapshot};
@@ -33,10 +34,12 @@ pub fn select_node<'w>(
     }
     let pod =
         Pod { spec: replica.and_then(|(set, _)| set.spec.as_ref()?.template.spec.clone()), ..Pod::default() };
+    let volume = NewVolume::for_claim(world, claim);
     let rank = |node: &Node| {
         let here = Some(name(&node.metadata));
         let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
         (
+            volume.as_ref().is_some_and(|volume| volume.check(node, 0).is_err()),
             !matches_node_affinity(&pod, node),
             is_cordoned || untolerated(&pod, node, &["NoSchedule", "NoExecute"]).is_some(),
             here != original,

@@ -9,8 +9,8 @@ use super::inter_pod_affinity::InterPodAffinity;
 use super::pod_index::PodIndex;
 use super::resources::{NodeInfo, ResourceAmounts, requests};
 use super::spread::TopologySpread;
-use super::volumes::PodClaims;
-use super::{nominated_node, priority, score};
+use super::volumes::{PodClaims, pod_claims};
+use super::{disks, nominated_node, priority, score};
 use crate::objects::{is_terminating, name, uid};
 use crate::pods::{is_terminal, node_name};
 use crate::world::World;
@@ -100,6 +100,9 @@ impl<'w> Cluster<'w> {
     /// Accounts for the pod on a node for the rest of the plan.
     pub(super) fn assume(&mut self, pod: &'w Pod, index: usize) {
         self.nodes[index].add(pod);
+        if let Ok(claims) = pod_claims(self.world, pod) {
+            disks::assume(self.world, &claims, &mut self.nodes[index]);
+        }
         self.pod_index.add(pod, name(&self.nodes[index].node.metadata));
         self.placed.push((index, pod));
         self.clear_nomination(pod);
@@ -140,7 +143,8 @@ impl<'w> Cluster<'w> {
             (None, several) => {
                 let infos: Vec<&NodeInfo<'w>> = several.iter().map(|index| &self.nodes[*index]).collect();
                 let indexes = [self.world.pods.aggregate().pod_index(), &self.pod_index];
-                Ok(several[score::best_node(self.world, &indexes, pod, &infos)])
+                let space = infos.iter().map(|info| disks::score(self.world, claims, info)).collect();
+                Ok(several[score::best_node(self.world, &indexes, pod, &infos, space)])
             }
         }
     }

@@ -7,10 +7,11 @@ use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, 
 
 use super::cluster::{Cluster, FailuresByNode, PreFilterState};
 use super::resources::{NodeInfo, Shortage};
-use super::{affinity, volumes};
+use super::{affinity, disks, volumes};
 use crate::nodes::is_ready;
 use crate::objects::name;
 use crate::pods::{is_terminal, node_name};
+use crate::volume_binder::capacity::Unfit;
 use crate::volume_binder::matching::volume_of;
 use crate::world::World;
 
@@ -30,6 +31,12 @@ pub enum FilterFailure<'w> {
     InsufficientResource(Shortage),
     /// The node does not match the node affinity of the PVC's volume.
     VolumeNodeConflict(&'w PersistentVolumeClaim),
+    /// The node lacks the disk or the space to provision the PVC.
+    DiskUnfit(&'w PersistentVolumeClaim, Unfit),
+    /// The PVC's data source is on this other node.
+    SourceOnOtherNode(&'w PersistentVolumeClaim, &'w str),
+    /// The node of the PVC's data source is not known yet, for this reason.
+    SourceNotReady(&'w PersistentVolumeClaim, String),
     /// Another pod uses this `ReadWriteOncePod` PVC.
     ClaimInUse(&'w PersistentVolumeClaim, &'w Pod),
     /// No volume on the node matches the PVC.
@@ -73,6 +80,9 @@ impl fmt::Display for FilterFailure<'_> {
             }
             Self::HostPort(_) => "node(s) didn't have free ports for the requested pod ports",
             Self::InsufficientResource(shortage) => return shortage.fmt(f),
+            Self::DiskUnfit(_, unfit) => &unfit.summary(),
+            Self::SourceOnOtherNode(..) => "node(s) did not have the PVC's data source",
+            Self::SourceNotReady(_, reason) => &format!("node(s) could not populate a PVC ({reason})"),
             Self::ClaimInUse(..) => {
                 "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode"
             }
@@ -120,6 +130,10 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
     let volumes = volumes::filter(world, claims, node);
     if !volumes.is_empty() {
         return volumes;
+    }
+    let disks = disks::filter(world, claims, info);
+    if !disks.is_empty() {
+        return disks;
     }
     spread.filter(node).or_else(|| pod_affinity.filter(node)).into_iter().collect()
 }

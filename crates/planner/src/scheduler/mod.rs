@@ -6,6 +6,7 @@
 mod admission;
 mod affinity;
 mod cluster;
+mod disks;
 mod filter_failures;
 mod inter_pod_affinity;
 mod placements;
@@ -95,8 +96,10 @@ impl Planner for Scheduler {
                     || is_deleted
                     || current.is_some_and(|current| affects_pending_pods(world, pod, current))
             }
-            // Pod affinity terms can select namespaces by label.
-            Object::Namespace(_) => world.pods.aggregate().pending(&world.pods).next().is_some(),
+            // Pod affinity terms can select namespaces by label, and a snapshot determines the node of its copies.
+            Object::Namespace(_) | Object::VolumeSnapshot(_) | Object::VolumeSnapshotContent(_) => {
+                world.pods.aggregate().pending(&world.pods).next().is_some()
+            }
             Object::Node(_)
             | Object::PersistentVolume(_)
             | Object::PersistentVolumeClaim(_)

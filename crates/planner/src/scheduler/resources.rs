@@ -8,6 +8,7 @@ use apimachinery::resource_list::{add, merge_max, pod_total};
 use k8s_openapi::api::core::v1::{Container, ContainerPort, Node, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
+use super::disks::PromisedBytes;
 use crate::pods::{RESIZE_PENDING, condition, container_statuses, is_sidecar, long_running_containers, spec};
 
 /// Amounts by resource name: millicores for `cpu`, bytes or units for all else.
@@ -54,6 +55,8 @@ pub(super) struct NodeInfo<'w> {
     pub(super) host_ports: BTreeSet<HostPort>,
     /// The sum of the pods' default requests for scoring ([`default_requests`]).
     pub(super) default_requests: [i64; 2],
+    /// The volumes that the pods of the current plan need on the node.
+    pub(super) promised_bytes: PromisedBytes,
 }
 
 impl<'w> NodeInfo<'w> {
@@ -72,6 +75,7 @@ impl<'w> NodeInfo<'w> {
             allocatable,
             host_ports: BTreeSet::new(),
             default_requests: [0; 2],
+            promised_bytes: PromisedBytes::default(),
         }
     }
 

@@ -15,7 +15,14 @@ use crate::world::World;
 const MAX_SCORE: i64 = 100;
 
 /// Returns the index of the highest-scoring node. The existing pods are the sum of the indexes in `indexes`.
-pub(super) fn best_node(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: &[&NodeInfo<'_>]) -> usize {
+/// `space` has the nodes' scores for the pod's new volumes.
+pub(super) fn best_node(
+    world: &World,
+    indexes: &[&PodIndex],
+    pod: &Pod,
+    nodes: &[&NodeInfo<'_>],
+    space: Vec<i64>,
+) -> usize {
     let node_objects: Vec<&Node> = nodes.iter().map(|info| info.node).collect();
     let (pod_requests, defaults) = (requests(pod), default_requests(pod));
     let plugins = [
@@ -30,6 +37,8 @@ pub(super) fn best_node(world: &World, indexes: &[&PodIndex], pod: &Pod, nodes: 
         (2, normalize_spread(spread::raw_scores(world, indexes, pod, &node_objects))),
         (2, normalize_min_max(&inter_pod_affinity::scores(world, indexes, pod, &node_objects))),
         (1, nodes.iter().map(|info| balanced_allocation(&pod_requests, info)).collect()),
+        // Not upstream. It outweighs spreading when a volume could hold only a small part of its request.
+        (5, space),
     ];
     let total = |index: usize| -> i64 {
         plugins.iter().map(|(weight, scores)| weight * scores.get(index).copied().unwrap_or(0)).sum()

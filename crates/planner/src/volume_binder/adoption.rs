@@ -38,6 +38,10 @@ pub struct OrphanedVolume {
     pub fs_type: Option<String>,
     /// The mount options of the file system.
     pub mount_options: Vec<String>,
+    /// The path of the volume's disk; `None` for the data directory.
+    pub disk: Option<String>,
+    /// Whether a project quota limits the directory.
+    pub enforce_size: bool,
 }
 
 impl OrphanedVolume {
@@ -74,6 +78,7 @@ impl OrphanedVolume {
         });
         let options = Some(self.mount_options.clone());
         provisioner::set_image_backing(&mut volume, self.is_image, self.fs_type.clone(), options);
+        provisioner::set_disk(&mut volume, self.disk.clone(), self.enforce_size);
         let annotations = volume.metadata.annotations.get_or_insert_default();
         annotations.insert(ADOPTED.to_owned(), "true".to_owned());
         volume

@@ -1,5 +1,7 @@
 //! Reconciles one PVC: binds it to a PV or reports why it cannot be bound (`syncClaim`).
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{
     PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimCondition, PersistentVolumeClaimStatus,
 };
@@ -8,6 +10,7 @@ use serde_json::{Value, json};
 use super::matching::{
     Mismatch, best_volume, class_name, is_reserved_for, mismatch, named_volume, reserved_volume, volume_name,
 };
+use super::new_volume::NewVolume;
 use super::source::{self, SourceError};
 use super::{BIND_COMPLETED, BOUND_BY_CONTROLLER, parameters, provisioner, reasons};
 use crate::cause::WaitCause;
@@ -82,10 +85,37 @@ fn do_plan_unbound(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan
     let delayed = waits_for_consumer(world, claim) && selected.is_none();
     let node = selected.and_then(|node| world.nodes.get("", node)).map(|node| &**node);
     let matched = if delayed { reserved_volume(world, claim) } else { best_volume(world, claim, node) };
+    if matched.is_none() && do_plan_node(world, claim, plan) {
+        return;
+    }
     match matched {
         Some(volume) => bind(volume, claim, plan),
         None => report_unbound(claim, unbound_reason(world, claim, delayed), plan),
     }
+}
+
+/// Selects the node that provisions a PVC with immediate binding. Returns false if there is nothing to select.
+fn do_plan_node(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) -> bool {
+    let volume = NewVolume::for_claim(world, claim).filter(|volume| volume.needs_selection(world));
+    let Some(volume) = volume else { return false };
+    match volume.select_node(world) {
+        Some(node) if annotation(&claim.metadata, SELECTED_NODE) == Some(node) => return false,
+        Some(node) => {
+            plan.actions
+                .push(guarded_patch(claim, json!({"metadata": {"annotations": {SELECTED_NODE: node}}})));
+        }
+        None => {
+            let causes: BTreeSet<String> =
+                volume.obstacles(world).map(|(_, unfit)| unfit.summary()).collect();
+            let message = match causes.is_empty() {
+                true => "no node matches the allowedTopologies of the StorageClass".to_owned(),
+                false => format!("no node can store it: {}", Vec::from_iter(causes).join(", ")),
+            };
+            let failure = BindFailure::warning(reasons::NO_SUITABLE_DISK, "ProvisioningFailed", message);
+            report_unbound(claim, failure, plan);
+        }
+    }
+    true
 }
 
 /// Binds an unclaimed PV that the PVC names, if it satisfies the PVC (`checkVolumeSatisfyClaim`).

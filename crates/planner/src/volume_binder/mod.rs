@@ -5,10 +5,12 @@
 //! [`provisioner`], not here.
 
 pub mod adoption;
+pub mod capacity;
 mod claim;
 pub mod expansion;
 pub mod inventory;
 pub mod matching;
+pub mod new_volume;
 pub mod parameters;
 pub mod protection;
 pub mod provisioner;
@@ -42,6 +44,8 @@ pub mod reasons {
     pub const STORAGE_CLASS_MISSING: &str = "StorageClassMissing";
     /// The volume is being provisioned.
     pub const PROVISIONING: &str = "Provisioning";
+    /// No node has the disk or the space for a PVC with immediate binding.
+    pub const NO_SUITABLE_DISK: &str = "NoSuitableDisk";
     /// The PVC's data source is not ready.
     pub const SOURCE_NOT_READY: &str = "DataSourceNotReady";
     /// The volume cannot be provisioned as requested.
@@ -99,7 +103,7 @@ impl Planner for VolumeBinder {
                 }
                 keys
             }
-            Object::StorageClass(_) => unbound_claims(world).collect(),
+            Object::StorageClass(_) | Object::Node(_) => unbound_claims(world).collect(),
             Object::VolumeSnapshot(snapshot) => {
                 let in_same_namespace = |claim: &&Key| claim.namespace == namespace(&snapshot.metadata);
                 unbound_claims(world).filter(|claim| in_same_namespace(&claim)).collect()
@@ -118,9 +122,12 @@ impl Planner for VolumeBinder {
         }
     }
 
-    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::PersistentVolume(volume) = object else { return None };
         let phase = volume_phase(volume)?;
+        if let Some(error) = provisioner::disk_error(world, volume) {
+            return Some(format!("is {phase}, and cannot be mounted or reclaimed: {error}"));
+        }
         Some(match (phase, describe_claim_ref(volume)) {
             ("Bound", Some(claim)) => format!("is bound to {claim}"),
             ("Released", Some(claim)) => {

@@ -15,8 +15,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use super::adoption::ADOPTED;
 use super::expansion::{self, ExpansionStep, is_expanding};
 use super::matching::{best_volume, class_name, is_bound, requested_storage, volume_name, volume_of};
+use super::new_volume::NewVolume;
 use super::parameters::{Backing, Parameters, unsupported_reason};
-use super::{protection, source};
+use super::{capacity, protection, source};
 use crate::objects::{annotation, is_terminating, label, name, uid};
 use crate::phases::volume_phase;
 use crate::plan::ObjectRef;
@@ -31,6 +32,10 @@ pub const PROVISIONER: &str = "stead.dev/local";
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// The annotation with a volume's backing type. Directory volumes do not have it.
 pub const BACKING: &str = "stead.dev/backing";
+/// The annotation with the `parameters.path` of a volume's disk. Volumes in the data directory do not have it.
+pub const DISK: &str = "stead.dev/disk";
+/// The annotation, `"true"`, of a directory volume that has a project quota.
+pub const ENFORCE_SIZE: &str = "stead.dev/enforce-size";
 /// The node label that a PV's node affinity selects.
 pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
@@ -51,8 +56,8 @@ pub enum VolumeAction {
     DeleteVolume {
         /// The volume, with its uid.
         volume: ObjectRef,
-        /// The volume's directory.
-        path: String,
+        /// The volume's disk, which must be mounted; `None` for the data directory.
+        disk: Option<String>,
     },
     /// Perform the next step of a PVC expansion.
     Expand(ExpansionStep),
@@ -72,8 +77,9 @@ pub fn plan(world: &World, node_name: &str, volumes_dir: &str) -> Vec<VolumeActi
     });
     let delete =
         world.volumes.iter().filter(|volume| may_be_deleted(world, volume, node)).filter_map(|volume| {
-            let path = volume.spec.as_ref()?.local.as_ref()?.path.clone();
-            Some(VolumeAction::DeleteVolume { volume: object_ref(&**volume), path })
+            volume.spec.as_ref()?.local.as_ref()?;
+            let disk = disk(volume).map(str::to_owned);
+            Some(VolumeAction::DeleteVolume { volume: object_ref(&**volume), disk })
         });
     let expands_on_node = |claim: &&PersistentVolumeClaim| {
         is_expanding(claim) && volume_of(world, claim).is_some_and(|volume| is_on_node(volume, node))
@@ -113,13 +119,22 @@ pub(crate) fn is_assigned_to(world: &World, claim: &PersistentVolumeClaim, node:
     match annotation(&claim.metadata, SELECTED_NODE) {
         Some(selected) => selected == name(&node.metadata),
         None if !delayed && resolved.is_some() => resolved.is_some_and(|resolved| resolved.is_on_node(node)),
-        None => !delayed && first_node(world, class).is_some_and(|first| first == name(&node.metadata)),
+        None if NewVolume::for_claim(world, claim).is_some_and(|volume| volume.needs_selection(world)) => {
+            false
+        }
+        // All nodes compute the same result.
+        None => {
+            !delayed
+                && allowed_nodes(world, class)
+                    .next()
+                    .is_some_and(|first| first.metadata.name == node.metadata.name)
+        }
     }
 }
 
-/// Returns the node that provisions PVCs without a selected node. All nodes compute the same result.
-fn first_node<'w>(world: &'w World, class: &StorageClass) -> Option<&'w str> {
-    let allowed = |node: &Node| {
+/// Returns the nodes that match the class's `allowedTopologies`, ordered by name.
+pub(super) fn allowed_nodes<'w>(world: &'w World, class: &'w StorageClass) -> impl Iterator<Item = &'w Node> {
+    let allowed = |node: &&Node| {
         let terms = class.allowed_topologies.as_deref().unwrap_or_default();
         terms.is_empty()
             || terms.iter().any(|term| {
@@ -129,10 +144,11 @@ fn first_node<'w>(world: &'w World, class: &StorageClass) -> Option<&'w str> {
                 })
             })
     };
-    world.nodes.iter().find(|node| allowed(node)).map(|node| name(&node.metadata))
+    world.nodes.iter().map(|node| &**node).filter(allowed)
 }
 
-fn new_volume(
+/// Builds the PV that a node provisions for a PVC. Its path is provisional.
+pub fn new_volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
     node: &Node,
@@ -159,12 +175,39 @@ fn new_volume(
         storage_class: class.metadata.name.clone(),
     });
     // A StorageClass with invalid parameters was rejected earlier.
-    let Parameters { backing, fs_type } = Parameters::from_class(class).unwrap_or_default();
+    let Parameters { backing, fs_type, path, enforce_size, .. } =
+        Parameters::from_class(class).unwrap_or_default();
     let is_device = spec.volume_mode.as_deref() == Some("Block");
     let is_image = backing == Backing::Image;
     let fs_type = Some(fs_type).filter(|_| is_image && !is_device);
     set_image_backing(&mut volume, is_image, fs_type, class.mount_options.clone());
+    set_disk(&mut volume, path, enforce_size);
     volume
+}
+
+/// Records the disk and the quota of a new PV.
+pub(super) fn set_disk(volume: &mut PersistentVolume, disk: Option<String>, enforce_size: bool) {
+    let annotations = volume.metadata.annotations.get_or_insert_default();
+    annotations.extend(disk.map(|disk| (DISK.to_owned(), disk)));
+    annotations.extend(enforce_size.then(|| (ENFORCE_SIZE.to_owned(), "true".to_owned())));
+}
+
+/// Returns the path of the volume's disk, or `None` for the data directory.
+pub fn disk(volume: &PersistentVolume) -> Option<&str> {
+    annotation(&volume.metadata, DISK)
+}
+
+/// Returns whether a project quota limits the directory volume.
+pub fn enforces_size(volume: &PersistentVolume) -> bool {
+    annotation(&volume.metadata, ENFORCE_SIZE) == Some("true")
+}
+
+/// Returns a message with the fix if the volume's node reports that its disk is unavailable.
+pub fn disk_error(world: &World, volume: &PersistentVolume) -> Option<String> {
+    let disk = disk(volume)?;
+    let node = world.nodes.iter().find(|node| is_on_node(volume, node))?;
+    let error = capacity::disk_report(node, Some(disk))?.error?;
+    Some(format!("node/{} reports that {error}", name(&node.metadata)))
 }
 
 /// Marks a PV as backed by an image file, with a file system or as a block device. Does nothing for a directory volume.
@@ -210,12 +253,12 @@ pub(super) fn has_file_system(volume: &PersistentVolume) -> bool {
 }
 
 /// The node that the volume is on.
-pub(crate) fn node_of<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w str> {
+pub fn node_of<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w str> {
     world.nodes.iter().find(|node| is_on_node(volume, node)).map(|node| name(&node.metadata))
 }
 
 /// Whether the volume is on this node.
-pub(crate) fn is_on_node(volume: &PersistentVolume, node: &Node) -> bool {
+pub fn is_on_node(volume: &PersistentVolume, node: &Node) -> bool {
     let affinity = volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref());
     affinity.and_then(|affinity| affinity.required.as_ref()).is_some_and(|required| selects(required, node))
 }

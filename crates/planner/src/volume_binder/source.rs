@@ -79,6 +79,29 @@ pub(super) fn resolve<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
 ) -> Result<Option<ResolvedSource<'w>>, SourceError> {
+    let Some(resolved) = find(world, claim)? else { return Ok(None) };
+    match (resolved.node, annotation(&claim.metadata, SELECTED_NODE)) {
+        (Some(source_node), Some(selected_node)) if source_node != selected_node => {
+            Err(SourceError::Invalid(format!(
+                "the PVC's data source is on node {source_node}, but its pod is scheduled to {selected_node}"
+            )))
+        }
+        _ => Ok(Some(resolved)),
+    }
+}
+
+/// Returns the node that stores the PVC's data source, whichever node is selected for the PVC.
+pub(crate) fn node_of_source<'w>(
+    world: &'w World,
+    claim: &PersistentVolumeClaim,
+) -> Result<Option<&'w str>, SourceError> {
+    Ok(find(world, claim)?.and_then(|resolved| resolved.node))
+}
+
+fn find<'w>(
+    world: &'w World,
+    claim: &PersistentVolumeClaim,
+) -> Result<Option<ResolvedSource<'w>>, SourceError> {
     let resolved = match data_source(claim) {
         None => return Ok(None),
         Some(Source::Snapshot(name)) => resolve_snapshot(world, claim, name)?,
@@ -91,14 +114,7 @@ pub(super) fn resolve<'w>(
             return Err(SourceError::Invalid(message));
         }
     };
-    match (resolved.node, annotation(&claim.metadata, SELECTED_NODE)) {
-        (Some(source_node), Some(selected_node)) if source_node != selected_node => {
-            Err(SourceError::Invalid(format!(
-                "the PVC's data source is on node {source_node}, but its pod is scheduled to {selected_node}"
-            )))
-        }
-        _ => Ok(Some(resolved)),
-    }
+    Ok(Some(resolved))
 }
 
 fn resolve_snapshot<'w>(

@@ -241,12 +241,14 @@ async fn start_node(
     };
     let images = ImageStore::open(&instance.dir.join("images"))?;
     images.set_disk_reserve(store::release_reserve, instance.state());
+    let volumes = Volumes::open(&volumes_dir)?;
+    volumes.allow_disks(&settings.volume_path)?;
     let deps = node::Dependencies {
         clients,
         informers,
         runtime: NativeRuntime::new(instance.runtime()),
         network,
-        volumes: Arc::new(Volumes::open(&volumes_dir)?),
+        volumes: Arc::new(volumes),
         images,
     };
     let start = if components.is_for_shutdown { Node::start_for_shutdown } else { Node::start };

@@ -53,6 +53,7 @@ cases! {
         restores::failed_restore => [DeleteRestore, UseUnrestoredClaim],
         storage::released_volume => [ReuseVolume],
         storage::terminating_snapshot => [CancelRestore],
+        storage::unused_clone => [CancelClone],
         storage::ephemeral_name => [DeleteConflictingClaim],
         storage::old_volume => [RevertToVolume],
     }

@@ -133,11 +133,12 @@ impl Volumes {
         source_name: &str,
         writers: &dyn Writers,
     ) -> Result<PathBuf, VolumeError> {
-        let dir = self.volume_dir(&spec.name)?;
+        let disk = self.target_disk(spec)?;
+        let dir = disk.volume_dir(&spec.name)?;
         if record::read(&dir).is_some() {
-            return self.open_copy(spec);
+            return disk.open_copy(spec);
         }
-        let source = self.volume_dir(source_name)?;
+        let source = disk.find_dir(source_name)?;
         let Some(source_spec) = record::read(&source) else {
             return Err(VolumeError::Missing { name: source_name.to_owned(), path: source });
         };
@@ -147,17 +148,17 @@ impl Volumes {
                 from: source_name.to_owned(),
             });
         }
-        self.check_total(spec)?;
-        let staging_root = self.dir.join(STAGING_DIR);
+        disk.check_total(spec)?;
+        let staging_root = disk.dir.join(STAGING_DIR);
         ensure_dir(&staging_root, 0o700)?;
-        self.remove_copy(&spec.name)?;
+        disk.remove_copy(&spec.name)?;
         let staging = staging_root.join(&spec.name);
         ensure_dir(&staging, 0o700)?;
         // Open the directory now: writeback errors are reliably reported only to descriptors that were already open.
         let staging_fd = File::open(&staging).map_err(VolumeError::io("open", &staging))?;
         let taken_at = Cell::new(SystemTime::now());
         let copy = CopyJob {
-            volumes: self,
+            volumes: &disk,
             spec,
             staging: &staging,
             source_name,
@@ -166,14 +167,14 @@ impl Volumes {
             writers,
             taken_at,
         };
-        let result = copy.run().and_then(|()| self.finish(&copy.final_spec(), &staging, &staging_fd, &dir));
+        let result = copy.run().and_then(|()| disk.finish(&copy.final_spec(), &staging, &staging_fd, &dir));
         if let Err(error) = result {
-            if let Err(error) = self.remove_copy(&spec.name) {
+            if let Err(error) = disk.remove_copy(&spec.name) {
                 tracing::warn!(%error, "cannot remove the partial copy for {} yet", spec.name);
             }
             return Err(copy.explain_error(error));
         }
-        self.open_copy(spec)
+        disk.open_copy(spec)
     }
 
     /// Makes the directory `to` an exact copy of `from`, which does not change.
@@ -194,8 +195,9 @@ impl Volumes {
     ///
     /// Fails if it is missing or unreadable.
     pub fn describe(&self, name: &str) -> Result<VolumeSpec, VolumeError> {
-        let dir = self.volume_dir(name)?;
-        record::read(&dir).ok_or_else(|| VolumeError::Missing { name: name.to_owned(), path: dir })
+        let disk = self.locate(name)?;
+        disk.read_record(name)
+            .ok_or_else(|| VolumeError::Missing { name: name.to_owned(), path: disk.dir.join(name) })
     }
 
     /// Syncs a complete copy and renames it to its final path.
@@ -221,6 +223,10 @@ impl Volumes {
     ///
     /// Fails on an I/O error.
     pub fn remove_unfinished_copies(&self) -> Result<(), VolumeError> {
+        self.available_disks().iter().try_for_each(Self::clear_staging)
+    }
+
+    fn clear_staging(&self) -> Result<(), VolumeError> {
         let staging_root = self.dir.join(STAGING_DIR);
         if !staging_root.exists() {
             return Ok(());
@@ -285,7 +291,7 @@ impl CopyJob<'_> {
             }
             (false, None) => {
                 let data = match self.source_spec.backing {
-                    Backing::Image => self.volumes.open_image(self.source, self.source_spec)?,
+                    Backing::Image => self.volumes.mount_image(self.source, self.source_spec)?.join(DATA),
                     Backing::Directory => self.source.join(DATA),
                 };
                 self.copy_files(&data, false)
@@ -380,6 +386,7 @@ impl CopyJob<'_> {
             Backing::Directory => {
                 let data = self.staging.join(DATA);
                 ensure_dir(&data, 0o700)?;
+                self.volumes.assign_project(self.staging, self.spec)?;
                 data
             }
             Backing::Image => {

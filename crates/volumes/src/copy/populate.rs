@@ -23,35 +23,39 @@ impl Volumes {
         spec: &VolumeSpec,
         fill: impl FnOnce(&Path) -> Result<(), E>,
     ) -> Result<PathBuf, E> {
-        let dir = self.volume_dir(&spec.name)?;
+        let disk = self.target_disk(spec)?;
+        let dir = disk.volume_dir(&spec.name)?;
         if record::read(&dir).is_some() {
-            return Ok(self.open_copy(spec)?);
+            return Ok(disk.open_copy(spec)?);
         }
-        self.check_total(spec)?;
-        ensure_dir(&self.dir.join(STAGING_DIR), 0o700)?;
+        disk.check_total(spec)?;
+        ensure_dir(&disk.dir.join(STAGING_DIR), 0o700)?;
         // Each attempt has its own directory, because an abandoned one may still be writing.
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let name = format!("{:.200}_{}", spec.name, now.as_nanos());
-        let staging = self.dir.join(STAGING_DIR).join(&name);
+        let staging = disk.dir.join(STAGING_DIR).join(&name);
         ensure_dir(&staging, 0o700)?;
         let staging_fd = File::open(&staging).map_err(VolumeError::io("open", &staging))?;
         // The lock tells `remove_unfinished_copies` that the directory is in use.
         staging_fd.lock().map_err(VolumeError::io("lock", &staging))?;
         let create = || -> Result<(), E> {
-            fill(&self.create_empty(&staging, spec)?)?;
-            Ok(self.finish(spec, &staging, &staging_fd, &dir)?)
+            fill(&disk.create_empty(&staging, spec)?)?;
+            Ok(disk.finish(spec, &staging, &staging_fd, &dir)?)
         };
         create().inspect_err(|_| {
-            if let Err(error) = self.remove_copy(&name) {
+            if let Err(error) = disk.remove_copy(&name) {
                 tracing::warn!(%error, "cannot remove the partial volume {} yet", spec.name);
             }
         })?;
-        Ok(self.open_copy(spec)?)
+        Ok(disk.open_copy(spec)?)
     }
 
-    fn create_empty(&self, dir: &Path, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
+    /// Creates empty storage in `dir` and returns its data path. A quota applies from the first [`Volumes::path`].
+    pub(crate) fn create_empty(&self, dir: &Path, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
         if spec.backing == Backing::Directory {
-            return ensure_data_dir(dir);
+            let data = ensure_data_dir(dir)?;
+            self.assign_project(dir, spec)?;
+            return Ok(data);
         }
         self.create_image(dir, spec)?;
         if spec.is_device() { Ok(dir.join(IMAGE)) } else { self.open_image(dir, spec) }

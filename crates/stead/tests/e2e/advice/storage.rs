@@ -79,6 +79,17 @@ pub(super) fn terminating_snapshot(case: &Case<'_>) {
     case.wait("delete", "vs/before");
 }
 
+pub(super) fn unused_clone(case: &Case<'_>) {
+    write_row(case);
+    case.run("volume clone p copy");
+    case.wait("jsonpath={.metadata.finalizers[1]}", "pvc/p");
+    case.run("delete pod p");
+    case.run("delete pvc p --wait=false");
+    case.wait_for_explanation("pvc/p", "start a pod that mounts copy");
+    case.paste("pvc/p", Remedy::CancelClone);
+    case.wait("delete", "pvc/p");
+}
+
 pub(super) fn ephemeral_name(case: &Case<'_>) {
     let taken = claim("p-data", json!({}));
     case.apply(&taken);

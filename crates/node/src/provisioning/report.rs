@@ -1,0 +1,133 @@
+//! Publishes the state of the node's disks for the scheduler, apart from the registration because servers of older
+//! releases reject it.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::send_json;
+use http::Method;
+use planner::Object;
+use planner::objects::{annotation, name};
+use planner::volume_binder::capacity::{DiskReport, STORAGE, StorageReport};
+use planner::volume_binder::parameters::Parameters;
+use planner::volume_binder::provisioner::PROVISIONER;
+use serde_json::json;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use volumes::Volumes;
+
+use super::blocking;
+use crate::host::Host;
+
+/// The interval between measurements. Free space has no notification.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The time for which a small change in free space is not published.
+const SMALL_CHANGE_DELAY: Duration = Duration::from_mins(5);
+
+/// Keeps the report current. `failed_claims` is also notified when a volume was created. Never returns.
+pub(super) async fn run(host: &Host, mut failed_claims: watch::Receiver<BTreeSet<String>>) {
+    let changed = Arc::new(Notify::new());
+    let waker = Arc::clone(&changed);
+    host.informers.on_change(move |_, change| {
+        if matches!(
+            (&change.old, &change.new),
+            (None, Some(Object::Node(_))) | (_, Some(Object::StorageClass(_)))
+        ) {
+            waker.notify_one();
+        }
+    });
+    let mut published_at = Instant::now();
+    loop {
+        let failed = failed_claims.borrow_and_update().clone();
+        let report = measure(host).await.map(|disks| StorageReport { disks, failed_claims: failed });
+        let node = host.informers.world().nodes.get("", &host.config.name).cloned();
+        let is_published = node.as_ref().is_some_and(|node| annotation(&node.metadata, STORAGE).is_some());
+        let is_due = match (node.and_then(|node| StorageReport::of(&node)), &report) {
+            (Some(old), Some(new)) => is_outdated(&old, new, published_at.elapsed()),
+            _ => is_published || report.is_some(),
+        };
+        if is_due {
+            let text = report.as_ref().map(|report| json!(report).to_string());
+            let patch = json!({"metadata": {"annotations": {STORAGE: text}}});
+            let path = format!("/api/v1/nodes/{}", host.config.name);
+            match send_json(&host.client, Method::PATCH, &path, &patch).await {
+                Ok(_) => published_at = Instant::now(),
+                Err(error) => tracing::debug!("cannot publish the node's free space: {error}"),
+            }
+        }
+        tokio::select! {
+            () = changed.notified() => {}
+            Ok(()) = failed_claims.changed() => {}
+            () = tokio::time::sleep(CHECK_INTERVAL), if is_published || report.is_some() => {}
+        }
+    }
+}
+
+/// Returns `None` if no placement depends on a report.
+async fn measure(host: &Host) -> Option<Vec<DiskReport>> {
+    let (classes, has_peers) = {
+        let world = host.informers.world();
+        let own = world.storage_classes.iter().filter(|class| class.provisioner == PROVISIONER);
+        let classes = own.filter_map(|class| {
+            Some((name(&class.metadata).to_owned(), Parameters::from_class(class).ok()?))
+        });
+        (classes.collect::<Vec<_>>(), world.nodes.iter().nth(1).is_some())
+    };
+    let (paths, volumes) = (host.volumes.allowed_disks(), Arc::clone(&host.volumes));
+    if !has_peers && paths.is_empty() && !classes.iter().any(|(_, parameters)| parameters.enforce_size) {
+        return None;
+    }
+    let disks = std::iter::once(None).chain(paths.into_iter().map(Some));
+    Some(blocking(move || disks.map(|disk| measure_disk(&volumes, disk, &classes)).collect()).await)
+}
+
+fn measure_disk(volumes: &Volumes, disk: Option<PathBuf>, classes: &[(String, Parameters)]) -> DiskReport {
+    let status = volumes.probe_disk(disk.as_deref());
+    let path = disk.map(|path| path.display().to_string());
+    let on_disk = classes.iter().filter(|(_, parameters)| parameters.path == path);
+    DiskReport {
+        classes: on_disk.map(|(name, _)| name.clone()).collect(),
+        path,
+        // Whole mebibytes, so that the report of an idle node does not change.
+        free_bytes: status.as_ref().map_or(0, |status| status.free_bytes >> 20 << 20),
+        project_quotas: status.as_ref().is_ok_and(|status| status.has_project_quotas),
+        error: status.err().map(|error| error.to_string()),
+    }
+}
+
+/// Returns whether a report of this age must be replaced. Changes in free space of up to 2% are delayed, unless a PVC
+/// is waiting for another node.
+fn is_outdated(old: &StorageReport, new: &StorageReport, age: Duration) -> bool {
+    let mut new = new.clone();
+    if age < SMALL_CHANGE_DELAY && new.failed_claims.is_empty() {
+        for (old, new) in old.disks.iter().zip(&mut new.disks) {
+            if old.free_bytes.abs_diff(new.free_bytes) <= old.free_bytes / 50 {
+                new.free_bytes = old.free_bytes;
+            }
+        }
+    }
+    *old != new
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_changes_are_published_late() {
+        let report = |free_bytes| StorageReport {
+            disks: vec![DiskReport { free_bytes, ..DiskReport::default() }],
+            ..StorageReport::default()
+        };
+        for (free, age, expected) in [
+            (990, Duration::ZERO, false),
+            (970, Duration::ZERO, true),
+            (990, SMALL_CHANGE_DELAY, true),
+            (1000, SMALL_CHANGE_DELAY, false),
+        ] {
+            assert_eq!(is_outdated(&report(1000), &report(free), age), expected, "{free} after {age:?}");
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Derives a volume's specification from its PersistentVolume.
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::volume_binder::{matching, parameters, provisioner};
+
+use crate::{Backing, FsType, VolumeSpec};
+
+impl VolumeSpec {
+    /// Returns the specification that a PV describes. A PV of another provisioner yields a plain directory.
+    pub fn from_volume(volume: &PersistentVolume) -> Self {
+        let spec = volume.spec.clone().unwrap_or_default();
+        let claim = spec.claim_ref.unwrap_or_default();
+        let is_image = provisioner::backing(volume) == parameters::Backing::Image;
+        Self {
+            name: volume.metadata.name.clone().unwrap_or_default(),
+            capacity_bytes: u64::try_from(matching::capacity(volume).value()).unwrap_or(0),
+            namespace: claim.namespace.unwrap_or_default(),
+            claim: claim.name.unwrap_or_default(),
+            storage_class: spec.storage_class_name.unwrap_or_default(),
+            access_modes: spec.access_modes.unwrap_or_default(),
+            backing: if is_image { Backing::Image } else { Backing::Directory },
+            fs_type: spec.local.filter(|_| is_image).and_then(|local| FsType::from_name(&local.fs_type?)),
+            mount_options: spec.mount_options.unwrap_or_default(),
+            disk: provisioner::disk(volume).map(Into::into),
+            enforce_size: provisioner::enforces_size(volume),
+            snapshot: None,
+        }
+    }
+}
