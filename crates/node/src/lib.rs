@@ -38,6 +38,7 @@ mod manager;
 mod metrics;
 mod offline_termination;
 mod overlay;
+mod pod_files;
 mod pod_volumes;
 mod policies;
 mod pressure;
@@ -61,6 +62,7 @@ pub mod tls;
 mod tokens;
 mod tty;
 mod volume_plan;
+mod volume_plugin;
 mod work;
 mod worker;
 
@@ -265,11 +267,11 @@ impl Node {
     ) -> Result<BoxStream<'static, std::io::Result<Bytes>>, Error> {
         let handle = self.find(name)?;
         let mut records = handle.records();
-        let logged = pod_volumes::logged_attempts(&self.host, &handle.uid, &name.container);
+        let logged = pod_files::logged_attempts(&self.host, &handle.uid, &name.container);
         let waiting = waiting_reason(&handle.pod(), &name.container);
         let attempt = pick_attempt(&records.borrow(), &logged, name, previous, waiting.as_deref())?;
         let id = ContainerId { name: name.container.clone(), attempt };
-        let path = pod_volumes::log_path(&self.host, &handle.uid, &id);
+        let path = pod_files::log_path(&self.host, &handle.uid, &id);
         let ended = async move {
             // If the worker has exited, the container has too.
             let _ = records.wait_for(|current| !current.iter().any(|r| r.id == id && r.is_alive())).await;

@@ -1,32 +1,31 @@
-//! Sets up and tears down a pod's volumes and files on the host.
+//! Sets up and tears down a pod's volumes on the host.
 //!
-//! They are all in the pod's directory: `volumes/<name>`, `etc/`, `logs/<container>/<attempt>.log` and `messages/`. PVC
-//! data is stored elsewhere and only mounted into containers.
+//! Volumes with the pod's lifetime are in its directory, as `volumes/<name>`. A [plugin](crate::volume_plugin) provides
+//! each of the others.
 
+mod containers;
+mod host_path;
+mod plugin_volumes;
 mod projected_size;
+mod teardown;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
-use k8s_openapi::api::core::v1::{Container, Pod, Volume};
-use node_plan::pod_actions::ContainerId;
-use runtime::{Device, Mount, Propagation};
+use k8s_openapi::api::core::v1::{Pod, Volume};
 use volumes::{EmptyDir, FsGroupChangePolicy, Medium, VolumeError};
 
-use crate::etc_files;
-use crate::host::{Host, host_name};
-use crate::resolver::Resolver;
-use crate::sub_path;
+use crate::host::Host;
 use crate::tokens::PodTokens;
 use crate::volume_plan::{Source, VolumeNotReady, source};
+use crate::volume_plugin::SetUpRequest;
+use crate::work::blocking;
+use crate::worker::Handle;
 
-/// The host's resolver configuration, and systemd-resolved's list of upstream servers.
-const HOST_RESOLV_CONF: &str = "/etc/resolv.conf";
-const RESOLVED_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
-/// The host's static hostname table.
-const HOST_HOSTS: &str = "/etc/hosts";
+pub(crate) use containers::{container_devices, container_mounts, missing_sub_paths};
+pub(crate) use teardown::{keep_only_logs, remove_logs, remove_orphaned_dirs, remove_pod_dir, teardown};
 
 /// An error from setting up a pod's volumes.
 #[derive(Debug, thiserror::Error)]
@@ -86,16 +85,25 @@ pub(crate) struct PodMount {
 
 /// Sets up all of the pod's volumes and returns their host locations. Idempotent. If `in_use`, containers have already
 /// run, and file ownership is left unchanged.
-pub(crate) async fn prepare(host: &Arc<Host>, pod: &Arc<Pod>, in_use: bool) -> Result<PodMounts, SetUpError> {
-    let tokens = host.tokens.for_pod(&host.client, pod).await?;
-    let planned = plan(host, pod, pod_volumes(pod), &tokens, in_use).into_iter().collect::<Result<_, _>>()?;
-    let (host, pod) = (Arc::clone(host), Arc::clone(pod));
-    blocking(move || set_up_all(&host, &pod, planned, in_use)).await
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+pub(crate) async fn prepare(
+    host: &Arc<Host>,
+    worker: &Arc<Handle>,
+    in_use: bool,
+) -> Result<PodMounts, SetUpError> {
+    let pod = worker.pod();
+    let tokens = host.tokens.for_pod(&host.client, &pod).await?;
+    let planned: Vec<_> =
+        plan(host, &pod, pod_volumes(&pod), &tokens, in_use).into_iter().collect::<Result<_, _>>()?;
+    let mut mounts = PodMounts::new();
+    for (name, source) in &planned {
+        let Source::Plugin { spec, read_only } = source else { continue };
+        let request = SetUpRequest { worker, name, spec, read_only: *read_only };
+        let mount = plugin_volumes::set_up(host, &request, in_use).await;
+        mounts.insert(name.clone(), mount.map_err(|reason| VolumeNotReady { volume: name.clone(), reason })?);
+    }
+    let host = Arc::clone(host);
+    mounts.extend(blocking(move || set_up_built_in(&host, &pod, planned, in_use)).await?);
+    Ok(mounts)
 }
 
 fn pod_volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
@@ -121,7 +129,8 @@ fn plan<'p>(
         .collect()
 }
 
-fn set_up_all(
+/// Sets up the volumes that need no plugin.
+fn set_up_built_in(
     host: &Host,
     pod: &Pod,
     planned: Vec<(String, Source)>,
@@ -131,13 +140,14 @@ fn set_up_all(
     let mut mounts = PodMounts::new();
     for (name, source) in planned {
         let disk_error = |error| SetUpError::Disk { volume: name.clone(), source: error };
-        let chown_if_unused = |path: &Path| if in_use { Ok(()) } else { set_ownership(pod, path) };
         let content_digest = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { size_limit, .. } => {
                 let (path, medium) = (dir.join(&name), medium(pod, &name)?);
                 volumes::set_up_empty_dir(&path, &EmptyDir { medium, size_limit }).map_err(disk_error)?;
-                chown_if_unused(&path).map_err(disk_error)?;
+                if !in_use {
+                    set_ownership(pod, &path).map_err(disk_error)?;
+                }
                 (path, false)
             }
             Source::Files { files, secret } => {
@@ -153,31 +163,10 @@ fn set_up_all(
             }
             // fsGroup is never applied to a hostPath, even through a PVC.
             Source::HostPath { path, kind, read_only } => {
-                check_host_path(&name, &path, &kind)?;
+                host_path::check(&name, &path, &kind)?;
                 (path, read_only)
             }
-            Source::Claim { path: Some(path), .. } if !path.exists() => {
-                let reason = format!("path {} does not exist", path.display());
-                return Err(VolumeNotReady { volume: name, reason }.into());
-            }
-            Source::Claim { volume, path, read_only, is_device: true } => {
-                let path = match path {
-                    Some(path) => path,
-                    None => host.volumes.device(&volume).map_err(disk_error)?,
-                };
-                mounts.insert(name, PodMount { path, read_only, is_device: true, ..PodMount::default() });
-                continue;
-            }
-            Source::Claim { volume, path, read_only, is_device: false } => {
-                let path = match path {
-                    Some(path) => path,
-                    None => host.volumes.path(&volume).map_err(disk_error)?,
-                };
-                if !read_only {
-                    chown_if_unused(&path).map_err(disk_error)?;
-                }
-                (path, read_only)
-            }
+            Source::Plugin { .. } => continue,
         };
         mounts.insert(
             name,
@@ -225,34 +214,6 @@ fn set_ownership(pod: &Pod, path: &Path) -> Result<(), VolumeError> {
     volumes::apply_fs_group(path, gid, policy, false)
 }
 
-/// Checks a hostPath against its `type`. Without a type, a missing path is created as a directory, as container
-/// runtimes do (containerd's `WithMounts`).
-fn check_host_path(volume: &str, path: &Path, kind: &str) -> Result<(), SetUpError> {
-    use std::os::unix::fs::FileTypeExt;
-    let path_error = |reason: String| SetUpError::HostPath {
-        volume: volume.to_owned(),
-        path: path.to_owned(),
-        why: reason,
-    };
-    let create_error = |error: std::io::Error| path_error(format!("cannot be created: {error}"));
-    let is_missing = std::fs::metadata(path).is_err();
-    match kind {
-        "" | "DirectoryOrCreate" if is_missing => std::fs::create_dir_all(path).map_err(create_error)?,
-        "FileOrCreate" if is_missing => std::fs::File::create(path).map(drop).map_err(create_error)?,
-        _ => {}
-    }
-    let file_type = std::fs::metadata(path).map_err(|_| path_error("does not exist".to_owned()))?.file_type();
-    let (is_expected_type, type_name) = match kind {
-        "Directory" | "DirectoryOrCreate" => (file_type.is_dir(), "directory"),
-        "File" | "FileOrCreate" => (file_type.is_file(), "file"),
-        "Socket" => (file_type.is_socket(), "socket"),
-        "CharDevice" => (file_type.is_char_device(), "character device"),
-        "BlockDevice" => (file_type.is_block_device(), "block device"),
-        _ => (true, ""),
-    };
-    if is_expected_type { Ok(()) } else { Err(path_error(format!("is not a {type_name}"))) }
-}
-
 /// Rewrites the Secret, ConfigMap and downward API volumes that have changed, and updates `mounts`. A failure in one
 /// volume does not block the others.
 ///
@@ -280,7 +241,7 @@ pub(crate) async fn refresh_files(
                 // If the write fails, the content is unknown.
                 mount.content_digest = None;
                 let (host, pod) = (Arc::clone(host), Arc::clone(pod));
-                let written = blocking(move || set_up_all(&host, &pod, vec![(name, source)], true));
+                let written = blocking(move || set_up_built_in(&host, &pod, vec![(name, source)], true));
                 written.await.map(|written| mounts.extend(written))
             }
             Ok(_) => Ok(()),
@@ -289,275 +250,4 @@ pub(crate) async fn refresh_files(
         failure = failure.or(written.err());
     }
     failure.map_or(Ok(()), Err)
-}
-
-/// Removes the pod's volumes. PVC data is kept.
-pub(crate) async fn teardown(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
-    host.tokens.remove_pod(uid);
-    remove(volumes_dir(host, uid)).await
-}
-
-/// Removes the remaining files of a finished pod without a sandbox, including volumes that a crash left behind.
-pub(crate) async fn keep_only_logs(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
-    teardown(host, uid).await?;
-    remove(host.pod_dir(uid).join("messages")).await
-}
-
-/// Removes the logs of a finished pod.
-pub(crate) async fn remove_logs(host: &Host, uid: &str) -> Result<(), VolumeError> {
-    remove(host.pod_dir(uid).join("logs")).await
-}
-
-/// Removes the pod's directory, including its logs.
-pub(crate) async fn remove_pod_dir(host: &Arc<Host>, uid: &str) -> Result<(), VolumeError> {
-    host.tokens.remove_pod(uid);
-    remove(host.pod_dir(uid)).await
-}
-
-async fn remove(path: PathBuf) -> Result<(), VolumeError> {
-    blocking(move || volumes::tear_down(&path)).await
-}
-
-/// Removes the directories of unknown pods, left by a crash between their termination and their cleanup.
-pub(crate) async fn remove_orphaned_dirs(host: &Arc<Host>, known: &HashSet<String>) {
-    let Ok(entries) = std::fs::read_dir(&host.config.pods_dir) else { return };
-    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    for uid in names.filter(|uid| !known.contains(uid)) {
-        match remove_pod_dir(host, &uid).await {
-            Ok(()) => tracing::info!(%uid, "removed an orphaned pod directory"),
-            Err(error) => tracing::warn!(%uid, "{error}"),
-        }
-    }
-}
-
-/// Removes the log and termination message of a run that is no longer needed.
-pub(crate) async fn remove_run_files(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
-    let log = log_path(host, uid, id);
-    let rotated = runtime::shim::rotated_paths(&log);
-    for path in [log, message_path(host, uid, id)].into_iter().chain(rotated) {
-        match tokio::fs::remove_file(path).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
-}
-
-/// Removes the logs of all runs but `id`, which is about to begin, and the one before it.
-pub(crate) async fn remove_older_logs(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
-    for attempt in logged_attempts(host, uid, &id.name) {
-        if attempt + 1 < id.attempt {
-            remove_run_files(host, uid, &ContainerId { name: id.name.clone(), attempt }).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the attempts of a container that have a log, in any order.
-pub(crate) fn logged_attempts(host: &Host, uid: &str, container: &str) -> Vec<u32> {
-    let entries = std::fs::read_dir(log_dir(host, uid, container));
-    let names = entries.into_iter().flatten().flatten().map(|entry| entry.file_name());
-    names.filter_map(|name| name.to_str()?.strip_suffix(".log")?.parse().ok()).collect()
-}
-
-/// Writes the pod's hosts, hostname and resolv.conf files, each atomically. Existing files are kept, because the
-/// sandbox's containers use them and may have changed them.
-pub(crate) async fn write_etc_files(host: &Arc<Host>, pod: &Arc<Pod>, ip: &str) -> std::io::Result<()> {
-    let (host, pod, ip) = (Arc::clone(host), Arc::clone(pod), ip.to_owned());
-    blocking(move || write_etc_files_blocking(&host, &pod, &ip)).await
-}
-
-fn write_etc_files_blocking(host: &Host, pod: &Pod, ip: &str) -> std::io::Result<()> {
-    let dir = host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("etc");
-    let config = &host.config;
-    let [resolv_conf, resolved] = [HOST_RESOLV_CONF, RESOLVED_RESOLV_CONF]
-        .map(|path| std::fs::read_to_string(path).unwrap_or_default());
-    let host_dns = Resolver::for_host(&resolv_conf, &resolved);
-    let host_names = std::fs::read_to_string(HOST_HOSTS).unwrap_or_default();
-    let dns = config.cluster_dns.to_string();
-    let hostname = etc_files::hostname(pod, &host_name(), &config.cluster_domain);
-    let hostname = hostname.map_err(std::io::Error::other)?;
-    std::fs::create_dir_all(&dir)?;
-    let files = [
-        ("hosts", etc_files::hosts(pod, ip, &config.cluster_domain, &host_names)),
-        ("hostname", format!("{hostname}\n")),
-        ("resolv.conf", Resolver::for_pod(pod, &dns, &config.cluster_domain, host_dns).to_string()),
-    ];
-    for (name, text) in files {
-        let path = dir.join(name);
-        if !path.exists() {
-            atomic_file::write_unsynced(&path, text.as_bytes(), 0o644)?;
-        }
-    }
-    Ok(())
-}
-
-/// Removes the files created by [`write_etc_files`] when their sandbox is removed.
-pub(crate) async fn remove_etc_files(host: &Host, uid: &str) -> std::io::Result<()> {
-    match tokio::fs::remove_dir_all(host.pod_dir(uid).join("etc")).await {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Returns the mounts for the /etc files, except those that the container mounts itself.
-pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<Mount> {
-    let dir = host.pod_dir(pod.metadata.uid.as_deref().unwrap_or_default()).join("etc");
-    let is_mounted = |path: &Path| {
-        container.volume_mounts.iter().flatten().any(|mount| Path::new(&mount.mount_path) == path)
-    };
-    // The kubelet's /etc/hosts is always writable; containerd's other two files follow the root file system.
-    let read_only =
-        container.security_context.as_ref().and_then(|c| c.read_only_root_filesystem) == Some(true);
-    [("hosts", false), ("hostname", read_only), ("resolv.conf", read_only)]
-        .into_iter()
-        .map(|(name, read_only)| (dir.join(name), Path::new("/etc").join(name), read_only))
-        .filter(|(_, destination, _)| !is_mounted(destination))
-        .map(|(source, destination, read_only)| Mount { source, destination, read_only, ..Mount::default() })
-        .collect()
-}
-
-/// Returns the container's volume mounts. Each `subPath` is first bind-mounted under the pod's volume directory, again
-/// for every run. `env` is used to expand `subPathExpr`.
-pub(crate) fn container_mounts(
-    host: &Host,
-    uid: &str,
-    container: &Container,
-    volumes: &PodMounts,
-    env: &[(String, String)],
-) -> Result<Vec<Mount>, String> {
-    let requested = container.volume_mounts.iter().flatten().enumerate();
-    let mounts = requested.map(|(index, mount)| {
-        let volume = volumes.get(&mount.name).ok_or_else(|| {
-            format!("container {} mounts {:?}, which is not a volume of the pod", container.name, mount.name)
-        })?;
-        if volume.is_device {
-            return Err(format!(
-                "volume {} has volumeMode Block, but is specified in volumeMounts",
-                mount.name
-            ));
-        }
-        let (relative_path, mut layers) = (sub_path::resolve_sub_path(mount, env)?, Vec::new());
-        let source = match (&volume.image, relative_path) {
-            (Some(image), relative_path) => {
-                layers = image_layers(host, image)?;
-                relative_path.unwrap_or_default().into()
-            }
-            (None, None) => volume.path.clone(),
-            (None, Some(relative_path)) => {
-                // This is not a valid volume name, so it cannot collide.
-                let target = volumes_dir(host, uid).join(".subpaths").join(&container.name);
-                bind_sub_path(volume, &relative_path, &target.join(index.to_string())).map_err(|error| {
-                    format!(
-                        "failed to prepare subPath {relative_path:?} for volumeMount {:?} of container {}: {error}",
-                        mount.name, container.name
-                    )
-                })?
-            }
-        };
-        let read_only = volume.read_only || mount.read_only.unwrap_or(false);
-        let is_recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
-        Ok(Mount {
-            source,
-            destination: PathBuf::from(&mount.mount_path),
-            read_only,
-            recursive_read_only: read_only && is_recursive,
-            propagation: match mount.mount_propagation.as_deref() {
-                Some("HostToContainer") => Propagation::HostToContainer,
-                Some("Bidirectional") => Propagation::Bidirectional,
-                _ => Propagation::Private,
-            },
-            layers,
-        })
-    });
-    mounts.collect()
-}
-
-fn image_layers(host: &Host, image: &str) -> Result<Vec<PathBuf>, String> {
-    let resolved = host
-        .images
-        .resolve(image)
-        .ok_or_else(|| format!("image {image} is no longer present on the node"))?;
-    if resolved.layers.is_empty() {
-        return Err(format!("image {image} has no files"));
-    }
-    Ok(resolved.layers)
-}
-
-fn bind_sub_path(volume: &PodMount, relative_path: &str, target: &Path) -> std::io::Result<PathBuf> {
-    if volume.is_projected && !volume.path.join(relative_path).exists() {
-        sub_path::create_empty_dir(target)
-    } else {
-        sub_path::bind(&volume.path, relative_path, target)
-    }
-}
-
-/// Returns a message for each `subPath` that is missing from its Secret or ConfigMap. As with upstream's kubelet, the
-/// container gets an empty directory, which is rarely intended.
-pub(crate) fn missing_sub_paths(container: &Container, volumes: &PodMounts) -> Vec<String> {
-    let requested = container.volume_mounts.iter().flatten();
-    let missing = requested.filter_map(|mount| {
-        let relative_path = mount.sub_path.as_deref().filter(|relative_path| !relative_path.is_empty())?;
-        let volume = volumes.get(&mount.name).filter(|volume| volume.is_projected)?;
-        if volume.path.join(relative_path).exists() {
-            return None;
-        }
-        let entries = std::fs::read_dir(&volume.path).into_iter().flatten().flatten();
-        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
-        let mut names: Vec<String> = names.filter(|name| !name.starts_with("..")).collect();
-        names.sort();
-        let keys = if names.is_empty() { "nothing".to_owned() } else { names.join(", ") };
-        Some(format!(
-            "subPath {relative_path:?}, mounted on {}, is not in volume {:?}, which has {keys}: add that key, or correct subPath",
-            mount.mount_path, mount.name
-        ))
-    });
-    missing.collect()
-}
-
-/// Returns the container's block devices.
-pub(crate) fn container_devices(container: &Container, volumes: &PodMounts) -> Result<Vec<Device>, String> {
-    let requested = container.volume_devices.iter().flatten();
-    let devices = requested.map(|device| {
-        let volume = volumes.get(&device.name).ok_or_else(|| {
-            format!(
-                "container {} uses device {:?}, which is not a volume of the pod",
-                container.name, device.name
-            )
-        })?;
-        if !volume.is_device {
-            return Err(format!(
-                "volume {} has volumeMode Filesystem, but is specified in volumeDevices",
-                device.name
-            ));
-        }
-        let destination = PathBuf::from(&device.device_path);
-        Ok(Device { source: volume.path.clone(), destination, read_only: volume.read_only })
-    });
-    devices.collect()
-}
-
-/// Returns the log directory of a container.
-pub(crate) fn log_dir(host: &Host, uid: &str, container: &str) -> PathBuf {
-    host.pod_dir(uid).join("logs").join(container)
-}
-
-/// Returns the log file of one run.
-pub(crate) fn log_path(host: &Host, uid: &str, id: &ContainerId) -> PathBuf {
-    log_dir(host, uid, &id.name).join(format!("{}.log", id.attempt))
-}
-
-fn message_path(host: &Host, uid: &str, id: &ContainerId) -> PathBuf {
-    host.pod_dir(uid).join("messages").join(format!("{}.{}", id.name, id.attempt))
-}
-
-/// Creates the termination message file for a run.
-pub(crate) fn termination_message(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<PathBuf> {
-    use std::os::unix::fs::PermissionsExt;
-    let path = message_path(host, uid, id);
-    std::fs::create_dir_all(host.pod_dir(uid).join("messages"))?;
-    std::fs::File::create(&path)?;
-    // Writable by any container user (0666, as upstream). The parent directory is private.
-    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o666))?;
-    Ok(path)
 }

@@ -1,6 +1,7 @@
 //! Resolves each volume of a pod to its source, or to the dependency that it is waiting for. Performs no I/O.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{
@@ -17,9 +18,10 @@ use crate::env::DownwardContext;
 use crate::records;
 use crate::resources;
 use crate::tokens::{self, PodTokens};
+use crate::volume_plugin::Spec;
 
 /// The resolved source of a volume.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Source {
     /// An empty directory with the lifetime of the pod.
     EmptyDir {
@@ -46,16 +48,11 @@ pub(crate) enum Source {
         /// The image reference.
         image: String,
     },
-    /// The data of a PVC.
-    Claim {
-        /// The PersistentVolume's name.
-        volume: String,
-        /// The host path of a statically provisioned volume; `None` for stead's own volumes.
-        path: Option<PathBuf>,
-        /// Whether the pod mounts it read-only.
+    /// Storage that a volume plugin provides.
+    Plugin {
+        spec: Spec,
+        /// Whether the pod requests its PVC read-only.
         read_only: bool,
-        /// Whether it is a block device.
-        is_device: bool,
     },
 }
 
@@ -150,11 +147,7 @@ pub(crate) fn source(
     if *volume == (Volume { name: volume.name.clone(), ..Volume::default() }) {
         return Ok(Source::EmptyDir { memory: false, size_limit: None });
     }
-    Err(not_ready(
-        "stead supports persistentVolumeClaim, ephemeral, emptyDir, configMap, secret, downwardAPI, \
-         projected, image and hostPath volumes; use one of these"
-            .to_owned(),
-    ))
+    Ok(Source::Plugin { spec: Spec::Inline(Box::new(volume.clone())), read_only: false })
 }
 
 fn host_path(host: &HostPathVolumeSource, read_only: bool) -> Source {
@@ -192,20 +185,14 @@ fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: boo
             "volume uses the ReadWriteOncePod access mode and is already in use by another pod: {other}"
         ));
     }
-    if let Some(source) = unsupported_source(pv) {
-        return Err(format!(
-            "persistentvolume \"{volume}\" is of type {source}, which stead cannot mount; mount the storage on the \
-             node and use a local or hostPath PersistentVolume"
-        ));
-    }
-    let is_device = pv.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref()) == Some("Block");
+    let spec = Spec::Persistent(Arc::clone(pv));
     if let Some(host) = pv.spec.as_ref().and_then(|spec| spec.host_path.as_ref())
-        && !is_device
+        && !spec.is_block()
         && !is_provisioned_by_stead(pv)
     {
         return Ok(host_path(host, read_only));
     }
-    Ok(Source::Claim { volume: volume.to_owned(), path: static_volume_path(pv), read_only, is_device })
+    Ok(Source::Plugin { spec, read_only })
 }
 
 /// Returns an older pod that already uses this ReadWriteOncePod PVC. The scheduler prevents that, but a pod can set
@@ -219,24 +206,6 @@ fn earlier_user(world: &World, claim: &PersistentVolumeClaim, pod: &Pod) -> Opti
     let mut users = planner::volume_binder::inventory::pods_using_claim(world, namespace, claim);
     let other = users.find(|user| user.metadata.uid != pod.metadata.uid && age(user) < age(pod))?;
     other.metadata.name.clone()
-}
-
-/// Returns the type of a volume that this node has no driver for: `nfs`, or `csi (driver NAME)`.
-fn unsupported_source(volume: &PersistentVolume) -> Option<String> {
-    let spec = volume
-        .spec
-        .as_ref()
-        .filter(|_| !is_provisioned_by_stead(volume) && static_volume_path(volume).is_none())?;
-    if let Some(csi) = &spec.csi {
-        return Some(format!("csi (driver {})", csi.driver));
-    }
-    // The source is the only other field whose value is an object.
-    let volume = planner::world::to_value(volume);
-    let objects = volume["spec"].as_object()?.iter().filter(|(_, value)| value.is_object());
-    objects
-        .map(|(field, _)| field)
-        .find(|field| !["capacity", "claimRef", "nodeAffinity"].contains(&field.as_str()))
-        .cloned()
 }
 
 /// Returns the path of a statically provisioned `local` or `hostPath` volume.
@@ -474,10 +443,11 @@ mod tests {
             }
         };
         assert!(resolve_source(volume.clone(), with_volume("other")).unwrap_err().contains("another claim"));
-        assert_eq!(
-            resolve_source(volume, with_volume("c")).unwrap(),
-            Source::Claim { volume: "pv".to_owned(), path: None, read_only: false, is_device: false }
-        );
+        let source = resolve_source(volume, with_volume("c")).unwrap();
+        let Source::Plugin { spec: Spec::Persistent(pv), read_only: false } = source else {
+            panic!("{source:?}")
+        };
+        assert_eq!(pv.metadata.name.as_deref(), Some("pv"));
     }
 
     #[test]

@@ -49,3 +49,9 @@ impl PodTasks {
         }
     }
 }
+
+/// Runs blocking work on the thread pool, and propagates its panic.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
+}

@@ -75,6 +75,8 @@ struct State {
     mounts: PodMounts,
     /// The last reported mount failure, kept to avoid duplicate events and to schedule the retry.
     mount_failure: Option<RetryableError>,
+    /// The last reported teardown failure.
+    unmount_failure: Option<String>,
     /// Runs that failed to start, which the runtime has no record of.
     unstarted: BTreeMap<ContainerId, Record>,
     /// Whether the pod's referenced objects have been fetched once.
@@ -113,6 +115,7 @@ impl Default for State {
             volumes: Volumes::Absent,
             mounts: PodMounts::default(),
             mount_failure: None,
+            unmount_failure: None,
             unstarted: BTreeMap::new(),
             has_fetched_references: false,
             config_failures: BTreeMap::new(),
@@ -275,7 +278,9 @@ impl Worker {
             return Ok(Step::Finished);
         }
         if is_terminal(&pod) && footprint(&snapshot) == Footprint::Nothing && self.handle.can_retire() {
-            pod_volumes::keep_only_logs(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
+            pod_volumes::keep_only_logs(&self.host, &self.handle.uid)
+                .await
+                .inspect_err(|error| self.report_unmount_failure(error))?;
             self.host.admission.release(&self.handle.uid);
             return Ok(Step::Retired);
         }
@@ -352,7 +357,9 @@ impl Worker {
             lock(&self.state).sandbox = SandboxPhase::Dead;
             return Err("the pod's sandbox still exists".to_owned());
         }
-        pod_volumes::remove_pod_dir(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
+        pod_volumes::remove_pod_dir(&self.host, &self.handle.uid)
+            .await
+            .inspect_err(|error| self.report_unmount_failure(error))?;
         // Release the resources before the API shows them as free.
         self.host.admission.release(&self.handle.uid);
         self.linger().await;

@@ -9,7 +9,7 @@ use node_plan::node_pressure::{Capacity, ContainerUsage, DiskUsage, Observations
 
 use crate::container_config::annotation_keys;
 use crate::host::Host;
-use crate::{metrics, pod_volumes};
+use crate::{metrics, pod_files, pod_volumes};
 
 /// Returns the host's free memory, disk and inodes. Images, pods and volumes share one disk, whose capacity excludes
 /// the space allocated to volumes.
@@ -61,9 +61,8 @@ async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String
     let layers = layers.into_iter().filter_map(|(id, layer)| Some((names.get(&id)?.clone(), layer)));
     let mut container_dirs: Vec<(String, PathBuf)> = layers.collect();
     let container_names: BTreeSet<&String> = names.values().collect();
-    container_dirs.extend(
-        container_names.into_iter().map(|name| (name.clone(), pod_volumes::log_dir(host, uid, name))),
-    );
+    container_dirs
+        .extend(container_names.into_iter().map(|name| (name.clone(), pod_files::log_dir(host, uid, name))));
     let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
     let folder = pod_volumes::volumes_dir(host, uid);
     let volumes = volumes.iter().filter(|volume| is_local(volume));

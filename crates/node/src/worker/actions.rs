@@ -17,7 +17,7 @@ use crate::container_config::{DEFAULT_GRACE_SECONDS, annotation_keys, runtime_id
 use crate::host::{host_name, now};
 use crate::pod_volumes::{self, PodMounts, SetUpError};
 use crate::required_images::ImageConsumer;
-use crate::{claims, etc_files, policies, resources, security};
+use crate::{claims, etc_files, pod_files, policies, resources, security};
 
 /// The cap on the backoff after a failed sandbox creation, which grows linearly: 1 s, 2 s, … 10 s.
 const MAX_SANDBOX_BACKOFF_SECONDS: i64 = 10;
@@ -49,7 +49,7 @@ impl Worker {
         let in_use = self.handle.has_run();
         let pvc_check = if in_use { Ok(()) } else { claims::check_not_in_use(&self.host, &pod).await };
         let outcome = match pvc_check {
-            Ok(()) => pod_volumes::prepare(&self.host, &pod, in_use).await,
+            Ok(()) => pod_volumes::prepare(&self.host, &self.handle, in_use).await,
             Err(missing) => Err(missing.into()),
         };
         let mut state = lock(&self.state);
@@ -171,7 +171,7 @@ impl Worker {
     pub(super) async fn complete_sandbox(&self, pid: u32) -> Result<IpAddr, String> {
         let ip = self.attach(pid).await?;
         let pod = self.handle.pod();
-        let written = pod_volumes::write_etc_files(&self.host, &pod, &ip.to_string()).await;
+        let written = pod_files::write_etc_files(&self.host, &pod, &ip.to_string()).await;
         written.map_err(|e| format!("cannot write the pod's /etc files: {e}"))?;
         Ok(ip)
     }
@@ -201,7 +201,7 @@ impl Worker {
             Err(runtime::Error::NotFound { .. }) if was_unstarted => Ok(()),
             other => other.map_err(|e| e.to_string()),
         }?;
-        pod_volumes::remove_run_files(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())
+        pod_files::remove_run_files(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())
     }
 
     /// Stops and removes a sandbox completely, so that the next one starts clean.
@@ -212,7 +212,7 @@ impl Worker {
 
     async fn discard_sandbox(&self) -> Result<(), String> {
         // The /etc files contain an address that the pod no longer has.
-        let removed = pod_volumes::remove_etc_files(&self.host, &self.handle.uid).await;
+        let removed = pod_files::remove_etc_files(&self.host, &self.handle.uid).await;
         removed.map_err(|e| format!("cannot remove the pod's /etc files: {e}"))?;
         ignore_missing(self.host.runtime.remove_pod_sandbox(&self.handle.uid).await)
     }
@@ -242,8 +242,18 @@ impl Worker {
         Ok(())
     }
 
+    /// Records an event for a teardown failure, unless it repeats the previous one.
+    pub(super) fn report_unmount_failure(&self, error: &str) {
+        if lock(&self.state).unmount_failure.replace(error.to_owned()).as_deref() != Some(error) {
+            let message = format!("UnmountVolume.TearDown failed: {error}");
+            self.host.event(&self.handle.pod(), EventType::Warning, "FailedUnmount", &message);
+        }
+    }
+
     async fn teardown_volumes(&self) -> Result<(), String> {
-        pod_volumes::teardown(&self.host, &self.handle.uid).await.map_err(|e| e.to_string())?;
+        pod_volumes::teardown(&self.host, &self.handle.uid)
+            .await
+            .inspect_err(|error| self.report_unmount_failure(error))?;
         let mut state = lock(&self.state);
         state.volumes = Volumes::Absent;
         state.mount_failure = None;

@@ -15,7 +15,7 @@ use crate::env::environment;
 use crate::host::{host_name, now};
 use crate::probes::Prober;
 use crate::records::find;
-use crate::{env_file, etc_files, pod_volumes, resources, security};
+use crate::{env_file, etc_files, pod_files, pod_volumes, resources, security};
 
 /// The exit code of a container that could not be started (upstream's `ContainerCannotRun`).
 const CANNOT_RUN: i32 = 128;
@@ -42,7 +42,7 @@ impl Worker {
         for missing in self.missing_sub_paths(&container) {
             self.host.container_event(&pod, &id.name, EventType::Warning, "FailedMount", &missing);
         }
-        pod_volumes::remove_older_logs(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())?;
+        pod_files::remove_older_logs(&self.host, &self.handle.uid, id).await.map_err(|e| e.to_string())?;
         let hook = post_start::hook(&container);
         if hook.is_some() {
             self.expect_post_start(id)?;
@@ -166,12 +166,12 @@ impl Worker {
         let files = |selector: &FileKeySelector| env_file::value(&mounts, selector);
         let env = environment(pod, container, &self.host.informers.world(), &files, context);
         let env = env.map_err(|e| e.to_string())?;
-        let message_file = pod_volumes::termination_message(&self.host, &self.handle.uid, id)
+        let message_file = pod_files::termination_message(&self.host, &self.handle.uid, id)
             .map_err(|e| format!("cannot create the termination message file: {e}"))?;
         let mut all_mounts =
             pod_volumes::container_mounts(&self.host, &self.handle.uid, container, &mounts, &env)?;
         let devices = pod_volumes::container_devices(container, &mounts)?;
-        all_mounts.extend(pod_volumes::etc_mounts(&self.host, pod, container));
+        all_mounts.extend(pod_files::etc_mounts(&self.host, pod, container));
         let path = container.termination_message_path.as_deref().unwrap_or("/dev/termination-log");
         let (source, destination) = (message_file.clone(), PathBuf::from(path));
         all_mounts.push(Mount { source, destination, ..Mount::default() });
@@ -204,7 +204,7 @@ impl Worker {
             mounts: all_mounts,
             security,
             resources: resources::container_resources(pod, container, self.host.memory),
-            log_path: pod_volumes::log_path(&self.host, &self.handle.uid, id),
+            log_path: pod_files::log_path(&self.host, &self.handle.uid, id),
             termination_message: &message_file,
         })
     }
