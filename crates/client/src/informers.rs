@@ -47,7 +47,7 @@ const ACCEPT_METADATA: [&str; 2] = [
 ];
 
 /// The kinds that a node needs for pods, NetworkPolicies, Services and volumes.
-const NODE_KINDS: [KindName; 13] = [
+const NODE_KINDS: [KindName; 14] = [
     ("v1", "Namespace"),
     ("v1", "Node"),
     ("v1", "Pod"),
@@ -60,6 +60,7 @@ const NODE_KINDS: [KindName; 13] = [
     ("snapshot.storage.k8s.io/v1", "VolumeSnapshot"),
     ("snapshot.storage.k8s.io/v1", "VolumeSnapshotClass"),
     ("snapshot.storage.k8s.io/v1", "VolumeSnapshotContent"),
+    ("storage.k8s.io/v1", "CSIDriver"),
     ("storage.k8s.io/v1", "StorageClass"),
 ];
 

@@ -25,7 +25,7 @@ use k8s_openapi::api::networking::v1::{IPAddress, NetworkPolicy, ServiceCIDR};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::ClusterRole;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 use serde::de::DeserializeOwned;
 use serde_json::{Error, Value};
 
@@ -102,4 +102,5 @@ codec! {
     HorizontalPodAutoscaler, IPAddress, Job, Lease, Namespace, NetworkPolicy, Node, PersistentVolume,
     PersistentVolumeClaim, Pod, PodDisruptionBudget, PodTemplateSpec, ReplicaSet, ReplicationController, ResourceQuota,
     RuntimeClass, Secret, Service, ServiceAccount, ServiceCIDR, StatefulSet, StorageClass,
+    CSIDriver, CSINode, CSIStorageCapacity, VolumeAttachment,
 }

@@ -40,6 +40,7 @@ pub mod cluster_role_aggregation;
 pub mod conditions;
 mod controller_ref;
 pub mod cron_job;
+pub mod csi;
 pub mod custom_resources;
 pub mod daemon_set;
 pub mod deployment;
