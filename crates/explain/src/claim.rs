@@ -116,7 +116,7 @@ reasons::NO_SUITABLE_DISK => cause.because(self.unfit_disks(claim)),
                     let detail = event.message.as_deref().unwrap_or_default();
                     Cause::new("the last attempt failed").output(detail)
                 });
-                Cause::new(message).because(failed)
+                Cause::new(message).because(self.csi_expansion(claim).or(failed))
             }
             reasons::CLAIM_LOST if owner.is_none() => {
                 Cause::new(format!("pvc/{claim_name} is Lost: {full_message}"))
@@ -309,6 +309,9 @@ reasons::NO_SUITABLE_DISK => cause.because(self.unfit_disks(claim)),
         }
         if provisioner == PROVISIONER {
             return Cause::new(text);
+        }
+        if planner::csi::is_registered(self.world, provisioner) {
+            return Cause::new(text).fix(super::csi::check_sidecar(provisioner, "csi-provisioner"));
         }
         Cause::new(text)
             .fix(format!("install {provisioner} if it is missing, or use a StorageClass of {PROVISIONER}"))

@@ -13,6 +13,7 @@ mod cause;
 mod claim;
 mod container;
 mod crashes;
+mod csi;
 mod custom;
 mod data_version;
 mod disk;
@@ -229,7 +230,9 @@ impl<'w> Explainer<'w> {
                     _ => Cause::new(format!("statefulset/{name}")).because(causes),
                 }
             }
-            kind => self.explain_generic(kind, namespace, name),
+            kind => {
+                self.csi_object(kind, name).unwrap_or_else(|| self.explain_generic(kind, namespace, name))
+            }
         }
     }
 

@@ -97,7 +97,9 @@ impl Explainer<'_> {
         if is_terminal(pod) || is_running_and_ready(pod) {
             return None;
         }
-        self.unconfirmed_restore(pod, name).or_else(|| self.unbound_claims(pod, namespace, name))
+        self.unconfirmed_restore(pod, name)
+            .or_else(|| self.unbound_claims(pod, namespace, name))
+            .or_else(|| self.unattached_volumes(pod))
     }
 
     /// Explains a Ready pod, including any pending resize, port conflict or PVC deletion.
@@ -162,8 +164,12 @@ impl Explainer<'_> {
             ),
             None => format!("pod/{name} is terminating"),
         };
-        let failed =
-            self.latest_event("Pod", namespace(&pod.metadata), name, &["FailedKillPod", "FailedPreStopHook"]);
+        let failed = self.latest_event(
+            "Pod",
+            namespace(&pod.metadata),
+            name,
+            &["FailedKillPod", "FailedPreStopHook", "FailedUnmount"],
+        );
         let failed = failed.map(|event| {
             let reason = event.reason.as_deref().unwrap_or_default();
             Cause::new(format!("its node reports {reason}"))

@@ -34,6 +34,7 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             "resume it",
             format!(r#"stead patch {kind} {name}{flag} -p '{{"spec":{{"suspend":false}}}}'"#),
         ),
+        SuggestedFix::CheckSnapshotter(driver) => crate::csi::check_sidecar(driver, "csi-snapshotter"),
         SuggestedFix::RecreateJob => {
             "fix the cause, then delete and recreate the job: a finished job does not run again".into()
         }

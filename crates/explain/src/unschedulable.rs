@@ -132,6 +132,7 @@ impl<'w> Explainer<'w> {
                 Cause::new(format!("node/{node_name} is cordoned: it takes no new pods (spec.unschedulable)"))
                     .fix(node::uncordon(node_name))
             }
+            FilterFailure::Csi(failure) => super::csi::filter_failure(failure, node_name),
             FilterFailure::NotReady => self.explain_object("Node", "", node_name),
             FilterFailure::NodeAffinity => node_affinity_mismatch(pod, node),
             FilterFailure::Taint(taint) if is_condition_taint(taint) => {

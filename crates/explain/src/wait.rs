@@ -17,6 +17,7 @@ pub(super) fn sentence(waiting: &Waiting) -> Sentence {
     let blocker = &waiting.blocker.name;
     match &waiting.cause {
         WaitCause::Rollout(wait) => wait.sentence(blocker),
+        WaitCause::Attach(wait) => crate::csi::sentence(wait, blocker),
         WaitCause::Hold(hold) => hold.sentence(),
         WaitCause::Job(wait) => job(wait, blocker),
         WaitCause::Backup(wait) => crate::backup::sentence(wait),
@@ -143,6 +144,7 @@ fn storage(wait: &StorageWait, waiting: &Waiting) -> Sentence {
              StorageClass {class:?}"
         )),
         StorageWait::SnapshotCopying => Clause("its data is being copied".to_owned()),
+        StorageWait::SnapshotDriver { driver } => Predicate(format!("is waiting for {driver}")),
         StorageWait::SnapshotFailed { error } => {
             Predicate(format!("failed on the last attempt and will be retried: {error}"))
         }

@@ -1,19 +1,25 @@
 //! The names and lookups that the controllers and the nodes share for CSI volumes (`pkg/volume/csi`).
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, Node, PersistentVolume, PersistentVolumeClaim, Pod,
 };
-use k8s_openapi::api::storage::v1::CSINodeDriver;
+use k8s_openapi::api::storage::v1::{CSINodeDriver, StorageClass};
 use sha2::{Digest, Sha256};
 
 use crate::ephemeral_volume::is_owned_by;
 use crate::objects::namespace;
 use crate::pods::claimed_volumes;
-use crate::volume_binder::volume_of;
+use crate::volume_binder::matching::{class_name, volume_of};
+use crate::volume_binder::provisioner::PROVISIONER;
 use crate::world::World;
 
 /// The Node annotation that maps each driver to its ID of the node, as JSON.
 pub const NODE_ID_ANNOTATION: &str = "csi.volume.kubernetes.io/nodeid";
+
+/// The PV annotation with a node that mounts the volume without a pod, for a backup or a restore.
+pub const MOUNT_ON: &str = "stead.dev/mount-on";
 
 /// The prefix of a [`unique_volume_name`].
 const UNIQUE_NAME_PREFIX: &str = "kubernetes.io/csi/";
@@ -79,4 +85,29 @@ pub fn volumes_of<'w>(world: &'w World, pod: &Pod) -> impl Iterator<Item = Claim
         let is_usable = pod_volume.ephemeral.is_none() || is_owned_by(pod, claim);
         source(volume).filter(|_| is_usable).map(|source| ClaimedVolume { claim, volume, source })
     })
+}
+
+/// Returns the drivers of the pod's inline ephemeral volumes.
+pub(crate) fn inline_drivers(pod: &Pod) -> impl Iterator<Item = &str> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| Some(volume.csi.as_ref()?.driver.as_str()))
+}
+
+/// Returns the drivers of the pod's bound and inline volumes.
+pub fn drivers_of<'a>(world: &'a World, pod: &'a Pod) -> BTreeSet<&'a str> {
+    volumes_of(world, pod).map(|used| used.source.driver.as_str()).chain(inline_drivers(pod)).collect()
+}
+
+/// Returns whether any node has registered the driver.
+pub fn is_registered(world: &World, driver: &str) -> bool {
+    world.csi_nodes.iter().flat_map(|node| &node.spec.drivers).any(|registered| registered.name == driver)
+}
+
+/// Returns the PVC's StorageClass if an external provisioner serves it.
+pub(crate) fn external_class<'w>(
+    world: &'w World,
+    claim: &PersistentVolumeClaim,
+) -> Option<&'w StorageClass> {
+    let class = world.storage_classes.get("", class_name(claim)?)?;
+    (![PROVISIONER, "kubernetes.io/no-provisioner"].contains(&class.provisioner.as_str())).then_some(&**class)
 }

@@ -33,6 +33,7 @@
 //!   changes (`world::CachedFields`, `world::Aggregate`). Planning a thousand replicas then reads no pod.
 
 mod actors;
+pub mod attach_detach;
 pub mod backup;
 pub mod cause;
 pub mod check;
@@ -175,6 +176,7 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &daemon_set::DaemonSetPlanner,
     &replication_controller::ReplicationControllerPlanner,
     &custom_resources::CrdPlanner,
+    &attach_detach::AttachDetach,
     &ephemeral_volume::EphemeralVolumes,
     &overlay::NodeIpam,
     &service_cidrs::ServiceCidrs,

@@ -99,6 +99,14 @@ pub fn status_patch<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, status:
     Action::PatchStatus { target: object_ref(object), patch }
 }
 
+/// Returns a status merge patch with UID and resourceVersion preconditions.
+pub fn guarded_status_patch<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K, status: &Value) -> Action {
+    let meta = object.metadata();
+    let patch =
+        json!({"metadata": {"uid": uid(meta), "resourceVersion": meta.resource_version}, "status": status});
+    Action::PatchStatus { target: object_ref(object), patch }
+}
+
 /// Replaces the object's owner references.
 pub(crate) fn set_owners<K>(object: &K, owners: &[OwnerReference]) -> Action
 where

@@ -30,6 +30,8 @@ pub enum SuggestedFix {
     RepeatRestore,
     /// Delete the blocking PVC, which occupies an ephemeral volume's name.
     DeleteConflictingClaim,
+    /// Check the snapshotter sidecar of the named CSI driver.
+    CheckSnapshotter(String),
     /// Repair or unregister an unreachable aggregated API server.
     CheckApiServices,
     /// Start a lost replica with empty volumes.

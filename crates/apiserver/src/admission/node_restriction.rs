@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use apimachinery::status::Status;
-use planner::World;
-use planner::node_restriction::{self, Denial, NodeWrite};
+use planner::node_restriction::{self, Denial, Lookup, NodeWrite};
+use planner::{Object, World};
 use registry::nodes::{self, Operation, Write};
 use registry::{Kind, Scope};
 use serde_json::Value;
@@ -48,6 +48,7 @@ impl AdmissionChain {
         admit_extensions(self, user, node, &write).await?;
         if write.subresource == "token"
             && let Some(attributes) = nodes::audience_permission(new, &related, write.namespace, write.name)
+            && !driver_requests_audience(self, &related, attributes.resource).await?
             && !self.authorizer.decide(user, &attributes).await?.allowed
         {
             let reason = format!(
@@ -99,7 +100,7 @@ async fn admit_extensions(
         new: write.new,
         old: write.old,
     };
-    let world = load_related(chain, &node_write).await?;
+    let world = load_related(chain, &|world| node_restriction::lookups(&node_write, world)).await?;
     node_restriction::admit(&node_write, &world).map_err(|denial| match denial {
         Denial::Forbidden(reason) => {
             Status::forbidden(&resource, write.name, &format!("node {node:?} {reason}"))
@@ -108,12 +109,25 @@ async fn admit_extensions(
     })
 }
 
+/// Returns whether a CSI driver of the pod's volumes needs tokens for the audience.
+async fn driver_requests_audience(
+    chain: &AdmissionChain,
+    pod: &Value,
+    audience: &str,
+) -> Result<bool, Status> {
+    let Ok(Object::Pod(pod)) = Object::read(("v1", "Pod"), pod.clone()) else { return Ok(false) };
+    let world = load_related(chain, &|world| node_restriction::audience_lookups(&pod, world)).await?;
+    Ok(node_restriction::driver_requests_audience(&pod, &world, audience))
+}
+
 /// Loads the objects that the decision about a write depends on.
-async fn load_related(chain: &AdmissionChain, write: &NodeWrite<'_>) -> Result<Box<World>, Status> {
+async fn load_related(
+    chain: &AdmissionChain,
+    lookups: &(dyn Fn(&World) -> Vec<Lookup> + Sync),
+) -> Result<Box<World>, Status> {
     let (mut world, mut loaded) = (Box::<World>::default(), Vec::new());
     loop {
-        let next =
-            node_restriction::lookups(write, &world).into_iter().find(|lookup| !loaded.contains(lookup));
+        let next = lookups(&world).into_iter().find(|lookup| !loaded.contains(lookup));
         let Some(lookup) = next else { return Ok(world) };
         let known = World::KINDS.iter().find(|(_, kind)| *kind == lookup.kind);
         let known = known.and_then(|name| Some((*name, registry::by_gvk(name.0, name.1)?)));

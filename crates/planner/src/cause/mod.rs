@@ -3,6 +3,7 @@
 //! A cause does not repeat the waiter or the blocker, which are fields of [`Waiting`](crate::Waiting). Condition
 //! messages are API data that planners write, so their wording is in this crate, in `condition_message.rs`.
 
+mod attach;
 mod backup;
 mod condition_message;
 mod workload;
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use apimachinery::quantity::Quantity;
 
+pub use attach::AttachWait;
 pub use backup::BackupWait;
 pub use condition_message::Sentence;
 pub use workload::{ExpansionObstacle, ExpansionProgress, HoldWait, JobWait, RolloutWait};
@@ -22,6 +24,8 @@ use crate::plan::ObjectRef;
 pub enum WaitCause {
     /// A wait for a workload's pods or PVCs.
     Rollout(RolloutWait),
+    /// A wait for a CSI volume to be attached or detached.
+    Attach(AttachWait),
     /// A wait of a Job or CronJob.
     Job(JobWait),
     /// A wait of a backup, its schedule or its repository.
@@ -155,6 +159,11 @@ pub enum StorageWait {
     },
     /// The snapshot is being taken.
     SnapshotCopying,
+    /// A CSI driver has not finished creating or deleting the snapshot.
+    SnapshotDriver {
+        /// The driver's name.
+        driver: String,
+    },
     /// The last attempt to take the snapshot failed.
     SnapshotFailed {
         /// The error message.

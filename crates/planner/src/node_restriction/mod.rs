@@ -4,6 +4,7 @@
 //! own planners write, which is why they are in this crate. Changes are checked against allowlists, so a new field is
 //! denied by default. The API server loads the objects from [`lookups`] into a [`World`] and calls [`admit`].
 
+mod csi;
 mod node;
 mod storage;
 
@@ -11,6 +12,8 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::Node;
 use serde_json::Value;
+
+pub use csi::{audience_lookups, driver_requests_audience};
 
 use crate::nodes::{JOINED, SERVER};
 use crate::objects::annotation;
@@ -69,7 +72,7 @@ pub fn lookups(write: &NodeWrite<'_>, world: &World) -> Vec<Lookup> {
     match write.resource {
         "nodes" => node::lookups(write),
         "persistentvolumes" => storage::volume_lookups(write, world),
-        "persistentvolumeclaims" => storage::claim_lookups(write),
+        "persistentvolumeclaims" => storage::claim_lookups(write, world),
         CONTENTS => storage::content_lookups(write),
         _ => Vec::new(),
     }

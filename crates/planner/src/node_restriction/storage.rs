@@ -9,6 +9,8 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use serde_json::{Value, json};
 
 use super::{Denial, FieldPath, Lookup, NodeWrite, only_changes, require, text};
+use crate::csi;
+use crate::nodes::pods_on;
 use crate::objects::{annotation, name, namespace, uid};
 use crate::scheduler::{SELECTED_NODE, node_of_volume};
 use crate::snapshot::{self, CONTENT_BOUND, work};
@@ -160,19 +162,25 @@ fn capacity(volume: &Value) -> Option<Quantity> {
     Quantity::parse(text(&volume["spec"]["capacity"]["storage"])).ok()
 }
 
-pub(super) fn claim_lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
-    vec![
+pub(super) fn claim_lookups(write: &NodeWrite<'_>, world: &World) -> Vec<Lookup> {
+    let volume = text(&write.old["spec"]["volumeName"]);
+    let mut lookups = vec![
         Lookup::one("PersistentVolumeClaim", write.old.namespace(), write.old.name()),
-        Lookup::one("PersistentVolume", "", text(&write.old["spec"]["volumeName"])),
-    ]
+        Lookup::one("PersistentVolume", "", volume),
+    ];
+    if world.volumes.get("", volume).is_some_and(|volume| csi::source(volume).is_some()) {
+        lookups.push(Lookup { kind: "Pod", key: None });
+    }
+    lookups
 }
 
 /// Upstream's rules have already limited the write to the status fields of an expansion.
 pub(super) fn admit_claim(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
     let claim = world.claims.get(write.old.namespace(), write.old.name());
     let volume_node = claim.and_then(|claim| node_of_volume(volume_of(world, claim)?));
+    let mut mounted = pods_on(world, write.node).flat_map(|pod| csi::volumes_of(world, pod));
     require(
-        volume_node == Some(write.node),
+        volume_node == Some(write.node) || mounted.any(|used| uid(&used.claim.metadata) == write.old.uid()),
         "can only update the status of PVCs that are bound to its own volumes",
     )
 }

@@ -10,7 +10,7 @@ use super::pod_index::PodIndex;
 use super::resources::{NodeInfo, ResourceAmounts, requests};
 use super::spread::TopologySpread;
 use super::volumes::{PodClaims, pod_claims};
-use super::{disks, nominated_node, priority, score};
+use super::{csi, disks, nominated_node, priority, score};
 use crate::objects::{is_terminating, name, uid};
 use crate::pods::{is_terminal, node_name};
 use crate::world::World;
@@ -179,6 +179,12 @@ impl<'w> Cluster<'w> {
         removed: &RemovedPods<'w>,
     ) -> Vec<FilterFailure<'w>> {
         let failures = filter_failures::filter(state, info);
+        let placed = self.placed.iter().filter(|(node_index, _)| *node_index == index).map(|(_, pod)| *pod);
+        if failures.is_empty()
+            && let Some(failure) = csi::filter(state, info.node, placed)
+        {
+            return vec![FilterFailure::Csi(failure)];
+        }
         let has_precedence = |(node_index, other): &&(usize, &'w Pod)| {
             *node_index == index && priority(other) >= priority(state.pod) && !std::ptr::eq(*other, state.pod)
         };

@@ -25,6 +25,8 @@ pub enum FilterFailure<'w> {
     NodeAffinity,
     /// The node has a taint that the pod does not tolerate.
     Taint(&'w Taint),
+    /// The pod's CSI volumes do not fit the node.
+    Csi(super::CsiFailure<'w>),
     /// This host port is taken.
     HostPort(i32),
     /// The node has too little of a resource.
@@ -78,6 +80,7 @@ impl fmt::Display for FilterFailure<'_> {
                 let value = taint.value.as_deref().unwrap_or_default();
                 return write!(f, "node(s) had untolerated taint {{{}: {value}}}", taint.key);
             }
+            Self::Csi(failure) => return failure.fmt(f),
             Self::HostPort(_) => "node(s) didn't have free ports for the requested pod ports",
             Self::InsufficientResource(shortage) => return shortage.fmt(f),
             Self::DiskUnfit(_, unfit) => &unfit.summary(),

@@ -6,6 +6,7 @@
 mod admission;
 mod affinity;
 mod cluster;
+mod csi;
 mod disks;
 mod filter_failures;
 mod inter_pod_affinity;
@@ -30,6 +31,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSchedulingGate};
 pub use admission::{Rejection, ResizeRejection, admit, admit_resize};
 pub use affinity::tolerates;
 pub(crate) use affinity::{matches_node_affinity, selects, untolerated};
+pub use csi::CsiFailure;
 pub use filter_failures::{FilterFailure, failures_by_node, node_of_claim, node_of_volume, port_holder};
 pub use inter_pod_affinity::conflicting_pod;
 pub use placements::Placements;
@@ -83,7 +85,7 @@ impl Planner for Scheduler {
     }
 
     fn acts_on(&self) -> &'static [KindName] {
-        &[("v1", "Pod")]
+        &[("v1", "Pod"), ("storage.k8s.io/v1", "CSINode"), ("storage.k8s.io/v1", "CSIStorageCapacity")]
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
@@ -101,6 +103,10 @@ impl Planner for Scheduler {
                 world.pods.aggregate().pending(&world.pods).next().is_some()
             }
             Object::Node(_)
+            | Object::CSIDriver(_)
+            | Object::CSINode(_)
+            | Object::CSIStorageCapacity(_)
+            | Object::VolumeAttachment(_)
             | Object::PersistentVolume(_)
             | Object::PersistentVolumeClaim(_)
             | Object::StorageClass(_) => true,

@@ -31,6 +31,10 @@ pub fn reserve(world: &mut World, pod: &Object) -> Option<String> {
     }
     // `ReadWriteOncePod` conflicts are found by listing pods, and this pod does not exist yet.
     let claims = volumes::pod_claims(world, pod).ok().filter(volumes::PodClaims::are_bound_and_shareable)?;
+    // The same holds for a node's number of CSI volumes.
+    if crate::csi::volumes_of(world, pod).next().is_some() {
+        return None;
+    }
     let cluster = Cluster::new(world, &[]);
     let index = cluster.select_node(pod, &claims).ok()?;
     let node = name(&cluster.node(index).metadata).to_owned();

@@ -31,6 +31,8 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
         plan.actions.push(remove_finalizer(content, CONTENT_BOUND));
     } else if content.spec.driver == PROVISIONER {
         plan.wait(content, content, reasons::DELETING, StorageWait::ContentDeleting);
+    } else {
+        super::csi::do_plan_deletion(content, plan);
     }
 }
 

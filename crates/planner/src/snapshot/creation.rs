@@ -9,7 +9,7 @@ use super::protection::{
     CLAIM_AS_SOURCE, CONTENT_BOUND, SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND, with_finalizers,
 };
 use super::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent, VolumeSnapshotStatus};
-use super::{DEFAULT_CLASS, MANAGED_BY, content_name, content_of, is_ready, reasons};
+use super::{DEFAULT_CLASS, MANAGED_BY, content_name, content_of, csi, driver_and_handle, is_ready, reasons};
 use crate::cause::{StorageWait, WaitCause};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch, uid};
 use crate::plan::{Action, EventType, Plan};
@@ -71,19 +71,30 @@ pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &
     }
 }
 
-/// Returns the API writes that cause the node to take the snapshot (`createSnapshotContent`).
+/// Returns the API writes that cause the driver to take the snapshot (`createSnapshotContent`).
 fn start_snapshot(world: &World, snapshot: &VolumeSnapshot) -> Result<Vec<Action>, SnapshotBlocker> {
     let (claim, volume) = claim_and_volume(world, snapshot)?;
-    let class = snapshot_class(world, snapshot)?;
-    if !provisioner::is_provisioned_by_stead(volume) || class.driver != PROVISIONER {
+    let (driver, _) = driver_and_handle(volume);
+    let class = snapshot_class(world, snapshot, driver)?;
+    let unsupported = |message| SnapshotBlocker {
+        reason: reasons::NOT_SUPPORTED,
+        event_reason: "SnapshotContentCreationFailed",
+        message,
+    };
+    if class.driver != driver || (driver == PROVISIONER && !provisioner::is_provisioned_by_stead(volume)) {
         let message = format!(
-            "volume {} and VolumeSnapshotClass {} (driver {}) must both use {PROVISIONER}",
+            "volume {} and VolumeSnapshotClass {} (driver {}) must both use {driver}",
             name(&volume.metadata),
             name(&class.metadata),
             class.driver
         );
-        let (reason, event_reason) = (reasons::NOT_SUPPORTED, "SnapshotContentCreationFailed");
-        return Err(SnapshotBlocker { reason, event_reason, message });
+        return Err(unsupported(message));
+    }
+    let mut content = new_content(world, snapshot, class, volume);
+    if driver != PROVISIONER
+        && let Some(annotations) = csi::secret_annotations(class, snapshot).map_err(unsupported)?
+    {
+        content["metadata"]["annotations"] = annotations;
     }
     let mut actions = Vec::new();
     let required_finalizers: &[&str] = match class.deletion_policy.as_str() {
@@ -103,7 +114,7 @@ fn start_snapshot(world: &World, snapshot: &VolumeSnapshot) -> Result<Vec<Action
     if let Some(finalizers) = with_finalizers(&claim.metadata, &[CLAIM_AS_SOURCE]) {
         actions.push(guarded_patch(claim, json!({"metadata": {"finalizers": finalizers}})));
     }
-    actions.push(Action::Create(new_content(world, snapshot, class, volume)));
+    actions.push(Action::Create(content));
     let status = json!({
         "boundVolumeSnapshotContentName": content_name(snapshot), "readyToUse": false, "error": null,
     });
@@ -128,14 +139,14 @@ fn new_content(
                 "namespace": namespace(&snapshot.metadata), "name": name(&snapshot.metadata),
                 "uid": uid(&snapshot.metadata),
             },
-            "source": {"volumeHandle": name(&volume.metadata)},
+            "source": {"volumeHandle": driver_and_handle(volume).1},
             "volumeSnapshotClassName": name(&class.metadata),
             "deletionPolicy": class.deletion_policy,
             "driver": class.driver,
             "sourceVolumeMode": mode,
         },
     });
-    if let Some(node) = provisioner::node_of(world, volume) {
+    if let Some(node) = provisioner::node_of(world, volume).filter(|_| class.driver == PROVISIONER) {
         content["metadata"]["labels"] = json!({MANAGED_BY: node});
     }
     for (key, value) in crate::group::snapshot::content_labels(&snapshot.metadata) {
@@ -170,6 +181,7 @@ fn claim_and_volume<'w>(
 fn snapshot_class<'w>(
     world: &'w World,
     snapshot: &VolumeSnapshot,
+    driver: &str,
 ) -> Result<&'w VolumeSnapshotClass, SnapshotBlocker> {
     let missing = |message: String| SnapshotBlocker {
         reason: reasons::CLASS_MISSING,
@@ -183,7 +195,7 @@ fn snapshot_class<'w>(
         });
     }
     let is_default = |class: &&VolumeSnapshotClass| {
-        annotation(&class.metadata, DEFAULT_CLASS) == Some("true") && class.driver == PROVISIONER
+        annotation(&class.metadata, DEFAULT_CLASS) == Some("true") && class.driver == driver
     };
     let all = world.snapshot_classes.iter().map(|class| &**class);
     match all.filter(is_default).collect::<Vec<_>>()[..] {
@@ -224,9 +236,10 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
     let snapshot_ref = object_ref(snapshot);
     let qualified_name = format!("{}/{}", namespace(&snapshot.metadata), name(&snapshot.metadata));
     if before != after {
+        // A sidecar can clear fields, and a merge patch keeps those that it omits.
         let mut patch = json!(after);
-        if after.error.is_none() {
-            patch["error"] = Value::Null;
+        for field in ["creationTime", "error", "restoreSize"] {
+            patch[field] = patch[field].take();
         }
         plan.actions.push(status_patch(snapshot, &patch));
         if before.creation_time.is_none() && after.creation_time.is_some() {
@@ -241,6 +254,9 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
         if let Some(failure) = message(&after).filter(|failure| message(&before).as_ref() != Some(failure)) {
             plan.record(&snapshot_ref, EventType::Warning, "SnapshotCreationFailed", failure);
         }
+    }
+    if content.spec.driver != PROVISIONER && after.ready_to_use != Some(true) && after.error.is_none() {
+        return csi::wait_for_driver(snapshot, content, reasons::TAKING, plan);
     }
     report_progress(snapshot, after, plan);
 }

@@ -1,12 +1,13 @@
 //! The snapshot controller: creates a VolumeSnapshotContent for each VolumeSnapshot and copies its status back
-//! (`kubernetes-csi/external-snapshotter`, `pkg/common-controller`). The node creates and deletes the data: see
-//! [`work`].
+//! (`kubernetes-csi/external-snapshotter`, `pkg/common-controller`). The node ([`work`]) or a CSI driver's sidecar
+//! creates and deletes the data.
 //!
 //! A namespaced key is a VolumeSnapshot and the PVC of the same name, which is protected while it is a data source.
 //! Other keys are VolumeSnapshotContents.
 
 mod content;
 mod creation;
+mod csi;
 mod deletion;
 pub mod hooks;
 mod protection;
@@ -14,10 +15,12 @@ pub mod types;
 pub mod work;
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
 
 use crate::Planner;
 use crate::objects::{name, namespace, uid};
 use crate::plan::Plan;
+use crate::volume_binder::provisioner::PROVISIONER;
 use crate::volume_binder::source::{self, Source};
 use crate::volume_binder::volume_of;
 use crate::world::{Key, KindName, Object, World};
@@ -187,5 +190,11 @@ fn unbound_source<'w>(world: &'w World, content: &VolumeSnapshotContent) -> Opti
     let source = snapshot.spec.source.persistent_volume_claim_name.as_deref()?;
     let claim = world.claims.get(namespace(&snapshot.metadata), source);
     let volume = claim.and_then(|claim| volume_of(world, claim));
-    volume.is_none_or(|volume| name(&volume.metadata) != handle).then_some(source)
+    volume.is_none_or(|volume| driver_and_handle(volume).1 != handle).then_some(source)
+}
+
+/// Returns the driver that would snapshot the volume, and its name for the volume.
+fn driver_and_handle(volume: &PersistentVolume) -> (&str, &str) {
+    let local = (PROVISIONER, name(&volume.metadata));
+    crate::csi::source(volume).map_or(local, |source| (&source.driver, &source.volume_handle))
 }

@@ -1,6 +1,8 @@
 //! The `snapshot.storage.k8s.io/v1` types, with the fields that planners read. They are custom resources upstream, so
 //! `k8s-openapi` does not define them.
 
+use std::collections::BTreeMap;
+
 use codec::codec;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -86,6 +88,9 @@ pub struct VolumeSnapshotClass {
     pub driver: String,
     /// Whether the data is deleted or retained when its snapshot is deleted.
     pub deletion_policy: String,
+    /// The driver's parameters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parameters: Option<BTreeMap<String, String>>,
 }
 
 /// The stored data of a snapshot. It relates to a VolumeSnapshot as a PV does to a PVC.

@@ -103,9 +103,11 @@ pub(crate) fn is_expanding(claim: &PersistentVolumeClaim) -> bool {
 pub(super) fn do_plan_wait(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
     let Some(status) = claim.status.as_ref().filter(|_| is_expanding(claim)) else { return };
     let (from, to) = (status_capacity(status).unwrap_or(Quantity::ZERO), requested_storage(claim));
-    let is_local = volume_of(world, claim).is_some_and(provisioner::is_provisioned_by_stead);
+    let has_resizer = volume_of(world, claim).is_some_and(|volume| {
+        provisioner::is_provisioned_by_stead(volume) || crate::csi::source(volume).is_some()
+    });
     let class = class_name(claim).unwrap_or_default();
-    let cause = if !is_local {
+    let cause = if !has_resizer {
         StorageWait::NoResizer { from, to, class: class.to_owned() }
     } else if has_condition(status, FILE_SYSTEM_PENDING) {
         StorageWait::ResizingFileSystem { from, to }

@@ -8,6 +8,7 @@ pub mod adoption;
 pub mod capacity;
 mod claim;
 pub mod expansion;
+mod external;
 pub mod inventory;
 pub mod matching;
 pub mod new_volume;
@@ -146,6 +147,7 @@ impl Planner for VolumeBinder {
             }
         } else if let Some(object) = world.claims.get(&key.namespace, &key.name) {
             claim::do_plan_claim(world, object, &mut plan);
+            external::do_plan_request(world, object, &mut plan);
             expansion::do_plan_wait(world, object, &mut plan);
             protection::do_plan_claim(world, object, &mut plan);
         }

@@ -8,6 +8,7 @@ mod backups;
 mod conditions;
 mod convergence;
 mod creation;
+mod csi;
 mod daemon_sets;
 mod deletion;
 mod deployments;

@@ -63,11 +63,11 @@ const METADATA_ONLY_KINDS: [(KindName, bool); 4] = [
 ];
 
 /// The namespace that tests put objects of this kind into.
-fn default_namespace(kind: &str) -> &'static str {
+pub(crate) fn default_namespace(kind: &str) -> &'static str {
     match kind {
         "ClusterRole" | "ClusterRoleBinding" | "IngressClass" | "Node" | "PersistentVolume"
         | "StorageClass" | "Namespace" => "",
-        "VolumeSnapshotClass" | "VolumeSnapshotContent" => "",
+        "CSIDriver" | "CSINode" | "VolumeAttachment" | "VolumeSnapshotClass" | "VolumeSnapshotContent" => "",
         _ => "default",
     }
 }

@@ -95,6 +95,11 @@ impl Strategy for Rules {
         errors
     }
 
+    /// If `volumesInUse` were lost, a mounted volume could be detached from a node that cannot report it again.
+    fn has_final_status(&self, node: &Value) -> bool {
+        !crate::value::is_empty(&node["status"]["volumesInUse"])
+    }
+
     fn columns(&self) -> &'static [Column] {
         COLUMNS
     }

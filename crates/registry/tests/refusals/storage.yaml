@@ -126,3 +126,25 @@ made:
 changed:
 - when: {spec: {source: {volumeHandle: pvc-2}}}
   then: ["spec.source.volumeHandle: Invalid value: \"pvc-2\": field is immutable"]
+---
+plural: csidrivers
+made:
+- when: {spec: {fsGroupPolicy: Always, volumeLifecycleModes: [Inline], tokenRequests: [{audience: a}, {audience: a, expirationSeconds: 5}]}}
+  then:
+  - "spec.fsGroupPolicy: Unsupported value: \"Always\": supported values: \"File\", \"None\", \"ReadWriteOnceWithFSType\""
+  - "spec.volumeLifecycleModes: Unsupported value: \"Inline\": supported values: \"Persistent\", \"Ephemeral\""
+  - "spec.tokenRequests[1].audience: Duplicate value: \"a\""
+  - "spec.tokenRequests[1].expirationSeconds: Invalid value: 5: must be between 600 and 4294967296, inclusive"
+---
+plural: csinodes
+made:
+- when: {spec: {drivers: [{name: a}, {name: a, nodeID: n1, allocatable: {count: -1}}]}}
+  then:
+  - "spec.drivers[0].nodeID: Required value"
+  - "spec.drivers[1].allocatable.count: Invalid value: -1: must be greater than or equal to 0"
+  - "spec.drivers[1].name: Duplicate value: \"a\""
+---
+plural: volumeattachments
+made:
+- when: {spec: {source: {persistentVolumeName: null}}}
+  then: ["spec.source: Required value: must specify exactly one of inlineVolumeSpec and persistentVolumeName"]

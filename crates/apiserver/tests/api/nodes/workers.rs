@@ -124,6 +124,55 @@ async fn worker_expands_readopts_and_deletes_only_its_own_volumes() {
     as_worker(&api, "DELETE", &own, &json!({})).await.expect(200);
 }
 
+/// Creates a pod on the node with a CSI volume. The pod, its PVC, PV, driver, Secret and token audience are all named
+/// after the node. Returns the pod's uid.
+async fn pod_with_csi_volume(api: &Harness, node: &str) -> Value {
+    let metadata = json!({"name": node});
+    let driver = json!({"metadata": metadata, "spec": {"tokenRequests": [{"audience": node}]}});
+    api.post("/apis/storage.k8s.io/v1/csidrivers", &driver).await.expect(201);
+    api.post("/api/v1/namespaces/kube-system/secrets", &json!({"metadata": metadata})).await.expect(201);
+    let csi = json!({"driver": node, "volumeHandle": "1",
+        "nodeStageSecretRef": {"namespace": "kube-system", "name": node},
+        "controllerPublishSecretRef": {"namespace": "kube-system", "name": "controller"}});
+    let mut volume = pending_volume(api, node).await;
+    let change = json!({"metadata": metadata, "spec": {"local": null, "nodeAffinity": null, "csi": csi}});
+    apimachinery::patch::merge::apply(&mut volume, &change);
+    api.post(VOLUMES, &volume).await.expect(201);
+    let claim = format!("{CLAIMS}/{node}");
+    api.patch("merge", &claim, &json!({"spec": {"volumeName": node}})).await.expect(200);
+    api.patch("merge", &format!("{claim}/status"), &json!({"status": {"phase": "Bound"}})).await.expect(200);
+    let pod = json!({"metadata": metadata, "spec": {"nodeName": node, "serviceAccountName": "db",
+        "containers": [{"name": "db", "image": "db"}],
+        "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": node}}]}});
+    api.post("/api/v1/namespaces/default/pods", &pod).await.expect(201)["metadata"]["uid"].clone()
+}
+
+#[tokio::test]
+async fn worker_gets_secrets_tokens_and_expansion_only_for_its_csi_volumes() {
+    let (api, accounts) = (cluster().await, "/api/v1/namespaces/default/serviceaccounts");
+    api.post(accounts, &json!({"metadata": {"name": "db"}})).await.expect(201);
+    pod_with_csi_volume(&api, "a").await;
+    let uid = pod_with_csi_volume(&api, "b").await;
+
+    let secret = |name: &str| format!("/api/v1/namespaces/kube-system/secrets/{name}");
+    as_worker(&api, "GET", &secret("b"), &json!({})).await.expect(200);
+    for name in ["a", "controller"] {
+        assert_denied(&api, "GET", &secret(name), &json!({}), "no relationship").await;
+    }
+
+    let tokens = format!("{accounts}/db/token");
+    let request = |audience: &str| {
+        json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {"audiences": [audience],
+            "boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "b", "uid": uid}}})
+    };
+    as_worker(&api, "POST", &tokens, &request("b")).await.expect(201);
+    assert_denied(&api, "POST", &tokens, &request("a"), "for this audience").await;
+
+    let status = json!({"status": {"capacity": {"storage": "2Gi"}}});
+    as_worker(&api, "PATCH", &format!("{CLAIMS}/b/status"), &status).await.expect(200);
+    assert_denied(&api, "PATCH", &format!("{CLAIMS}/a/status"), &status, "its own volumes").await;
+}
+
 #[tokio::test]
 async fn worker_reports_on_and_releases_only_its_own_snapshot_contents() {
     let api = cluster().await;

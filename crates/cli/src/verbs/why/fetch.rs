@@ -20,8 +20,8 @@ use crate::session::Session;
 /// Kinds that are needed from all namespaces: the scheduler counts every pod on a node, and PVs reference PVCs
 /// anywhere.
 pub(super) const CLUSTER_WIDE_KINDS: &[&str] = &["Pod", "PersistentVolumeClaim"];
-/// Kinds whose objects in kube-system can concern every namespace.
-const BACKUP_KINDS: &[&str] = &["Backup", "BackupSchedule", "BackupMaintenance"];
+/// Kinds whose objects can concern other namespaces.
+const SHARED_KINDS: &[&str] = &["CSIStorageCapacity", "Backup", "BackupSchedule", "BackupMaintenance"];
 /// Nodes are hidden if only some pods are visible, because scheduling cannot be explained then.
 pub(super) const NODE: KindName = ("v1", "Node");
 /// The kind of node heartbeats.
@@ -50,7 +50,7 @@ pub(super) async fn readable_scope<'n>(
     (version, kind): KindName,
 ) -> Result<Option<&'n str>, Error> {
     let known = registry::by_gvk(version, kind)
-        .filter(|_| CLUSTER_WIDE_KINDS.contains(&kind) || BACKUP_KINDS.contains(&kind));
+        .filter(|_| CLUSTER_WIDE_KINDS.contains(&kind) || SHARED_KINDS.contains(&kind));
     let (Some(known), Some(_)) = (known, namespace) else { return Ok(namespace) };
     let one = Resource::from(known).collection(None).with("limit", "1");
     match session.api.quiet().get(&one).await {

@@ -1,8 +1,12 @@
 //! `storage.k8s.io`: the kinds that describe CSI drivers and volume attachments.
 
+use std::collections::BTreeSet;
+
+use apimachinery::field::{FieldError, Path};
 use serde_json::Value;
 
 use super::{DeclarativeStrategy, kind, or_unset};
+use crate::check::{self, ErrorList, Errors};
 use crate::kind::Kind;
 use crate::kind::Scope::{Cluster, Namespaced};
 use crate::print::{self, AGE, NAME, column};
@@ -17,6 +21,7 @@ pub(crate) static CSI_DRIVER: Kind = kind(
     Cluster,
     &DeclarativeStrategy {
         defaults: default_driver,
+        checks: check_driver,
         immutable: &["spec.attachRequired", "spec.volumeLifecycleModes"],
         columns: &[
             NAME,
@@ -65,6 +70,7 @@ pub(crate) static CSI_NODE: Kind = kind(
     ["CSINode", "csinodes", "csinode"],
     Cluster,
     &DeclarativeStrategy {
+        checks: check_node,
         columns: &[NAME, column("Drivers", "integer", "How many drivers the node has."), AGE],
         row: |node, now| {
             let drivers = items(&node["spec"]["drivers"]).len();
@@ -102,6 +108,7 @@ pub(crate) static VOLUME_ATTACHMENT: Kind = kind(
     Cluster,
     &DeclarativeStrategy {
         prepare: |attachment| set(attachment, "status", serde_json::json!({"attached": false})),
+        create_checks: check_attachment,
         required: &["spec.attacher", "spec.nodeName"],
         immutable: &["spec"],
         columns: &[
@@ -155,5 +162,59 @@ fn default_driver(driver: &mut Value) {
     default_to(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
     if spec.get("volumeLifecycleModes").is_none_or(crate::value::is_empty) {
         spec.insert("volumeLifecycleModes".into(), serde_json::json!(["Persistent"]));
+    }
+}
+
+/// Upstream: `validateCSIDriverSpec`.
+fn check_driver(errors: &mut Errors, driver: &Value) {
+    let (path, spec) = (Path::new("spec"), &driver["spec"]);
+    let policies = ["File", "None", "ReadWriteOnceWithFSType"];
+    check::one_of_if_set(errors, &path.child("fsGroupPolicy"), &spec["fsGroupPolicy"], &policies);
+    for mode in items(&spec["volumeLifecycleModes"]) {
+        check::one_of(errors, &path.child("volumeLifecycleModes"), mode, &["Persistent", "Ephemeral"]);
+    }
+    let mut audiences = BTreeSet::new();
+    for (index, request) in items(&spec["tokenRequests"]).iter().enumerate() {
+        let (path, audience) = (path.child("tokenRequests").index(index), text(&request["audience"]));
+        if !audiences.insert(audience) {
+            errors.add(FieldError::duplicate(&path.child("audience"), audience));
+        }
+        if request["expirationSeconds"].is_number() {
+            check::in_range(
+                errors,
+                &path.child("expirationSeconds"),
+                &request["expirationSeconds"],
+                600,
+                1 << 32,
+            );
+        }
+    }
+}
+
+/// Upstream: `validateCSINodeDrivers`.
+fn check_node(errors: &mut Errors, node: &Value) {
+    let mut names = BTreeSet::new();
+    for (index, driver) in items(&node["spec"]["drivers"]).iter().enumerate() {
+        let path = Path::new("spec").child("drivers").index(index);
+        for field in ["name", "nodeID"] {
+            check::required(errors, &path.child(field), &driver[field]);
+        }
+        check::nonnegative(
+            errors,
+            &path.child("allocatable").child("count"),
+            &driver["allocatable"]["count"],
+        );
+        if !names.insert(text(&driver["name"])) {
+            errors.add(FieldError::duplicate(&path.child("name"), driver["name"].clone()));
+        }
+    }
+}
+
+/// Upstream: `validateVolumeAttachmentSource`.
+fn check_attachment(errors: &mut Errors, attachment: &Value) {
+    let source = &attachment["spec"]["source"];
+    if source["persistentVolumeName"].is_null() == source["inlineVolumeSpec"].is_null() {
+        let message = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
+        errors.add(FieldError::required(&Path::new("spec").child("source"), message));
     }
 }

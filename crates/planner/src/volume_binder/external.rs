@@ -1,0 +1,28 @@
+//! Hands PVCs to external provisioners (`setClaimProvisioner`).
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use serde_json::json;
+
+use super::reasons;
+use crate::csi::external_class;
+use crate::objects::{annotation, guarded_patch};
+use crate::plan::Plan;
+use crate::world::World;
+
+/// The PVC annotation that an external provisioner waits for.
+const STORAGE_PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+/// Its deprecated name, which older provisioners read.
+const BETA_STORAGE_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provisioner";
+
+/// Requests a volume from the PVC's external provisioner, if `plan` has found that one must be provisioned.
+pub(super) fn do_plan_request(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
+    if plan.waiting_on.iter().any(|waiting| waiting.reason == reasons::PROVISIONING)
+        && let Some(class) = external_class(world, claim)
+        && annotation(&claim.metadata, STORAGE_PROVISIONER) != Some(&class.provisioner)
+    {
+        let annotations =
+            json!({STORAGE_PROVISIONER: class.provisioner, BETA_STORAGE_PROVISIONER: class.provisioner});
+        // It goes first, because a status write would invalidate its precondition.
+        plan.actions.insert(0, guarded_patch(claim, json!({"metadata": {"annotations": annotations}})));
+    }
+}
