@@ -1,24 +1,27 @@
-//! Synchronises a directory tree by applying the change stream from `compare::diff`.
+//! Synchronises a directory tree by applying a change stream, which need not be trusted.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use blocks::hash::{Hash, block_hash};
+use blocks::hash::Hash;
 use blocks::is_zero;
-use blocks::lz4::decompress;
 
 use super::Outcome;
-use super::compare::mark;
-use super::entry::{Entry, EntryKind, Meta, display_xattr_name, full_path};
-use super::scan::{BLOCK_SIZE, path_error, scan};
+use super::change::{Change, Decoder, Format};
+use super::entry::{Entry, EntryKind, Meta, display_xattr_name, escaping_path, full_path, parent};
+use super::scan::{path_error, scan};
 use super::sys;
-use super::wire::{FrameWriter, corrupt_stream, read_bytes, read_varint};
+use super::wire::{FrameWriter, corrupt_stream};
 
 /// The alignment of holes in memory and on disk, in bytes.
 const PAGE_SIZE: usize = 4096;
+/// Writeback starts after this many bytes, so that the disk works during the transfer.
+const WRITEBACK_BYTES: usize = 8 << 20;
+/// The limit for the attributes of a directory and its ancestors, which are held in memory.
+const MAX_OPEN_XATTR_BYTES: usize = 16 << 20;
 
 /// Applies the changes to the tree under `root` and syncs all writes to disk before returning.
 pub(crate) fn apply(
@@ -26,36 +29,23 @@ pub(crate) fn apply(
     mut input: impl Read,
     out: &mut FrameWriter<impl Write>,
 ) -> io::Result<Outcome> {
-    // Directories still being populated. Their times are set last, because creating entries changes them.
-    let mut open_dirs: Vec<Entry> = Vec::new();
+    let (mut decoder, mut applier) = (Decoder::new(Format::MOVE), Applier::new(root, Format::MOVE));
     let mut written = 0;
     let digest = loop {
-        match read_varint(&mut input)? {
-            mark::HEARTBEAT => out.report_progress()?,
-            mark::ENTRY => {
-                let entry = Entry::decode(&mut input)?;
-                while let Some(dir) = open_dirs.pop_if(|dir| !is_descendant(&entry.path, &dir.path)) {
-                    finish_entry(root, &dir)?;
-                }
-                written += create_entry(root, &entry, &mut input, out)
-                    .map_err(|e| path_error(&entry.path, "write", &e))?;
-                match entry.kind {
-                    EntryKind::Directory(_) => open_dirs.push(entry),
-                    EntryKind::HardLink(_) => {}
-                    _ => finish_entry(root, &entry)?,
-                }
+        let change = decoder.decode(&mut input)?;
+        applier.apply(&change)?;
+        match change {
+            Change::Heartbeat => out.report_progress()?,
+            Change::Block { offset, data, .. } if !is_zero(&data) => {
+                applier.read_back(offset, &data)?;
+                written += data.len() as u64;
+                out.add_progress(data.len() as u64)?;
             }
-            mark::END => {
-                let mut digest = Hash::default();
-                input.read_exact(&mut digest)?;
-                break digest;
-            }
-            _ => return Err(corrupt_stream("unknown change type")),
+            Change::End(digest) => break digest,
+            _ => {}
         }
     };
-    while let Some(dir) = open_dirs.pop() {
-        finish_entry(root, &dir)?;
-    }
+    applier.finish()?;
     let dir = File::open(root)?;
     out.with_keepalive(|| sys::sync(&dir))??;
     let mut local_digest = Hash::default();
@@ -66,63 +56,193 @@ pub(crate) fn apply(
     Ok(Outcome { written, metadata_matches: local_digest == digest })
 }
 
-fn is_descendant(path: &[u8], dir: &[u8]) -> bool {
-    dir.is_empty() || path.strip_prefix(dir).is_some_and(|rest| rest.first() == Some(&b'/'))
+/// Applies the records of one stream to a tree that no other process changes. It never follows a symlink.
+#[derive(Debug)]
+pub struct Applier {
+    root: PathBuf,
+    format: Format,
+    /// The ancestors of the last entry, which are known to be directories. Their times are set last, because creating
+    /// entries changes them.
+    open_dirs: Vec<Entry>,
+    open_file: Option<(Entry, File)>,
+    /// The bytes written since writeback was last started.
+    dirty_bytes: usize,
 }
 
-/// Creates or updates `entry` and returns the number of bytes written.
-fn create_entry(
-    root: &Path,
-    entry: &Entry,
-    input: &mut impl Read,
-    out: &mut FrameWriter<impl Write>,
-) -> io::Result<u64> {
-    let path = full_path(root, &entry.path);
-    let existing = fs::symlink_metadata(&path).ok();
-    match &entry.kind {
-        EntryKind::Directory(names) => {
-            if !existing.is_some_and(|existing| existing.is_dir()) {
-                remove(&path)?;
-                fs::create_dir(&path)?;
+impl Applier {
+    /// Creates an applier for the directory `root`.
+    pub fn new(root: &Path, format: Format) -> Self {
+        Self { root: root.to_owned(), format, open_dirs: Vec::new(), open_file: None, dirty_bytes: 0 }
+    }
+
+    /// Applies a record from a [`Decoder`].
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error, or if the record is out of order or leads out of the tree.
+    pub fn apply(&mut self, change: &Change) -> io::Result<()> {
+        match change {
+            Change::Heartbeat | Change::End(_) => Ok(()),
+            Change::Remove(_) | Change::Truncate(..) if !self.open_dirs.is_empty() => Err(out_of_order()),
+            Change::Remove(path) => {
+                self.resolve(path).and_then(|path| remove(&path)).map_err(|e| path_error(path, "remove", &e))
             }
-            for child in fs::read_dir(&path)? {
-                let name = child?.file_name();
-                let is_kept = names.binary_search_by(|kept| kept.as_slice().cmp(name.as_bytes())).is_ok()
-                    || entry.path.is_empty() && name == "lost+found";
-                if !is_kept {
-                    remove(&path.join(name))?;
+            Change::Truncate(path, size) => self
+                .resolve(path)
+                .and_then(|path| truncate(&path, *size))
+                .map_err(|e| path_error(path, "truncate", &e)),
+            Change::Entry { entry, is_new } => self.start_entry(entry, *is_new),
+            Change::Block { offset, data, has_holes } => {
+                let (entry, file) = self.open_file.as_ref().ok_or_else(out_of_order)?;
+                let written = if *has_holes {
+                    write_sparse(file, data, *offset)
+                } else {
+                    file.write_all_at(data, *offset)
+                };
+                self.dirty_bytes += data.len();
+                if self.dirty_bytes >= WRITEBACK_BYTES {
+                    self.dirty_bytes = 0;
+                    sys::start_writeback(file);
                 }
+                written.map_err(|error| path_error(&entry.path, "write", &error))
             }
-        }
-        EntryKind::File(size) => {
-            if read_varint(input)? != 0 || !existing.is_some_and(|existing| existing.is_file()) {
-                remove(&path)?;
+            Change::EndOfFile => {
+                let (entry, _) = self.open_file.take().ok_or_else(out_of_order)?;
+                self.finish_entry(&entry)
             }
-            return write_blocks(&path, *size, input, out);
-        }
-        EntryKind::Symlink(target) => {
-            let target = std::ffi::OsStr::from_bytes(target);
-            if fs::read_link(&path).ok().is_none_or(|existing| existing != target) {
-                remove(&path)?;
-                symlink(target, &path)?;
-            }
-        }
-        EntryKind::HardLink(first) => {
-            let first = full_path(root, first);
-            let target_metadata = fs::symlink_metadata(&first)?;
-            if existing.is_none_or(|existing| {
-                (existing.dev(), existing.ino()) != (target_metadata.dev(), target_metadata.ino())
-            }) {
-                remove(&path)?;
-                fs::hard_link(&first, &path)?;
-            }
-        }
-        EntryKind::Special(kind, device) => {
-            remove(&path)?;
-            sys::create_special(&path, kind | 0o600, *device)?;
         }
     }
-    Ok(0)
+
+    /// Completes the remaining directories. It does not sync.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn finish(self) -> io::Result<()> {
+        self.open_dirs.iter().rev().try_for_each(|dir| self.finish_entry(dir))
+    }
+
+    fn start_entry(&mut self, entry: &Entry, is_new: bool) -> io::Result<()> {
+        let parent = parent(&entry.path);
+        while let Some(dir) = self.open_dirs.pop_if(|dir| Some(dir.path.as_slice()) != parent) {
+            self.finish_entry(&dir)?;
+        }
+        let is_root = parent.is_none() && matches!(entry.kind, EntryKind::Directory(_));
+        if self.open_dirs.is_empty() && !is_root {
+            return Err(escaping_path());
+        }
+        self.create_entry(entry, is_new).map_err(|error| path_error(&entry.path, "write", &error))?;
+        match entry.kind {
+            EntryKind::Directory(_) => {
+                let (path, meta) = (entry.path.clone(), entry.meta.clone());
+                self.open_dirs.push(Entry { path, meta, kind: EntryKind::Directory(Vec::new()) });
+                if self.open_dirs.iter().map(|dir| dir.meta.xattr_bytes()).sum::<usize>()
+                    > MAX_OPEN_XATTR_BYTES
+                {
+                    return Err(corrupt_stream("nested directories have too many attributes"));
+                }
+                Ok(())
+            }
+            EntryKind::HardLink(_) | EntryKind::File(_) => Ok(()),
+            EntryKind::Symlink(_) | EntryKind::Special(..) => self.finish_entry(entry),
+        }
+    }
+
+    /// Returns the on-disk path of an entry below the root, after checking that its ancestors are directories.
+    fn resolve(&self, path: &[u8]) -> io::Result<PathBuf> {
+        let mut dir = self.root.clone();
+        for name in parent(path).ok_or_else(escaping_path)?.split(|byte| *byte == b'/') {
+            dir = full_path(&dir, name);
+            if !fs::symlink_metadata(&dir)?.is_dir() {
+                return Err(escaping_path());
+            }
+        }
+        Ok(full_path(&self.root, path))
+    }
+
+    fn create_entry(&mut self, entry: &Entry, is_new: bool) -> io::Result<()> {
+        let path = full_path(&self.root, &entry.path);
+        let existing = fs::symlink_metadata(&path).ok();
+        match &entry.kind {
+            EntryKind::Directory(names) => {
+                if !existing.is_some_and(|existing| existing.is_dir()) {
+                    remove(&path)?;
+                    fs::create_dir(&path)?;
+                }
+                if !self.format.lists_directories {
+                    return Ok(());
+                }
+                for child in fs::read_dir(&path)? {
+                    let name = child?.file_name();
+                    let is_kept = names.binary_search_by(|kept| kept.as_slice().cmp(name.as_bytes())).is_ok()
+                        || entry.path.is_empty() && name == "lost+found";
+                    if !is_kept {
+                        remove(&path.join(name))?;
+                    }
+                }
+            }
+            EntryKind::File(size) => {
+                if existing.is_some_and(|existing| is_new || !existing.is_file()) {
+                    remove(&path)?;
+                }
+                let file = OpenOptions::new()
+                    .read(true)
+                    .write(true)
+                    .create(true)
+                    .truncate(false)
+                    .mode(0o600)
+                    .open(path)?;
+                if file.metadata()?.len() != *size {
+                    file.set_len(*size)?;
+                }
+                self.open_file = Some((entry.clone(), file));
+            }
+            EntryKind::Symlink(target) => {
+                let target = std::ffi::OsStr::from_bytes(target);
+                if fs::read_link(&path).ok().is_none_or(|existing| existing != target) {
+                    remove(&path)?;
+                    symlink(target, &path)?;
+                }
+            }
+            EntryKind::HardLink(first) => {
+                let first = self.resolve(first)?;
+                let target_metadata = fs::symlink_metadata(&first)?;
+                if existing.is_none_or(|existing| {
+                    (existing.dev(), existing.ino()) != (target_metadata.dev(), target_metadata.ino())
+                }) {
+                    remove(&path)?;
+                    fs::hard_link(&first, &path)?;
+                }
+            }
+            EntryKind::Special(kind, device) => {
+                remove(&path)?;
+                sys::create_special(&path, kind | 0o600, *device)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the current file has `data` at `offset`.
+    fn read_back(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (entry, file) = self.open_file.as_ref().ok_or_else(out_of_order)?;
+        let mut found = vec![0; data.len()];
+        file.read_exact_at(&mut found, offset).map_err(|error| path_error(&entry.path, "read", &error))?;
+        if found != data {
+            let error = io::Error::other(format!("the checksum at byte {offset} is wrong after writing"));
+            return Err(path_error(&entry.path, "write", &error));
+        }
+        Ok(())
+    }
+
+    fn finish_entry(&self, entry: &Entry) -> io::Result<()> {
+        let path = full_path(&self.root, &entry.path);
+        set_metadata(&path, &entry.meta, matches!(entry.kind, EntryKind::Symlink(_)), self.format)
+            .map_err(|error| path_error(&entry.path, "set owner, mode and attributes of", &error))
+    }
+}
+
+fn out_of_order() -> io::Error {
+    corrupt_stream("a change is out of order")
 }
 
 /// Removes the file or directory at `path`, if it exists.
@@ -138,81 +258,29 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes the incoming blocks of a file, reading each back to verify its checksum.
-fn write_blocks(
-    path: &Path,
-    size: u64,
-    input: &mut impl Read,
-    out: &mut FrameWriter<impl Write>,
-) -> io::Result<u64> {
-    let file =
-        OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    if file.metadata()?.len() != size {
-        file.set_len(size)?;
+fn truncate(path: &Path, size: u64) -> io::Result<()> {
+    let metadata = fs::symlink_metadata(path)?;
+    if !metadata.is_file() {
+        return Err(escaping_path());
     }
-    let mut written = 0;
-    loop {
-        let kind = read_varint(input)?;
-        match kind {
-            mark::END => return Ok(written),
-            mark::HEARTBEAT => {
-                out.report_progress()?;
-                continue;
-            }
-            mark::DATA | mark::COMPRESSED | mark::ZEROS | mark::HOLE => {}
-            _ => return Err(corrupt_stream("unknown file change type")),
-        }
-        let offset = read_varint(input)?;
-        if matches!(kind, mark::ZEROS | mark::HOLE) {
-            let length = read_varint(input)?.min(BLOCK_SIZE as u64);
-            if kind == mark::HOLE && sys::punch_hole(&file, offset, length).is_ok() {
-                continue;
-            }
-            file.write_all_at(&vec![0; length as usize], offset)?;
-            continue;
-        }
-        let has_holes = read_varint(input)? != 0;
-        let mut expected_hash = Hash::default();
-        input.read_exact(&mut expected_hash)?;
-        let mut data = if kind == mark::COMPRESSED {
-            let size = read_varint(input)?.min(BLOCK_SIZE as u64) as usize;
-            decompress(&read_bytes(input, BLOCK_SIZE)?, size).map_err(corrupt_stream)?
-        } else {
-            read_bytes(input, BLOCK_SIZE)?
-        };
-        if has_holes {
-            write_sparse(&file, &data, offset)?;
-        } else {
-            file.write_all_at(&data, offset)?;
-        }
-        written += data.len() as u64;
-        data.fill(0);
-        file.read_exact_at(&mut data, offset)?;
-        if block_hash(&data) != expected_hash {
-            return Err(io::Error::other(format!("the checksum at byte {offset} is wrong after writing")));
-        }
-        out.add_progress(data.len() as u64)?;
-    }
+    OpenOptions::new().write(true).open(path)?.set_len(size.min(metadata.len()))
 }
 
 /// Writes `data`, punching holes for all-zero pages.
-fn write_sparse(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
-    for (page, offset) in data.chunks(PAGE_SIZE).zip((offset..).step_by(PAGE_SIZE)) {
-        if !is_zero(page) || sys::punch_hole(file, offset, page.len() as u64).is_err() {
-            file.write_all_at(page, offset)?;
+fn write_sparse(file: &File, mut data: &[u8], mut offset: u64) -> io::Result<()> {
+    while let Some(is_hole) = data.chunks(PAGE_SIZE).next().map(is_zero) {
+        let pages = data.chunks(PAGE_SIZE).take_while(|page| is_zero(page) == is_hole);
+        let (run, rest) = data.split_at(pages.map(<[u8]>::len).sum());
+        if !is_hole || sys::punch_hole(file, offset, run.len() as u64).is_err() {
+            file.write_all_at(run, offset)?;
         }
+        (data, offset) = (rest, offset + run.len() as u64);
     }
     Ok(())
 }
 
 /// Sets a file's owner, mode, attributes and time, in an order in which no step undoes an earlier one.
-fn finish_entry(root: &Path, entry: &Entry) -> io::Result<()> {
-    let path = full_path(root, &entry.path);
-    set_metadata(&path, &entry.meta, matches!(entry.kind, EntryKind::Symlink(_)))
-        .map_err(|error| path_error(&entry.path, "set owner, mode and attributes of", &error))
-}
-
-fn set_metadata(path: &Path, meta: &Meta, is_link: bool) -> io::Result<()> {
+fn set_metadata(path: &Path, meta: &Meta, is_link: bool, format: Format) -> io::Result<()> {
     let existing = fs::symlink_metadata(path)?;
     if (existing.uid(), existing.gid()) != (meta.user, meta.group) {
         lchown(path, Some(meta.user), Some(meta.group))?;
@@ -221,11 +289,11 @@ fn set_metadata(path: &Path, meta: &Meta, is_link: bool) -> io::Result<()> {
         fs::set_permissions(path, fs::Permissions::from_mode(meta.mode))?;
     }
     for name in sys::attributes(path)? {
-        if super::entry::is_copied_xattr(&name) && !meta.attributes.iter().any(|(kept, _)| *kept == name) {
+        if (format.is_copied_xattr)(&name) && !meta.attributes.iter().any(|(kept, _)| *kept == name) {
             sys::remove_attribute(path, &name)?;
         }
     }
-    for (name, value) in &meta.attributes {
+    for (name, value) in meta.attributes.iter().filter(|(name, _)| (format.is_copied_xattr)(name)) {
         if sys::attribute(path, name).ok().flatten().as_ref() != Some(value) {
             sys::set_attribute(path, name, value).map_err(|error| {
                 io::Error::new(error.kind(), format!("{}: {error}", display_xattr_name(name)))

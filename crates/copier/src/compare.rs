@@ -6,33 +6,14 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 
 use blocks::hash::{Hash, block_hash};
-use blocks::is_zero;
-use blocks::lz4::compress;
 
+use super::change::{Format, mark, write_entry, write_zeros};
 use super::entry::{Entry, EntryKind, compare_paths, full_path};
 use super::scan::{BLOCK_SIZE, Block, BlockReader, disk_usage, path_error, scan};
-use super::wire::{FrameWriter, corrupt_stream, read_varint, write_bytes, write_varint};
+use super::wire::{FrameWriter, corrupt_stream, read_varint, write_varint};
 
 /// The placeholder hash of a block that is a hole.
 const HOLE: Hash = [0; 16];
-
-/// Record type tags in a change stream or index.
-pub(crate) mod mark {
-    /// The last record. At the end of a change stream, the tree's digest follows.
-    pub(crate) const END: u64 = 0;
-    /// An entry, followed by its blocks if it is a file.
-    pub(crate) const ENTRY: u64 = 1;
-    /// A heartbeat without payload, which shows the peer that the job is still running.
-    pub(crate) const HEARTBEAT: u64 = 2;
-    /// A block of file data.
-    pub(crate) const DATA: u64 = 3;
-    /// A compressed block of file data.
-    pub(crate) const COMPRESSED: u64 = 4;
-    /// An allocated block of zeros.
-    pub(crate) const ZEROS: u64 = 5;
-    /// A hole in a sparse file.
-    pub(crate) const HOLE: u64 = 6;
-}
 
 /// Writes an index of the tree under `root`, with a hash of every block.
 pub(crate) fn index(root: &Path, out: &mut FrameWriter<impl Write>) -> io::Result<()> {
@@ -149,14 +130,9 @@ fn send_changed_blocks(
 ) -> io::Result<()> {
     let EntryKind::File(size) = entry.kind else { return Ok(()) };
     let is_new = !remote_entry.is_some_and(|remote_entry| matches!(remote_entry.kind, EntryKind::File(_)));
-    let send_header = |out: &mut FrameWriter<_>| {
-        write_varint(out, mark::ENTRY)?;
-        entry.write(out)?;
-        write_varint(out, is_new.into())
-    };
     let mut header_sent = is_new || remote_entry != Some(entry);
     if header_sent {
-        send_header(out)?;
+        write_entry(out, entry, is_new)?;
     }
     let mut blocks = BlockReader::new(file, size);
     loop {
@@ -179,37 +155,14 @@ fn send_changed_blocks(
             continue;
         }
         if !header_sent {
-            send_header(out)?;
+            write_entry(out, entry, is_new)?;
             header_sent = true;
         }
-        send_block(block, offset, kind, &hash, out, buffer)?;
+        match block {
+            Block::Hole => write_zeros(out, offset, buffer.len(), true)?,
+            Block::Data { .. } if blocks::is_zero(buffer) => write_zeros(out, offset, buffer.len(), false)?,
+            Block::Data { has_holes } => Format::MOVE.write_data(out, offset, buffer, &hash, has_holes)?,
+        }
     }
     if header_sent { write_varint(out, mark::END) } else { Ok(()) }
-}
-
-fn send_block(
-    block: Block,
-    offset: u64,
-    kind: u64,
-    hash: &Hash,
-    out: &mut FrameWriter<impl Write>,
-    buffer: &[u8],
-) -> io::Result<()> {
-    let is_empty = kind == mark::DATA && is_zero(buffer);
-    let kind = if is_empty { mark::ZEROS } else { kind };
-    if kind != mark::DATA {
-        write_varint(out, kind)?;
-        write_varint(out, offset)?;
-        return write_varint(out, buffer.len() as u64);
-    }
-    let mut compressed = Vec::new();
-    let is_compressed = compress(buffer, &mut compressed);
-    write_varint(out, if is_compressed { mark::COMPRESSED } else { mark::DATA })?;
-    write_varint(out, offset)?;
-    write_varint(out, (block == Block::Data { has_holes: true }).into())?;
-    out.write_all(hash)?;
-    if is_compressed {
-        write_varint(out, buffer.len() as u64)?;
-    }
-    write_bytes(out, if is_compressed { &compressed } else { buffer })
 }

@@ -23,17 +23,29 @@ const LOST_AND_FOUND: &[u8] = b"lost+found";
 
 /// A file's owner, permissions, modification time and extended attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Meta {
-    pub(crate) mode: u32,
-    pub(crate) user: u32,
-    pub(crate) group: u32,
-    pub(crate) modified: (i64, i64),
-    pub(crate) attributes: Vec<(CString, Vec<u8>)>,
+pub struct Meta {
+    /// The permission bits.
+    pub mode: u32,
+    /// The owner.
+    pub user: u32,
+    /// The group.
+    pub group: u32,
+    /// The modification time, in seconds and nanoseconds.
+    pub modified: (i64, i64),
+    /// The extended attributes, sorted by name.
+    pub attributes: Vec<(CString, Vec<u8>)>,
+}
+
+impl Meta {
+    /// Returns the memory that the extended attributes take.
+    pub fn xattr_bytes(&self) -> usize {
+        self.attributes.iter().map(|xattr| size_of_val(xattr) + xattr.0.count_bytes() + xattr.1.len()).sum()
+    }
 }
 
 /// The file type of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum EntryKind {
+pub enum EntryKind {
     /// A directory, with the names of its entries.
     Directory(Vec<Vec<u8>>),
     /// A regular file, with its size.
@@ -48,19 +60,22 @@ pub(crate) enum EntryKind {
 
 /// An entry of a directory tree. Its path is relative to the root.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) path: Vec<u8>,
-    pub(crate) meta: Meta,
-    pub(crate) kind: EntryKind,
+pub struct Entry {
+    /// The path, which is empty for the root.
+    pub path: Vec<u8>,
+    /// The metadata.
+    pub meta: Meta,
+    /// The file type.
+    pub kind: EntryKind,
 }
 
 /// Returns whether an extended attribute belongs to the data and is copied.
-pub(crate) fn is_copied_xattr(name: &CStr) -> bool {
+pub fn is_copied_xattr(name: &CStr) -> bool {
     COPIED_XATTR_PREFIXES.iter().any(|prefix| name.to_bytes().starts_with(prefix))
 }
 
 /// Returns the on-disk path of an entry.
-pub(crate) fn full_path(root: &Path, path: &[u8]) -> PathBuf {
+pub fn full_path(root: &Path, path: &[u8]) -> PathBuf {
     if path.is_empty() { root.to_owned() } else { root.join(OsStr::from_bytes(path)) }
 }
 
@@ -109,7 +124,8 @@ impl Entry {
         Ok(Self { path, meta, kind: entry_kind })
     }
 
-    pub(crate) fn write(&self, out: &mut impl Write) -> io::Result<()> {
+    /// Encodes the entry.
+    pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         write_bytes(out, &self.path)?;
         let meta = &self.meta;
         for number in [meta.mode.into(), meta.user.into(), meta.group.into()] {
@@ -140,8 +156,8 @@ impl Entry {
     }
 
     /// Decodes the output of [`Entry::write`]. Rejects paths that escape the tree.
-    pub(crate) fn decode(input: &mut impl Read) -> io::Result<Self> {
-        let path = path(read_bytes(input, MAX_FIELD_LEN)?)?;
+    pub fn decode(input: &mut impl Read) -> io::Result<Self> {
+        let path = read_path(input)?;
         let mut numbers = [0; 5];
         for number in &mut numbers {
             *number = read_varint(input)?;
@@ -169,7 +185,7 @@ impl Entry {
             }
             1 => EntryKind::File(read_varint(input)?),
             2 => EntryKind::Symlink(read_bytes(input, MAX_FIELD_LEN)?),
-            3 => EntryKind::HardLink(self::path(read_bytes(input, MAX_FIELD_LEN)?)?),
+            3 => EntryKind::HardLink(read_path(input)?),
             4 => EntryKind::Special(to_u32(read_varint(input)?)?, read_varint(input)?),
             _ => return Err(corrupt_stream("unknown file type")),
         };
@@ -190,17 +206,27 @@ impl Entry {
     }
 }
 
-fn path(path: Vec<u8>) -> io::Result<Vec<u8>> {
+/// Returns the path of an entry's directory, or `None` for the root.
+pub fn parent(path: &[u8]) -> Option<&[u8]> {
+    (!path.is_empty()).then(|| &path[..path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)])
+}
+
+pub(crate) fn escaping_path() -> io::Error {
+    corrupt_stream("a path leads out of the volume")
+}
+
+pub(crate) fn read_path(input: &mut impl Read) -> io::Result<Vec<u8>> {
+    let path = read_bytes(input, MAX_FIELD_LEN)?;
     let is_normal_component = |part: &[u8]| !matches!(part, b"" | b"." | b"..") && !part.contains(&0);
     if path.is_empty() || path.split(|byte| *byte == b'/').all(is_normal_component) {
         Ok(path)
     } else {
-        Err(corrupt_stream("a path leads out of the volume"))
+        Err(escaping_path())
     }
 }
 
 /// Formats a path for messages.
-pub(crate) fn display_path(path: &[u8]) -> String {
+pub fn display_path(path: &[u8]) -> String {
     String::from_utf8_lossy(if path.is_empty() { b"." } else { path }).into_owned()
 }
 

@@ -4,14 +4,16 @@
 //! The destination sends an index of block hashes, and the source responds with the blocks that differ
 //! ([`execute_job`]). `mover` embeds a static build of the binary; `stead move` uploads it and relays its frames
 //! ([`wire`]). Dependencies are kept minimal, because they are compiled twice and uploaded to every pod.
+//! `transfer` uses the same records ([`change`]) and [`Applier`] between nodes.
 //!
 //! **Invariant: a copy may be interrupted at any point.** The copier keeps no state outside the tree, so the next run
 //! transfers the remaining differences.
 
 mod apply;
+pub mod change;
 mod compare;
 mod connectivity;
-mod entry;
+pub mod entry;
 mod scan;
 mod sys;
 #[cfg(test)]
@@ -21,6 +23,7 @@ pub mod wire;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
+pub use apply::Applier;
 use wire::{END, ERROR, FrameWriter};
 
 /// The result of applying changes to a directory tree.

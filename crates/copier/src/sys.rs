@@ -27,6 +27,7 @@ unsafe extern "C" {
     fn fallocate(fd: c_int, mode: c_int, offset: i64, length: i64) -> c_int;
     fn utimensat(dir: c_int, path: *const c_char, times: *const Timespec, flags: c_int) -> c_int;
     fn mknod(path: *const c_char, mode: u32, device: u64) -> c_int;
+    fn sync_file_range(fd: c_int, offset: i64, length: i64, flags: u32) -> c_int;
     fn syncfs(fd: c_int) -> c_int;
 }
 
@@ -37,6 +38,7 @@ const SEEK_DATA: c_int = 3;
 const SEEK_HOLE: c_int = 4;
 const KEEP_SIZE: c_int = 1;
 const PUNCH_HOLE: c_int = 2;
+const SYNC_FILE_RANGE_WRITE: u32 = 2;
 const ENODATA: i32 = 61;
 const ENXIO: i32 = 6;
 const ENOTSUP: i32 = 95;
@@ -123,4 +125,9 @@ pub(crate) fn create_special(path: &Path, mode: u32, device: u64) -> io::Result<
 /// Flushes the whole file system to disk.
 pub(crate) fn sync(dir: &File) -> io::Result<()> {
     check_errno(unsafe { syncfs(dir.as_raw_fd()) })
+}
+
+/// Starts to write the file's dirty pages to disk. A later sync reports any error.
+pub(crate) fn start_writeback(file: &File) {
+    unsafe { sync_file_range(file.as_raw_fd(), 0, 0, SYNC_FILE_RANGE_WRITE) };
 }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use super::entry::{Entry, EntryKind, Meta};
 use super::wire::{DATA, END, ERROR, FrameDecoder};
 use super::{Outcome, execute_job, sys};
 
@@ -237,6 +238,39 @@ fn path_traversal_is_rejected() {
     let error = run_job("apply", &pair.to, &changes).expect_err("a path out of the folder");
     assert!(error.contains("a path leads out of the volume"), "{error}");
     assert!(!pair.to.join("../x").exists());
+}
+
+#[test]
+fn symlinks_do_not_lead_out_of_the_tree() {
+    for case in 0..4 {
+        let pair = DirPair::new();
+        pair.write("secret", b"text");
+        let owner = fs::metadata(&pair.to).expect("a folder");
+        let meta = Meta { mode: 0o700, user: owner.uid(), group: owner.gid(), ..Meta::default() };
+        let outside = EntryKind::Symlink(pair.from.as_os_str().as_encoded_bytes().to_vec());
+        let mut entries = vec![("", EntryKind::Directory(Vec::new())), ("link", outside.clone())];
+        entries.extend(match case {
+            0 => vec![("link/secret", EntryKind::File(0))],
+            1 => vec![("link/secret", EntryKind::Directory(Vec::new()))],
+            2 => vec![("stolen", EntryKind::HardLink(b"link/secret".to_vec()))],
+            _ => vec![("", outside), ("secret", EntryKind::File(0))],
+        });
+        let mut changes = Vec::new();
+        for (path, kind) in entries {
+            changes.push(1);
+            let entry = Entry { path: path.into(), meta: meta.clone(), kind };
+            entry.write(&mut changes).expect("encoded");
+            if entry.kind == EntryKind::File(0) {
+                changes.extend([0, 0]);
+            }
+        }
+        changes.extend([0; 17]);
+        let result = run_job("apply", &pair.to, &changes);
+        let secret = fs::metadata(pair.from.join("secret")).expect("a file");
+        assert_eq!((secret.len(), secret.nlink()), (4, 1), "case {case}");
+        let error = result.expect_err("a path out of the folder");
+        assert!(error.contains("a path leads out of the volume"), "case {case}: {error}");
+    }
 }
 
 #[test]

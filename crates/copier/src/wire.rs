@@ -21,7 +21,7 @@ pub const MAX_FRAME_LEN: usize = 256 << 10;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Writes an integer as a varint (LEB128).
-pub(crate) fn write_varint(out: &mut impl Write, mut number: u64) -> io::Result<()> {
+pub fn write_varint(out: &mut impl Write, mut number: u64) -> io::Result<()> {
     let (mut bytes, mut count) = ([0u8; 10], 0);
     loop {
         bytes[count] = (number & 0x7f) as u8;
@@ -35,7 +35,7 @@ pub(crate) fn write_varint(out: &mut impl Write, mut number: u64) -> io::Result<
 }
 
 /// Reads an integer written by [`write_varint`].
-pub(crate) fn read_varint(input: &mut impl Read) -> io::Result<u64> {
+pub fn read_varint(input: &mut impl Read) -> io::Result<u64> {
     let mut number = 0u64;
     for index in 0..10 {
         let mut byte = [0];
@@ -66,7 +66,7 @@ pub(crate) fn read_bytes(input: &mut impl Read, max_len: usize) -> io::Result<Ve
 }
 
 /// Returns the error for a malformed stream.
-pub(crate) fn corrupt_stream(reason: &str) -> io::Error {
+pub fn corrupt_stream(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("the file stream is corrupt: {reason}"))
 }
 
