@@ -1,55 +1,31 @@
-//! Finds the changed blocks of a file by comparing fingerprints, which needs no copy of the old content.
+//! Keeps the blocks of a file that have changed since it was first read.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use crate::stage::Slot;
-use crate::{Error, OpenFile, SEGMENT_BYTES, Stage, for_each};
-
-/// The page size of PostgreSQL.
-const MIN_BLOCK_BYTES: u64 = 8 << 10;
-/// Blocks are enlarged to keep their number below this, which bounds the memory for up to 256Gi of files.
-const MAX_BLOCKS: u64 = 1 << 20;
-/// The fingerprint of a block that has not been read.
-const UNKNOWN: u64 = 0;
-
-static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; SEGMENT_BYTES]);
-
-thread_local! {
-    static SEGMENT: RefCell<Vec<u8>> = RefCell::new(vec![0; SEGMENT_BYTES]);
-}
+use crate::{Error, Fingerprints, OpenFile, Stage};
 
 /// The difference between a file and its *base*: the bytes passed to [`BlockMap::extend_base`], which the caller keeps.
 #[derive(Debug)]
 pub struct BlockMap {
-    block_bytes: usize,
     base_size: u64,
     size: u64,
-    /// The fingerprint of each block as it was last read.
-    fingerprints: Vec<u64>,
+    fingerprints: Fingerprints,
     /// The blocks that replace or extend the base, by offset.
     staged: BTreeMap<u64, Slot>,
-}
-
-fn fingerprint(block: &[u8]) -> u64 {
-    // The seed is random, so that no pair of blocks collides every time.
-    static SEED: LazyLock<u64> = LazyLock::new(rand::random);
-    blocks::hash::fingerprint(*SEED, block).max(UNKNOWN + 1)
 }
 
 impl BlockMap {
     /// Creates the map of an empty base. `total_bytes` is the size of all files that are tracked together.
     pub fn new(total_bytes: u64) -> Self {
-        let block_bytes =
-            (total_bytes / MAX_BLOCKS).next_power_of_two().clamp(MIN_BLOCK_BYTES, SEGMENT_BYTES as u64);
+        static SEED: LazyLock<u64> = LazyLock::new(rand::random);
         Self {
-            block_bytes: block_bytes as usize,
             base_size: 0,
             size: 0,
-            fingerprints: Vec::new(),
+            fingerprints: Fingerprints::new(*SEED, total_bytes),
             staged: BTreeMap::new(),
         }
     }
@@ -59,9 +35,9 @@ impl BlockMap {
         self.size
     }
 
-    /// Appends to the base. All segments but the last must have [`SEGMENT_BYTES`].
+    /// Appends to the base. All segments but the last must have [`crate::SEGMENT_BYTES`].
     pub fn extend_base(&mut self, segment: &[u8]) {
-        self.fingerprints.extend(segment.chunks(self.block_bytes).map(fingerprint));
+        self.fingerprints.extend_from_data(segment);
         self.base_size += segment.len() as u64;
         self.size = self.base_size;
     }
@@ -79,33 +55,21 @@ impl BlockMap {
         threads: usize,
         checkpoint: impl Fn() -> Result<(), E> + Sync,
     ) -> Result<u64, E> {
-        let block_bytes = self.block_bytes;
+        let block_bytes = self.fingerprints.block_bytes();
         self.size = file.size;
-        self.fingerprints.resize(file.size.div_ceil(block_bytes as u64) as usize, UNKNOWN);
         self.staged.split_off(&file.size);
         let (staged, changed_bytes) = (Mutex::new(&mut self.staged), AtomicU64::new(0));
         let staged = || staged.lock().unwrap_or_else(PoisonError::into_inner);
-        let hole = fingerprint(&ZEROS[..block_bytes]);
-        let segments =
-            self.fingerprints.chunks_mut(SEGMENT_BYTES / block_bytes).zip((0..).step_by(SEGMENT_BYTES));
-        for_each(threads, segments, |(known, start): (&mut [u64], u64)| {
-            SEGMENT.with_borrow_mut(|buffer| {
-                let length = (file.size - start).min(SEGMENT_BYTES as u64) as usize;
-                let has_data = file.read_unless_hole(&mut buffer[..length], start)?;
-                let blocks = if has_data { &buffer[..length] } else { &ZEROS[..length] }.chunks(block_bytes);
-                for ((block, known), offset) in blocks.zip(known).zip((start..).step_by(block_bytes)) {
-                    let current =
-                        if has_data || block.len() < block_bytes { fingerprint(block) } else { hole };
-                    let is_new_hole = !has_data && *known == UNKNOWN && offset >= self.base_size;
-                    if std::mem::replace(known, current) != current && !is_new_hole {
-                        let previous = staged().remove(&offset);
-                        let slot = stage.write(block, previous.as_ref())?;
-                        staged().insert(offset, slot);
-                        changed_bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
-                    }
+        self.fingerprints.update(file, self.base_size, threads, |segment| {
+            for (start, run) in segment.changed {
+                for (block, offset) in run.chunks(block_bytes).zip((start..).step_by(block_bytes)) {
+                    let previous = staged().remove(&offset);
+                    let slot = stage.write(block, previous.as_ref())?;
+                    staged().insert(offset, slot);
                 }
-                checkpoint()
-            })
+                changed_bytes.fetch_add(run.len() as u64, Ordering::Relaxed);
+            }
+            checkpoint()
         })?;
         Ok(changed_bytes.into_inner())
     }
@@ -135,7 +99,7 @@ impl BlockMap {
 
     /// Returns the staged blocks that overlap a range within the file.
     fn overlapping(&self, range: &Range<u64>) -> impl Iterator<Item = (Range<u64>, &Slot)> {
-        let block_bytes = self.block_bytes as u64;
+        let block_bytes = self.fingerprints.block_bytes() as u64;
         let blocks = self.staged.range(range.start - range.start % block_bytes..range.end);
         blocks.map(move |(start, slot)| (*start..(start + block_bytes).min(self.size), slot))
     }

@@ -9,6 +9,7 @@
 
 mod block_map;
 mod file;
+mod fingerprints;
 mod parallel;
 mod scan;
 mod stage;
@@ -19,9 +20,10 @@ use std::path::{Path, PathBuf};
 
 pub use block_map::BlockMap;
 pub use file::{OpenFile, SEGMENT_BYTES, Xattrs};
+pub use fingerprints::{Fingerprints, Segment};
 pub use parallel::{for_each, threads};
 pub use scan::{Details, Entry, ListedFile, Listing, Root};
-pub use stage::Stage;
+pub use stage::{Stage, Staged};
 pub use version::{FileKey, Time, Version};
 
 /// An error from reading a tree or staging its changes.

@@ -48,6 +48,8 @@ pub struct Entry {
     pub gid: u32,
     /// The number of hard links.
     pub links: u64,
+    /// The disk space in use, in bytes.
+    pub allocated: u64,
     /// Set for everything but regular files.
     pub details: Option<Box<Details>>,
 }
@@ -208,6 +210,7 @@ impl Root {
             uid: stat.st_uid,
             gid: stat.st_gid,
             links: stat.st_nlink.into(),
+            allocated: u64::try_from(stat.st_blocks).unwrap_or(0) * 512,
             details: None,
         }
     }

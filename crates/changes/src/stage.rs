@@ -35,6 +35,13 @@ pub(crate) enum Slot {
     File { offset: u64, length: usize },
 }
 
+/// The handle of bytes in a [`Stage`].
+#[derive(Debug)]
+pub struct Staged {
+    slot: Slot,
+    size: usize,
+}
+
 impl Stage {
     /// Creates an empty stage that leaves `headroom` bytes free in `dir`.
     pub fn new(dir: &Path, headroom: u64) -> Self {
@@ -54,6 +61,24 @@ impl Stage {
         self.check_space(&file, source.size).ok()?;
         ioctl_ficlone(&file, &source.file).ok()?;
         Some(OpenFile { file, path: source.path.clone(), size: source.size })
+    }
+
+    /// Stores bytes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full.
+    pub fn put(&self, bytes: &[u8]) -> Result<Staged, Error> {
+        Ok(Staged { slot: self.write(bytes, None)?, size: bytes.len() })
+    }
+
+    /// Returns the bytes that were passed to [`Stage::put`].
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn get(&self, staged: &Staged) -> Result<Vec<u8>, Error> {
+        self.read(&staged.slot, staged.size)
     }
 
     /// Stores a block, in the space of its `previous` version if it fits.
