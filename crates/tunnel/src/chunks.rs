@@ -7,14 +7,19 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-/// The maximum number of bytes read and sent at once.
-const CHUNK_SIZE: usize = 16 << 10;
+/// The default for the maximum number of bytes read and sent at once.
+pub(crate) const CHUNK_SIZE: usize = 16 << 10;
 
 /// The maximum wait for output after the command has exited. Its children may hold the pipe open.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A destination for chunks.
 pub trait ChunkSink: Send {
+    /// Returns the maximum size of a chunk.
+    fn chunk_size(&self) -> usize {
+        CHUNK_SIZE
+    }
+
     /// Sends a chunk, waiting for a slow client. Fails if the client has disconnected.
     fn send_chunk(&mut self, chunk: Bytes) -> impl Future<Output = io::Result<()>> + Send;
 }
@@ -37,8 +42,8 @@ pub async fn copy(
     };
     tokio::pin!(deadline);
     loop {
-        chunk.reserve(CHUNK_SIZE);
-        let mut limited = (&mut source).take(CHUNK_SIZE as u64);
+        chunk.reserve(sink.chunk_size());
+        let mut limited = (&mut source).take(sink.chunk_size() as u64);
         let count = tokio::select! {
             biased;
             count = limited.read_buf(&mut chunk) => count?,

@@ -112,9 +112,14 @@ impl Writer {
 pub(crate) struct Channel {
     pub(crate) kind: Kind,
     pub(crate) writer: Writer,
+    pub(crate) chunk_size: usize,
 }
 
 impl ChunkSink for Channel {
+    fn chunk_size(&self) -> usize {
+        self.chunk_size
+    }
+
     async fn send_chunk(&mut self, chunk: Bytes) -> io::Result<()> {
         self.writer.send(self.kind, &chunk).await
     }

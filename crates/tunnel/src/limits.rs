@@ -13,6 +13,10 @@ pub(crate) const CONNECTION_WINDOW: u32 = (2 * MAX_SESSIONS as u32 + 1) * STREAM
 pub(crate) const SEND_BUFFER: usize = 64 << 10;
 /// The buffer size between a session's stream and its reader or writer.
 pub(crate) const PIPE_BUFFER: usize = 32 << 10;
+/// The chunk size of service streams, which carry whole volumes.
+pub(crate) const BULK_CHUNK_SIZE: usize = 128 << 10;
+/// The size limit of an HTTP/2 frame, which holds such a chunk with its header.
+pub(crate) const MAX_HTTP2_FRAME: u32 = 2 * BULK_CHUNK_SIZE as u32;
 /// The interval between keepalive pings, followed by their timeout.
 pub(crate) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(3);
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);

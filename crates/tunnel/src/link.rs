@@ -16,8 +16,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::chunks::CHUNK_SIZE;
 use crate::frames::{self, Body, Frame, Kind, Reader, Writer};
-use crate::limits::{LINGER_TIMEOUT, MAX_SESSIONS, METRICS_TIMEOUT};
+use crate::limits::{BULK_CHUNK_SIZE, LINGER_TIMEOUT, MAX_SESSIONS, METRICS_TIMEOUT};
 use crate::metrics::{MetricsSource, UsageSample};
 use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
@@ -210,13 +211,17 @@ impl NodeStreams for Link {
         Box::pin(async move {
             Ok(session::connection(
                 self.open_session(&TunnelRequest::PortForward { pod: pod.clone(), port }).await?,
+                CHUNK_SIZE,
             ))
         })
     }
 
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {
         Box::pin(async move {
-            Ok(session::connection(self.open_session(&TunnelRequest::Dial { address, with_tls }).await?))
+            Ok(session::connection(
+                self.open_session(&TunnelRequest::Dial { address, with_tls }).await?,
+                CHUNK_SIZE,
+            ))
         })
     }
 
@@ -224,6 +229,7 @@ impl NodeStreams for Link {
         Box::pin(async move {
             Ok(session::connection(
                 self.open_session(&TunnelRequest::Service { name: name.to_owned() }).await?,
+                BULK_CHUNK_SIZE,
             ))
         })
     }

@@ -17,11 +17,11 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::chunks::{copy, write_and_flush};
+use crate::chunks::{CHUNK_SIZE, copy, write_and_flush};
 use crate::frames::{self, Body, Channel, Kind, Reader, Writer};
 use crate::limits::{
-    CONNECTION_WINDOW, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MAX_SESSIONS, SEND_BUFFER, STREAM_WINDOW,
-    run_with_linger,
+    BULK_CHUNK_SIZE, CONNECTION_WINDOW, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MAX_HTTP2_FRAME,
+    MAX_SESSIONS, SEND_BUFFER, STREAM_WINDOW, run_with_linger,
 };
 use crate::metrics::MetricsSource;
 use crate::node_streams::{ExecSession, Input, LogStream, NodeStreams, Output, PodConnection, TerminalSize};
@@ -69,6 +69,7 @@ pub async fn serve(
         .initial_connection_window_size(CONNECTION_WINDOW)
         // Closing streams may still count while new ones open.
         .max_concurrent_streams(2 * MAX_SESSIONS as u32)
+        .max_frame_size(MAX_HTTP2_FRAME)
         .max_send_buf_size(SEND_BUFFER)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
@@ -138,13 +139,26 @@ async fn handle_request(
             relay_command(node.streams.attach(&container, options), (reader, disconnected), writer).await
         }
         TunnelRequest::PortForward { pod, port } => {
-            relay_connection(node.streams.port_forward(&pod, port), (reader, disconnected), writer).await
+            relay_connection(
+                node.streams.port_forward(&pod, port),
+                CHUNK_SIZE,
+                (reader, disconnected),
+                writer,
+            )
+            .await
         }
         TunnelRequest::Dial { address, with_tls } => {
-            relay_connection(node.streams.dial(address, with_tls), (reader, disconnected), writer).await
+            relay_connection(node.streams.dial(address, with_tls), CHUNK_SIZE, (reader, disconnected), writer)
+                .await
         }
         TunnelRequest::Service { name } => {
-            relay_connection(node.streams.open_service(&name), (reader, disconnected), writer).await
+            relay_connection(
+                node.streams.open_service(&name),
+                BULK_CHUNK_SIZE,
+                (reader, disconnected),
+                writer,
+            )
+            .await
         }
         TunnelRequest::Cancel { session } => return sessions.cancel(session),
         TunnelRequest::Metrics => respond(writer, node.metrics.text().await.as_bytes()).await,
@@ -239,7 +253,7 @@ async fn relay_command(
 async fn forward_output(output: Option<Output>, kind: Kind, writer: &Writer, exited: &CancellationToken) {
     let Some(output) = output else { return };
     // Treat a read error as EOF.
-    let _ = copy(output, &mut Channel { kind, writer: writer.clone() }, exited).await;
+    let _ = copy(output, &mut Channel { kind, writer: writer.clone(), chunk_size: CHUNK_SIZE }, exited).await;
     let _ = writer.send(kind, &[]).await;
 }
 
@@ -280,6 +294,7 @@ async fn forward_input(
 /// Relays a connection until both directions are closed.
 async fn relay_connection(
     connecting: impl Future<Output = io::Result<PodConnection>>,
+    chunk_size: usize,
     (reader, disconnected): ClientInput<'_>,
     writer: &Writer,
 ) -> Result<(), RemoteError> {
@@ -289,7 +304,7 @@ async fn relay_connection(
     }
     let (read, write) = tokio::io::split(connection);
     let input = tokio::spawn(forward_input(reader, Some(Box::pin(write)), None, disconnected.clone()));
-    let mut output = Channel { kind: Kind::Output, writer: writer.clone() };
+    let mut output = Channel { kind: Kind::Output, writer: writer.clone(), chunk_size };
     copy(read, &mut output, &CancellationToken::new()).await.map_err(|error| RemoteError::from(&error))?;
     let _ = writer.send(Kind::Output, &[]).await;
     // The connection is half-closed: the pod may still receive input.

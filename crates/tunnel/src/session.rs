@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::chunks::{copy, write_and_flush};
+use crate::chunks::{CHUNK_SIZE, copy, write_and_flush};
 use crate::frames::{Channel, Kind, Reader, Writer};
 use crate::limits::{PIPE_BUFFER, run_with_linger};
 use crate::link::{Session, connection_lost};
@@ -60,15 +60,15 @@ impl AsyncWrite for PipeEnd {
 }
 
 /// Wraps a session as a connection to a target that the node can reach.
-pub(crate) fn connection(session: Session) -> PodConnection {
+pub(crate) fn connection(session: Session, chunk_size: usize) -> PodConnection {
     let Session { reader, writer, node, permit, canceller, .. } = session;
     let disconnected = CancellationToken::new();
-    let (pipe, inner) = tokio::io::duplex(PIPE_BUFFER);
+    let (pipe, inner) = tokio::io::duplex(2 * chunk_size);
     let failure = Arc::default();
     let end =
         PipeEnd { pipe, failure: Arc::clone(&failure), _alive: Arc::new(disconnected.clone().drop_guard()) };
     let (input, output) = tokio::io::split(inner);
-    tokio::spawn(forward_input(input, writer, disconnected.clone()));
+    tokio::spawn(forward_input(input, chunk_size, writer, disconnected.clone()));
     tokio::spawn(async move {
         let _permit = permit;
         let mut outputs = Outputs { output: Some(output), errors: None };
@@ -101,7 +101,7 @@ pub(crate) fn command(session: Session) -> ExecSession {
     let (stderr, errors) = started.stderr.then(pipe).unzip();
     let stdin = started.stdin.then(|| {
         let (stdin, inner) = tokio::io::duplex(PIPE_BUFFER);
-        tokio::spawn(forward_input(inner, writer.clone(), disconnected.clone()));
+        tokio::spawn(forward_input(inner, CHUNK_SIZE, writer.clone(), disconnected.clone()));
         Box::pin(stdin) as _
     });
     let resize = started.resize.then(|| {
@@ -137,9 +137,14 @@ pub(crate) fn command(session: Session) -> ExecSession {
     }
 }
 
-async fn forward_input(input: impl AsyncRead + Unpin, writer: Writer, disconnected: CancellationToken) {
+async fn forward_input(
+    input: impl AsyncRead + Unpin,
+    chunk_size: usize,
+    writer: Writer,
+    disconnected: CancellationToken,
+) {
     let forwarding = async {
-        let mut channel = Channel { kind: Kind::Input, writer: writer.clone() };
+        let mut channel = Channel { kind: Kind::Input, writer: writer.clone(), chunk_size };
         let _ = copy(input, &mut channel, &CancellationToken::new()).await;
         let _ = writer.send(Kind::Input, &[]).await;
     };
