@@ -60,6 +60,7 @@ mod state_restore;
 mod sub_path;
 pub mod tls;
 mod tokens;
+mod transfer;
 mod tty;
 mod volume_plan;
 mod volume_plugin;

@@ -15,6 +15,7 @@ fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture
     Some(match service {
         backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
         backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
+        transfer::SERVICE => node.serve_transfer(stream).boxed(),
         volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),
         tunnel::group_copy::SERVICE => node.serve_group_copy(stream).boxed(),
         tunnel::freeze::SERVICE => node.serve_freeze(stream).boxed(),

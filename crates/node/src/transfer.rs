@@ -1,0 +1,23 @@
+//! The service that sends and receives volumes for moves and standby copies.
+
+use std::io;
+
+use tunnel::service::ServiceStream;
+use volumes::Volumes;
+
+use crate::Node;
+
+impl Node {
+    /// Serves a stream of [`transfer::SERVICE`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream is closed. Other failures are reported over the stream.
+    pub async fn serve_transfer(self, stream: ServiceStream) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            () = self.host.work.stopped() => Ok(()),
+            served = transfer::serve(Volumes::clone(&self.host.volumes), stream) => served,
+        }
+    }
+}

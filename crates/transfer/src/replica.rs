@@ -1,0 +1,97 @@
+//! Operations on a node's replicas. All calls block. Those that change a replica first end its session.
+
+pub(crate) mod journal;
+pub(crate) mod lock;
+pub(crate) mod writer;
+
+use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
+use volumes::{Replica, VolumeSpec, Volumes};
+
+use crate::Error;
+use journal::Journal;
+use lock::ReplicaLock;
+
+/// The state of a replica. Times are in nanoseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplicaState {
+    /// The spec that it has once it is activated.
+    pub spec: VolumeSpec,
+    /// The instant that it holds, or `None` before the first commit.
+    pub captured_at: Option<i64>,
+    /// The instant to which [`commit_prepared`] would advance it.
+    pub prepared_at: Option<i64>,
+}
+
+fn read_state(replica: Replica) -> Result<ReplicaState, Error> {
+    let Journal { replica, state } = Journal::open(replica)?;
+    Ok(ReplicaState { spec: replica.spec, captured_at: state.captured_at, prepared_at: state.prepared_at })
+}
+
+/// Returns the state of a volume's replica, without mounting it.
+///
+/// # Errors
+///
+/// Fails on an I/O error.
+pub fn state(volumes: &Volumes, name: &str) -> Result<Option<ReplicaState>, Error> {
+    volumes.replica(name).map(read_state).transpose()
+}
+
+/// Returns the replicas on all available disks, without mounting them.
+///
+/// # Errors
+///
+/// Fails on an I/O error.
+pub fn list(volumes: &Volumes) -> Result<Vec<ReplicaState>, Error> {
+    volumes.replicas()?.into_iter().map(read_state).collect()
+}
+
+/// Permanently removes a replica, if it exists.
+///
+/// # Errors
+///
+/// Fails on an I/O error. A retry continues from there.
+pub fn discard(volumes: &Volumes, name: &str) -> Result<(), Error> {
+    let _lock = ReplicaLock::acquire(volumes, name, &CancellationToken::new())?;
+    Ok(volumes.discard_replica(name)?)
+}
+
+/// Advances a replica to its prepared instant, if it has one.
+///
+/// # Errors
+///
+/// Fails with [`Error::NoReplica`], or on an I/O error.
+pub fn commit_prepared(volumes: &Volumes, name: &str) -> Result<(), Error> {
+    let (_lock, mut journal) = open(volumes, name)?;
+    journal.commit()
+}
+
+/// Makes a replica the live volume, with the data of its last commit.
+///
+/// # Errors
+///
+/// Fails with [`Error::NoReplica`], [`Error::LiveVolume`] or [`Error::Incomplete`], in this order, or on an I/O error.
+pub fn activate(volumes: &Volumes, name: &str) -> Result<(), Error> {
+    let (_lock, mut journal) = open(volumes, name)?;
+    check_not_live(volumes, name)?;
+    journal.replay()?;
+    if journal.state.captured_at.is_none() {
+        return Err(Error::Incomplete { name: name.to_owned() });
+    }
+    journal::clean_up(&journal.replica.activate()?);
+    Ok(())
+}
+
+fn open(volumes: &Volumes, name: &str) -> Result<(ReplicaLock, Journal), Error> {
+    let lock = ReplicaLock::acquire(volumes, name, &CancellationToken::new())?;
+    let replica = volumes.replica(name).ok_or_else(|| Error::NoReplica { name: name.to_owned() })?;
+    Ok((lock, Journal::open(replica)?))
+}
+
+pub(crate) fn check_not_live(volumes: &Volumes, name: &str) -> Result<(), Error> {
+    if volumes.locate(name)?.dir().join(name).try_exists()? {
+        return Err(Error::LiveVolume { name: name.to_owned() });
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Applies one pass to a replica's data, and syncs it.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::FileExt;
+
+use copier::Applier;
+use copier::change::Change;
+use copier::entry::EntryKind;
+use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
+use volumes::Replica;
+
+use crate::{Error, tree};
+
+/// With more changed entries than this, the whole file system is synced, which also waits for other volumes' writes.
+const MAX_SYNCED_ENTRIES: usize = 128;
+
+pub(crate) struct Writer {
+    /// The data directory, or the image of a block volume.
+    root: File,
+    /// A block volume has none: its image keeps its size and is never sparse.
+    applier: Option<Applier>,
+    /// The paths to sync, or `None` for the whole file system.
+    changed: Option<Vec<Vec<u8>>>,
+}
+
+impl Writer {
+    pub(crate) fn open(replica: &Replica) -> Result<Self, Error> {
+        let (path, is_device) = (replica.data_path()?, replica.spec.is_device());
+        let root = OpenOptions::new().read(true).write(is_device).open(&path)?;
+        Ok(Self {
+            root,
+            applier: (!is_device).then(|| Applier::new(&path, tree::FORMAT)),
+            changed: Some(Vec::new()),
+        })
+    }
+
+    pub(crate) fn apply(&mut self, change: &Change) -> Result<(), Error> {
+        let Some(applier) = &mut self.applier else {
+            if let Change::Block { offset, data, .. } = change {
+                self.root.write_all_at(data, *offset)?;
+            }
+            return Ok(());
+        };
+        if let (Change::Entry { entry, .. }, Some(changed)) = (change, &mut self.changed) {
+            changed.push([b"./", entry.path.as_slice()].concat());
+            let can_open = matches!(entry.kind, EntryKind::File(_) | EntryKind::Directory(_));
+            self.changed.take_if(|changed| !can_open || changed.len() > MAX_SYNCED_ENTRIES);
+        }
+        Ok(applier.apply(change)?)
+    }
+
+    pub(crate) fn finish(self) -> Result<(), Error> {
+        self.applier.map_or(Ok(()), Applier::finish)?;
+        let Some(changed) = self.changed else { return Ok(syncfs(&self.root)?) };
+        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
+        for path in changed.into_iter().rev() {
+            fsync(openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), resolve)?)?;
+        }
+        Ok(self.root.sync_all()?)
+    }
+}

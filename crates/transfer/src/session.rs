@@ -1,0 +1,278 @@
+//! The leader's end: sends requests to both nodes and relays between them.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::io::{ReadHalf, WriteHalf};
+use tokio::time::timeout;
+use tunnel::service::{NodeServices, ServiceStream};
+use volumes::VolumeSpec;
+
+use crate::protocol::{Frame, Message, Outcome};
+use crate::{Error, SERVICE, lock};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The longest time without progress. It covers a scan, a sync or mkfs; the tunnel detects a lost node much sooner.
+const STALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// The result of sending changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Pass {
+    /// The size of the changes on the wire.
+    pub sent_bytes: u64,
+    /// Whether the volume is provably identical to the last commit.
+    pub is_unchanged: bool,
+}
+
+/// The progress of the current or last precopy.
+#[derive(Clone, Debug, Default)]
+pub struct Progress(Arc<Mutex<(u64, u64)>>);
+
+impl Progress {
+    /// Returns the size of the files to compare.
+    pub fn total_bytes(&self) -> u64 {
+        lock(&self.0).1
+    }
+
+    /// Returns the number of bytes that have been compared.
+    pub fn done_bytes(&self) -> u64 {
+        lock(&self.0).0
+    }
+
+    fn set(&self, done: u64, total: u64) {
+        *lock(&self.0) = (done.min(total), total);
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// The source does not have the target's index yet.
+    Opened,
+    Copied,
+    /// The sent and staged changes yield one instant of the source.
+    Captured,
+    Prepared,
+    /// A call has failed or was dropped.
+    Broken,
+}
+
+/// A sync from one volume to one replica, which can be repeated. Dropping it aborts the work on both nodes. After a
+/// call has failed or was dropped, all further calls fail.
+pub struct Session {
+    source: Node,
+    target: Node,
+    spec: VolumeSpec,
+    progress: Progress,
+    phase: Phase,
+    /// Whether the replica has a commit, and nothing has been sent since.
+    is_committed: bool,
+}
+
+impl Session {
+    /// Starts to sync the volume `target.name`. Creates or grows the replica, ends its previous session, and discards
+    /// its uncommitted changes. A replica with another disk or backing is replaced.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a node or the source is unavailable, the replica does not fit, or another target node has a live volume
+    /// of that name.
+    pub async fn open(
+        nodes: &dyn NodeServices,
+        source_node: &str,
+        target_node: &str,
+        target: &VolumeSpec,
+    ) -> Result<Self, Error> {
+        let (spec, is_same_node, seed) = (target.clone(), source_node == target_node, rand::random());
+        let (name, is_device) = (spec.name.clone(), spec.is_device());
+        let compresses = !(nodes.is_local(source_node) && nodes.is_local(target_node));
+        let mut source = Node::connect(nodes, source_node).await?;
+        source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
+        let mut target = Node::connect(nodes, target_node).await?;
+        let request = Message::OpenTarget { spec: Box::new(spec.clone()), is_same_node, seed };
+        let is_committed = target.call(request).await?.is_committed;
+        Ok(Self { source, target, spec, progress: Progress::default(), phase: Phase::Opened, is_committed })
+    }
+
+    /// Returns the replica's spec.
+    pub fn spec(&self) -> &VolumeSpec {
+        &self.spec
+    }
+
+    /// Returns a handle that follows the progress.
+    pub fn progress(&self) -> Progress {
+        self.progress.clone()
+    }
+
+    /// Sends the changes while the writers run. If the volume is unchanged, this also counts as a capture.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a node or the source is unavailable, or the data does not fit.
+    pub async fn precopy(&mut self) -> Result<Pass, Error> {
+        self.begin().await?;
+        let (outcome, sent_bytes) = self.send_changes(Message::Sync).await?;
+        let total = self.progress.total_bytes();
+        self.progress.set(total, total);
+        let is_unchanged = self.is_committed && outcome.is_settled;
+        self.phase = if is_unchanged { Phase::Captured } else { Phase::Copied };
+        Ok(Pass { sent_bytes, is_unchanged })
+    }
+
+    /// Stages the remaining changes on the source. The writers must be frozen or stopped until it returns.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the source is unavailable, or its disk has no space for the changes.
+    pub async fn capture(&mut self) -> Result<(), Error> {
+        self.begin().await?;
+        self.source.call(Message::Capture).await?;
+        self.phase = Phase::Captured;
+        Ok(())
+    }
+
+    /// Sends the captured changes and makes them durable, without replacing the last commit. `captured_at` is in
+    /// nanoseconds since 1970.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Session::precopy`], or if the last call was not a capture.
+    pub async fn prepare(&mut self, captured_at: i64) -> Result<Pass, Error> {
+        if self.begin().await? != Phase::Captured {
+            return Err(Error::Failed("the volume has not been captured".to_owned()));
+        }
+        let (Outcome { digest, .. }, sent_bytes) = self.send_changes(Message::Flush).await?;
+        self.target.call(Message::Prepare { captured_at, digest }).await?;
+        self.phase = Phase::Prepared;
+        Ok(Pass { sent_bytes, is_unchanged: self.is_committed })
+    }
+
+    /// Atomically advances the replica to the prepared instant. It needs only the target.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the target is unavailable, or the last call was not a prepare.
+    pub async fn commit(&mut self) -> Result<(), Error> {
+        if self.begin().await? != Phase::Prepared {
+            return Err(Error::Failed("the copy has not been prepared".to_owned()));
+        }
+        self.target.call(Message::Commit).await?;
+        (self.phase, self.is_committed) = (Phase::Copied, true);
+        Ok(())
+    }
+
+    /// Returns the phase, and leaves the session broken until the caller sets the next one.
+    async fn begin(&mut self) -> Result<Phase, Error> {
+        match std::mem::replace(&mut self.phase, Phase::Broken) {
+            Phase::Broken => Err(Error::aborted()),
+            Phase::Opened => {
+                self.source.send(Message::Index).await?;
+                self.target.send(Message::Index).await?;
+                relay(&mut self.target, &mut self.source, &self.progress).await?;
+                Ok(Phase::Copied)
+            }
+            phase => Ok(phase),
+        }
+    }
+
+    async fn send_changes(&mut self, request: Message) -> Result<(Outcome, u64), Error> {
+        let progress = if request == Message::Sync { self.progress() } else { Progress::default() };
+        self.target.send(Message::Sync).await?;
+        self.source.send(request).await?;
+        let (outcome, sent_bytes) = relay(&mut self.source, &mut self.target, &progress).await?;
+        self.is_committed &= sent_bytes == 0;
+        Ok((outcome, sent_bytes))
+    }
+}
+
+struct Node {
+    name: String,
+    reader: ReadHalf<ServiceStream>,
+    writer: WriteHalf<ServiceStream>,
+}
+
+impl Node {
+    async fn connect(nodes: &dyn NodeServices, name: &str) -> Result<Self, Error> {
+        let (reader, writer) =
+            tokio::io::split(wait(name, CONNECT_TIMEOUT, nodes.open(name, SERVICE)).await?);
+        Ok(Self { name: name.to_owned(), reader, writer })
+    }
+
+    async fn send(&mut self, message: Message) -> Result<(), Error> {
+        wait(&self.name, STALL_TIMEOUT, Frame::Message(message).write(&mut self.writer)).await
+    }
+
+    async fn receive(&mut self) -> Result<Frame, Error> {
+        wait(&self.name, STALL_TIMEOUT, Frame::read(&mut self.reader)).await
+    }
+
+    async fn call(&mut self, request: Message) -> Result<Outcome, Error> {
+        self.send(request).await?;
+        loop {
+            match self.receive().await? {
+                Frame::Message(Message::Progress { .. }) => {}
+                frame => return outcome(frame),
+            }
+        }
+    }
+}
+
+/// Forwards records until both nodes are done. Returns the sender's outcome and the size of the records.
+async fn relay(from: &mut Node, to: &mut Node, progress: &Progress) -> Result<(Outcome, u64), Error> {
+    let Node { name, reader, writer } = to;
+    let forwarding = async {
+        let mut bytes = 0;
+        loop {
+            let (frame, done) = match from.receive().await? {
+                Frame::Message(Message::Progress { done, total }) => {
+                    progress.set(done, total);
+                    continue;
+                }
+                Frame::Data(records) => {
+                    bytes += records.len() as u64;
+                    (Frame::Data(records), None)
+                }
+                frame @ Frame::Message(Message::BeginPass(_) | Message::EndPass) => (frame, None),
+                // No other message is forwarded, so that a node cannot send requests to the other.
+                frame => (Frame::Message(Message::Done(Outcome::default())), Some(outcome(frame)?)),
+            };
+            if wait(name, STALL_TIMEOUT, async { Ok(frame.write(writer).await.is_err()) }).await? {
+                // The receiver has closed its stream, and its response has the cause.
+                return Ok::<_, Error>(None);
+            }
+            if let Some(outcome) = done {
+                return Ok(Some((outcome, bytes)));
+            }
+        }
+    };
+    let mut response = std::pin::pin!(Frame::read(reader));
+    let (forwarded, response) = tokio::select! {
+        biased;
+        forwarded = forwarding => (forwarded?, wait(name, STALL_TIMEOUT, response).await?),
+        early = &mut response => (None, early.map_err(|error| disconnected(name, &error))?),
+    };
+    outcome(response)?;
+    forwarded.ok_or_else(Error::unexpected_message)
+}
+
+fn outcome(frame: Frame) -> Result<Outcome, Error> {
+    match frame {
+        Frame::Message(Message::Done(outcome)) => Ok(outcome),
+        Frame::Message(Message::Failed(error)) => Err(error),
+        _ => Err(Error::unexpected_message()),
+    }
+}
+
+async fn wait<T>(node: &str, limit: Duration, work: impl Future<Output = io::Result<T>>) -> Result<T, Error> {
+    let timed_out = |_| Err(io::Error::other(format!("timed out after {} s", limit.as_secs())));
+    timeout(limit, work).await.unwrap_or_else(timed_out).map_err(|error| disconnected(node, &error))
+}
+
+fn disconnected(node: &str, error: &io::Error) -> Error {
+    let reason = match error.kind() {
+        io::ErrorKind::Unsupported => return Error::Unsupported { node: node.to_owned() },
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => "the node ended the session".to_owned(),
+        _ => error.to_string(),
+    };
+    Error::Disconnected { node: node.to_owned(), reason }
+}
