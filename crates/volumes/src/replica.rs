@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::files::{ensure_dir, entries, sync};
 use crate::fs_tools::{self, E2FSPROGS};
 use crate::image::{IMAGE, whole_pages};
+use crate::loop_device::LoopDevice;
 use crate::persistent::{DATA, is_volume_name};
 use crate::trash::rename_no_replace;
 use crate::{Backing, FsType, VolumeError, VolumeSpec, Volumes, record, tear_down};
@@ -168,6 +169,10 @@ impl Replica {
                 // has no record meanwhile.
                 Err(VolumeError::ToolFailed { .. }) if spec.fs_type == Some(FsType::Ext4) => {
                     disk.close_image(&spec.name, dir)?;
+                    // Another mount namespace may still have it mounted.
+                    if !matches!(LoopDevice::find(&image), Ok(None)) {
+                        return Err(VolumeError::InUse { name: spec.name.clone() });
+                    }
                     remove_record(dir)?;
                     fs_tools::run(&E2FSPROGS, "resize2fs", &["-f"], &image)?;
                     sync(&image)?;
