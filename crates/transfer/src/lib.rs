@@ -6,7 +6,7 @@
 //! a commit applies. [`replica`] lists, activates and discards replicas. The crate does not freeze writers or decide
 //! which copy is writable. Neither node trusts the other.
 //!
-//! **Invariant: once a replica has been committed, its data and journal always yield the source at a captured instant.**
+//! **Invariant: the data and journal of a committed replica always yield the source at a captured instant.**
 
 mod error;
 mod index;
