@@ -13,7 +13,7 @@ use planner::volume_binder::matching::{class_name, requested_storage, volume_of}
 use planner::volume_binder::provisioner::PROVISIONED_BY;
 use planner::{Object, Planner, Waiting, csi, nodes};
 
-use super::{Cause, Explainer, Fix, Remedy, container, message, node, wait_message};
+use super::{Cause, Explainer, Fix, Remedy, container, last_observed, message, node, wait_message};
 
 /// Describes a wait of the attach/detach controller.
 pub(super) fn sentence(wait: &AttachWait, blocker: &str) -> Sentence {
@@ -102,7 +102,9 @@ impl<'w> Explainer<'w> {
         }
         let drivers = csi::drivers_of(world, pod).into_iter().filter(|_| !world.is_hidden("CSINode"));
         let missing = drivers.filter(|driver| csi::registration(world, node, driver).is_none());
-        let mut causes: Vec<Cause> = missing.map(|driver| unregistered(driver, node)).collect();
+        let mut causes: Vec<Cause> = missing
+            .map(|driver| unregistered(driver, node).output(self.registration_error(driver, node)))
+            .collect();
         if causes.is_empty() {
             let waits = self.attach_waits(&world.find("Pod", ns, pod_name)?);
             causes.extend(waits.iter().map(|waiting| self.unattached_volume(waiting)));
@@ -115,6 +117,16 @@ impl<'w> Explainer<'w> {
         }
         (!causes.is_empty())
             .then(|| Cause::new(format!("pod/{pod_name} is waiting for its volumes")).because(causes))
+    }
+
+    /// Returns the node's last error in registering the driver, or an empty string.
+    fn registration_error(&self, driver: &str, node: &str) -> &'w str {
+        let failures = self.events.iter().filter(|event| {
+            event.reason.as_deref() == Some("CSIDriverRegistrationFailed")
+                && event.involved_object.name.as_deref() == Some(node)
+                && message(event).contains(driver)
+        });
+        failures.max_by_key(|event| last_observed(event)).map_or("", message)
     }
 
     fn attach_waits(&self, object: &Object) -> Vec<Waiting> {

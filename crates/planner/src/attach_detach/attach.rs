@@ -20,17 +20,30 @@ pub(super) fn do_plan_consumers(volume: &VolumeState<'_>, plan: &mut Plan) {
         let claim = name(&consumer.claim.metadata).to_owned();
         if let Some(own) = volume.attachments.get(consumer.node) {
             if !is_usable(own) {
-                plan.wait(consumer.pod, *own, reasons::ATTACHING, AttachWait::NotAttached { claim });
+                wait(consumer, own, reasons::ATTACHING, AttachWait::NotAttached { claim }, plan);
             }
         } else if let Some(other) = volume.conflict(consumer.node) {
             let cause = AttachWait::AttachedElsewhere { claim, node: other.spec.node_name.clone() };
-            plan.wait(consumer.pod, other, reasons::MULTI_ATTACH, cause);
+            wait(consumer, other, reasons::MULTI_ATTACH, cause, plan);
         } else if volume.world.nodes.get("", consumer.node).is_some()
             && (created.is_empty() || !volume.is_exclusive)
             && created.insert(consumer.node)
         {
             attach(volume, consumer, plan);
         }
+    }
+}
+
+fn wait(
+    consumer: &Consumer<'_>,
+    blocker: &VolumeAttachment,
+    reason: &'static str,
+    cause: AttachWait,
+    plan: &mut Plan,
+) {
+    match consumer.pod {
+        Some(pod) => plan.wait(pod, blocker, reason, cause),
+        None => plan.wait(consumer.volume, blocker, reason, cause),
     }
 }
 

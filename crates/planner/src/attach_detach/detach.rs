@@ -12,7 +12,6 @@ use crate::fencing::fenced_lease;
 use crate::nodes::{is_out_of_service, is_ready};
 use crate::objects::{delete, guarded_patch, guarded_status_patch, is_terminating, name};
 use crate::plan::{EventType, Plan};
-use crate::world::object_ref;
 
 /// Reconciles the volume's existing attachments.
 pub(super) fn do_plan_attachments(volume: &VolumeState<'_>, plan: &mut Plan) {
@@ -80,6 +79,6 @@ fn set_listed(volume: &VolumeState<'_>, node: &Node, is_listed: bool, plan: &mut
     {
         let message =
             format!("AttachVolume.Attach succeeded for volume {:?}", name(&consumer.volume.metadata));
-        plan.record(&object_ref(consumer.pod), EventType::Normal, "SuccessfulAttachVolume", message);
+        plan.record(&consumer.subject(), EventType::Normal, "SuccessfulAttachVolume", message);
     }
 }

@@ -6,7 +6,6 @@ use serde_json::json;
 use super::state::{Consumer, VolumeState, is_usable};
 use crate::objects::{guarded_status_patch, name};
 use crate::plan::{EventType, Plan};
-use crate::world::object_ref;
 
 /// The PVC condition that is present, and False, while its volume cannot be attached for a pod.
 pub const VOLUME_ATTACHED: &str = "VolumeAttached";
@@ -18,7 +17,7 @@ pub(super) fn do_plan_reports(volume: &VolumeState<'_>, plan: &mut Plan) {
     for claim in volume.claims.iter().copied() {
         let consumers = volume.consumers.iter().filter(|consumer| std::ptr::eq(consumer.claim, claim));
         let failures: Vec<_> =
-            consumers.filter_map(|consumer| Some((consumer.pod, failure(volume, consumer)?))).collect();
+            consumers.filter_map(|consumer| Some((consumer.subject(), failure(volume, consumer)?))).collect();
         let existing = claim.status.iter().flat_map(|status| status.conditions.iter().flatten());
         let (reported, mut conditions): (Vec<_>, Vec<_>) =
             existing.cloned().partition(|condition| condition.type_ == VOLUME_ATTACHED);
@@ -34,8 +33,8 @@ pub(super) fn do_plan_reports(volume: &VolumeState<'_>, plan: &mut Plan) {
             ..PersistentVolumeClaimCondition::default()
         }));
         plan.actions.push(guarded_status_patch(claim, &json!({"conditions": conditions})));
-        for (pod, message) in failures {
-            plan.record(&object_ref(pod), EventType::Warning, FAILED, message);
+        for (subject, message) in failures {
+            plan.record(&subject, EventType::Warning, FAILED, message);
         }
     }
 }

@@ -5,19 +5,29 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 
-use crate::csi::{self, attachment_name};
-use crate::objects::{is_terminating, name, namespace};
+use crate::csi::{self, MOUNT_ON, attachment_name};
+use crate::objects::{annotation, is_terminating, name, namespace};
+use crate::plan::ObjectRef;
 use crate::pods::node_name;
+use crate::restore::held_by;
 use crate::volume_binder::protection::consumers;
 use crate::volume_binder::volume_of;
-use crate::world::World;
+use crate::world::{World, object_ref};
 
-/// A scheduled pod that needs the volume attached.
+/// A scheduled pod, backup or restore that needs the volume attached.
 pub(super) struct Consumer<'w> {
-    pub(super) pod: &'w Pod,
+    /// `None` if the PV's annotation [`MOUNT_ON`] requests the attachment.
+    pub(super) pod: Option<&'w Pod>,
     pub(super) node: &'w str,
     pub(super) claim: &'w PersistentVolumeClaim,
     pub(super) volume: &'w PersistentVolume,
+}
+
+impl Consumer<'_> {
+    /// Returns the object to which waits and events apply: the pod, or else the PV.
+    pub(super) fn subject(&self) -> ObjectRef {
+        self.pod.map_or_else(|| object_ref(self.volume), object_ref)
+    }
 }
 
 /// One volume of a driver. Several PVs can refer to it.
@@ -52,7 +62,10 @@ impl<'w> VolumeState<'w> {
             attachable.flat_map(|(claim, volume)| consumers_of(world, claim, volume)).collect();
         consumers.sort_by_key(|Consumer { pod, node, .. }| {
             let is_mounted = world.nodes.get("", node).is_some_and(|node| csi::is_in_use(node, unique_name));
-            (!is_mounted, is_terminating(&pod.metadata), pod.metadata.creation_timestamp.clone())
+            (
+                !is_mounted,
+                pod.map(|pod| (is_terminating(&pod.metadata), pod.metadata.creation_timestamp.clone())),
+            )
         });
         let attachments = world.volume_attachments.iter().filter(|attachment| {
             let volume = attachment.spec.source.persistent_volume_name.as_deref().unwrap_or_default();
@@ -88,10 +101,16 @@ fn consumers_of<'w>(
     world: &'w World,
     claim: &'w PersistentVolumeClaim,
     volume: &'w PersistentVolume,
-) -> impl Iterator<Item = Consumer<'w>> {
-    consumers(world, namespace(&claim.metadata), name(&claim.metadata))
+) -> Vec<Consumer<'w>> {
+    let pods: Vec<_> = consumers(world, namespace(&claim.metadata), name(&claim.metadata))
         .filter(move |pod| csi::volumes_of(world, pod).any(|used| std::ptr::eq(used.claim, claim)))
-        .filter_map(move |pod| Some(Consumer { pod, node: node_name(pod)?, claim, volume }))
+        .filter_map(move |pod| Some(Consumer { pod: Some(pod), node: node_name(pod)?, claim, volume }))
+        .collect();
+    // A backup yields to pods. No pod can start during a restore.
+    match annotation(&volume.metadata, MOUNT_ON).filter(|_| pods.is_empty() || held_by(claim).is_some()) {
+        Some(node) => vec![Consumer { pod: None, node, claim, volume }],
+        None => pods,
+    }
 }
 
 fn allows_several_nodes(volume: &PersistentVolume) -> bool {

@@ -20,6 +20,9 @@ pub const WATCHED_PREFIXES: &[&str] = &[
 /// The annotation of a mirror pod. Mirror pods grant no access to API objects.
 pub(crate) const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 
+/// The PV annotation `planner::csi::MOUNT_ON`.
+const MOUNT_ON: &str = "stead.dev/mount-on";
+
 /// Namespace (empty for cluster-scoped kinds) and name.
 type NamespacedName = (String, String);
 
@@ -68,6 +71,8 @@ struct BoundClaim {
 struct Volume {
     claim: NamespacedName,
     claim_uid: String,
+    /// The node that mounts the volume for a backup or a restore.
+    mounted_on: Option<String>,
     secrets: Vec<NamespacedName>,
 }
 
@@ -138,7 +143,8 @@ impl Graph {
         for secret in &secrets {
             self.volumes_by_secret.entry(secret.clone()).or_default().push(name.to_owned());
         }
-        self.volumes.insert(name.to_owned(), Volume { claim, claim_uid, secrets });
+        let mounted_on = volume.annotation(MOUNT_ON).map(str::to_owned);
+        self.volumes.insert(name.to_owned(), Volume { claim, claim_uid, mounted_on, secrets });
     }
 
     fn apply_node_name(&mut self, vertex: Vertex, name: &str, object: Option<&Value>) {
@@ -173,7 +179,8 @@ impl Graph {
         let Some(volume) = self.volumes.get(name) else { return false };
         let claim = self.claims.get(&volume.claim);
         claim.is_some_and(|claim| claim.uid == volume.claim_uid && claim.volume == name)
-            && self.is_referenced(Vertex::Claim, volume.claim.clone(), node)
+            && (volume.mounted_on.as_deref() == Some(node)
+                || self.is_referenced(Vertex::Claim, volume.claim.clone(), node))
     }
 
     fn has_path_via_volume(&self, secret: &NamespacedName, node: &str) -> bool {

@@ -159,6 +159,11 @@ async fn worker_gets_secrets_tokens_and_expansion_only_for_its_csi_volumes() {
     for name in ["a", "controller"] {
         assert_denied(&api, "GET", &secret(name), &json!({}), "no relationship").await;
     }
+    let (volume, mount) =
+        (format!("{VOLUMES}/a"), json!({"metadata": {"annotations": {planner::csi::MOUNT_ON: "b"}}}));
+    assert_denied(&api, "PATCH", &volume, &mount, "on that node").await;
+    api.patch("merge", &volume, &mount).await.expect(200);
+    as_worker(&api, "GET", &secret("a"), &json!({})).await.expect(200);
 
     let tokens = format!("{accounts}/db/token");
     let request = |audience: &str| {

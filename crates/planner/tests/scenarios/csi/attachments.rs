@@ -146,7 +146,8 @@ fn fenced_node_loses_its_volume_unless_it_has_returned() {
     let mut sim = abandoned();
     let annotate = |sim: &mut Sim, annotations| {
         sim.edit_in("Lease", LEASE_NAMESPACE, "node-a", |lease| {
-            lease["metadata"]["annotations"] = annotations
+            lease["metadata"]["uid"] = "lease".into();
+            lease["metadata"]["annotations"] = annotations;
         });
     };
     let fenced = json!({FENCED_ANNOTATION: sim.now.to_string()});
@@ -167,7 +168,12 @@ fn stale_plan_does_not_detach_a_volume_that_was_just_mounted() {
     remove(&mut sim, "Pod", "old");
     sim.edit("Node", "node-a", |node| node["status"]["volumesInUse"] = json!([]));
     let stale = planned(&sim);
-    attach_and_mount(&mut sim, "node-a");
+    patch(
+        &mut sim,
+        "Node",
+        "node-a",
+        json!({"status": {"volumesInUse": [unique_volume_name(DRIVER, "vol-1")]}}),
+    );
     assert_stale(&mut sim, &stale);
     assert_eq!(attachments(&sim), ["node-a listed"]);
 }
@@ -216,4 +222,26 @@ fn namespace_user_sees_the_attach_failure() {
         "pod/new",
         "Multi-Attach error for volume \"pv-data\": it is still attached to node node-a",
     );
+}
+
+#[test]
+fn volume_is_attached_for_a_backup_until_a_pod_needs_it() {
+    let mut sim = with_volume();
+    patch(
+        &mut sim,
+        "PersistentVolume",
+        "pv-data",
+        json!({"metadata": {"annotations": {planner::csi::MOUNT_ON: "node-a"}}}),
+    );
+    assert_eq!(attachments(&sim), ["node-a"]);
+    assert_why(&sim, "pv/pv-data", "csi-attacher container");
+    pod(&mut sim, "db", "data", Some("node-b"));
+    assert_eq!(attachments(&sim), ["node-b"]);
+    patch(
+        &mut sim,
+        CLAIM,
+        "data",
+        json!({"metadata": {"annotations": {planner::restore::HOLD: "default/r"}}}),
+    );
+    assert_eq!(attachments(&sim), ["node-a"], "a restore does not yield");
 }
