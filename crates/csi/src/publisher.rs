@@ -1,0 +1,262 @@
+//! Stages and publishes volumes, and undoes both.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use serde_json::json;
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tonic::Code;
+
+use crate::kubelet_dir::{create_dir, is_mount_point};
+use crate::proto::{
+    NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest,
+};
+use crate::record::Published;
+use crate::{Client, Error, KubeletDir, Record, Volume, VolumeKind};
+
+/// The kubelet's description of a volume, next to its mount point. Some drivers read it.
+const VOLUME_DATA: &str = "vol_data.json";
+
+type Key = (String, String);
+
+/// The CSI volumes of a data directory.
+pub struct Publisher {
+    dir: KubeletDir,
+    pods_dir: PathBuf,
+    boot_id: String,
+    /// By pod uid and volume name.
+    records: Mutex<BTreeMap<Key, Record>>,
+    /// By driver and handle. CSI allows one call per volume at a time.
+    locks: Mutex<BTreeMap<Key, Arc<AsyncMutex<()>>>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn key(volume: &Volume) -> Key {
+    (volume.pod_uid.clone(), volume.name.clone())
+}
+
+impl Publisher {
+    /// Loads the records of a data directory.
+    pub fn open(data_dir: &Path) -> Self {
+        let (dir, pods_dir) = (KubeletDir::new(data_dir), data_dir.join("pods"));
+        let records = if dir.path().exists() { Record::read_all(&pods_dir) } else { Vec::new() };
+        let records = Mutex::new(records.into_iter().map(|record| (key(&record.volume), record)).collect());
+        let boot_id =
+            fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
+        Self { dir, pods_dir, boot_id, records, locks: Mutex::default() }
+    }
+
+    /// Returns the kubelet directory.
+    pub fn dir(&self) -> &KubeletDir {
+        &self.dir
+    }
+
+    /// Returns the records that match `filter`.
+    pub fn records(&self, filter: impl Fn(&Record) -> bool) -> Vec<Record> {
+        locked(&self.records).values().filter(|record| filter(record)).cloned().collect()
+    }
+
+    /// Returns the volume's record if it has been published since the machine started, and is still in place.
+    pub fn published(&self, volume: &Volume) -> Option<Record> {
+        let record =
+            locked(&self.records).get(&key(volume)).filter(|record| record.volume == *volume)?.clone();
+        let published = record.published.as_ref().filter(|published| published.boot_id == self.boot_id)?;
+        let target = self.dir.to_host(volume.target_path());
+        (is_mount_point(&target) || !published.is_mount && target.symlink_metadata().is_ok())
+            .then_some(record)
+    }
+
+    /// Waits until no other operation uses the volume.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the pod has a different volume with the same name.
+    pub async fn lock(&self, volume: &Volume, client: &Client) -> Result<LockedVolume<'_>, Error> {
+        let lock = {
+            let mut locks = locked(&self.locks);
+            locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+            Arc::clone(locks.entry((volume.driver.clone(), volume.handle.clone())).or_default())
+        };
+        let guard = lock.lock_owned().await;
+        let record = match locked(&self.records).get(&key(volume)).cloned() {
+            Some(record) if record.volume != *volume => return Err(Error::NameConflict(volume.name.clone())),
+            Some(record) => Record { client: client.clone(), ..record },
+            None => Record {
+                volume: volume.clone(),
+                client: client.clone(),
+                needs_attachment: false,
+                driver_applies_fs_group: false,
+                may_be_staged: false,
+                may_be_published: false,
+                published: None,
+            },
+        };
+        Ok(LockedVolume { publisher: self, record, _guard: guard })
+    }
+}
+
+/// Exclusive access to a volume. Every method is idempotent, and fails if the driver or a file operation does.
+pub struct LockedVolume<'a> {
+    publisher: &'a Publisher,
+    record: Record,
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl LockedVolume<'_> {
+    /// Returns the current state.
+    pub fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Records whether the volume must stay attached.
+    pub async fn set_needs_attachment(&mut self, needs_attachment: bool) -> Result<(), Error> {
+        self.update(|record| record.needs_attachment = needs_attachment).await
+    }
+
+    /// Calls `NodeStageVolume`, unless the volume is published for another pod.
+    pub async fn stage(&mut self, request: NodeStageVolumeRequest) -> Result<(), Error> {
+        let before = self.record.may_be_staged;
+        self.update(|record| record.may_be_staged = true).await?;
+        if self.other_users().iter().any(|other| self.publisher.published(&other.volume).is_some()) {
+            return Ok(());
+        }
+        let path = self.publisher.dir.to_host(&request.staging_target_path);
+        create_dir(&path)?;
+        self.prepare_parent(&path)?;
+        let result = self.record.client.call("/csi.v1.Node/NodeStageVolume", request).await;
+        if result.as_ref().is_err_and(|error| !error.is_uncertain()) && !is_mount_point(&path) {
+            self.update(|record| record.may_be_staged = before).await?;
+        }
+        result
+    }
+
+    /// Calls `NodePublishVolume`, and checks that its result is visible on the host.
+    pub async fn publish(&mut self, request: NodePublishVolumeRequest) -> Result<(), Error> {
+        let (before, target) = (self.record.may_be_published, request.target_path.clone());
+        let mount = request.volume_capability.as_ref().and_then(|capability| capability.mount.as_ref());
+        let has_group = mount.is_some_and(|mount| !mount.volume_mount_group.is_empty());
+        self.update(|record| (record.may_be_published, record.driver_applies_fs_group) = (true, has_group))
+            .await?;
+        let path = self.publisher.dir.to_host(&target);
+        self.prepare_parent(&path)?;
+        let result: Result<(), Error> =
+            self.record.client.call("/csi.v1.Node/NodePublishVolume", request).await;
+        let is_mount = is_mount_point(&path);
+        if result.as_ref().is_err_and(|error| !error.is_uncertain()) && !is_mount {
+            self.update(|record| record.may_be_published = before).await?;
+        }
+        result?;
+        // Otherwise the pod would start on an empty directory of the node.
+        if !is_mount && (path.symlink_metadata().is_err() || self.is_mounted_in_driver(&target).await) {
+            return Err(Error::NotPropagated(target));
+        }
+        let published = Published { boot_id: self.publisher.boot_id.clone(), is_mount };
+        self.update(|record| record.published = Some(published)).await
+    }
+
+    /// Unpublishes the volume, unstages it after its last pod, and removes the record. Works on a full disk.
+    pub async fn release(mut self) -> Result<(), Error> {
+        let volume = self.record.volume.clone();
+        let (target, staging) = (volume.target_path(), volume.staging_path());
+        if self.record.may_be_published {
+            let request =
+                NodeUnpublishVolumeRequest { volume_id: volume.handle.clone(), target_path: target.clone() };
+            let result = self.record.client.call("/csi.v1.Node/NodeUnpublishVolume", request).await;
+            self.check_unmounted(result, &target, "NodeUnpublishVolume")?;
+            (self.record.may_be_published, self.record.published) = (false, None);
+            locked(&self.publisher.records).insert(key(&volume), self.record.clone());
+        }
+        let is_block = volume.kind == VolumeKind::Block;
+        self.remove_mount_point(&target, if is_block { 1 } else { 4 });
+        if self.other_users().is_empty() {
+            if self.record.may_be_staged {
+                let request = NodeUnstageVolumeRequest {
+                    volume_id: volume.handle.clone(),
+                    staging_target_path: staging.clone(),
+                };
+                let result = self.record.client.call("/csi.v1.Node/NodeUnstageVolume", request).await;
+                self.check_unmounted(result, &staging, "NodeUnstageVolume")?;
+            }
+            self.remove_mount_point(&staging, usize::from(!is_block));
+        }
+        let path = volume.record_path(&self.publisher.pods_dir);
+        if let Err(error) = fs::remove_file(&path)
+            && error.kind() != ErrorKind::NotFound
+        {
+            return Err(Error::io("remove", &path)(error));
+        }
+        locked(&self.publisher.records).remove(&key(&volume));
+        Ok(())
+    }
+
+    async fn update(&mut self, change: impl FnOnce(&mut Record)) -> Result<(), Error> {
+        change(&mut self.record);
+        let (key, pods_dir) = (key(&self.record.volume), self.publisher.pods_dir.clone());
+        if locked(&self.publisher.records).get(&key) == Some(&self.record) {
+            return Ok(());
+        }
+        let record = self.record.clone();
+        let written = tokio::task::spawn_blocking(move || record.write(&pods_dir)).await;
+        written.map_err(Error::io("write to", &self.publisher.pods_dir))??;
+        locked(&self.publisher.records).insert(key, self.record.clone());
+        Ok(())
+    }
+
+    /// Returns the other records that depend on the same staging path.
+    fn other_users(&self) -> Vec<Record> {
+        let own = &self.record.volume;
+        self.publisher.records(|other| {
+            other.volume.handle == own.handle
+                && other.volume != *own
+                && other.staging_path() == own.staging_path()
+        })
+    }
+
+    async fn is_mounted_in_driver(&self, path: &str) -> bool {
+        let pid = self.record.client.pid().await;
+        pid.is_some_and(|pid| is_mount_point(Path::new(&format!("/proc/{pid}/root{path}"))))
+    }
+
+    fn prepare_parent(&self, mount_point: &Path) -> Result<(), Error> {
+        create_dir(mount_point.parent().unwrap_or(mount_point))?;
+        let (Volume { name, driver, handle, kind, .. }, path) =
+            (&self.record.volume, mount_point.with_file_name(VOLUME_DATA));
+        if *kind == VolumeKind::Block || path.exists() {
+            return Ok(());
+        }
+        let mode = if *kind == VolumeKind::Inline { "Ephemeral" } else { "Persistent" };
+        let data = json!({"specVolID": name, "driverName": driver, "volumeHandle": handle, "volumeLifecycleMode": mode});
+        atomic_file::write_unsynced(&path, data.to_string().as_bytes(), 0o644)
+            .map_err(Error::io("write", &path))
+    }
+
+    /// A volume that the driver no longer has does not block its pod, provided that nothing is mounted.
+    fn check_unmounted(
+        &self,
+        result: Result<(), Error>,
+        path: &str,
+        method: &'static str,
+    ) -> Result<(), Error> {
+        match (result, is_mount_point(&self.publisher.dir.to_host(path))) {
+            (Ok(()), true) => Err(Error::StillMounted { path: path.to_owned(), method }),
+            (Err(Error::Rpc { code: Code::NotFound, .. }), false) => Ok(()),
+            (result, _) => result,
+        }
+    }
+
+    /// Removes a mount point and this many parents. Directories that are not empty stay.
+    fn remove_mount_point(&self, path: &str, parents: usize) {
+        let path = self.publisher.dir.to_host(path);
+        let _ = fs::remove_file(path.with_file_name(VOLUME_DATA));
+        let _ = fs::remove_file(&path);
+        for dir in path.ancestors().take(parents + 1) {
+            let _ = fs::remove_dir(dir);
+        }
+    }
+}
