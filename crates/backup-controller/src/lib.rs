@@ -8,6 +8,7 @@
 
 mod backups;
 mod context;
+mod csi;
 mod data;
 mod failure;
 mod freeze;

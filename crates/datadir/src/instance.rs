@@ -31,6 +31,8 @@ const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "vo
 const ETCD: &str = "etcd";
 /// The snapshots of the state.
 const STATE_SNAPSHOTS: &str = "state-snapshots";
+/// The sockets and mounts of CSI drivers. Exists only once a pod has used it.
+const KUBELET: &str = "kubelet";
 /// Files below the data directory.
 const FILES: &[&str] = &[
     KEYS,
@@ -166,8 +168,11 @@ impl Instance {
         // Remove the lock last, so that an interrupted purge can be found again.
         let files = FILES.iter().filter(|name| **name != LOCK).map(|name| self.dir.join(name));
         let files = files.flat_map(files::with_leftovers);
-        for path in
-            SUBDIRS.iter().chain([&ETCD, &STATE_SNAPSHOTS]).map(|name| self.dir.join(name)).chain(files)
+        for path in SUBDIRS
+            .iter()
+            .chain([&ETCD, &STATE_SNAPSHOTS, &KUBELET])
+            .map(|name| self.dir.join(name))
+            .chain(files)
         {
             volumes::tear_down(&path)?;
         }

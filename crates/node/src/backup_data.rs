@@ -15,6 +15,7 @@ use tunnel::service::ServiceStream;
 use volumes::{Backing, VolumeSpec};
 
 use crate::Node;
+use crate::csi::Access;
 use crate::host::{Host, lock};
 use throttle::Throttle;
 
@@ -27,8 +28,14 @@ impl Node {
     pub async fn serve_backup_data(self, stream: ServiceStream) -> io::Result<()> {
         let (handle, cancel) = (Handle::current(), CancellationToken::new());
         let connection = Connection::new(stream, &handle, &cancel);
-        let _cancel_on_drop = cancel.drop_guard();
-        let storage = Storage { host: Arc::clone(&self.host), handle, throttle: Mutex::new(Throttle::new()) };
+        let _cancel_on_drop = cancel.clone().drop_guard();
+        let storage = Storage {
+            host: Arc::clone(&self.host),
+            handle,
+            cancel,
+            csi_volumes: Mutex::default(),
+            throttle: Mutex::new(Throttle::new()),
+        };
         tokio::select! {
             served = tokio::task::spawn_blocking(move || remote::serve(&connection, &storage)) => Ok(served?),
             () = self.host.work.stopped() => Ok(()),
@@ -39,6 +46,9 @@ impl Node {
 struct Storage {
     host: Arc<Host>,
     handle: Handle,
+    /// Ends the session.
+    cancel: CancellationToken,
+    csi_volumes: Mutex<Vec<Access>>,
     throttle: Mutex<Throttle>,
 }
 
@@ -60,6 +70,15 @@ impl NodeStorage for Storage {
                 (self.host.volumes.data_path(name).map_err(Error::node)?, spec)
             }
             Source::Path(path) => (path.clone(), None),
+            Source::Csi(name) => {
+                let access = self
+                    .handle
+                    .block_on(Access::read(&self.host, name, &self.cancel))
+                    .map_err(Error::node)?;
+                let path = access.path().to_owned();
+                lock(&self.csi_volumes).push(access);
+                (path, None)
+            }
             Source::Image(path) => (self.host.images.dir().join(path), None),
         })
     }
@@ -67,7 +86,7 @@ impl NodeStorage for Storage {
     fn flush(&self, source: &Source) -> Result<(), Error> {
         match source {
             Source::Volume(name) => self.host.volumes.flush_device(name).map_err(Error::node),
-            Source::Path(_) | Source::Image(_) => Ok(()),
+            Source::Path(_) | Source::Csi(_) | Source::Image(_) => Ok(()),
         }
     }
 

@@ -23,6 +23,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use volumes::Volumes;
 
 use crate::admission::Admission;
+use crate::csi::Csi;
 use crate::env::DownwardContext;
 use crate::fence::Fence;
 use crate::host_network::HostNetwork;
@@ -152,6 +153,8 @@ pub(crate) struct Host {
     pub(crate) fence: Fence,
     /// The node's resource pressure.
     pub(crate) pressure: PressureMonitor,
+    /// The CSI drivers and their volumes.
+    pub(crate) csi: Csi,
     /// The pods' service account tokens.
     pub(crate) tokens: Tokens,
     /// The pod workers and their background tasks.
@@ -186,6 +189,7 @@ impl Host {
                 dependencies.clients.witnesses(),
             ),
             admission: Admission::new(config.allowed_unsafe_sysctls.clone()),
+            csi: Csi::new(config.pods_dir.parent().unwrap_or(&config.pods_dir)),
             policies: Policies::new(&config.name),
             config,
             client,

@@ -18,6 +18,7 @@ mod backup_data;
 mod claims;
 mod container_config;
 mod cpu_shares;
+mod csi;
 mod downward;
 mod env;
 mod env_file;
@@ -237,6 +238,7 @@ impl Node {
         tasks.spawn(annotations::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(pressure::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(provisioning::run(Arc::clone(&self.host)));
+        tasks.spawn(csi::run(Arc::clone(&self.host)));
         tasks.spawn(services::run(Arc::clone(&self.host)));
         tasks.spawn(floating::run(Arc::clone(&self.host)));
         tasks.spawn(policies::run(Arc::clone(&self.host)));

@@ -232,7 +232,7 @@ pub(crate) async fn encode_text(host: &Arc<Host>, manager: &Manager) -> String {
         }
     }
     host.operations.register(&mut registry);
-    volumes::register(&mut registry, host).await;
+    volumes::register(&mut registry, host, manager).await;
     let mut text = String::new();
     // Writing to a string does not fail.
     let _ = encode_registry(&mut text, &registry);

@@ -163,6 +163,10 @@ fn set_up_built_in(
             }
             // fsGroup is never applied to a hostPath, even through a PVC.
             Source::HostPath { path, kind, read_only } => {
+                let path = host
+                    .csi
+                    .host_path(&path)
+                    .map_err(|reason| VolumeNotReady { volume: name.clone(), reason })?;
                 host_path::check(&name, &path, &kind)?;
                 (path, read_only)
             }

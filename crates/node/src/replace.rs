@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex};
 
 use planner::restore::held_by;
 use planner::volume_binder::volume_of;
+use tokio_util::sync::CancellationToken;
 use tunnel::service::{ServiceStream, receive, send};
 use volumes::{ReplaceRequest, ReplaceStep};
 
+use crate::csi::Access;
 use crate::host::{Host, lock};
 use crate::volume_plan::static_volume_path;
 use crate::{Node, claims};
@@ -30,11 +32,18 @@ impl Node {
     }
 }
 
-async fn execute(host: &Host, request: ReplaceRequest) -> Result<(), String> {
-    let external = match request.step {
-        ReplaceStep::Commit { .. } => check_unused(host, &request).await?,
-        _ => None,
-    };
+async fn execute(host: &Arc<Host>, request: ReplaceRequest) -> Result<(), String> {
+    let (mut external, mut csi_volume) = (None, None);
+    if matches!(request.step, ReplaceStep::Commit { .. }) {
+        external = check_unused(host, &request).await?;
+        let volume = host.informers.world().volumes.get("", &request.volume).cloned();
+        if volume.is_some_and(|volume| planner::csi::source(&volume).is_some()) {
+            let access = Access::mount(host, &request.volume, &CancellationToken::new()).await?;
+            // The restore may have been deleted while the volume was being attached.
+            check_unused(host, &request).await?;
+            external = Some(csi_volume.insert(access).path().to_owned());
+        }
+    }
     let volume_lock = {
         let mut locks = lock(&LOCKS);
         locks.retain(|_, volume_lock| Arc::strong_count(volume_lock) > 1);
@@ -43,9 +52,13 @@ async fn execute(host: &Host, request: ReplaceRequest) -> Result<(), String> {
     let volumes = Arc::clone(&host.volumes);
     let task = tokio::task::spawn_blocking(move || {
         let _guard = lock(&volume_lock);
-        volumes.replace(&request, external.as_deref()).map_err(|error| error.to_string())
+        (volumes.replace(&request, external.as_deref()).map_err(|error| error.to_string()), csi_volume)
     });
-    task.await.map_err(|error| error.to_string())?
+    let (result, csi_volume) = task.await.map_err(|error| error.to_string())?;
+    if let Some(access) = csi_volume {
+        access.close().await;
+    }
+    result
 }
 
 /// Checks that no pod uses the volume or can start on it. Returns its path if stead did not provision it.

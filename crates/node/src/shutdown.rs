@@ -2,12 +2,14 @@
 //!
 //! The pods of a StatefulSet stop one at a time, from the highest ordinal down. Workloads with a `preStop` hook stop
 //! first, concurrently, because a hook may call any Service. The remaining workloads follow, also concurrently.
+//! CSI volumes are unmounted while their drivers and storage servers still run.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use csi::Publisher;
 use futures::future::{BoxFuture, join_all};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -23,6 +25,9 @@ use crate::offline_termination::{has_pre_stop_hook, stop_containers};
 /// The maximum time by which an unreachable API server can delay a pod's stop signal.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The maximum time by which CSI drivers can delay the shutdown.
+const UNMOUNT_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Receives each pod as `namespace/name`, with the result of stopping it.
 pub type Report<'a> = &'a (dyn Fn(&str, Result<(), runtime::Error>) + Sync);
 
@@ -31,7 +36,7 @@ pub type Report<'a> = &'a (dyn Fn(&str, Result<(), runtime::Error>) + Sync);
 pub enum Order {
     /// In the order of this module. Without the API, a name that ends in `-NUMBER` identifies a StatefulSet's pod.
     Graceful,
-    /// All at once.
+    /// All at once, except that pods with CSI volumes stop first.
     Concurrent,
 }
 
@@ -43,7 +48,8 @@ impl Node {
     pub fn stop_pods<'a>(&'a self, report: Report<'a>) -> BoxFuture<'a, Result<(), runtime::Error>> {
         Box::pin(async move {
             self.host.work.shut_down().await;
-            stop_all(&self.host.runtime, Some(&self.host), Order::Graceful, report).await
+            stop_all(&self.host.runtime, Some(&self.host), &self.host.csi.publisher, Order::Graceful, report)
+                .await
         })
     }
 }
@@ -54,15 +60,17 @@ impl Node {
 /// Fails if the sandboxes cannot be listed.
 pub async fn stop_pods(
     runtime: &Arc<dyn Runtime>,
+    volumes: &Publisher,
     order: Order,
     report: Report<'_>,
 ) -> Result<(), runtime::Error> {
-    stop_all(runtime, None, order, report).await
+    stop_all(runtime, None, volumes, order, report).await
 }
 
 async fn stop_all(
     runtime: &Arc<dyn Runtime>,
     host: Option<&Host>,
+    volumes: &Publisher,
     order: Order,
     report: Report<'_>,
 ) -> Result<(), runtime::Error> {
@@ -71,21 +79,67 @@ async fn stop_all(
         let object = host.and_then(|host| object_of(host, pod));
         order == Order::Graceful && object.is_none_or(|object| is_of_stateful_set(&object))
     };
-    let (mut with_hooks, mut without_hooks) = (Vec::new(), Vec::new());
+    let (mut with_hooks, mut with_csi_volumes, mut others) = (Vec::new(), Vec::new(), Vec::new());
+    let records = volumes.records(|_| true);
     for sequence in sequences(pods, is_ordered) {
         let has_hooks = order == Order::Graceful
             && join_all(sequence.iter().map(|pod| has_pre_stop_hook(runtime, &pod.id))).await.contains(&true);
-        let phase = if has_hooks { &mut with_hooks } else { &mut without_hooks };
-        phase.push(sequence);
+        if has_hooks && !is_csi_driver(runtime, volumes, &sequence[0]).await {
+            with_hooks.push(sequence);
+        } else if sequence.iter().any(|pod| records.iter().any(|record| record.volume.pod_uid == pod.id)) {
+            with_csi_volumes.push(sequence);
+        } else {
+            others.push(sequence);
+        }
     }
-    for phase in [with_hooks, without_hooks] {
+    let stop = |phase: Vec<Vec<SandboxConfig>>| {
         let stopping = phase.into_iter().map(|sequence| async move {
             for pod in sequence {
                 let stopped = stop_pod(runtime, host, &pod).await;
                 report(&format!("{}/{}", pod.namespace, pod.name), stopped);
             }
         });
-        join_all(stopping).await;
+        join_all(stopping)
+    };
+    stop(with_hooks).await;
+    stop(with_csi_volumes).await;
+    if !records.is_empty() {
+        unmount_csi_volumes(runtime, host, volumes).await?;
+    }
+    stop(others).await;
+    Ok(())
+}
+
+async fn is_csi_driver(runtime: &Arc<dyn Runtime>, volumes: &Publisher, pod: &SandboxConfig) -> bool {
+    let containers = runtime.containers(&pod.id).await.unwrap_or_default();
+    let mut mounts = containers.iter().flat_map(|container| &container.config.mounts);
+    mounts.any(|mount| mount.source.starts_with(volumes.dir().path()))
+}
+
+/// Has the drivers unmount the volumes of the stopped pods. After a failure, the record stays for the next start.
+async fn unmount_csi_volumes(
+    runtime: &Arc<dyn Runtime>,
+    host: Option<&Host>,
+    volumes: &Publisher,
+) -> Result<(), runtime::Error> {
+    let remaining = runtime.list_pod_sandboxes().await?;
+    let records =
+        volumes.records(|record| remaining.iter().all(|pod| pod.config.id != record.volume.pod_uid));
+    let releases = records.iter().map(|record| async move {
+        if let Err(error) =
+            async { volumes.lock(&record.volume, &record.client).await?.release().await }.await
+        {
+            tracing::warn!(volume = record.volume.name, driver = record.volume.driver, "{error}");
+        }
+    });
+    if tokio::time::timeout(UNMOUNT_TIMEOUT, join_all(releases)).await.is_err() {
+        tracing::warn!("the unmounting of CSI volumes timed out");
+    }
+    if let Some(host) = host
+        && let Ok(Err(error)) =
+            tokio::time::timeout(STATUS_TIMEOUT, crate::csi::sync_volumes_in_use(host)).await
+    {
+        tracing::warn!("{error}");
     }
     Ok(())
 }

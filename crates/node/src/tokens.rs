@@ -26,6 +26,7 @@ pub(crate) type TokenSpec = (String, i64);
 /// The tokens of one pod, by audience and lifetime.
 pub(crate) type PodTokens = BTreeMap<TokenSpec, String>;
 
+#[derive(Clone)]
 struct CachedToken {
     token: String,
     expires: Timestamp,
@@ -43,33 +44,38 @@ impl Tokens {
 
     /// Returns all tokens that the pod's volumes need, requesting those that are missing or due for refresh.
     pub(crate) async fn for_pod(&self, client: &Client, pod: &Pod) -> Result<PodTokens, VolumeNotReady> {
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
         let mut tokens = PodTokens::new();
         for (volume, spec) in requested_tokens(pod) {
-            let existing = self
-                .lock()
-                .get(&uid)
-                .and_then(|cached| cached.get(&spec))
-                .map(|cached| (cached.token.clone(), cached.expires, cached.refresh_at));
-            let token = match existing {
-                Some((token, _, refresh_at)) if now() < refresh_at => token,
-                existing => match request(client, pod, &spec).await {
-                    Ok(cached) => {
-                        let token = cached.token.clone();
-                        self.lock().entry(uid.clone()).or_default().insert(spec.clone(), cached);
-                        token
-                    }
-                    Err(error) => {
-                        let old =
-                            existing.filter(|(_, expires, _)| now() < *expires).map(|(token, ..)| token);
-                        self.postpone(&uid, &spec);
-                        old.ok_or_else(|| fetch_error(&volume, &error))?
-                    }
-                },
-            };
+            let (token, _) =
+                self.get(client, pod, &spec).await.map_err(|reason| VolumeNotReady { volume, reason })?;
             tokens.insert(spec, token);
         }
         Ok(tokens)
+    }
+
+    /// Returns one token and its expiry, requesting it if it is missing or due for refresh.
+    pub(crate) async fn get(
+        &self,
+        client: &Client,
+        pod: &Pod,
+        spec: &TokenSpec,
+    ) -> Result<(String, Timestamp), String> {
+        let uid = pod.metadata.uid.clone().unwrap_or_default();
+        let existing = self.lock().get(&uid).and_then(|cached| cached.get(spec)).cloned();
+        let cached = match existing {
+            Some(cached) if now() < cached.refresh_at => cached,
+            existing => match request(client, pod, spec).await {
+                Ok(cached) => {
+                    self.lock().entry(uid).or_default().insert(spec.clone(), cached.clone());
+                    cached
+                }
+                Err(error) => {
+                    self.postpone(&uid, spec);
+                    existing.filter(|old| now() < old.expires).ok_or_else(|| fetch_error(&error))?
+                }
+            },
+        };
+        Ok((cached.token, cached.expires))
     }
 
     fn postpone(&self, uid: &str, spec: &TokenSpec) {
@@ -98,12 +104,12 @@ impl Tokens {
     }
 }
 
-fn fetch_error(volume: &str, error: &kube::Error) -> VolumeNotReady {
+fn fetch_error(error: &kube::Error) -> String {
     let reason = match error {
         kube::Error::Api(status) => status.message.clone(),
         other => other.to_string(),
     };
-    VolumeNotReady { volume: volume.to_owned(), reason: format!("failed to fetch token: {reason}") }
+    format!("failed to fetch token: {reason}")
 }
 
 /// Returns the tokens that the pod's volumes request, each with the volume's name.

@@ -19,7 +19,7 @@ use crate::host::Host;
 use crate::worker::Handle;
 
 /// All plugins. At most one supports a given volume.
-static PLUGINS: &[&dyn VolumePlugin] = &[&local::LocalPlugin];
+static PLUGINS: &[&dyn VolumePlugin] = &[&local::LocalPlugin, &crate::csi::CsiPlugin];
 
 /// The time after which a volume is left out of the statistics.
 const STATS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -158,7 +158,8 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
             failures.fetch_add(1, Ordering::Relaxed);
         }
     };
-    node::shutdown::stop_pods(&container_runtime, order, &report).await?;
+    let csi_volumes = csi::Publisher::open(&instance.dir);
+    node::shutdown::stop_pods(&container_runtime, &csi_volumes, order, &report).await?;
     let failures = failures.into_inner();
     if failures > 0 {
         bail!("{failures} pods could not be stopped: see above, and try again");
@@ -167,6 +168,14 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     if instance.pod_cidr()?.is_some() {
         Network::remove(&instance.id, &Instance::sysctl_records())?;
     }
+    for csi::Record { volume, .. } in csi_volumes.records(|_| true) {
+        eprintln!(
+            "warning: CSI driver {} did not unmount volume {}: unmounting it without the driver",
+            volume.driver, volume.name
+        );
+    }
+    volumes::unmount_below(csi_volumes.dir().path())?;
+    csi_volumes.dir().unlink()?;
     // Keep the pods' files, so that pods restarted by the next start find them.
     volumes::unmount_below(&instance.dir.join("pods"))?;
     Volumes::open(&instance.dir.join("volumes"))?.close_all()?;

@@ -3,7 +3,8 @@
 //! The two directories are exchanged with one rename, so the volume has either all of its old data or all of the new.
 //! The old data then moves to the trash under the staged name. Every step can be repeated after a crash.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -11,6 +12,7 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 
 use crate::files::{ensure_dir, entries, sync};
+use crate::image::IMAGE;
 use crate::persistent::DATA;
 use crate::{NoWriters, VolumeError, VolumeSpec, Volumes, record};
 
@@ -53,8 +55,8 @@ pub enum ReplaceStep {
 }
 
 impl Volumes {
-    /// Executes a step. `external` is the directory of a PV that stead did not provision. No process may use the PV
-    /// during a commit.
+    /// Executes a step. `external` is the directory or device of a PV that stead did not provision. No process may use
+    /// the PV during a commit.
     ///
     /// # Errors
     ///
@@ -123,21 +125,29 @@ impl Volumes {
             return Ok(());
         }
         let path = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
-        let (data, incoming, saving) = (dir.join(DATA), dir.join("incoming"), dir.join("saving"));
+        let copy = if staged.is_device() { copy_device } else { Self::mirror };
+        let data = dir.join(if staged.is_device() { IMAGE } else { DATA });
+        let (incoming, saving) = (dir.join("incoming"), dir.join("saving"));
         if !is_marked(&dir, operation) {
             if !incoming.exists() {
                 rename(&data, &incoming, &dir)?;
             }
             if !data.exists() {
-                ensure_dir(&saving, 0o700)?;
-                Self::mirror(&path, &saving)?;
+                if staged.is_device() {
+                    File::create(&saving).map_err(VolumeError::io("create", &saving))?;
+                } else {
+                    ensure_dir(&saving, 0o700)?;
+                }
+                copy(&path, &saving)?;
                 rename(&saving, &data, &dir)?;
             }
-            Self::mirror(&incoming, &path)?;
+            copy(&incoming, &path)?;
             mark(&dir, operation)?;
         }
         if incoming.exists() {
-            fs::remove_dir_all(&incoming).map_err(VolumeError::io("remove", &incoming))?;
+            let removed =
+                if staged.is_device() { fs::remove_file(&incoming) } else { fs::remove_dir_all(&incoming) };
+            removed.map_err(VolumeError::io("remove", &incoming))?;
         }
         sync(&dir)
     }
@@ -154,6 +164,13 @@ impl Volumes {
             .filter(|entry| entry.name == name)
             .try_for_each(|entry| self.remove_trashed(entry))
     }
+}
+
+/// Copies a block device to an existing file, or the reverse.
+fn copy_device(from: &Path, to: &Path) -> Result<(), VolumeError> {
+    let mut source = File::open(from).map_err(VolumeError::io("open", from))?;
+    let mut target = File::options().write(true).open(to).map_err(VolumeError::io("open", to))?;
+    io::copy(&mut source, &mut target).and_then(|_| target.sync_all()).map_err(VolumeError::io("copy to", to))
 }
 
 fn is_marked(dir: &Path, operation: &str) -> bool {

@@ -14,8 +14,8 @@ use planner::volume_binder::matching::capacity;
 use volumes::{Backing, VolumeSpec};
 
 use super::Job;
-use crate::Failure;
 use crate::data::{self, Member};
+use crate::{Failure, csi};
 
 /// The reason of an attempt that is repeated because a node disconnected or a restore began.
 pub(super) const INTERRUPTED: &str = "Interrupted";
@@ -81,6 +81,11 @@ impl Job {
         captured: &mut Captured,
     ) -> Result<Option<String>, Failure> {
         let members = group.iter().map(|source| member(listed, source)).collect();
+        for source in group.iter().filter(|source| source.is_csi) {
+            if is_unused(&self.cx.informers.world(), source) {
+                csi::mount_on(&self.cx, &source.volume, Some(&source.node)).await;
+            }
+        }
         // A restore replaces volumes one by one, and can begin and end during the capture.
         let mut restored = None;
         let watch_restores = async {
@@ -96,6 +101,9 @@ impl Job {
             never = watch_restores => never,
             result = data::capture_group(&self.cx, writer, members) => result,
         };
+        for source in group.iter().filter(|source| source.is_csi && restored.is_none()) {
+            csi::mount_on(&self.cx, &source.volume, None).await;
+        }
         let data::GroupResult { volumes, frozen, lost_node } = result?;
         captured.frozen = captured.frozen.max(frozen);
         for (source, outcome) in group.iter().zip(volumes) {
@@ -152,11 +160,16 @@ impl Job {
     }
 }
 
+fn is_unused(world: &World, source: &Source) -> bool {
+    let claim = source.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
+    claim.is_some_and(|claim| planner::backup::csi::consumer_node(world, claim).is_none())
+}
+
 fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {
     let Source { volume, node, .. } = source;
     match inventory.get(node) {
         Some(Err(error)) => Err(format!("its data is on node {node}: {error}")),
-        Some(Ok(names)) if source.local_path.is_some() || names.contains(volume) => Ok(()),
+        Some(Ok(names)) if source.is_csi || source.local_path.is_some() || names.contains(volume) => Ok(()),
         _ => Err(format!("the directory of volume {volume} was not found on node {node}")),
     }
 }
@@ -172,7 +185,10 @@ fn member(world: &World, source: &Source) -> Member {
         access_modes: pv.access_modes.unwrap_or_default(),
         ..VolumeSpec::default()
     };
-    let source = local_path
-        .map_or_else(|| backup::Source::Volume(name.clone()), |path| backup::Source::Path(path.into()));
+    let source = match local_path {
+        Some(path) => backup::Source::Path(path.into()),
+        None if source.is_csi => backup::Source::Csi(name.clone()),
+        None => backup::Source::Volume(name.clone()),
+    };
     Member { node, name, source, claim: claim.map(|key| (key.namespace, key.name)), spec }
 }

@@ -30,6 +30,7 @@ impl Job {
         let mut targets = Vec::new();
         for volume in &restore.status.volumes {
             let Ok(target) = self.target(volume) else { continue };
+            crate::csi::mount_on(&self.cx, &target.volume, None).await;
             if !restore.status.replaced && !volume.staged_as.is_empty() {
                 // In an undo or an interrupted exchange, the staged volume may be the only copy of its data.
                 let is_unique =

@@ -114,7 +114,7 @@ impl Job {
             let node = placement::select_node(&world, typed, node.as_deref(), workloads).map_err(Fatal)?;
             claim["metadata"]["annotations"][SELECTED_NODE] = node.into();
             claim["metadata"]["annotations"][HOLD] = self.restore.hold_value().into();
-            if !resolve::is_provisioned(&world, claim["spec"]["storageClassName"].as_str()) {
+            if !resolve::is_provisioned(&world, typed) {
                 claim["spec"]["storageClassName"] = Value::Null;
             }
         }

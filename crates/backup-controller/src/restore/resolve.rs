@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::World;
 use planner::objects::{is_terminating, name};
@@ -129,11 +130,11 @@ fn check_isolation(world: &World, namespace: &str, source: &Source) -> Result<()
     Ok(())
 }
 
-/// Returns whether stead provisions the volumes of this StorageClass.
-pub(super) fn is_provisioned(world: &World, class: Option<&str>) -> bool {
-    class
-        .and_then(|class| world.storage_classes.get("", class))
-        .is_some_and(|class| class.provisioner == PROVISIONER)
+/// Returns whether stead or a registered CSI driver provisions the volumes of the PVC's StorageClass.
+pub(super) fn is_provisioned(world: &World, claim: &PersistentVolumeClaim) -> bool {
+    let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
+    class.is_some_and(|class| class.provisioner == PROVISIONER)
+        || planner::backup::csi::provisioning_driver(world, claim).is_some()
 }
 
 fn plan_volume(
@@ -155,7 +156,7 @@ fn plan_volume(
             "pvc/{claim_name} is being deleted or belongs to a pod: restore it once it is gone"
         ));
     }
-    if volume_name(claim).is_none() && is_provisioned(world, class_name(claim)) {
+    if volume_name(claim).is_none() && is_provisioned(world, claim) {
         return Ok(empty);
     }
     let is_held = held_by(claim).is_some();
@@ -168,7 +169,8 @@ fn plan_volume(
     let is_directory = volume.spec.as_ref().is_some_and(|spec| {
         (spec.local.is_some() || spec.host_path.is_some()) && spec.volume_mode.as_deref() != Some("Block")
     });
-    if !is_provisioned_by_stead(volume) && !is_directory {
+    let is_writable_csi = planner::csi::source(volume).is_some_and(|source| source.read_only != Some(true));
+    if !is_provisioned_by_stead(volume) && !is_directory && !is_writable_csi {
         return Err(format!(
             "stead cannot replace the data in the PV of pvc/{claim_name}: use --to-namespace"
         ));

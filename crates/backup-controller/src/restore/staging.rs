@@ -7,6 +7,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use backup::Transfer;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use planner::backup::Progress;
+use planner::backup::csi::RESTORE_NODE;
 use planner::objects::{name, uid};
 use planner::restore::{RestoredVolume, placement};
 use serde_json::json;
@@ -15,6 +16,7 @@ use volumes::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep, VolumeSpec};
 
 use super::source::{Data, Source};
 use super::{Fatal, Job};
+use crate::csi;
 use crate::data::restore_volume;
 
 /// The number of volumes that are staged at once.
@@ -40,7 +42,13 @@ impl Job {
             recorded if recorded.starts_with(&prefix) => recorded.to_owned(),
             _ => bail!(Fatal(format!("pvc/{} has been recreated with another volume", restored.claim))),
         };
-        let staged = VolumeSpec { name: staged_name, ..VolumeSpec::from_volume(volume) };
+        let mut staged = VolumeSpec { name: staged_name, ..VolumeSpec::from_volume(volume) };
+        if let Some(spec) = volume.spec.as_ref().filter(|spec| spec.csi.is_some()) {
+            staged.mount_options.clear();
+            if spec.volume_mode.as_deref() == Some("Block") {
+                staged.backing = volumes::Backing::Image;
+            }
+        }
         Ok(Target { node: node.to_owned(), volume: name(&volume.metadata).to_owned(), staged })
     }
 
@@ -66,6 +74,7 @@ impl Job {
                 volume.staged_as.clone_from(name);
             }
             let target = self.target(volume)?;
+            csi::annotate(&self.cx, &target.volume, RESTORE_NODE, Some(&target.node)).await?;
             volume.staged_as.clone_from(&target.staged.name);
             work.push(self.stage_volume(target, data, transfer.clone()).boxed());
         }
@@ -112,6 +121,7 @@ impl Job {
             let operation = uid(&self.restore.metadata).to_owned();
             let step = ReplaceStep::Commit { operation, keep_empty: volume.had_data };
             let target = self.target(volume)?;
+            csi::mount_on(&self.cx, &target.volume, Some(&target.node)).await;
             let result = self.request(&target, step).await?;
             if result.is_err() {
                 // The staged volume has no PV, so a user may have moved it to the trash.

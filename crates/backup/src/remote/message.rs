@@ -22,6 +22,8 @@ pub enum Source {
     Path(PathBuf),
     /// A blob or layer, relative to the image store.
     Image(PathBuf),
+    /// A CSI PV, by name.
+    Csi(String),
 }
 
 /// The images of a node that cannot be pulled from a registry.

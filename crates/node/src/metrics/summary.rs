@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::time::format_seconds;
+use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::node_pressure::DiskUsage;
@@ -15,9 +16,9 @@ use volumes::FsStats;
 
 use super::sizes::{DiskUsageCache, PodDiskUsage};
 use super::{Sample, Samples, rate};
-use crate::claims;
 use crate::host::Host;
 use crate::manager::Manager;
+use crate::{claims, volume_plugin};
 
 /// Builds the summary. Includes disk usage if `with_disk` is set.
 pub(crate) async fn summary(
@@ -33,14 +34,16 @@ pub(crate) async fn summary(
     let window =
         Window { timestamp: after.timestamp, length: after.taken_at.duration_since(before.taken_at) };
     let disk = disk(host).filter(|_| with_disk);
-    let stats = pods.iter().map(|pod| {
+    let (window, before, after, disk_usage) = (&window, &before, &after, &disk_usage);
+    let stats = pods.iter().map(|pod| async move {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let mut stats = pod_stats(&window, pod, &usage(&before, uid), &usage(&after, uid));
+        let mut stats = pod_stats(window, pod, &usage(before, uid), &usage(after, uid));
         if let Some(disk) = &disk {
-            add_disk(&mut stats, &window, host, pod, disk, disk_usage.get(uid));
+            add_disk(&mut stats, window, host, pod, disk, disk_usage.get(uid)).await;
         }
         stats
     });
+    let stats = join_all(stats).await;
     let capacity = u64::try_from(host.memory).unwrap_or_default();
     let mut memory = window.memory(&after.node);
     memory["availableBytes"] = capacity.saturating_sub(after.node.memory_working_set).into();
@@ -49,7 +52,7 @@ pub(crate) async fn summary(
     if let Some(disk) = &disk {
         node["fs"] = window.fs_stats(disk);
     }
-    json!({"node": node, "pods": stats.collect::<Vec<_>>()})
+    json!({"node": node, "pods": stats})
 }
 
 /// The time window over which CPU usage was measured.
@@ -108,14 +111,15 @@ fn pod_stats(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) ->
 }
 
 /// Adds the volume and ephemeral storage stats.
-fn add_disk(
+async fn add_disk(
     stats: &mut Value,
     window: &Window,
-    host: &Host,
+    host: &Arc<Host>,
     pod: &Pod,
     disk: &FsStats,
     disk_usage: Option<&PodDiskUsage>,
 ) {
+    let by_claim = BTreeMap::from_iter(volume_plugin::stats(host, pod).await);
     let local = disk_usage.into_iter().flat_map(|disk_usage| &disk_usage.pod.volumes).map(|(name, used)| {
         let mut volume = window.shared_fs_stats(disk, *used);
         volume["name"] = name.as_str().into();
@@ -123,13 +127,15 @@ fn add_disk(
     });
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = claimed_volumes(pod).filter_map(|(mounted, claim)| {
-        let filesystem = host.volumes.stats(&claims::volume(host, namespace, &claim)?)?;
-        let mut volume = window.fs_stats(&filesystem);
+        let provisioned = host.volumes.stats(&claims::volume(host, namespace, &claim)?);
+        let mut volume = window.fs_stats(provisioned.as_ref().or(by_claim.get(&*claim))?);
         volume["name"] = mounted.name.as_str().into();
         volume["pvcRef"] = json!({"name": claim, "namespace": namespace});
         // A directory volume reports the host's file system, so use the scanned size once it is available.
-        volume["usedBytes"] =
-            disk_usage.and_then(|disk_usage| disk_usage.claims.get(&mounted.name)).copied().into();
+        if provisioned.is_some() {
+            volume["usedBytes"] =
+                disk_usage.and_then(|disk_usage| disk_usage.claims.get(&mounted.name)).copied().into();
+        }
         Some(volume)
     });
     let volumes: Vec<Value> = local.chain(claims).collect();

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::volume_binder::volume_of;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -11,6 +13,8 @@ use prometheus_client::registry::Registry;
 use volumes::FsStats;
 
 use crate::host::Host;
+use crate::manager::Manager;
+use crate::volume_plugin;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PvcLabels {
@@ -33,8 +37,8 @@ const METRICS: [VolumeMetric; 6] = [
     }),
 ];
 
-/// Registers the metrics of all PVCs whose volumes are on this node.
-pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
+/// Registers the metrics of all PVCs whose volumes are stored or mounted on this node.
+pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>, manager: &Manager) {
     let claims: Vec<(PvcLabels, String)> = {
         let world = host.informers.world();
         let bound = world.claims.iter().filter_map(|claim| {
@@ -51,7 +55,16 @@ pub(super) async fn register(registry: &mut Registry, host: &Arc<Host>) {
             .filter_map(|(claim, name)| Some((claim, volumes.stats(&name)?)))
             .collect::<Vec<_>>()
     });
-    let volume_stats = stats_task.await.unwrap_or_default();
+    let mut volume_stats = stats_task.await.unwrap_or_default();
+    let pods: Vec<Arc<Pod>> = manager.all().iter().map(|handle| handle.pod()).collect();
+    for (pod, claims) in
+        pods.iter().zip(join_all(pods.iter().map(|pod| volume_plugin::stats(host, pod))).await)
+    {
+        for (persistentvolumeclaim, stats) in claims {
+            let namespace = pod.metadata.namespace.clone().unwrap_or_default();
+            volume_stats.push((PvcLabels { namespace, persistentvolumeclaim }, stats));
+        }
+    }
     for (name, help, value_of) in METRICS {
         let family = Family::<PvcLabels, Gauge>::default();
         for (claim, stats) in &volume_stats {

@@ -2,6 +2,7 @@
 //!
 //! **Invariant: an object outside `kube-system` affects only its own namespace.**
 
+pub mod csi;
 pub mod gaps;
 mod history;
 pub mod maintenance;

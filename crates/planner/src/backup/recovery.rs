@@ -3,6 +3,7 @@
 //! The volumes of the first machine are restored before it starts. Every other node gets a BackupMaintenance that fills
 //! its volumes once it has joined, and that holds their PVCs until then.
 
+mod csi;
 mod nodes;
 #[cfg(test)]
 mod tests;
@@ -61,7 +62,7 @@ pub struct Recovered {
     pub servers: BTreeSet<String>,
     /// The old nodes that were merged into another.
     pub merged_nodes: Vec<String>,
-    /// The `local` PVs that stead now manages.
+    /// The `local` and CSI PVs that stead now manages.
     pub adopted_volumes: Vec<String>,
     /// The workloads whose scheduling constraints were adapted.
     pub adapted_workloads: Vec<String>,
@@ -78,6 +79,7 @@ impl Recovery {
     ///
     /// Returns a message if the choice of nodes does not fit the backup.
     pub fn plan(&self, mut objects: Vec<Value>) -> Result<Recovered, String> {
+        csi::localize(&mut objects, &self.volumes);
         let homes = volume_nodes(&objects);
         let (own, names) = nodes::new_names(self, &objects, &homes)?;
         let mut result = Recovered::default();

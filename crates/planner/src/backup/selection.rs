@@ -28,6 +28,8 @@ pub struct Source {
     pub claim: Option<Key>,
     /// The path of a `local` PV that stead did not provision.
     pub local_path: Option<String>,
+    /// Whether a CSI driver has the data, which `node` mounts.
+    pub is_csi: bool,
 }
 
 impl Source {
@@ -125,6 +127,13 @@ fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Result<S
     source.node = node_name(world, volume).or(mounted_on).unwrap_or_default();
     source.volume = name(&volume.metadata).to_owned();
     source.claim = Some(key);
+    source.is_csi = crate::csi::source(volume).is_some();
+    if source.is_csi && !is_excluded && annotation(&volume.metadata, EXCLUDE_ANNOTATION) != Some("true") {
+        return Some(match super::csi::backup_node(world, claim, volume) {
+            Ok(node) => Ok(Source { node: node.to_owned(), ..source }),
+            Err(reason) => Err(source.gap(GapKind::Missing, reason)),
+        });
+    }
     Some(if is_excluded { Err(excluded(&source)) } else { locate(source, volume) })
 }
 

@@ -2,13 +2,14 @@
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 
+use crate::backup::csi::{provisioning_driver, restore_node};
 use crate::objects::{annotation, name, namespace};
 use crate::scheduler::{SELECTED_NODE, matches_node_affinity, node_of_claim, untolerated};
 use crate::stateful_set::{claim_names, ordinal_of_claim};
 use crate::volume_binder::new_volume::NewVolume;
 use crate::volume_binder::provisioner::{is_on_node, node_of};
 use crate::volume_binder::volume_of;
-use crate::{World, nodes, snapshot};
+use crate::{World, csi, nodes, snapshot};
 
 /// Selects the node for a new volume: that of the pod's other PVCs, else `original`, else the one with the fewest PVCs
 /// of the namespace. `workloads` contains the PVC's StatefulSet, if it has one.
@@ -35,11 +36,13 @@ pub fn select_node<'w>(
     let pod =
         Pod { spec: replica.and_then(|(set, _)| set.spec.as_ref()?.template.spec.clone()), ..Pod::default() };
     let volume = NewVolume::for_claim(world, claim);
+    let driver = provisioning_driver(world, claim);
     let rank = |node: &Node| {
         let here = Some(name(&node.metadata));
         let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
         (
             volume.as_ref().is_some_and(|volume| volume.check(node, 0).is_err()),
+            driver.is_some_and(|driver| csi::registration(world, name(&node.metadata), driver).is_none()),
             !matches_node_affinity(&pod, node),
             is_cordoned || untolerated(&pod, node, &["NoSchedule", "NoExecute"]).is_some(),
             here != original,
@@ -67,6 +70,11 @@ pub fn locate<'w>(
     let advice = "scale its workload to 0, delete the PVC and restore again, or use --to-namespace";
     let volume = world.claims.get(ns, claim).and_then(|claim| volume_of(world, claim));
     let volume = volume.ok_or_else(|| format!("pvc/{claim} has no volume: {advice}"))?;
+    if let Some(bound) = world.claims.get(ns, claim).filter(|_| csi::source(volume).is_some()) {
+        let node = restore_node(world, bound, volume)
+            .map_err(|reason| format!("cannot restore pvc/{claim}: {reason}"))?;
+        return Ok((volume, node));
+    }
     let is_anywhere = volume.spec.as_ref().is_some_and(|spec| spec.node_affinity.is_none());
     let mut nodes = world.nodes.iter().filter(|node| is_anywhere || is_on_node(volume, node));
     match (nodes.next(), nodes.next()) {

@@ -148,7 +148,7 @@ impl Strategy for Rules {
     fn warnings(&self, volume: &Value) -> Vec<String> {
         let spec = &volume["spec"];
         let mut warnings: Vec<String> = sources(spec)
-            .filter(|kind| !matches!(*kind, "hostPath" | "local"))
+            .filter(|kind| !matches!(*kind, "csi" | "hostPath" | "local"))
             .map(|kind| format!("spec.{kind}: stead does not act on this field yet"))
             .collect();
         if spec["persistentVolumeReclaimPolicy"] == "Recycle" {

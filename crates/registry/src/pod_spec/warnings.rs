@@ -16,6 +16,7 @@ use crate::value::{entries, is_empty, items, number, text};
 /// The volume sources that stead supports.
 const SUPPORTED_VOLUMES: &[&str] = &[
     "configMap",
+    "csi",
     "downwardAPI",
     "emptyDir",
     "ephemeral",

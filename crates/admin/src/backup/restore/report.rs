@@ -34,7 +34,7 @@ impl Report {
                 &recovered.adapted_workloads,
                 ", ",
             ),
-            ("local PVs whose data is now in the data directory", &recovered.adopted_volumes, ", "),
+            ("CSI and local PVs whose data is now in the data directory", &recovered.adopted_volumes, ", "),
         ] {
             if !items.is_empty() {
                 outln!("{label}: {}", items.join(separator));

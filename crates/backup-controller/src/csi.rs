@@ -1,0 +1,32 @@
+//! Has CSI volumes attached to a node while no pod uses them.
+
+use anyhow::Result;
+use planner::Action;
+use planner::csi::{MOUNT_ON, source};
+use planner::objects::annotation;
+use planner::world::object_ref;
+use serde_json::json;
+
+use crate::Context;
+
+/// Sets or removes an annotation of a CSI PV. Does nothing for other volumes.
+pub(crate) async fn annotate(cx: &Context, volume: &str, key: &str, value: Option<&str>) -> Result<()> {
+    let volume = cx.informers.world().volumes.get("", volume).cloned();
+    if let Some(volume) =
+        volume.filter(|volume| source(volume).is_some() && annotation(&volume.metadata, key) != value)
+    {
+        let patch = json!({"metadata": {"annotations": {key: value}}});
+        cx.executor.execute_action(&Action::Patch { target: object_ref(&*volume), patch }).await?;
+    }
+    Ok(())
+}
+
+/// Lets `node` mount the volume, or ends that for `None`.
+///
+/// A failure is only logged. If the annotation is missing, the node reports that it cannot mount the volume; a stale
+/// one yields to pods, and the next backup removes it.
+pub(crate) async fn mount_on(cx: &Context, volume: &str, node: Option<&str>) {
+    if let Err(error) = annotate(cx, volume, MOUNT_ON, node).await {
+        tracing::warn!("{error:#}");
+    }
+}
