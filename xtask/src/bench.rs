@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP};
+use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, RSYNC};
 use crate::shell::Runner;
 use crate::{cargo, images, root, shipped};
 
@@ -24,7 +24,7 @@ pub(crate) struct Args {
 /// Builds stead, the benchmark and its image, then runs the benchmark.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask bench")?;
-    setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS])?;
+    setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS, RSYNC])?;
     let runner = Runner::new()?;
     let compiler = shipped::Compiler::installed()?;
     let profile = args.profile.clone().or_else(|| compiler.recorded_profile());

@@ -98,6 +98,13 @@ pub(crate) const SHELLCHECK: Requirement = Requirement {
 pub(crate) const FIO: Requirement =
     Requirement { program: "fio", packages: &["fio"], purpose: "the bench measures disks with it" };
 
+/// The baseline for volume moves.
+pub(crate) const RSYNC: Requirement = Requirement {
+    program: "rsync",
+    packages: &["rsync"],
+    purpose: "the bench compares volume moves with it",
+};
+
 /// Fails unless running as root, which containers, mounts and apt-get need.
 pub(crate) fn require_root(command: &str) -> Result<()> {
     if nix::unistd::geteuid().is_root() {

@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::daemon::{BenchPaths, Daemon};
 use crate::report::{Goal, Report, Unit};
@@ -20,9 +20,9 @@ const BASELINE: Duration = Duration::from_secs(15);
 /// The sizes of the data sets.
 #[derive(clap::Args)]
 pub(crate) struct Sizes {
-    /// Scale factor of the database to back up
+    /// Scale factor of the database to back up or move
     #[arg(long, value_name = "N", default_value_t = 80)]
-    pgbench_scale: u32,
+    pub(crate) pgbench_scale: u32,
     /// Number of small files to back up
     #[arg(long, value_name = "N", default_value_t = 200_000)]
     small_files: usize,
@@ -76,21 +76,7 @@ struct DataSet<'a> {
 impl DataSet<'_> {
     /// Starts the pod and returns the path of its volume.
     fn create(&self, image: &str, args: &[&str]) -> Result<PathBuf> {
-        let container = json!({
-            "name": "main", "image": image, "args": args,
-            "env": [{"name": "POSTGRES_PASSWORD", "value": "benchmark"}, {"name": "PGUSER", "value": "postgres"}],
-            "volumeMounts": [{"name": "data", "mountPath": "/var/lib/postgresql/data"}],
-        });
-        let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
-        let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
-            "selector": {"matchLabels": {"app": "db"}},
-            "template": {
-                "metadata": {"labels": {"app": "db"}},
-                "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]},
-            },
-            "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
-        }});
-        fs::write(self.path("set.json"), set.to_string())?;
+        fs::write(self.path("set.json"), database_set(image, args).to_string())?;
         self.stead(&["create", "namespace", self.namespace])?;
         self.stead(&["apply", "-f", &self.path("set.json")])?;
         self.stead(&["wait", "--for=condition=Available", "sts/db"])?;
@@ -232,8 +218,26 @@ impl DataSet<'_> {
     }
 }
 
+/// Returns the StatefulSet `db`, with one pod and its volume.
+pub(crate) fn database_set(image: &str, args: &[&str]) -> Value {
+    let container = json!({
+        "name": "main", "image": image, "args": args,
+        "env": [{"name": "POSTGRES_PASSWORD", "value": "benchmark"}, {"name": "PGUSER", "value": "postgres"}],
+        "volumeMounts": [{"name": "data", "mountPath": "/var/lib/postgresql/data"}],
+    });
+    let claim = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db"}, "spec": {
+        "selector": {"matchLabels": {"app": "db"}},
+        "template": {
+            "metadata": {"labels": {"app": "db"}},
+            "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]},
+        },
+        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": claim}],
+    }})
+}
+
 /// Times `work`, without the writeback of what came before.
-async fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
+pub(crate) async fn seconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
     tokio::task::spawn_blocking(nix::unistd::sync).await?;
     let start = Instant::now();
     work().map(|()| start.elapsed().as_secs_f64())

@@ -14,6 +14,7 @@ mod fake_nodes;
 mod idle;
 mod jobs;
 mod large_cluster;
+mod moves;
 mod multi_node;
 mod network;
 mod node;
@@ -61,8 +62,8 @@ struct Args {
     /// Number of runs per measurement
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
-    /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines
-    /// and backup parts
+    /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
+    /// backup and move parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -104,6 +105,8 @@ enum Part {
     Machines,
     /// Backups and restores, compared with restic
     Backup,
+    /// Volume moves, compared with rsync, and standby copies
+    Move,
 }
 
 impl Args {
@@ -111,7 +114,10 @@ impl Args {
         match self.only.as_slice() {
             [] => {
                 !(self.quick
-                    && matches!(part, Part::Backup | Part::Crowd | Part::Jobs | Part::Machines | Part::Node))
+                    && matches!(
+                        part,
+                        Part::Backup | Part::Crowd | Part::Jobs | Part::Machines | Part::Move | Part::Node
+                    ))
             }
             only => only.contains(&part),
         }
@@ -175,6 +181,10 @@ async fn run(args: &Args) -> Result<()> {
     }
     if args.is_selected(Part::Backup) {
         backup::measure(&paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?;
+    }
+    if args.is_selected(Part::Move) {
+        moves::measure(&paths, &args.images, args.backup.pgbench_scale, args.runs.min(3), &mut report)
+            .await?;
     }
     let text = if args.json {
         report.json()?
