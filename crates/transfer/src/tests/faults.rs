@@ -13,7 +13,7 @@ use crate::replica::lock::ReplicaLock;
 use crate::tree::FORMAT;
 use crate::{Error, replica};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn cut_at_any_byte_leaves_a_committed_instant() {
     let nodes = Nodes::new();
     nodes.write("old", 0, 10);
@@ -35,7 +35,7 @@ async fn cut_at_any_byte_leaves_a_committed_instant() {
     assert_eq!(nodes.activate(), describe(&nodes.source));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn interrupted_first_copy_resumes() {
     let nodes = Nodes::new();
     nodes.write("table", 0, 16 * MIB);
@@ -48,7 +48,7 @@ async fn interrupted_first_copy_resumes() {
     assert_eq!(nodes.activate(), describe(&nodes.source));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn full_disk_keeps_the_last_commit_and_the_reserve() {
     let mut nodes = Nodes::new();
     nodes.b = Volumes::open(&nodes.disk(FsType::Ext4, 16 * MIB)).unwrap();
@@ -66,7 +66,7 @@ async fn full_disk_keeps_the_last_commit_and_the_reserve() {
     assert_eq!(nodes.activate(), old);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn attributes_that_the_target_cannot_hold_are_not_committed() {
     let xfs = VolumeSpec { capacity_bytes: 320 * MIB, ..image(Some(FsType::Xfs)) };
     let nodes = Nodes::with(&xfs, image(Some(FsType::Ext4)));
@@ -76,7 +76,7 @@ async fn attributes_that_the_target_cannot_hold_are_not_committed() {
     assert_eq!(nodes.activate(), old);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn unavailable_source_is_not_copied() {
     for case in ["removed", "renamed", "unmounted", "exchanged"] {
         let mut nodes = Nodes::new();
@@ -104,7 +104,7 @@ async fn unavailable_source_is_not_copied() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn promoted_copy_is_not_overwritten() {
     let nodes = Nodes::new();
     let mut session = nodes.synced().await;
@@ -115,7 +115,7 @@ async fn promoted_copy_is_not_overwritten() {
     assert_eq!(describe(&nodes.b.path(NAME).unwrap()), promoted);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn damaged_replica_or_journal_is_not_activated_until_it_is_repaired() {
     for damaged in ["data/table", "journal/0000000000"] {
         let nodes = Nodes::new();
@@ -155,7 +155,7 @@ async fn precopy_from_fake(nodes: &Nodes, frames: Vec<Frame>) -> String {
     tokio::join!(source, async { nodes.session().await.precopy().await }).1.unwrap_err().to_string()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn source_is_confined_to_the_replica() {
     let mut nodes = Nodes::new();
     nodes.b = Volumes::open(&nodes.disk(FsType::Ext4, 16 * MIB)).unwrap();

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use futures::future::BoxFuture;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use rustix::fs::{lgetxattr, llistxattr};
@@ -49,6 +51,9 @@ impl Nodes {
     }
 
     pub(super) fn with(source: &VolumeSpec, spec: VolumeSpec) -> Self {
+        // The threads that this one starts share its mount namespace, which disappears with them.
+        unshare(CloneFlags::CLONE_NEWNS).expect("tests need root");
+        mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>).unwrap();
         let dir = tempfile::tempdir().unwrap();
         let [a, b] = ["a", "b"].map(|node| Volumes::open(&dir.path().join(node)).unwrap());
         let source = a.provision(source).unwrap();
@@ -113,7 +118,8 @@ impl NodeServices for Nodes {
                 return Ok(stream);
             }
             let (near, far) = duplex(64 << 10);
-            tokio::spawn(serve(if node == "a" { &self.a } else { &self.b }.clone(), Box::pin(far)));
+            let serving = serve(if node == "a" { &self.a } else { &self.b }.clone(), Box::pin(far));
+            std::thread::spawn(|| futures::executor::block_on(serving));
             let Some(limit) = self.cut_after.lock().unwrap().take_if(|_| node == "b") else {
                 return Ok(Box::pin(near) as ServiceStream);
             };

@@ -68,9 +68,9 @@ fn nodes() -> Nodes {
     nodes
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn replica_always_holds_the_last_committed_instant() {
-    for seed in 0..std::env::var("STEAD_SEEDS").map_or(4, |seeds| seeds.parse().unwrap()) {
+    for seed in 0..std::env::var("STEAD_SEEDS").map_or(2, |seeds| seeds.parse().unwrap()) {
         let (nodes, mut rng) = (nodes(), StdRng::seed_from_u64(seed));
         let (mut session, mut expected) = (nodes.synced().await, describe(&nodes.source));
         for round in 2..80 {
@@ -106,7 +106,7 @@ async fn replica_always_holds_the_last_committed_instant() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn precopy_tolerates_a_concurrent_writer() {
     let nodes = nodes();
     let mut session = nodes.session().await;

@@ -9,7 +9,7 @@ use volumes::{FsType, VolumeSpec, Volumes};
 use super::harness::{MIB, NAME, Nodes, describe, directory, image, sync, write};
 use crate::{Error, Pass, Session, replica};
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn metadata_links_holes_and_special_files_survive_a_change_of_backing() {
     let ext4 = image(Some(FsType::Ext4));
     for (nodes, is_journaled) in
@@ -40,7 +40,7 @@ async fn metadata_links_holes_and_special_files_survive_a_change_of_backing() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn idle_volume_is_not_read_and_can_be_unmounted() {
     let ext4 = image(Some(FsType::Ext4));
     let nodes = Nodes::with(&ext4, ext4.clone());
@@ -66,7 +66,7 @@ async fn idle_volume_is_not_read_and_can_be_unmounted() {
     assert!(!copy.exists());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn writes_after_the_capture_are_not_committed() {
     // XFS has reflinks. On ext4, the changes exceed the stage's memory.
     for fs_type in [FsType::Xfs, FsType::Ext4] {
@@ -86,7 +86,7 @@ async fn writes_after_the_capture_are_not_committed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn block_volume_is_synced_grown_and_stays_allocated() {
     let mut nodes = Nodes::with(&image(None), image(None));
     let device = nodes.a.device(NAME).unwrap();
@@ -105,7 +105,7 @@ async fn block_volume_is_synced_grown_and_stays_allocated() {
     assert!(nodes.copy().metadata().unwrap().blocks() * 512 >= 20 * MIB);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn image_frees_space_first_and_grows_with_its_spec() {
     let mut nodes = Nodes::with(&directory(), image(Some(FsType::Ext4)));
     nodes.write("y", 0, 5 * MIB);
@@ -126,7 +126,7 @@ async fn image_frees_space_first_and_grows_with_its_spec() {
     assert_eq!(nodes.activate(), describe(&nodes.source));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn volume_moves_to_another_disk_of_its_node() {
     let nodes = Nodes::new();
     let disk = nodes.disk(FsType::Ext4, 16 * MIB);
@@ -148,7 +148,7 @@ async fn volume_moves_to_another_disk_of_its_node() {
     assert_eq!(replica::activate(&nodes.a, NAME), Err(Error::NoReplica { name: NAME.into() }));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn prepared_instant_outlives_its_session_until_the_next_one() {
     for (reopens, commits) in [(false, true), (false, false), (true, true)] {
         let nodes = Nodes::new();
