@@ -38,13 +38,19 @@ pub fn state(volumes: &Volumes, name: &str) -> Result<Option<ReplicaState>, Erro
     volumes.replica(name).map(read_state).transpose()
 }
 
-/// Returns the replicas on all available disks, without mounting them.
+/// Returns the replicas on all available disks, without mounting them. A partly created or removed one has only its
+/// name, so that it can be discarded.
 ///
 /// # Errors
 ///
 /// Fails on an I/O error.
 pub fn list(volumes: &Volumes) -> Result<Vec<ReplicaState>, Error> {
-    volumes.replicas()?.into_iter().map(read_state).collect()
+    let read = |name: String| -> Result<ReplicaState, Error> {
+        let found = state(volumes, &name)?;
+        let spec = VolumeSpec { name, ..VolumeSpec::default() };
+        Ok(found.unwrap_or(ReplicaState { spec, captured_at: None, prepared_at: None }))
+    };
+    volumes.replica_names()?.into_iter().map(read).collect()
 }
 
 /// Permanently removes a replica, if it exists.

@@ -168,7 +168,9 @@ impl Target {
                 // An image is allocated beforehand.
                 let bytes = if replica.spec.backing == Backing::Image { 0 } else { bytes };
                 match &mut destination {
-                    Destination::Data(writer) => reserve.take(bytes).and_then(|()| writer.apply(&change))?,
+                    Destination::Data(writer) => {
+                        reserve.take(bytes).and_then(|()| Ok(writer.apply(&change)?))?
+                    }
                     Destination::Journal(_) => self.replay_bytes += bytes,
                 }
             }

@@ -3,6 +3,7 @@
 //! A replica exists only while it has a record, which is written last and removed first. The caller ensures that only
 //! one thread changes a replica.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -34,19 +35,17 @@ impl Volumes {
         self.available_disks().iter().find_map(|disk| disk.read_replica(name))
     }
 
-    /// Returns the replicas on all available disks.
+    /// Returns the names of the replicas on all available disks, including partly created or removed ones.
     ///
     /// # Errors
     ///
     /// Fails on an I/O error.
-    pub fn replicas(&self) -> Result<Vec<Replica>, VolumeError> {
-        let mut replicas = Vec::new();
+    pub fn replica_names(&self) -> Result<BTreeSet<String>, VolumeError> {
+        let mut names = BTreeSet::new();
         for disk in self.available_disks().iter().filter(|disk| disk.dir.join(REPLICAS).exists()) {
-            replicas
-                .extend(entries(&disk.dir.join(REPLICAS))?.iter().filter_map(|name| disk.read_replica(name)));
+            names.extend(entries(&disk.dir.join(REPLICAS))?.into_iter().filter(|name| is_volume_name(name)));
         }
-        replicas.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-        Ok(replicas)
+        Ok(names)
     }
 
     /// Creates or grows a replica. One with another disk or backing, or without its data, is replaced by an empty one.

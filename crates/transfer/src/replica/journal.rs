@@ -86,11 +86,11 @@ impl Journal {
             let (mut writer, mut decoder) = (Writer::open(&self.replica)?, Decoder::new(tree::FORMAT));
             let mut records = BufReader::new(File::open(&path)?);
             while !records.fill_buf()?.is_empty() {
-                match decoder.decode(&mut records) {
-                    Err(error) if error.raw_os_error().is_none() => {
+                match decoder.decode(&mut records).and_then(|change| writer.apply(&change)) {
+                    Err(error) if is_damage(&error) => {
                         return self.invalidate(&error.to_string());
                     }
-                    change => writer.apply(&change?)?,
+                    result => result?,
                 }
             }
             writer.finish()?;
@@ -154,6 +154,12 @@ impl Journal {
     fn dir(&self) -> PathBuf {
         self.replica.dir.join(JOURNAL_DIR)
     }
+}
+
+/// Returns whether the journal is corrupt or does not match the data, so that no retry helps.
+fn is_damage(error: &io::Error) -> bool {
+    use ErrorKind::{InvalidData, InvalidFilename, InvalidInput, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | InvalidFilename | InvalidInput | NotFound | UnexpectedEof)
 }
 
 /// Removes the state and the journal from an activated replica. They have no effect there, so errors are ignored.

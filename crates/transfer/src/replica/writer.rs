@@ -1,6 +1,7 @@
 //! Applies one pass to a replica's data, and syncs it.
 
 use std::fs::{File, OpenOptions};
+use std::io;
 use std::os::unix::fs::FileExt;
 
 use copier::Applier;
@@ -34,7 +35,7 @@ impl Writer {
         })
     }
 
-    pub(crate) fn apply(&mut self, change: &Change) -> Result<(), Error> {
+    pub(crate) fn apply(&mut self, change: &Change) -> io::Result<()> {
         let Some(applier) = &mut self.applier else {
             if let Change::Block { offset, data, .. } = change {
                 self.root.write_all_at(data, *offset)?;
@@ -46,7 +47,7 @@ impl Writer {
             let can_open = matches!(entry.kind, EntryKind::File(_) | EntryKind::Directory(_));
             self.changed.take_if(|changed| !can_open || changed.len() > MAX_SYNCED_ENTRIES);
         }
-        Ok(applier.apply(change)?)
+        applier.apply(change)
     }
 
     pub(crate) fn finish(self) -> Result<(), Error> {

@@ -132,6 +132,29 @@ async fn damaged_replica_or_journal_is_not_activated_until_it_is_repaired() {
     }
 }
 
+#[tokio::test]
+async fn journal_that_does_not_match_the_data_does_not_block_later_sessions() {
+    let nodes = Nodes::new();
+    nodes.write("table", 0, 100);
+    let mut session = nodes.synced().await;
+    fs::remove_file(nodes.copy().join("table")).unwrap();
+    fs::write(nodes.source.join("table"), "short").unwrap();
+    assert!(sync(&mut session, 2).await.unwrap_err().to_string().contains("failed verification"));
+    nodes.synced().await;
+    assert_eq!(nodes.activate(), describe(&nodes.source));
+}
+
+#[tokio::test]
+async fn partly_removed_replica_is_listed_but_not_activated() {
+    let nodes = Nodes::new();
+    nodes.synced().await;
+    fs::remove_file(nodes.copy().with_file_name("volume.json")).unwrap();
+    assert_eq!(replica::list(&nodes.b).unwrap()[0].captured_at, None);
+    assert_eq!(replica::activate(&nodes.b, NAME), Err(Error::NoReplica { name: NAME.into() }));
+    replica::discard(&nodes.b, NAME).unwrap();
+    assert_eq!(replica::list(&nodes.b), Ok(Vec::new()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn silent_node_times_out() {
     let (nodes, (near, _far)) = (Nodes::new(), tokio::io::duplex(1024));
