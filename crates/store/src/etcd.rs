@@ -19,7 +19,7 @@ mod grpc;
 mod members;
 mod messages;
 mod ownership;
-mod wire;
+mod proto;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -36,9 +36,8 @@ pub use self::endpoint::{Endpoint, Endpoints, TlsFiles};
 use self::feed::{EtcdMapping, Reflector};
 use self::grpc::{Code, RpcError};
 pub use self::members::{Member, Members, MembersError};
-use self::messages::{TXN, Txn, TxnResponse};
+use self::messages::{Txn, TxnResponse};
 use self::ownership::{KeyLayout, Ownership};
-use self::wire::Message;
 use crate::cached::CachedBackend;
 use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
@@ -212,7 +211,7 @@ impl Etcd {
         let fence = ownership::acquire(&client, &keys, &owner, (mod_revision, None)).await?;
         let end = ownership::prefix_end(&keys.objects);
         let leftovers = Txn::default().expect(&keys.owner_key, fence).delete(&keys.objects, &end);
-        let removed = client.call(TXN, &leftovers.message()).await;
+        let removed = client.call(&leftovers.message()).await;
         removed.map_err(|failure| ownership::unreachable(&client, &failure))?;
         Self::start(client, keys, owner, (fence, None)).await
     }
@@ -261,7 +260,7 @@ impl Etcd {
         let delete_all = Txn::default()
             .expect(&keys.owner_key, mod_revision)
             .delete(&keys.root, &ownership::prefix_end(&keys.root));
-        let removed = client.call(TXN, &delete_all.message()).await;
+        let removed = client.call(&delete_all.message()).await;
         removed.map(drop).map_err(|failure| ownership::unreachable(&client, &failure))
     }
 
@@ -345,12 +344,12 @@ impl Etcd {
     }
 
     /// Sends a transaction, and repeats it without waiting for its timeout if heartbeats fail over.
-    async fn commit(&self, txn: &Message) -> Result<Response, RpcError> {
+    async fn commit(&self, txn: &proto::TxnRequest) -> Result<Response<proto::TxnResponse>, RpcError> {
         let mut resends = 0;
         let response = loop {
             tokio::select! {
                 biased;
-                response = self.client.call(TXN, txn) => break response?,
+                response = self.client.call(txn) => break response?,
                 () = self.rerouted.notified(), if resends < MAX_RESENDS => resends += 1,
             }
         };
@@ -379,7 +378,7 @@ impl Etcd {
         if response.as_ref().is_err_and(is_full)
             && self.compactor.reclaim_space(self.mapping.to_etcd_revision(start_revision)).await
         {
-            response = self.client.call(TXN, &txn).await;
+            response = self.client.call(&txn).await;
             // The write that exceeds the quota is rejected but still applied (`quotaApplierV3` in etcd).
             response = response.map(|response| Response { was_retried: true, ..response });
             if response.as_ref().is_err_and(is_full) {
@@ -387,7 +386,7 @@ impl Etcd {
             }
         }
         let response = response.map_err(|failure| self.write_error(&write, &failure))?;
-        let result = TxnResponse::read(response.message);
+        let result = TxnResponse::from(response.message);
         if result.succeeded {
             let revision = self.mapping.to_store_revision(result.revision);
             self.feed.wait_until_visible(revision, write.key, write.value).await?;

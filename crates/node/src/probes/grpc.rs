@@ -1,11 +1,15 @@
 //! The gRPC health checking protocol, as far as a probe needs it: one call of `grpc.health.v1.Health/Check` over HTTP/2
 //! without TLS (`pkg/probe/grpc`).
 
-use bytes::Bytes;
-use http::HeaderMap;
-use http_body_util::{BodyExt, Full, Limited};
+use futures::TryFutureExt;
+use http::uri::PathAndQuery;
+use http::{HeaderValue, Uri, header};
+use http_body_util::Limited;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::GRPCAction;
+use tonic::client::Grpc;
+use tonic::{Code, Request};
+use tonic_prost::ProstCodec;
 
 use super::Target;
 use super::attempt::{AbortOnDrop, connect};
@@ -15,10 +19,19 @@ const MAX_RESPONSE_SIZE: usize = 4096;
 
 /// `HealthCheckResponse.ServingStatus`, by number.
 const STATUSES: [&str; 4] = ["UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN"];
-const SERVING: u8 = 1;
+const SERVING: i32 = 1;
 
-/// The status code of a server without the health service (`codes.Unimplemented`).
-const UNIMPLEMENTED: &str = "12";
+#[derive(prost::Message)]
+struct HealthCheckRequest {
+    #[prost(string, tag = "1")]
+    service: String,
+}
+
+#[derive(prost::Message)]
+struct HealthCheckResponse {
+    #[prost(int32, tag = "1")]
+    status: i32,
+}
 
 /// Performs one health check.
 pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), String> {
@@ -28,68 +41,28 @@ pub(super) async fn check(action: &GRPCAction, target: &Target) -> Result<(), St
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
     let (mut sender, connection) = handshake.map_err(|e| probe_error(&e))?;
     let _connection = AbortOnDrop(tokio::spawn(connection));
-    let request = http::Request::post(format!("http://{}:{port}/grpc.health.v1.Health/Check", target.ip))
-        .header(http::header::CONTENT_TYPE, "application/grpc")
-        .header(http::header::TE, "trailers")
-        .header(http::header::USER_AGENT, "kube-probe/1.36")
-        .body(Full::new(encode_request(action.service.as_deref().unwrap_or_default())))
-        .map_err(|e| probe_error(&e))?;
-    let (head, body) = sender.send_request(request).await.map_err(|e| probe_error(&e))?.into_parts();
-    if !head.status.is_success() {
-        return Err(probe_error(&format!("the server responded with HTTP status {}", head.status.as_u16())));
-    }
-    let collected = Limited::new(body, MAX_RESPONSE_SIZE).collect().await.map_err(|e| probe_error(&e))?;
-    // A response without a message carries its trailers in the headers.
-    let trailers = collected.trailers().cloned().unwrap_or(head.headers);
-    check_grpc_status(&trailers)?;
-    match serving_status(&collected.to_bytes()) {
-        Some(SERVING) => Ok(()),
-        Some(other) => {
-            let name = STATUSES.get(usize::from(other)).copied().unwrap_or("UNKNOWN");
+    let transport = tower::service_fn(move |mut request: http::Request<tonic::body::Body>| {
+        request.headers_mut().insert(header::USER_AGENT, HeaderValue::from_static("kube-probe/1.36"));
+        sender.send_request(request).map_ok(|response| {
+            response.map(|body| tonic::body::Body::new(Limited::new(body, MAX_RESPONSE_SIZE)))
+        })
+    });
+    let origin = Uri::try_from(format!("http://{}:{port}", target.ip)).map_err(|e| probe_error(&e))?;
+    let mut client = Grpc::with_origin(transport, origin).max_decoding_message_size(MAX_RESPONSE_SIZE);
+    let request = Request::new(HealthCheckRequest { service: action.service.clone().unwrap_or_default() });
+    let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+    match client.unary(request, path, ProstCodec::default()).await.map(tonic::Response::into_inner) {
+        Ok(HealthCheckResponse { status: SERVING }) => Ok(()),
+        Ok(HealthCheckResponse { status }) => {
+            let name =
+                usize::try_from(status).ok().and_then(|index| STATUSES.get(index)).unwrap_or(&"UNKNOWN");
             Err(format!("service unhealthy (responded with {name:?})"))
         }
-        None => Err(probe_error(&"the response is not a HealthCheckResponse")),
-    }
-}
-
-fn check_grpc_status(trailers: &HeaderMap) -> Result<(), String> {
-    let text = |name: &str| trailers.get(name).and_then(|v| v.to_str().ok()).unwrap_or_default();
-    match text("grpc-status") {
-        "0" => Ok(()),
-        UNIMPLEMENTED => Err(format!(
+        Err(status) if status.code() == Code::Unimplemented => Err(format!(
             "error: this server does not implement the grpc health protocol (grpc.health.v1.Health): {}",
-            text("grpc-message")
+            status.message()
         )),
-        "" => Err("error: health rpc probe failed: the server sent no grpc-status".to_owned()),
-        code => Err(format!("error: health rpc probe failed: code {code}: {}", text("grpc-message"))),
-    }
-}
-
-/// Encodes a `HealthCheckRequest` for `service` as an uncompressed, length-prefixed gRPC message.
-fn encode_request(service: &str) -> Bytes {
-    let mut message = Vec::new();
-    if !service.is_empty() {
-        message.push(0x0a);
-        let mut length = service.len();
-        while length >= 0x80 {
-            message.push(u8::try_from(length & 0x7f).unwrap_or(0) | 0x80);
-            length >>= 7;
-        }
-        message.push(u8::try_from(length).unwrap_or(0));
-        message.extend_from_slice(service.as_bytes());
-    }
-    let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
-    [&[0], &length.to_be_bytes()[..], &message].concat().into()
-}
-
-/// Decodes the status enum in the first field of a `HealthCheckResponse`. An absent field means 0.
-fn serving_status(response: &[u8]) -> Option<u8> {
-    let [0, length @ ..] = response.first_chunk::<5>()? else { return None };
-    let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    match response.get(5..5 + length)? {
-        [] => Some(0),
-        [0x08, status, ..] => Some(*status),
-        _ => None,
+        Err(status) => Err(probe_error(&format!("code {}: {}", i32::from(status.code()), status.message()))),
     }
 }
 
@@ -99,8 +72,9 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use http::{HeaderValue, Response};
-    use http_body_util::StreamBody;
+    use bytes::Bytes;
+    use http::{HeaderMap, Response};
+    use http_body_util::{BodyExt, StreamBody};
     use hyper::body::Frame;
     use k8s_openapi::api::core::v1::Probe;
     use tokio::net::TcpListener;

@@ -5,13 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use bytes::Bytes;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::endpoint::{Endpoint, Endpoints, Tls};
 use super::grpc::{Code, Connection, ResponseStream, RpcError, with_timeout};
-use super::wire::Message;
+use super::proto::Rpc;
 
 /// The total timeout of a call, including retries.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,8 +36,8 @@ struct ActiveMember {
 }
 
 /// A response, and whether an earlier attempt may also have been applied.
-pub(super) struct Response {
-    pub(super) message: Bytes,
+pub(super) struct Response<T> {
+    pub(super) message: T,
     pub(super) was_retried: bool,
 }
 
@@ -68,9 +67,9 @@ impl Client {
     }
 
     /// Sends a small request to the active member, without retries.
-    pub(super) async fn call_once(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
+    pub(super) async fn call_once<R: Rpc>(&self, message: &R) -> Result<R::Response, RpcError> {
         let (index, connection) = self.connection().await.map_err(|(_, failure)| failure)?;
-        let response = with_timeout(ATTEMPT_TIMEOUT, send_sequence(&connection, &[(method, message)])).await;
+        let response = with_timeout(ATTEMPT_TIMEOUT, connection.call(message, ATTEMPT_TIMEOUT)).await;
         if response.is_err() {
             self.fail_over_from(index).await;
         }
@@ -87,16 +86,31 @@ impl Client {
     /// # Errors
     ///
     /// Returns etcd's error, or the last connection error after [`CALL_TIMEOUT`].
-    pub(super) async fn call(&self, method: &str, message: &Message) -> Result<Response, RpcError> {
-        self.call_sequence(&[(method, message)]).await
+    pub(super) async fn call<R: Rpc>(&self, message: &R) -> Result<Response<R::Response>, RpcError> {
+        self.retry(|connection| async move { connection.call(message, ATTEMPT_TIMEOUT).await }).await
     }
 
-    /// Sends several requests in order to the same member, with retries. Returns the last response.
-    pub(super) async fn call_sequence(&self, requests: &[(&str, &Message)]) -> Result<Response, RpcError> {
+    /// Sends `first` and then `message` to the same member, with retries.
+    pub(super) async fn call_after<R: Rpc>(
+        &self,
+        first: &impl Rpc,
+        message: &R,
+    ) -> Result<Response<R::Response>, RpcError> {
+        let send = |connection: Connection| async move {
+            connection.call(first, ATTEMPT_TIMEOUT).await?;
+            connection.call(message, ATTEMPT_TIMEOUT).await
+        };
+        self.retry(send).await
+    }
+
+    async fn retry<T, F: Future<Output = Result<T, RpcError>>>(
+        &self,
+        send: impl Fn(Connection) -> F,
+    ) -> Result<Response<T>, RpcError> {
         let (deadline, mut backoff, mut was_retried) = (Instant::now() + CALL_TIMEOUT, BACKOFF, false);
         for attempt in 1.. {
             let (index, failure) = match self.connection().await {
-                Ok((index, connection)) => match send_sequence(&connection, requests).await {
+                Ok((index, connection)) => match send(connection).await {
                     Ok(message) => return Ok(Response { message, was_retried }),
                     Err(failure) if failure.code != Code::Unavailable => return Err(failure),
                     Err(failure) => {
@@ -118,7 +132,7 @@ impl Client {
     }
 
     /// Opens a streaming call on the active member.
-    pub(super) async fn open(&self, method: &str, message: &Message) -> Result<ResponseStream, RpcError> {
+    pub(super) async fn open<R: Rpc>(&self, message: &R) -> Result<ResponseStream<R::Response>, RpcError> {
         let (index, connection) = match self.connection().await {
             Ok(connected) => connected,
             Err((index, failure)) => {
@@ -126,7 +140,7 @@ impl Client {
                 return Err(failure);
             }
         };
-        let opened = with_timeout(ATTEMPT_TIMEOUT, connection.open(method, message)).await;
+        let opened = with_timeout(ATTEMPT_TIMEOUT, connection.open(message)).await;
         if opened.is_err() {
             self.fail_over_from(index).await;
         }
@@ -135,15 +149,10 @@ impl Client {
 
     /// Sends a request to every member once, for per-member operations. Members that are down and learners are
     /// skipped, but at least one member must succeed.
-    pub(super) async fn call_each(
-        &self,
-        method: &str,
-        message: &Message,
-        limit: Duration,
-    ) -> Result<(), RpcError> {
+    pub(super) async fn call_each<R: Rpc>(&self, message: &R, limit: Duration) -> Result<(), RpcError> {
         let mut outcome = Err(RpcError::unavailable("there are no members"));
         for endpoint in self.endpoints.current().iter() {
-            match self.call_member(endpoint, method, message, limit).await {
+            match self.call_member(endpoint, message, limit).await {
                 Err(failure) if failure.code != Code::Unavailable => return Err(failure),
                 result => outcome = outcome.or(result.map(drop)),
             }
@@ -152,15 +161,14 @@ impl Client {
     }
 
     /// Sends a request to one member, without retries.
-    pub(super) async fn call_member(
+    pub(super) async fn call_member<R: Rpc>(
         &self,
         endpoint: &Endpoint,
-        method: &str,
-        message: &Message,
+        message: &R,
         limit: Duration,
-    ) -> Result<Bytes, RpcError> {
+    ) -> Result<R::Response, RpcError> {
         let connecting = async { endpoint.connect(self.tls.as_ref()).await.map_err(RpcError::unavailable) };
-        with_timeout(CONNECT_TIMEOUT, connecting).await?.call(method, message, limit).await
+        with_timeout(CONNECT_TIMEOUT, connecting).await?.call(message, limit).await
     }
 
     /// Switches from the active member to the next.
@@ -191,12 +199,4 @@ impl Client {
             *current = ActiveMember { index: index + 1, connection: None };
         }
     }
-}
-
-async fn send_sequence(connection: &Connection, requests: &[(&str, &Message)]) -> Result<Bytes, RpcError> {
-    let mut response = Bytes::new();
-    for (method, message) in requests {
-        response = connection.call(method, message, ATTEMPT_TIMEOUT).await?;
-    }
-    Ok(response)
 }

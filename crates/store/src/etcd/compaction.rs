@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::client::Client;
 use super::grpc::RpcError;
-use super::messages::{self, ALARM, COMPACT, DEFRAGMENT};
+use super::messages;
+use super::proto::DefragmentRequest;
 
 /// The history retention, as in kube-apiserver. Other clients may read the same etcd.
 const COMPACTION_INTERVAL: Duration = Duration::from_mins(5);
@@ -49,7 +50,7 @@ impl Compactor {
             if current == old {
                 continue;
             }
-            if let Err(failure) = self.client.call(COMPACT, &messages::compact(old)).await
+            if let Err(failure) = self.client.call(&messages::compact(old)).await
                 && !is_compacted(&failure)
             {
                 tracing::warn!("cannot compact etcd, so it will eventually fill up: {failure}");
@@ -84,14 +85,14 @@ impl Compactor {
     }
 
     async fn compact_and_defragment(&self, newest: i64) -> Result<(), RpcError> {
-        match self.client.call(COMPACT, &messages::compact(newest)).await {
+        match self.client.call(&messages::compact(newest)).await {
             Err(failure) if !is_compacted(&failure) => return Err(failure),
             _ => {}
         }
-        self.client.call_each(DEFRAGMENT, &Default::default(), DEFRAGMENT_TIMEOUT).await?;
-        let alarms = self.client.call(ALARM, &messages::alarms()).await?.message;
-        for member in messages::alarmed_members(alarms) {
-            self.client.call(ALARM, &messages::disarm(member)).await?;
+        self.client.call_each(&DefragmentRequest {}, DEFRAGMENT_TIMEOUT).await?;
+        let response = self.client.call(&messages::alarms()).await?.message;
+        for alarm in response.alarms {
+            self.client.call(&messages::disarm(alarm.member_id)).await?;
         }
         Ok(())
     }

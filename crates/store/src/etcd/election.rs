@@ -35,11 +35,9 @@ pub use self::term::Term;
 use self::timeout::ElectionTimeout;
 use super::client::Client;
 use super::grpc::RpcError;
-use super::messages::{
-    RANGE, Range, RangeResponse, TXN, Txn, TxnResponse, WATCH, WatchResponse, watch as watch_message,
-};
+use super::messages::{Range, RangeResponse, Txn, TxnResponse, WatchResponse, watch as watch_message};
 use super::ownership::{KeyLayout, prefix_end, unreachable};
-use super::wire::Message;
+use super::proto::Rpc;
 use super::{EtcdOptions, OpenEtcdError, prepare};
 
 /// The interval between the leader's heartbeats.
@@ -198,8 +196,8 @@ impl Election {
         let keys = &self.server.keys;
         let txn = Txn::default().expect_value(&keys.leader, term.lease().key_value());
         let txn = txn.put(&keys.moved, redirect).delete(&keys.server(""), &prefix_end(&keys.server("")));
-        let response = self.server.client().await.call(TXN, &txn.or_read(&keys.moved).message()).await;
-        let result = TxnResponse::read(response.map_err(|failure| self.unreachable(&failure))?.message);
+        let response = self.server.client().await.call(&txn.or_read(&keys.moved).message()).await;
+        let result = TxnResponse::from(response.map_err(|failure| self.unreachable(&failure))?.message);
         let fetched = result.read.into_iter().flat_map(|fetched| fetched.items).next();
         // An earlier attempt may have succeeded without its response arriving.
         let is_done = result.succeeded || fetched.is_some_and(|fetched| *fetched.value == *redirect);
@@ -263,7 +261,7 @@ impl Election {
     }
 
     async fn commit(&self, txn: Txn) -> Result<(), OpenEtcdError> {
-        let changed = self.server.client().await.call(TXN, &txn.message()).await;
+        let changed = self.server.client().await.call(&txn.message()).await;
         changed.map(drop).map_err(|failure| self.unreachable(&failure))
     }
 
@@ -280,8 +278,8 @@ impl Drop for Election {
 
 impl Elector {
     /// Sends a small, idempotent request, failing over quickly from a member that hangs.
-    async fn call(&self, method: &str, message: &Message) -> Result<Bytes, RpcError> {
-        Ok(self.hedged.call(method, message, CALL_TIMEOUT).await?.response)
+    async fn call<R: Rpc>(&self, message: &R) -> Result<R::Response, RpcError> {
+        Ok(self.hedged.call(message, CALL_TIMEOUT).await?.response)
     }
 
     /// Returns the client for requests that are not hedged, set to a member that is known to respond.
@@ -294,7 +292,7 @@ impl Elector {
     async fn refresh(&self) -> Result<ElectionState, RpcError> {
         let range =
             Range { from: &self.keys.election, end: &prefix_end(&self.keys.election), ..Range::default() };
-        let fetched = RangeResponse::read(self.call(RANGE, &range.message()).await?);
+        let fetched = RangeResponse::from(self.call(&range.message()).await?);
         let observed_at = Instant::now();
         let mut snapshot =
             ElectionState { is_synced: true, revision: fetched.revision, ..ElectionState::default() };
@@ -355,10 +353,10 @@ impl Elector {
         let from = self.refresh().await?.revision + 1;
         let prefix = &self.keys.election;
         let member = self.hedged.member(&self.hedged.preferred());
-        let mut responses = member.open(WATCH, &watch_message(prefix, &prefix_end(prefix), from)).await?;
+        let mut responses = member.open(&watch_message(prefix, &prefix_end(prefix), from)).await?;
         loop {
             let response = responses.next().await?;
-            let (batch, observed_at) = (WatchResponse::read(response), Instant::now());
+            let (batch, observed_at) = (WatchResponse::from(response), Instant::now());
             if let Some(reason) = batch.cancel_reason {
                 return Err(RpcError::unavailable(reason));
             }
@@ -379,7 +377,7 @@ impl Elector {
     async fn announce(&self) -> Result<(), OpenEtcdError> {
         let server = self.keys.server(&self.candidate.name);
         let txn = Txn::default().expect_exists(&server).put(&server, self.candidate.address.as_bytes());
-        match self.call(TXN, &txn.message()).await.map(|response| TxnResponse::read(response).succeeded) {
+        match self.call(&txn.message()).await.map(|response| response.succeeded) {
             Ok(false) => Err(OpenEtcdError::NotAdmitted { name: self.candidate.name.clone() }),
             // After a failure, the next change triggers a retry.
             _ => Ok(()),
@@ -397,7 +395,7 @@ impl Elector {
             .expect_exists(&self.keys.server(&self.candidate.name));
         let started = Instant::now();
         let txn = txn.put(leader, text.as_bytes()).message();
-        let result = TxnResponse::read(self.call(TXN, &txn).await?);
+        let result = TxnResponse::from(self.call(&txn).await?);
         if result.succeeded {
             return Ok(Some(Term::begin(Arc::clone(self), text, started + LEASE_TTL)));
         }

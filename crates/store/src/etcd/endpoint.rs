@@ -225,7 +225,7 @@ where
         .map_err(|error| error.to_string())?;
     // If the connection fails, pending calls receive the error.
     let driver = Driver(tokio::spawn(async move { drop(connection.await) }));
-    Ok(Connection::new(sender, origin, driver))
+    Ok(Connection::new(sender, origin.parse::<http::Uri>().map_err(|error| error.to_string())?, driver))
 }
 
 #[cfg(test)]

@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
 use super::client::Client;
-use super::grpc::{ResponseStream, RpcError};
-use super::messages::{self, Change, KeyValue, RANGE, Range, RangeResponse, WATCH, WatchResponse};
+use super::grpc::RpcError;
+use super::messages::{self, Change, KeyValue, Range, RangeResponse, WatchResponse};
 use super::ownership::{KeyLayout, prefix_end};
 use crate::mvcc::{self, Core};
 use crate::watch::WatchCache;
@@ -197,7 +198,7 @@ impl Reflector {
     async fn watch(&self, client: &Client, fence: i64, from: i64) -> WatchEnd {
         let prefix = &self.mapping.keys.root;
         let request = messages::watch(prefix, &prefix_end(prefix), from);
-        let mut responses: ResponseStream = match client.open(WATCH, &request).await {
+        let mut responses = match client.open(&request).await {
             Ok(responses) => responses,
             Err(failure) => return WatchEnd::Failed(failure),
         };
@@ -211,7 +212,7 @@ impl Reflector {
                 }
             };
             let batch = match response {
-                Ok(response) => WatchResponse::read(response),
+                Ok(response) => WatchResponse::from(response),
                 Err(failure) => return WatchEnd::Failed(failure),
             };
             if batch.is_compacted {
@@ -297,9 +298,9 @@ pub(super) async fn read_all(
     let mut limit = FIRST_PAGE_KEYS;
     loop {
         let range = Range { from: &from, end: &end, limit, revision };
-        let response = client.call(RANGE, &range.message()).await?.message;
-        limit = next_page_keys(limit, response.len());
-        let page = RangeResponse::read(response);
+        let response = client.call(&range.message()).await?.message;
+        limit = next_page_keys(limit, response.encoded_len());
+        let page = RangeResponse::from(response);
         if revision == 0 {
             revision = page.revision;
         }

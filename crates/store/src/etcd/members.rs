@@ -6,49 +6,36 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::client::Client;
 use super::grpc::RpcError;
-use super::messages::{
-    MEMBER_ADD, MEMBER_LIST, MEMBER_PROMOTE, MEMBER_REMOVE, MEMBER_UPDATE, RANGE, Range, STATUS,
+use super::messages::Range;
+use super::proto::{
+    MemberAddRequest, MemberListRequest, MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, Rpc,
+    StatusRequest,
 };
-use super::wire::{Fields, Message};
 use super::{Endpoint, EtcdOptions, OpenEtcdError, prepare};
 
 /// The timeout for a member's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A member of an etcd cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Member {
     /// The ID that etcd assigned.
+    #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The member's name, empty until its first start.
+    #[prost(string, tag = "2")]
     pub name: String,
     /// The peer URLs.
+    #[prost(string, repeated, tag = "3")]
     pub peer_urls: Vec<String>,
     /// The client URLs.
+    #[prost(string, repeated, tag = "4")]
     pub client_urls: Vec<String>,
     /// Whether the member is a learner, which has no vote and rejects most requests.
+    #[prost(bool, tag = "5")]
     pub is_learner: bool,
-}
-
-impl Member {
-    fn decode(message: Bytes) -> Self {
-        let mut member = Self::default();
-        for (field, value) in Fields(message) {
-            match field {
-                1 => member.id = value.number().cast_unsigned(),
-                2 => member.name = String::from_utf8_lossy(&value.bytes()).into(),
-                3 => member.peer_urls.push(String::from_utf8_lossy(&value.bytes()).into()),
-                4 => member.client_urls.push(String::from_utf8_lossy(&value.bytes()).into()),
-                5 => member.is_learner = value.number() != 0,
-                _ => {}
-            }
-        }
-        member
-    }
 }
 
 /// The error of a membership request.
@@ -80,17 +67,14 @@ impl Members {
     pub async fn list(&self) -> Result<Vec<Member>, MembersError> {
         // A member lists its local view (always, before 3.5). A preceding linearizable read ensures that it is current.
         let barrier = Range { from: "/", ..Range::default() }.message();
-        let response = self.0.call_sequence(&[(RANGE, &barrier), (MEMBER_LIST, &Message::default())]).await;
-        let response = response.map_err(|failure| self.error(&failure))?;
-        let members = Fields(response.message).filter(|(field, _)| *field == 2);
-        Ok(members.map(|(_, member)| Member::decode(member.bytes())).collect())
+        let response = self.0.call_after(&barrier, &MemberListRequest {}).await;
+        Ok(response.map_err(|failure| self.error(&failure))?.message.members)
     }
 
     /// Returns whether the member at `endpoint` responds, has a leader and reports no alarm. Learners support this too.
     pub async fn is_healthy(&self, endpoint: &Endpoint) -> bool {
-        let status = self.0.call_member(endpoint, STATUS, &Message::default(), STATUS_TIMEOUT).await;
-        // Field 8 is `StatusResponse.errors`.
-        status.is_ok_and(|status| Fields(status).all(|(field, _)| field != 8))
+        let status = self.0.call_member(endpoint, &StatusRequest {}, STATUS_TIMEOUT).await;
+        status.is_ok_and(|status| status.errors.is_empty())
     }
 
     /// Adds a learner with this peer URL. It must be started afterwards.
@@ -99,7 +83,7 @@ impl Members {
     ///
     /// Fails if etcd rejects the change, for example for a second learner.
     pub async fn add_learner(&self, peer: &str) -> Result<(), MembersError> {
-        self.change(MEMBER_ADD, &Message::default().bytes(1, peer.as_bytes()).number(2, 1)).await
+        self.change(&MemberAddRequest { peer_urls: vec![peer.to_owned()], is_learner: true }).await
     }
 
     /// Promotes a learner to a voter.
@@ -108,7 +92,7 @@ impl Members {
     ///
     /// Fails if the learner has not caught up yet.
     pub async fn promote(&self, id: u64) -> Result<(), MembersError> {
-        self.change(MEMBER_PROMOTE, &Message::default().number(1, id.cast_signed())).await
+        self.change(&MemberPromoteRequest { id }).await
     }
 
     /// Removes a member. Its process exits, and its data becomes unusable.
@@ -117,7 +101,7 @@ impl Members {
     ///
     /// Fails if too few running members would remain.
     pub async fn remove(&self, id: u64) -> Result<(), MembersError> {
-        self.change(MEMBER_REMOVE, &Message::default().number(1, id.cast_signed())).await
+        self.change(&MemberRemoveRequest { id }).await
     }
 
     /// Updates a member's peer URL.
@@ -126,12 +110,11 @@ impl Members {
     ///
     /// Fails if etcd rejects the change.
     pub async fn update_peer_url(&self, id: u64, peer: &str) -> Result<(), MembersError> {
-        let id = Message::default().number(1, id.cast_signed());
-        self.change(MEMBER_UPDATE, &id.bytes(2, peer.as_bytes())).await
+        self.change(&MemberUpdateRequest { id, peer_urls: vec![peer.to_owned()] }).await
     }
 
-    async fn change(&self, method: &str, message: &Message) -> Result<(), MembersError> {
-        self.0.call(method, message).await.map(drop).map_err(|failure| self.error(&failure))
+    async fn change<R: Rpc>(&self, message: &R) -> Result<(), MembersError> {
+        self.0.call(message).await.map(drop).map_err(|failure| self.error(&failure))
     }
 
     fn error(&self, failure: &RpcError) -> MembersError {

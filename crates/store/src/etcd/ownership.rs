@@ -12,7 +12,7 @@ use crate::Revision;
 
 use super::client::Client;
 use super::election::LeaderLease;
-use super::messages::{RANGE, Range, RangeResponse, TXN, Txn, TxnResponse};
+use super::messages::{Range, RangeResponse, Txn, TxnResponse};
 use super::{EtcdOptions, OpenEtcdError};
 
 /// The format that this code writes.
@@ -117,8 +117,8 @@ pub(super) async fn fetch(
 ) -> Result<(Option<Ownership>, i64, i64), OpenEtcdError> {
     let range = Range { from: &keys.owner_key, ..Range::default() };
     let range_response =
-        client.call(RANGE, &range.message()).await.map_err(|failure| unreachable(client, &failure))?;
-    let range_response = RangeResponse::read(range_response.message);
+        client.call(&range.message()).await.map_err(|failure| unreachable(client, &failure))?;
+    let range_response = RangeResponse::from(range_response.message);
     let Some(existing) = range_response.items.first() else { return Ok((None, 0, range_response.revision)) };
     let owner = Ownership::parse(&String::from_utf8_lossy(&existing.value))?;
     Ok((Some(owner), existing.revision, range_response.revision))
@@ -151,8 +151,8 @@ pub(super) async fn acquire(
         None => txn.expect_none(&keys.server(""), &prefix_end(&keys.server(""))),
     };
     let txn = txn.put(&keys.owner_key, text.as_bytes()).or_read(&keys.owner_key).message();
-    let response = client.call(TXN, &txn).await.map_err(|failure| unreachable(client, &failure))?;
-    let result = TxnResponse::read(response.message);
+    let response = client.call(&txn).await.map_err(|failure| unreachable(client, &failure))?;
+    let result = TxnResponse::from(response.message);
     if result.succeeded {
         return Ok(result.revision);
     }

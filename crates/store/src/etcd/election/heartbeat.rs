@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Elector, HEARTBEAT_INTERVAL, LEASE_TTL, LeaderLease};
-use crate::etcd::messages::{TXN, Txn, TxnResponse};
+use crate::etcd::messages::Txn;
 
 /// The nice value of the thread, which on Linux does not affect the rest of the process.
 const PRIORITY: i32 = -10;
@@ -55,11 +55,11 @@ async fn send_heartbeats(server: &Elector, lease: &LeaderLease, main: &Handle) -
         } else if spawned_at.elapsed() > STALLED_TIMEOUTS * timeout {
             return format!("it has served no request for {:.0?}", spawned_at.elapsed());
         }
-        let winner = match client.call(TXN, &txn, timeout + RENEW_MARGIN).await {
+        let winner = match client.call(&txn, timeout + RENEW_MARGIN).await {
             Ok(winner) => winner,
             Err(failure) => return format!("it cannot reach etcd: {failure}"),
         };
-        if !TxnResponse::read(winner.response).succeeded {
+        if !winner.response.succeeded {
             return "another server has taken over".to_owned();
         }
         lease.renew(winner.sent + LEASE_TTL, client.preferred(), winner.attempt > 0);

@@ -4,7 +4,6 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
@@ -12,7 +11,7 @@ use super::HEARTBEAT_INTERVAL;
 use crate::etcd::client::Client;
 use crate::etcd::endpoint::Endpoint;
 use crate::etcd::grpc::RpcError;
-use crate::etcd::wire::Message;
+use crate::etcd::proto::Rpc;
 
 /// The minimum delay between attempts. It grows with etcd's latency, up to [`HEARTBEAT_INTERVAL`].
 const MIN_DELAY: Duration = Duration::from_millis(150);
@@ -69,18 +68,17 @@ impl HedgedClient {
     }
 
     /// Sends an idempotent request until a member responds or `limit` has passed.
-    pub(super) async fn call(
+    pub(super) async fn call<R: Rpc>(
         &self,
-        method: &str,
-        message: &Message,
+        message: &R,
         limit: Duration,
-    ) -> Result<Winner<Bytes>, RpcError> {
+    ) -> Result<Winner<R::Response>, RpcError> {
         let endpoints = self.endpoints();
         let endpoint = |attempt: usize| &endpoints[attempt % endpoints.len()];
         let latency = lock(&self.last).as_ref().map_or(Duration::ZERO, |(_, latency)| *latency);
         let send = |attempt| {
             let member = self.member(endpoint(attempt));
-            async move { member.call_once(method, message).await }
+            async move { member.call_once(message).await }
         };
         let winner = race((2 * latency).clamp(MIN_DELAY, HEARTBEAT_INTERVAL), limit, send).await?;
         *lock(&self.last) = Some((endpoint(winner.attempt).clone(), winner.sent.elapsed()));

@@ -10,7 +10,7 @@ use super::{Elector, heartbeat};
 use crate::Error;
 use crate::etcd::client::Client;
 use crate::etcd::endpoint::Endpoint;
-use crate::etcd::messages::{TXN, Txn};
+use crate::etcd::messages::Txn;
 
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -62,7 +62,7 @@ impl Term {
         let leader = &self.server.keys.leader;
         let txn = Txn::default().expect_value(leader, self.lease.key_value.as_bytes()).delete(leader, "");
         // If this fails, the others wait for the timeout, as after a crash.
-        let _ = self.server.hedged.call(TXN, &txn.message(), RESIGN_TIMEOUT).await;
+        let _ = self.server.hedged.call(&txn.message(), RESIGN_TIMEOUT).await;
     }
 
     pub(in crate::etcd) fn lease(&self) -> LeaderLease {
