@@ -1,4 +1,4 @@
-//! Fetches a Debian kernel and QEMU, for tests that need other cgroups than the host's or a power cut.
+//! Fetches a Debian kernel and QEMU, for tests that need other cgroups than the host's, NFS or a power cut.
 
 use std::fs;
 use std::path::Path;
@@ -15,6 +15,8 @@ pub(crate) const KERNEL: &str = "STEAD_KERNEL";
 
 /// The metapackage of the current kernel for virtual machines.
 const PACKAGE: &str = "linux-image-cloud-amd64";
+/// The NFS client and server for the virtual machines. Installing them would start services on the host.
+const NFS_PACKAGES: [&str; 5] = ["nfs-common", "nfs-kernel-server", "rpcbind", "libwrap0", "libnsl2"];
 const QEMU: Requirement = Requirement {
     program: "qemu-system-x86_64",
     packages: &["qemu-system-x86"],
@@ -70,6 +72,9 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
         return Ok(());
     };
     setup::ensure(&[QEMU, BUSYBOX])?;
+    for package in NFS_PACKAGES {
+        setup::unpack(package, "tests use NFS in a virtual machine", tools)?;
+    }
     let kernel = setup::unpack(package, "tests boot it in virtual machines", tools)?;
     let kernel = kernel.canonicalize().with_context(|| format!("cannot access {}", kernel.display()))?;
     if !["vmlinuz", "initrd"].iter().all(|name| kernel.join(name).exists()) {

@@ -43,6 +43,7 @@ mod step;
 mod stored;
 mod suggested_fix;
 mod survey;
+mod unresponsive_volume;
 mod unschedulable;
 mod volume;
 mod wait;

@@ -45,6 +45,10 @@ impl Explainer<'_> {
         if let Some(blocker) = self.startup_blocker(pod, namespace, name) {
             return blocker;
         }
+        let unresponsive = self.unresponsive_volumes(pod);
+        if !unresponsive.is_empty() && !is_terminal(pod) {
+            return Cause::new(format!("pod/{name} is waiting for its storage")).because(unresponsive);
+        }
         if is_running_and_ready(pod) {
             return self.ready_pod(pod, namespace, name);
         }
@@ -182,6 +186,7 @@ impl Explainer<'_> {
         });
         Cause::new(text)
             .because(failed)
+            .because(self.unresponsive_volumes(pod))
             .because(unreachable)
             .because(external_finalizers("pod", &pod.metadata))
     }

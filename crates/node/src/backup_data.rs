@@ -17,6 +17,7 @@ use volumes::{Backing, VolumeSpec};
 use crate::Node;
 use crate::csi::Access;
 use crate::host::{Host, lock};
+use crate::volume_plugin::StaticVolumeData;
 use throttle::Throttle;
 
 impl Node {
@@ -35,6 +36,7 @@ impl Node {
             cancel,
             csi_volumes: Mutex::default(),
             throttle: Mutex::new(Throttle::new()),
+            static_volumes: Mutex::default(),
         };
         tokio::select! {
             served = tokio::task::spawn_blocking(move || remote::serve(&connection, &storage)) => Ok(served?),
@@ -50,6 +52,7 @@ struct Storage {
     cancel: CancellationToken,
     csi_volumes: Mutex<Vec<Access>>,
     throttle: Mutex<Throttle>,
+    static_volumes: Mutex<Vec<StaticVolumeData>>,
 }
 
 impl NodeStorage for Storage {
@@ -69,7 +72,12 @@ impl NodeStorage for Storage {
                     self.host.volumes.describe(name).ok().and_then(|spec| serde_json::to_value(spec).ok());
                 (self.host.volumes.data_path(name).map_err(Error::node)?, spec)
             }
-            Source::Path(path) => (path.clone(), None),
+            Source::Path(path) => {
+                let data = StaticVolumeData::open(&self.host, path, false).map_err(Error::node)?;
+                let path = data.path.clone();
+                lock(&self.static_volumes).push(data);
+                (path, None)
+            }
             Source::Csi(name) => {
                 let access = self
                     .handle

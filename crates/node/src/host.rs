@@ -34,6 +34,7 @@ use crate::pressure::{PressureConfig, PressureMonitor};
 use crate::provisioning::GroupCopies;
 use crate::services::ProxySyncState;
 use crate::tokens::Tokens;
+use crate::volume_plugin::NfsMounts;
 use crate::work::PodTasks;
 
 /// The node's settings.
@@ -147,6 +148,7 @@ pub(crate) struct Host {
     pub(crate) services: ProxySyncState,
     /// NetworkPolicy enforcement.
     pub(crate) policies: Policies,
+    pub(crate) nfs_mounts: NfsMounts,
     /// The overlay to pods on other nodes.
     pub(crate) overlay: OverlayHandle,
     /// The self-fencing state.
@@ -208,6 +210,7 @@ impl Host {
             shared_images_changed: Arc::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             services: ProxySyncState::default(),
+            nfs_mounts: NfsMounts::default(),
             overlay: OverlayHandle::default(),
             pressure: PressureMonitor::default(),
             tokens: Tokens::default(),

@@ -20,7 +20,7 @@ use volumes::{EmptyDir, FsGroupChangePolicy, Medium, VolumeError};
 use crate::host::Host;
 use crate::tokens::PodTokens;
 use crate::volume_plan::{Source, VolumeNotReady, source};
-use crate::volume_plugin::SetUpRequest;
+use crate::volume_plugin::{SetUpRequest, check_disk_is_mounted};
 use crate::work::blocking;
 use crate::worker::Handle;
 
@@ -110,6 +110,10 @@ fn pod_volumes(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
+fn is_claim(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some()
+}
+
 /// Resolves the source of each volume, or reports its missing dependency.
 fn plan<'p>(
     host: &Host,
@@ -140,6 +144,11 @@ fn set_up_built_in(
     let mut mounts = PodMounts::new();
     for (name, source) in planned {
         let disk_error = |error| SetUpError::Disk { volume: name.clone(), source: error };
+        if let Source::HostPath { path, .. } = &source
+            && pod_volumes(pod).any(|volume| volume.name == name && is_claim(volume))
+        {
+            check_disk_is_mounted(path).map_err(|reason| VolumeNotReady { volume: name.clone(), reason })?;
+        }
         let content_digest = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { size_limit, .. } => {
@@ -233,7 +242,6 @@ pub(crate) async fn refresh_files(
         Ok(tokens) => (tokens, None),
         Err(missing) => (PodTokens::default(), Some(missing.into())),
     };
-    let is_claim = |volume: &Volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some();
     let non_pvc_volumes = pod_volumes(pod).filter(|volume| !is_claim(volume));
     for planned in plan(host, pod, non_pvc_volumes, &tokens, true) {
         let written = match planned {

@@ -14,6 +14,7 @@ use volumes::{ReplaceRequest, ReplaceStep};
 use crate::csi::Access;
 use crate::host::{Host, lock};
 use crate::volume_plan::static_volume_path;
+use crate::volume_plugin::StaticVolumeData;
 use crate::{Node, claims};
 
 /// A lock for each volume with a running step. A new leader may repeat a step before it has ended.
@@ -49,10 +50,10 @@ async fn execute(host: &Arc<Host>, request: ReplaceRequest) -> Result<(), String
         locks.retain(|_, volume_lock| Arc::strong_count(volume_lock) > 1);
         Arc::clone(locks.entry(request.volume.clone()).or_default())
     };
-    let volumes = Arc::clone(&host.volumes);
+    let host = Arc::clone(host);
     let task = tokio::task::spawn_blocking(move || {
         let _guard = lock(&volume_lock);
-        (volumes.replace(&request, external.as_deref()).map_err(|error| error.to_string()), csi_volume)
+        (replace(&host, &request, external), csi_volume)
     });
     let (result, csi_volume) = task.await.map_err(|error| error.to_string())?;
     if let Some(access) = csi_volume {
@@ -73,4 +74,9 @@ async fn check_unused(host: &Host, request: &ReplaceRequest) -> Result<Option<Pa
     };
     let users = claims::users(&*host.runtime, namespace, claim).await.map_err(|error| error.to_string())?;
     if users.is_empty() { Ok(path) } else { Err("a pod's processes still use the volume".to_owned()) }
+}
+
+fn replace(host: &Host, request: &ReplaceRequest, external: Option<PathBuf>) -> Result<(), String> {
+    let data = external.map(|path| StaticVolumeData::open(host, &path, true)).transpose()?;
+    host.volumes.replace(request, data.as_ref().map(|data| &*data.path)).map_err(|error| error.to_string())
 }

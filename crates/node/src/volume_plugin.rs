@@ -2,7 +2,9 @@
 //!
 //! Every plugin must pass the contract tests in `crates/stead/tests/e2e/volumes/contract.rs`.
 
+mod device;
 mod local;
+mod nfs;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,8 +20,12 @@ use volumes::FsStats;
 use crate::host::Host;
 use crate::worker::Handle;
 
+pub(crate) use device::StaticVolumeData;
+pub(crate) use local::check_disk_is_mounted;
+pub(crate) use nfs::NfsMounts;
+
 /// All plugins. At most one supports a given volume.
-static PLUGINS: &[&dyn VolumePlugin] = &[&local::LocalPlugin, &crate::csi::CsiPlugin];
+static PLUGINS: &[&dyn VolumePlugin] = &[&local::LocalPlugin, &nfs::NfsPlugin, &crate::csi::CsiPlugin];
 
 /// The time after which a volume is left out of the statistics.
 const STATS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,6 +68,20 @@ impl Spec {
         match self {
             Self::Persistent(volume) => volume.spec.as_ref(),
             Self::Inline(_) => None,
+        }
+    }
+
+    /// Returns the PV's mount options. The deprecated annotation takes precedence (`MountOptionFromSpec`).
+    pub(crate) fn mount_options(&self) -> Vec<String> {
+        let Self::Persistent(volume) = self else { return Vec::new() };
+        match volume
+            .metadata
+            .annotations
+            .as_ref()
+            .and_then(|all| all.get("volume.beta.kubernetes.io/mount-options"))
+        {
+            Some(options) => options.split(',').map(str::to_owned).collect(),
+            None => self.persistent().and_then(|spec| spec.mount_options.clone()).unwrap_or_default(),
         }
     }
 

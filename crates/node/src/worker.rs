@@ -77,6 +77,8 @@ struct State {
     mount_failure: Option<RetryableError>,
     /// The last reported teardown failure.
     unmount_failure: Option<String>,
+    /// Held while the volumes are measured, so that a hung volume blocks only one thread.
+    full_volume_scan: Arc<tokio::sync::Mutex<()>>,
     /// Runs that failed to start, which the runtime has no record of.
     unstarted: BTreeMap<ContainerId, Record>,
     /// Whether the pod's referenced objects have been fetched once.
@@ -116,6 +118,7 @@ impl Default for State {
             mounts: PodMounts::default(),
             mount_failure: None,
             unmount_failure: None,
+            full_volume_scan: Arc::default(),
             unstarted: BTreeMap::new(),
             has_fetched_references: false,
             config_failures: BTreeMap::new(),

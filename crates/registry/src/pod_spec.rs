@@ -30,5 +30,5 @@ pub(crate) use resources::{
 pub(crate) use scheduling::{TAINT_EFFECTS, validate_node_selector, validate_tolerations};
 pub(crate) use update::validate_pod_spec_update;
 pub(crate) use validate::{SpecOwner, validate_pod_spec, validate_pod_template};
-pub(crate) use volumes::{validate_claim_names, validate_host_path};
+pub(crate) use volumes::{validate_claim_names, validate_host_path, validate_nfs};
 pub(crate) use warnings::{claim_spec_warnings, deprecated_annotation_warning, name_warning, pod_warnings};

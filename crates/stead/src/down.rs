@@ -177,6 +177,7 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     volumes::unmount_below(csi_volumes.dir().path())?;
     csi_volumes.dir().unlink()?;
     // Keep the pods' files, so that pods restarted by the next start find them.
+    volumes::nfs::detach_below(&instance.dir.join("pods"))?;
     volumes::unmount_below(&instance.dir.join("pods"))?;
     Volumes::open(&instance.dir.join("volumes"))?.close_all()?;
     let run_dir = instance.run_dir();

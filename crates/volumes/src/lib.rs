@@ -32,6 +32,7 @@
 //! - Commands move directories themselves and create objects through the API. `undelete` therefore works while stead
 //!   is stopped, and an interrupted one leaves a volume to adopt.
 
+mod block_device;
 mod copy;
 mod disks;
 mod empty_dir;
@@ -44,7 +45,9 @@ pub mod fstab;
 mod image;
 mod loop_device;
 mod mount_options;
+mod mount_point;
 mod mounts;
+pub mod nfs;
 mod persistent;
 mod projected;
 mod quota;
@@ -57,11 +60,13 @@ mod tree;
 mod usage;
 mod xfs;
 
+pub use block_device::{BlockDevice, DeviceError};
 pub use copy::{NoWriters, Writers};
 pub use disks::DiskStatus;
 pub use empty_dir::{EmptyDir, Medium, set_up_empty_dir};
 pub use error::{DiskProblem, VolumeError};
 pub use fs_group::{FsGroupChangePolicy, apply_fs_group};
+pub use mount_point::prepare_mount_point;
 pub use persistent::{Space, Volume, Volumes};
 pub use projected::{ProjectedFile, set_up_projected, write_projected};
 pub use record::{Backing, FsType, SnapshotSource, VolumeSpec};

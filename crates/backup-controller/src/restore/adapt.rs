@@ -117,16 +117,18 @@ pub(super) fn host_access(object: &Value) -> Option<&'static str> {
     let pod = object.pointer(pod_spec_pointer(kind(object))?)?;
     let list = |field: &str| pod[field].as_array().into_iter().flatten();
     let mounts = list("containers").chain(list("initContainers"));
-    let mut mounts = mounts.flat_map(|container| container["volumeMounts"].as_array().into_iter().flatten());
-    let is_host_path = |name: &Value| {
-        list("volumes").any(|volume| volume["name"] == *name && volume["hostPath"].is_object())
+    let mounts = mounts.flat_map(|container| container["volumeMounts"].as_array().into_iter().flatten());
+    let shared_storage = |mount: &Value| {
+        let volume = list("volumes").find(|volume| volume["name"] == mount["name"])?;
+        if volume["nfs"].is_object() && volume["nfs"]["readOnly"] != true {
+            return Some("a writable nfs volume");
+        }
+        volume["hostPath"].is_object().then_some("a writable hostPath volume")
     };
     if pod["hostNetwork"] == true {
         return Some("hostNetwork");
     }
-    mounts
-        .any(|mount| mount["readOnly"] != true && is_host_path(&mount["name"]))
-        .then_some("a writable hostPath volume")
+    mounts.filter(|mount| mount["readOnly"] != true).find_map(shared_storage)
 }
 
 /// Returns the policy that limits a copy to its namespace, DNS and the API.

@@ -80,6 +80,15 @@ fn host_network_and_writable_host_paths_defeat_isolation() {
 }
 
 #[test]
+fn writable_nfs_volumes_defeat_isolation() {
+    for read_only in [false, true] {
+        let spec = json!({"volumes": [{"name": "v", "nfs": {"readOnly": read_only}}],
+            "containers": [{"volumeMounts": [{"name": "v"}]}]});
+        assert_eq!(host_access(&object("Pod", "p", &spec)).is_none(), read_only);
+    }
+}
+
+#[test]
 fn replicas_are_not_reverted_if_that_would_delete_claims() {
     let (saved, mut live) = (set("db", "a"), set("db", "a"));
     live["spec"]["replicas"] = 3.into();

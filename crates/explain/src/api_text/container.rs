@@ -24,9 +24,20 @@ pub(crate) fn violates_run_as_non_root(error: &str) -> bool {
     error.contains("runAsNonRoot")
 }
 
-/// Splits an error about a feature that the node lacks into the problem and the advice.
+/// Splits an error about a missing feature or a failed mount into the problem and the advice.
 pub(crate) fn unsupported_feature(error: &str) -> Option<(&str, &str)> {
-    error.rsplit_once("; ").filter(|_| contains_any(error, &["cannot enforce ", "which stead cannot mount"]))
+    error.rsplit_once("; ").filter(|_| {
+        contains_any(
+            error,
+            &[
+                "cannot enforce ",
+                "which stead cannot mount",
+                "cannot mount NFS export ",
+                "cannot mount device ",
+                "does not select node ",
+            ],
+        )
+    })
 }
 
 /// Parses the delay in `back-off 40s restarting failed …`.

@@ -1,4 +1,4 @@
-//! Sets up the volumes of a [`VolumePlugin`](crate::volume_plugin::VolumePlugin), with the steps that all plugins share.
+//! Sets up the volumes of a [plugin](crate::volume_plugin), with the steps that all plugins share.
 
 use std::sync::Arc;
 

@@ -1,14 +1,15 @@
 //! The plugin for the node's own disks: volumes that stead provisioned, and `local` PersistentVolumes.
 
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use planner::volume_binder::provisioner::is_provisioned_by_stead;
+use planner::volume_binder::provisioner::{disk, is_provisioned_by_stead};
 use volumes::{FsStats, VolumeError};
 
-use super::{Mounted, SetUpRequest, Spec, VolumePlugin};
+use super::{Mounted, SetUpRequest, Spec, VolumePlugin, device};
 use crate::host::Host;
 use crate::volume_plan::static_volume_path;
 use crate::work::blocking;
@@ -25,30 +26,60 @@ impl VolumePlugin for LocalPlugin {
         let Spec::Persistent(volume) = request.spec.clone() else {
             return Err("a local volume needs a PersistentVolume".to_owned());
         };
-        let (host, is_block) = (Arc::clone(host), request.spec.is_block());
-        let path = blocking(move || match static_volume_path(&volume) {
-            Some(path) if path.exists() => Ok(path),
-            Some(path) => Err(format!("path {} does not exist", path.display())),
-            None => open_provisioned(&host, &volume, is_block).map_err(|error| error.to_string()),
+        let (host, spec, name) = (Arc::clone(host), request.spec.clone(), request.name.to_owned());
+        let dir = device::mounts_dir(&host, &request.worker.uid);
+        // If the device of a pod that has run is blank, its name now refers to another disk.
+        let may_format = !request.read_only && !request.worker.has_run();
+        let path = blocking(move || {
+            let Some(path) = static_volume_path(&volume) else {
+                return open_provisioned(&host, &volume, spec.is_block()).map_err(|error| error.to_string());
+            };
+            check_disk_is_mounted(&path)?;
+            match device::find(&spec) {
+                Some(found) => device::mount(&found, &dir, &name, may_format)
+                    .map(|()| dir.join(name))
+                    .map_err(|error| device::error_message(&found, &error)),
+                None if path.exists() => Ok(path),
+                None => Err(format!("path {} does not exist", path.display())),
+            }
         });
         Ok(Mounted { path: path.await?, read_only: request.read_only, supports_fs_group: true })
     }
 
-    async fn tear_down(&self, _host: &Arc<Host>, _pod_uid: &str) -> Result<(), String> {
+    async fn tear_down(&self, host: &Arc<Host>, pod_uid: &str) -> Result<(), String> {
         // Images stay mounted for the next pod.
-        Ok(())
+        let dir = device::mounts_dir(host, pod_uid);
+        blocking(move || volumes::tear_down(&dir)).await.map_err(|error| error.to_string())
     }
 
-    async fn stats(&self, host: &Arc<Host>, _pod_uid: &str, _name: &str, spec: &Spec) -> Option<FsStats> {
+    async fn stats(&self, host: &Arc<Host>, pod_uid: &str, name: &str, spec: &Spec) -> Option<FsStats> {
         let Spec::Persistent(volume) = spec else { return None };
-        let name = volume.metadata.name.clone().filter(|_| is_provisioned_by_stead(volume))?;
-        let volumes = Arc::clone(&host.volumes);
-        blocking(move || volumes.stats(&name)).await
+        if is_provisioned_by_stead(volume) {
+            let (volumes, name) = (Arc::clone(&host.volumes), volume.metadata.name.clone()?);
+            return blocking(move || volumes.stats(&name)).await;
+        }
+        // A user's directory is not measured, because it may be on a network file system.
+        let path = device::mounts_dir(host, pod_uid).join(name);
+        blocking(move || mount_stats(&path)).await
     }
+}
+
+/// Checks that a PV's path is not on the empty mount point of a missing disk.
+pub(crate) fn check_disk_is_mounted(path: &Path) -> Result<(), String> {
+    volumes::fstab::missing_mount(&[path.to_owned()]).map_or(Ok(()), |mount| {
+        Err(format!("{} is listed in /etc/fstab and is not mounted; mount it on the node", mount.display()))
+    })
+}
+
+/// Returns the usage of the file system that is mounted at `path`, if any.
+fn mount_stats(path: &Path) -> Option<FsStats> {
+    let is_mounted = path.metadata().ok()?.dev() != path.parent()?.metadata().ok()?.dev();
+    FsStats::for_path(path).filter(|_| is_mounted)
 }
 
 /// Returns the directory or device of a volume that stead provisioned.
 fn open_provisioned(host: &Host, volume: &PersistentVolume, is_block: bool) -> Result<PathBuf, VolumeError> {
     let name = volume.metadata.name.as_deref().unwrap_or_default();
-    if is_block { host.volumes.device(name) } else { host.volumes.path(name) }
+    let volumes = host.volumes.on_disk(disk(volume).map(Path::new))?;
+    if is_block { volumes.device(name) } else { volumes.path(name) }
 }

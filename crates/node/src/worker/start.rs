@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod};
 use node_plan::pod_actions::{ContainerId, ProbeState, Record, RecordState, START_ERROR, target_container};
 use planner::EventType;
 use runtime::{ContainerConfig, Mount};
+use tokio::sync::SemaphorePermit;
 
 use super::actions::{RETRY_INTERVAL, ignore_missing, time_after};
 use super::{RetryableError, SandboxPhase, Worker, lock, post_start};
@@ -15,10 +17,13 @@ use crate::env::environment;
 use crate::host::{host_name, now};
 use crate::probes::Prober;
 use crate::records::find;
+use crate::work::blocking;
 use crate::{env_file, etc_files, pod_files, pod_volumes, resources, security};
 
 /// The exit code of a container that could not be started (upstream's `ContainerCannotRun`).
 const CANNOT_RUN: i32 = 128;
+/// The longest time that a start counts towards the limit on concurrent starts. It may be waiting for a hung volume.
+const MAX_PERMIT_TIME: Duration = Duration::from_secs(5);
 
 impl Worker {
     /// Creates and starts one run. A start error counts as a failed run. A configuration error does not, and is
@@ -27,9 +32,18 @@ impl Worker {
         let pod = self.handle.pod();
         let Some(container) = find(&pod, &id.name) else { return Ok(()) };
         let container = self.as_allocated(container);
-        let Ok(_permit) = self.host.start_permits.acquire().await else { return Ok(()) };
-        let config = self.configure(&pod, &container, id, backoff_step);
-        let config = match self.recheck_images(&pod, &container).and(config) {
+        // Resolving a subPath blocks for as long as its volume does not respond.
+        let config = blocking({
+            let (this, pod, container, id) =
+                (Arc::clone(self), Arc::clone(&pod), Container::clone(&container), id.clone());
+            move || {
+                this.recheck_images(&pod, &container)
+                    .and_then(|()| this.configure(&pod, &container, &id, backoff_step))
+            }
+        })
+        .await;
+        let Ok(permit) = self.host.start_permits.acquire().await else { return Ok(()) };
+        let config = match config {
             Ok(config) => config,
             Err(error) => {
                 let failure = RetryableError { message: error, retry_at: time_after(RETRY_INTERVAL) };
@@ -47,7 +61,7 @@ impl Worker {
         if hook.is_some() {
             self.expect_post_start(id)?;
         }
-        if let Err(error) = self.launch_as_resized(&pod, id, config).await {
+        if let Err(error) = hold_briefly(permit, self.launch_as_resized(&pod, id, config)).await {
             return self.handle_launch_failure(&pod, id, backoff_step, error).await;
         }
         tracing::info!(pod = %self.handle.key.name, container = %id.name, attempt = id.attempt, "started");
@@ -251,6 +265,17 @@ impl Worker {
     }
 }
 
+/// Runs `work` to completion, and releases `permit` after at most [`MAX_PERMIT_TIME`].
+async fn hold_briefly<T>(permit: SemaphorePermit<'_>, work: impl Future<Output = T>) -> T {
+    tokio::pin!(work);
+    let early = tokio::time::timeout(MAX_PERMIT_TIME, &mut work).await;
+    drop(permit);
+    match early {
+        Ok(result) => result,
+        Err(_) => work.await,
+    }
+}
+
 /// Returns the probe state that was reported for this run before stead restarted.
 fn recovered_probe_state(pod: &Pod, container: &Container, container_id: &str) -> Option<ProbeState> {
     let status = pod.status.as_ref()?;
@@ -261,4 +286,17 @@ fn recovered_probe_state(pod: &Pod, container: &Container, container_id: &str) -
         ready: reported.ready || container.readiness_probe.is_none(),
         ..ProbeState::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hung_start_releases_its_permit() {
+        let (permits, start) = (tokio::sync::Semaphore::new(1), tokio::time::Instant::now());
+        let next_start = tokio::time::timeout(MAX_PERMIT_TIME * 2, permits.acquire());
+        assert!(hold_briefly(permits.acquire().await.unwrap(), next_start).await.is_ok());
+        assert_eq!(start.elapsed(), MAX_PERMIT_TIME);
+    }
 }

@@ -90,6 +90,21 @@ fn missing_volume_path_is_created_or_reported_by_type() {
 }
 
 #[test]
+fn volume_of_another_node_is_not_mounted_even_if_a_copy_exists() {
+    let fixture = TestNode::start();
+    let spec = volumes::VolumeSpec { name: "moved".into(), capacity_bytes: 1, ..Default::default() };
+    let path = fixture.volumes().provision(&spec).unwrap();
+    let hosts = json!([{"key": "kubernetes.io/hostname", "operator": "In", "values": ["other"]}]);
+    let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": hosts}]}});
+    fixture.bind_volume("moved", &json!({"local": {"path": path}, "nodeAffinity": affinity}));
+    let uid = fixture.create("db", &pod_with("moved"));
+    let message = fixture.event("db", "FailedMount");
+    assert!(message.contains("persistentvolume \"moved\" does not select node n;"), "{message}");
+    fixture.pod_until("db", |pod| pod.status.as_ref().is_some_and(|status| status.pod_ip.is_some()));
+    assert!(fixture.containers(&uid).is_empty());
+}
+
+#[test]
 fn references_are_fetched_when_watches_lag() {
     let stalled_kinds = &["configmaps", "persistentvolumeclaims", "persistentvolumes"];
     let fixture = TestNode::start_with_stalled_watches(Clock::new(Timestamp::now), stalled_kinds);

@@ -148,7 +148,7 @@ impl Strategy for Rules {
     fn warnings(&self, volume: &Value) -> Vec<String> {
         let spec = &volume["spec"];
         let mut warnings: Vec<String> = sources(spec)
-            .filter(|kind| !matches!(*kind, "csi" | "hostPath" | "local"))
+            .filter(|kind| !matches!(*kind, "csi" | "hostPath" | "local" | "nfs"))
             .map(|kind| format!("spec.{kind}: stead does not act on this field yet"))
             .collect();
         if spec["persistentVolumeReclaimPolicy"] == "Recycle" {
@@ -216,6 +216,7 @@ fn validate_source(errors: &mut Errors, path: &Path, spec: &Value) {
     }
     match kind {
         "hostPath" => validate_host_path(errors, &path.child(kind), &spec[kind]),
+        "nfs" => pod_spec::validate_nfs(errors, &path.child(kind), &spec[kind]),
         "local" => {
             let local_path = text(&spec[kind]["path"]);
             let field_path = path.child(kind).child("path");

@@ -79,10 +79,7 @@ fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
             validate_downward_items(errors, &path, &source["items"]);
         }
         "projected" => validate_projected(errors, &path, source),
-        "nfs" => {
-            check::required(errors, &path.child("server"), &source["server"]);
-            check::required(errors, &path.child("path"), &source["path"]);
-        }
+        "nfs" => validate_nfs(errors, &path, source),
         "csi" => check::required(errors, &path.child("driver"), &source["driver"]),
         "ephemeral" => {
             let (field_path, template) = (path.child("volumeClaimTemplate"), &source["volumeClaimTemplate"]);
@@ -98,6 +95,16 @@ fn validate_source(errors: &mut Errors, path: &Path, volume: &Value) {
         }
         // stead does not support the other sources; `pod_warnings` reports them.
         _ => {}
+    }
+}
+
+/// Validates an `nfs` source (`validateNFSVolumeSource`).
+pub(crate) fn validate_nfs(errors: &mut Errors, path: &Path, source: &Value) {
+    check::required(errors, &path.child("server"), &source["server"]);
+    check::required(errors, &path.child("path"), &source["path"]);
+    let export = text(&source["path"]);
+    if !export.is_empty() && !export.starts_with('/') {
+        errors.add(FieldError::invalid(&path.child("path"), export, "must be an absolute path"));
     }
 }
 

@@ -22,6 +22,7 @@ const SUPPORTED_VOLUMES: &[&str] = &[
     "ephemeral",
     "hostPath",
     "image",
+    "nfs",
     "persistentVolumeClaim",
     "projected",
     "secret",

@@ -348,10 +348,10 @@ warned:
       hostPID: true
       setHostnameAsFQDN: true
       affinity: {podAntiAffinity: {preferredDuringSchedulingIgnoredDuringExecution: []}}
-      volumes: [{name: a, nfs: {server: s, path: /}}, {name: b, projected: {sources: [{serviceAccountToken: {path: t}}, {clusterTrustBundle: {path: t}}]}}]
+      volumes: [{name: a, fc: {wwids: [w]}}, {name: b, projected: {sources: [{serviceAccountToken: {path: t}}, {clusterTrustBundle: {path: t}}]}}]
       containers: [{name: c, image: x, ports: [{containerPort: 80, hostPort: 80}], livenessProbe: {grpc: {port: 1}}, securityContext: {procMount: Unmasked}}]
   then:
-  - "spec.volumes[0].nfs: stead does not act on this field yet"
+  - "spec.volumes[0].fc: stead does not act on this field yet"
   - "spec.volumes[1].projected.sources[1].clusterTrustBundle: stead does not act on this field yet"
   - "spec.containers[0].securityContext.procMount: stead does not act on this field yet"
 - when: {spec: {hostNetwork: true, schedulingGates: [{name: example.com/later}], ephemeralContainers: [{name: look, image: x}]}}

@@ -60,6 +60,8 @@ made:
   - "spec.nfs: Forbidden: may not specify more than 1 volume type"
 - when: {spec: {hostPath: {path: //./}, persistentVolumeReclaimPolicy: Recycle}}
   then: ["spec.persistentVolumeReclaimPolicy: Forbidden: may not be 'recycle' for a hostPath mount of '/'"]
+- when: {spec: {hostPath: null, nfs: {server: s, path: export}}}
+  then: ['spec.nfs.path: Invalid value: "export": must be an absolute path']
 - when: {spec: {hostPath: null, local: {path: /srv}}}
   then: ["spec.nodeAffinity: Required value: Local volume requires node affinity"]
 changed:
@@ -70,8 +72,8 @@ changed:
 - when: {spec: {persistentVolumeReclaimPolicy: Delete, claimRef: {name: c, namespace: default}, capacity: {storage: 20Gi}}}
   then: []
 warned:
-- when: {spec: {hostPath: null, nfs: {server: s, path: /}}}
-  then: ["spec.nfs: stead does not act on this field yet"]
+- when: {spec: {hostPath: null, fc: {wwids: [w]}}}
+  then: ["spec.fc: stead does not act on this field yet"]
 ---
 plural: storageclasses
 made:

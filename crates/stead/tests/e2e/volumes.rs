@@ -1,10 +1,13 @@
 //! Tests PVC binding, deletion protection and reclaim policies.
 
+pub(crate) mod contract;
+mod devices;
 mod ephemeral;
 mod expansion;
 mod full_disk;
 mod groups;
 mod images;
+mod nfs;
 mod postgres;
 mod snapshots;
 mod trash;

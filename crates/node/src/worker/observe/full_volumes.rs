@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::full_volume::{VOLUME_FULL, reports_no_space, volume_full_message};
@@ -10,7 +11,9 @@ use planner::EventType;
 use runtime::{ContainerState, ContainerStatus};
 use volumes::FsStats;
 
+use crate::host::lock;
 use crate::records;
+use crate::work::blocking;
 use crate::worker::Worker;
 
 /// A file system with less free space than this, in bytes, and less than 5%, is full.
@@ -18,6 +21,8 @@ const FULL_BELOW: u64 = 256 << 10;
 /// The most free space that still explains an `ENOSPC`: programs delete the file that they could not finish, such as a
 /// 16 MiB WAL segment.
 const NEARLY_FULL_BELOW: u64 = 64 << 20;
+/// The time that a scan waits for the pod's previous one, which a hung volume blocks.
+const SCAN_WAIT: Duration = Duration::from_secs(10);
 
 impl Worker {
     /// Measures, in the background, the volumes of a container whose failure is not in the worker's records yet.
@@ -40,13 +45,19 @@ impl Worker {
         });
         let volumes: Vec<(String, PathBuf)> = volumes.collect();
         let (host, pod, log) = (Arc::clone(&self.host), Arc::clone(pod), status.config.log_path.clone());
-        tokio::task::spawn_blocking(move || {
+        let scan_lock = Arc::clone(&lock(&self.state).full_volume_scan);
+        let scan = move || {
             let device = |path: &Path| std::fs::metadata(path).ok().map(|meta| meta.dev());
             let volume_stats: Vec<_> =
                 volumes.iter().filter_map(|volume| Some((volume, FsStats::for_path(&volume.1)?))).collect();
             for (name, path) in full(&volume_stats, reports_no_space(&records::log_tail(&log))) {
                 let message = volume_full_message(name, device(path) == device(&host.config.volumes_dir));
                 host.container_event(&pod, &id.name, EventType::Warning, VOLUME_FULL, &message);
+            }
+        };
+        self.host.work.spawn_until_stop(async move {
+            if let Ok(_guard) = tokio::time::timeout(SCAN_WAIT, scan_lock.lock()).await {
+                blocking(scan).await;
             }
         });
     }

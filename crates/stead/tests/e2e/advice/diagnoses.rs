@@ -48,7 +48,7 @@ pub(super) fn deleted_job_pods(case: &Case<'_>) {
 
 pub(super) fn unsupported_volumes(case: &Case<'_>) {
     for (kind, source) in [
-        ("nfs", json!({"server": "127.0.0.1", "path": "/export"})),
+        ("fc", json!({"wwids": ["1"]})),
         ("iscsi", json!({"targetPortal": "127.0.0.1", "iqn": "iqn.2001-04.com.example:disk", "lun": 0})),
     ] {
         case.apply(&volume(kind, json!({kind: source})));

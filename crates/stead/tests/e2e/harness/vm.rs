@@ -1,6 +1,8 @@
 //! A QEMU virtual machine on the hosts' bridge. After a power cut, its disk keeps only synced data.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -8,7 +10,7 @@ use std::time::Duration;
 
 use hosts::VmPort;
 
-use super::{StreamingCommand, qcow2};
+use super::{Hosts, StreamingCommand, qcow2};
 
 /// The timeout for console output. It is long because emulation is slow; tests have their own timeouts with more
 /// specific messages.
@@ -38,6 +40,7 @@ ip link set lo up
 ip addr add $ADDRESS/24 dev eth0
 ip link set eth0 up
 ip route add default via 10.0.0.254
+nc -ll -p $SHELL_PORT -e /bin/sh &
 mkdir -p /var/lib/stead
 touch /var/lib/stead/stead.log
 tail -n 0 -f /var/lib/stead/stead.log | sed 's/^/$LOG/' &
@@ -49,6 +52,8 @@ wait
 /// The console line printed once stead is up, and the prefix of stead's log lines.
 const READY_MARKER: &str = "-- up --";
 const LOG_PREFIX: &str = "log: ";
+/// The port of the guest's root shell, which only the test's hosts can reach.
+const SHELL_PORT: u16 = 23;
 
 /// A powered-off virtual machine.
 pub(crate) struct VirtualMachine {
@@ -66,6 +71,17 @@ impl VirtualMachine {
     pub(crate) fn new(
         socket: VmPort,
         programs: &[&str],
+        images: &[&str],
+        first_command: &str,
+    ) -> Option<Self> {
+        Self::with_packages(socket, programs, &[], images, first_command)
+    }
+
+    /// Like [`Self::new`], and copies `packages`, which are unpacked next to the kernel, to `/opt`.
+    pub(crate) fn with_packages(
+        socket: VmPort,
+        programs: &[&str],
+        packages: &[&str],
         images: &[&str],
         first_command: &str,
     ) -> Option<Self> {
@@ -100,6 +116,9 @@ impl VirtualMachine {
         for program in ["/sbin/mkfs.ext4", "/sbin/resize2fs"].map(Path::new) {
             copy_program(program, program, &rootfs);
         }
+        for package in packages {
+            copy_package(&kernel_dir.with_file_name(package), &rootfs);
+        }
         for image in images {
             // Import on the host: unpacking under emulation takes a minute.
             let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
@@ -107,20 +126,7 @@ impl VirtualMachine {
             run(import.arg(super::images::archive(image)));
         }
         fs::write(rootfs.join("etc/passwd"), "root:x:0:0::/:/bin/sh\n").expect("users");
-        let substitutions = [
-            ("$NAME", socket.name()),
-            ("$ADDRESS", &socket.address()),
-            ("$BEGIN", first_command),
-            ("$UP", READY_MARKER),
-            ("$LOG", LOG_PREFIX),
-        ];
-        let init = substitutions
-            .iter()
-            .fold(INIT_SCRIPT.to_owned(), |init, (word, value)| init.replace(word, value));
-        let init_path = rootfs.join("sbin/init");
-        fs::remove_file(&init_path).expect("a link to busybox");
-        fs::write(&init_path, init).expect("a script");
-        fs::set_permissions(&init_path, fs::Permissions::from_mode(0o755)).expect("a program");
+        write_init(&rootfs, &socket, first_command);
 
         let disk = fs::File::create(dir.path().join("disk")).expect("a disk");
         disk.set_len(DISK_SIZE).expect("a sparse file");
@@ -159,6 +165,30 @@ impl VirtualMachine {
         (console, kubeconfig.map(String::as_str).collect::<Vec<_>>().join("\n"))
     }
 
+    /// Runs a script as root in the booted VM, and returns its stdout and stderr. Panics if a command fails.
+    pub(crate) fn shell(&self, hosts: &Hosts, script: &str) -> String {
+        let (host, address) = (hosts.share(0), self.socket.address());
+        let connecting = std::thread::spawn(move || {
+            host.enter_network();
+            TcpStream::connect((address, SHELL_PORT))
+        });
+        let mut stream = connecting.join().expect("no panic").expect("the guest's shell");
+        stream.set_read_timeout(Some(CONSOLE_TIMEOUT)).expect("a timeout");
+        // Daemons that the script starts can keep the connection open, so a NUL byte ends the output.
+        writeln!(
+            stream,
+            "(set -e\n{script}\n) </dev/null >/tmp/out.$$ 2>&1; echo $?; cat /tmp/out.$$; printf '\\0'"
+        )
+        .expect("a request");
+        let mut response = Vec::new();
+        if BufReader::new(stream).read_until(0, &mut response).is_err() {
+            super::poll::timed_out(script);
+        }
+        let response = String::from_utf8_lossy(&response);
+        let output = response.trim_end_matches('\0').strip_prefix("0\n");
+        output.unwrap_or_else(|| panic!("`{script}` failed with exit code {response}")).to_owned()
+    }
+
     /// Creates a disk overlay for subsequent writes and returns its path.
     fn add_overlay(&mut self) -> PathBuf {
         let backing = match self.overlay_count {
@@ -172,6 +202,33 @@ impl VirtualMachine {
     }
 }
 
+fn write_init(rootfs: &Path, socket: &VmPort, first_command: &str) {
+    let substitutions = [
+        ("$NAME", socket.name()),
+        ("$ADDRESS", &socket.address()),
+        ("$BEGIN", first_command),
+        ("$UP", READY_MARKER),
+        ("$LOG", LOG_PREFIX),
+        ("$SHELL_PORT", &SHELL_PORT.to_string()),
+    ];
+    let init =
+        substitutions.iter().fold(INIT_SCRIPT.to_owned(), |init, (word, value)| init.replace(word, value));
+    let init_path = rootfs.join("sbin/init");
+    fs::remove_file(&init_path).expect("a link to busybox");
+    fs::write(&init_path, init).expect("a script");
+    fs::set_permissions(&init_path, fs::Permissions::from_mode(0o755)).expect("a program");
+}
+
+/// Copies an unpacked package to the guest's `/opt`, and the host's libraries that its system programs need.
+fn copy_package(package: &Path, rootfs: &Path) {
+    run(Command::new("cp").args(["-aT", "--"]).arg(package).arg(rootfs.join("opt")));
+    for dir in ["sbin", "usr/sbin"] {
+        for program in fs::read_dir(package.join(dir)).into_iter().flatten().flatten() {
+            copy_libraries(&program.path(), rootfs);
+        }
+    }
+}
+
 /// Looks up a binary in `PATH`.
 fn find_in_path(program: &str) -> PathBuf {
     let path = std::env::var_os("PATH").expect("a PATH");
@@ -181,14 +238,25 @@ fn find_in_path(program: &str) -> PathBuf {
 
 /// Installs a program at `destination` in the guest, with its shared libraries.
 fn copy_program(program: &Path, destination: &Path, rootfs: &Path) {
+    copy_libraries(program, rootfs);
+    install(program, destination, rootfs);
+}
+
+fn copy_libraries(program: &Path, rootfs: &Path) {
     let output = Command::new("ldd").arg(program).output().expect("ldd runs");
     let output = String::from_utf8(output.stdout).expect("paths");
-    let libraries = output.split_whitespace().filter(|word| word.starts_with('/')).map(Path::new);
-    for (path, destination) in libraries.map(|path| (path, path)).chain([(program, destination)]) {
-        let target = rootfs.join(destination.strip_prefix("/").expect("an absolute path"));
-        fs::create_dir_all(target.parent().expect("a folder")).expect("a folder");
-        copy(path, &target);
+    for library in output.split_whitespace().filter_map(|word| word.strip_prefix('/')) {
+        if !rootfs.join(library).exists() {
+            let path = Path::new("/").join(library);
+            install(&path, &path, rootfs);
+        }
     }
+}
+
+fn install(file: &Path, destination: &Path, rootfs: &Path) {
+    let target = rootfs.join(destination.strip_prefix("/").expect("an absolute path"));
+    fs::create_dir_all(target.parent().expect("a folder")).expect("a folder");
+    copy(file, &target);
 }
 
 /// Copies a file or directory, using hard links where possible.
