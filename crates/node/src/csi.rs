@@ -201,10 +201,15 @@ impl VolumePlugin for CsiPlugin {
         let name = source.volume.name.clone();
         csi.activate()?;
         let new = || PodState { worker: Arc::clone(worker), volumes: BTreeMap::new() };
-        lock(&csi.pods).entry(worker.uid.clone()).or_insert_with(new).volumes.insert(name.clone(), None);
+        let previous =
+            lock(&csi.pods).entry(worker.uid.clone()).or_insert_with(new).volumes.insert(name.clone(), None);
+        let is_first_attempt = previous.map(drop).is_none();
         let (record, driver) = match csi.publisher.published(&source.volume) {
             Some(record) => (record, None),
             None => {
+                if is_first_attempt && !source.is_inline() {
+                    attachment::wait_briefly(host, &source.volume).await;
+                }
                 let record = mount::publish(host, &source).await?;
                 // A pending expansion precedes the containers. A failure is reported, and retried in the background.
                 expansion::expand_if_needed(host, &source, &mut None).await;

@@ -4,16 +4,37 @@
 //! controller does not detach such a volume.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use client::send_json;
 use csi::proto::Map;
 use csi::{LockedVolume, Record, Volume};
 use http::Method;
-use planner::csi::{attachment_name, is_attached, unique_volume_name};
+use planner::csi::{attachment_name, is_attached, requires_attachment, unique_volume_name};
 use serde_json::{Value, json};
 
 use super::{api_message, driver_error};
 use crate::host::Host;
+
+/// The time for which a new pod waits for an attachment before a warning is recorded.
+const QUIET_PERIOD: Duration = Duration::from_secs(3);
+
+fn is_cached_as_attached(host: &Host, volume: &Volume) -> bool {
+    let name = unique_volume_name(&volume.driver, &volume.handle);
+    host.informers.world().nodes.get("", &host.config.name).is_some_and(|node| is_attached(node, &name))
+}
+
+/// Waits briefly for a registered driver to attach a PV.
+pub(super) async fn wait_briefly(host: &Host, volume: &Volume) {
+    if host.csi.drivers.get(&volume.driver).is_err()
+        || !requires_attachment(&host.informers.world(), &volume.driver)
+    {
+        return;
+    }
+    let mut changed = host.csi.changed.subscribe();
+    let attached = async { while !is_cached_as_attached(host, volume) && changed.changed().await.is_ok() {} };
+    let _ = tokio::time::timeout(QUIET_PERIOD, attached).await;
+}
 
 fn not_attached(host: &Host, volume: &Volume) -> String {
     format!("waiting for CSI driver {} to attach the volume to node {}", volume.driver, host.config.name)
@@ -23,7 +44,7 @@ fn not_attached(host: &Host, volume: &Volume) -> String {
 pub(super) async fn mark_in_use(host: &Host, locked: &mut LockedVolume<'_>) -> Result<(), String> {
     let volume = locked.record().volume.clone();
     let name = unique_volume_name(&volume.driver, &volume.handle);
-    if host.informers.world().nodes.get("", &host.config.name).is_some_and(|node| is_attached(node, &name)) {
+    if is_cached_as_attached(host, &volume) {
         locked.set_needs_attachment(true).await.map_err(driver_error(&volume.driver))?;
         let node = write_volumes_in_use(host).await?;
         if node["status"]["volumesAttached"]

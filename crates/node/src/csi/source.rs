@@ -194,6 +194,18 @@ mod tests {
     }
 
     #[test]
+    fn only_persistent_volumes_are_allowed_by_default() {
+        let mut source = source("ReadWriteOnce", "", &[]);
+        let drivers = [json!({}), json!({"volumeLifecycleModes": ["Ephemeral"]})]
+            .map(|spec| from_value::<CSIDriverSpec>(spec).unwrap());
+        let allowed =
+            |source: &Source| drivers.each_ref().map(|driver| source.check_lifecycle_mode(driver).is_ok());
+        assert_eq!(allowed(&source), [true, false]);
+        source.volume.kind = VolumeKind::Inline;
+        assert_eq!(allowed(&source), [false, true]);
+    }
+
+    #[test]
     fn a_volume_is_writable_if_any_use_is() {
         assert!(source("ReadWriteOnce", "", &[true, true]).read_only);
         assert!(!source("ReadWriteOnce", "", &[true, false]).read_only);
