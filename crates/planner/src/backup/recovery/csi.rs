@@ -13,7 +13,7 @@ pub(super) fn localize(objects: &mut Vec<Value>, volumes: &BTreeMap<String, Stri
     // A driver would detach the original cluster's volumes.
     objects.retain(|object| {
         object["apiVersion"] != "storage.k8s.io/v1"
-            || !matches!(text(&object["kind"]), "VolumeAttachment" | "CSINode")
+            || !matches!(text(&object["kind"]), "VolumeAttachment" | "CSINode" | "CSIStorageCapacity")
     });
     let nodes = consumer_nodes(objects);
     for volume in objects
