@@ -25,14 +25,14 @@ use bucket::Bucket;
 const MANIFEST: &str = include_str!("../../../../examples/postgres/postgres.yaml");
 
 /// Storage that survives the loss of the host: the backups and their password.
-struct OffsiteStorage {
+pub(crate) struct OffsiteStorage {
     dir: tempfile::TempDir,
     /// The repository argument for `stead backup`.
     repository: String,
 }
 
 impl OffsiteStorage {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
         fs::write(dir.path().join("password"), "swordfish\n").expect("a file");
         let repository = dir.path().join("backups").display().to_string();
@@ -44,7 +44,7 @@ impl OffsiteStorage {
     }
 
     /// Returns a `stead backup` command line for this repository.
-    fn backup_command(&self, verb: &str, extra_args: &str) -> String {
+    pub(crate) fn backup_command(&self, verb: &str, extra_args: &str) -> String {
         let password = self.path("password");
         format!("backup {verb} '{}' --password-file '{}' {extra_args}", self.repository, password.display())
     }

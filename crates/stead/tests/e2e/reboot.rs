@@ -9,7 +9,7 @@ use nix::mount::{MntFlags, umount2};
 use crate::harness::{Stead, kill_daemon_and_pods, sandbox_records};
 
 /// Kills stead and removes everything that a reboot would remove.
-fn simulate_power_loss(stead: &mut Stead) {
+pub(crate) fn simulate_power_loss(stead: &mut Stead) {
     let instance = kill_daemon_and_pods(stead).expect("it has pods");
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
     let mount_points = mounts

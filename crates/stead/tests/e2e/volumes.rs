@@ -1,6 +1,7 @@
 //! Tests PVC binding, deletion protection and reclaim policies.
 
 pub(crate) mod contract;
+mod csi;
 mod devices;
 mod ephemeral;
 mod expansion;

@@ -1,0 +1,94 @@
+//! The test driver's provisioner and attacher. Each pod serves its own node.
+
+use std::fs::{self, File};
+use std::time::Duration;
+
+use anyhow::Result;
+use client::send_json;
+use http::Method;
+use kube::Client;
+use serde_json::{Value, json};
+
+use super::driver::{NAME, log, node, staged_marker, storage};
+use crate::harness::throttle;
+
+const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
+const SYNC_INTERVAL: Duration = Duration::from_millis(200);
+
+pub(super) async fn run() {
+    let client = Client::try_from(kube::Config::incluster().expect("a service account")).expect("a client");
+    loop {
+        if let Err(error) = sync(&client).await {
+            eprintln!("{error:#}");
+        }
+        let _ = tokio::task::spawn_blocking(|| throttle(SYNC_INTERVAL)).await;
+    }
+}
+
+async fn sync(client: &Client) -> Result<()> {
+    for claim in list(client, "/api/v1/persistentvolumeclaims").await? {
+        let annotation =
+            |name: &str| &claim["metadata"]["annotations"][format!("volume.kubernetes.io/{name}")];
+        if annotation("storage-provisioner") == NAME
+            && *annotation("selected-node") == node()
+            && claim["spec"]["volumeName"].is_null()
+        {
+            provision(client, &claim).await?;
+        }
+    }
+    for attachment in list(client, ATTACHMENTS).await? {
+        if attachment["spec"]["nodeName"] == node() && !storage("skip-Attach").exists() {
+            attach_or_detach(client, &attachment).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn list(client: &Client, path: &str) -> Result<Vec<Value>> {
+    Ok(serde_json::from_value(send_json(client, Method::GET, path, &Value::Null).await?["items"].take())?)
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+async fn provision(client: &Client, claim: &Value) -> Result<()> {
+    let (meta, spec) = (&claim["metadata"], &claim["spec"]);
+    let name = format!("pvc-{}", text(&meta["uid"]));
+    if spec["volumeMode"] == "Block" {
+        File::options().create(true).append(true).open(storage(&name))?.set_len(1 << 20)?;
+    } else {
+        fs::create_dir_all(storage(&name))?;
+    }
+    let secret = |name: &str| json!({"namespace": "kube-system", "name": name});
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume",
+        "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": NAME}},
+        "spec": {"capacity": {"storage": "1Mi"}, "accessModes": spec["accessModes"], "volumeMode": spec["volumeMode"],
+            "storageClassName": spec["storageClassName"], "mountOptions": ["test-option"],
+            "claimRef": {"namespace": meta["namespace"], "name": meta["name"], "uid": meta["uid"]},
+            "csi": {"driver": NAME, "volumeHandle": name,
+                "nodeStageSecretRef": secret("stage"), "nodePublishSecretRef": secret("publish")}}});
+    send_json(client, Method::POST, "/api/v1/persistentvolumes", &volume).await?;
+    Ok(())
+}
+
+async fn attach_or_detach(client: &Client, attachment: &Value) -> Result<()> {
+    let path = format!("{ATTACHMENTS}/{}", text(&attachment["metadata"]["name"]));
+    let volume = text(&attachment["spec"]["source"]["persistentVolumeName"]);
+    if attachment["metadata"]["deletionTimestamp"].is_string() {
+        log(if staged_marker(volume).exists() { "DetachWhileStaged" } else { "Detach" }, volume, json!({}));
+        send_json(client, Method::PATCH, &path, &json!({"metadata": {"finalizers": null}})).await?;
+    } else if attachment["status"]["attached"] != true {
+        send_json(
+            client,
+            Method::PATCH,
+            &path,
+            &json!({"metadata": {"finalizers": [format!("{NAME}/attacher")]}}),
+        )
+        .await?;
+        log("Attach", volume, json!({}));
+        let status = json!({"status": {"attached": true, "attachmentMetadata": {"node": node()}}});
+        send_json(client, Method::PATCH, &format!("{path}/status"), &status).await?;
+    }
+    Ok(())
+}
