@@ -123,6 +123,9 @@ pub(super) fn host_access(object: &Value) -> Option<&'static str> {
         if volume["nfs"].is_object() && volume["nfs"]["readOnly"] != true {
             return Some("a writable nfs volume");
         }
+        if volume["csi"].is_object() && volume["csi"]["readOnly"] != true {
+            return Some("a writable inline csi volume");
+        }
         volume["hostPath"].is_object().then_some("a writable hostPath volume")
     };
     if pod["hostNetwork"] == true {
