@@ -111,7 +111,11 @@ impl NodeStorage for Storage {
         let spec: VolumeSpec = serde_json::from_value(spec).map_err(Error::node)?;
         let created = self.host.volumes.populate::<Box<dyn std::error::Error>>(&spec, |path| {
             // An image is allocated beforehand, and may be filled completely.
-            let headroom = if spec.backing == Backing::Image { 0 } else { self.host.volumes.headroom()? };
+            let headroom = if spec.backing == Backing::Image {
+                0
+            } else {
+                self.host.volumes.on_disk(spec.disk.as_deref())?.headroom()?
+            };
             Ok(fill(path, headroom)?)
         });
         created.map_err(Error::node)
