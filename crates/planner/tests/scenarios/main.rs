@@ -12,6 +12,7 @@ mod csi;
 mod daemon_sets;
 mod deletion;
 mod deployments;
+mod disks;
 mod disruption;
 mod endpoints;
 mod ephemeral_volumes;

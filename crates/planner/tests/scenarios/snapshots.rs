@@ -153,6 +153,8 @@ fn source_pvc_deletion_waits_for_clone() {
     └ pvc/copy has no volume: storageclass.storage.k8s.io "later" not found
       → create it: echo '{"apiVersion":"storage.k8s.io/v1","kind":"StorageClass","metadata":{"name":"later"},"provisioner":"stead.dev/local"}' | stead apply -f -
       → or recreate the PVC with an existing StorageClass: local
+    → to keep the data, start a pod that mounts copy
+    → or cancel the copy (this deletes the source's data, unless its reclaim policy is Retain): stead delete pvc copy
     "#);
     sim.create_object(
         json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "later"},

@@ -1,6 +1,7 @@
-//! Tests that need a virtual machine: a kernel with only cgroup v2, and power loss.
+//! Tests that need a virtual machine: a kernel with only cgroup v2, project quotas, and power loss.
 
 mod huge_pages;
+mod quotas;
 
 use crate::harness::{Hosts, StreamingCommand, VirtualMachine};
 use crate::{lifecycle, resize};
@@ -47,14 +48,17 @@ fn number_after(log: &StreamingCommand, prefix: &str) -> u64 {
 fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
     let hosts = Hosts::new(1);
     let socket = hosts.vm_port();
-    let up_command = format!("up --listen={}:6443 --pod-cidr={}", socket.address(), socket.pod_cidr());
-    let Some(mut vm) = VirtualMachine::new(socket, &[], &["busybox"], &up_command) else { return };
+    let up_command =
+        format!("up --listen={}:6443 --pod-cidr={} {}", socket.address(), socket.pod_cidr(), quotas::FLAGS);
+    let Some(mut vm) = VirtualMachine::new(socket, &["mkfs.xfs"], &["busybox"], &up_command) else { return };
     let (console, kubeconfig) = vm.boot();
     let mut stead = hosts.connect(0, &kubeconfig);
+    vm.shell(&hosts, quotas::CREATE_DISKS);
     lifecycle::assert_oom_kills_reported(&stead, true);
     lifecycle::assert_pid_limits(&stead);
     resize::assert_resize_works(&mut stead, |_| ());
     huge_pages::are_scheduled_and_limited(&stead);
+    quotas::limit_each_volume_and_grow(&stead);
     stead.apply(LEDGER);
     stead.wait("create", "pod/ledger-0");
     stead.wait("condition=Ready", "pod/ledger-0");

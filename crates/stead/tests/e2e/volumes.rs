@@ -3,6 +3,7 @@
 pub(crate) mod contract;
 mod csi;
 mod devices;
+mod disks;
 mod ephemeral;
 mod expansion;
 mod full_disk;

@@ -82,6 +82,8 @@ async fn worker_creates_only_local_volumes_for_its_assigned_claims() {
         (json!({"spec": {"claimRef": {"name": "future", "uid": null}}}), "pvc-UID"),
         (json!({"spec": {"capacity": {"storage": "2Gi"}}}), "size"),
         (json!({"spec": {"persistentVolumeReclaimPolicy": "Retain"}}), "reclaim policy"),
+        (json!({"metadata": {"annotations": {"stead.dev/disk": "/mnt/ssd"}}}), "path and enforceSize"),
+        (json!({"metadata": {"annotations": {"stead.dev/enforce-size": "true"}}}), "path and enforceSize"),
         (json!({"metadata": {"name": foreign["metadata"]["name"]}}), "pvc-UID"),
         (json!({"metadata": {"labels": {"a": "b"}}}), "metadata.labels"),
         (json!({"metadata": {"finalizers": ["example.com/a"]}}), "metadata.finalizers"),
