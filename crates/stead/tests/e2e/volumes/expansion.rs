@@ -48,5 +48,6 @@ fn stateful_set_pvcs_expand_online_highest_ordinal_first() {
     stead.wait("jsonpath={.status.capacity.storage}=410Mi", "pvc/data-db-0");
     // A replica added later gets the expanded size.
     stead.run("scale sts db --replicas=4");
+    stead.wait("create", "pvc/data-db-3");
     stead.wait("jsonpath={.status.capacity.storage}=400Mi", "pvc/data-db-3");
 }
