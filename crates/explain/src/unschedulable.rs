@@ -150,30 +150,7 @@ impl<'w> Explainer<'w> {
                     "",
                 ))
             }
-            FilterFailure::HostPort(port) => {
-                let holder = port_holder(self.world, node, pod);
-                let has_same_owner = |other_pod: &Pod| {
-                    let owner = controller_of(&pod.metadata).map(|owner| &owner.uid);
-                    owner.is_some() && owner == controller_of(&other_pod.metadata).map(|owner| &owner.uid)
-                };
-                let fix = if holder.is_some_and(has_same_owner) {
-                    "only one pod per node can use a host port: remove containers[].ports[].hostPort, or \
-                     run no more replicas than nodes"
-                } else {
-                    "change or remove containers[].ports[].hostPort"
-                };
-                let holder = match holder {
-                    Some(other_pod) => {
-                        format!(
-                            "by pod/{}{}",
-                            name(&other_pod.metadata),
-                            namespace_flag(namespace(&other_pod.metadata))
-                        )
-                    }
-                    None => "by another pod".to_owned(),
-                };
-                Cause::new(format!("host port {port} of node/{node_name} is taken {holder}")).fix(fix)
-            }
+            FilterFailure::HostPort(port) => self.taken_host_port(pod, node, *port),
             FilterFailure::InsufficientResource(shortage) => self.insufficient_resource(node, shortage),
             FilterFailure::VolumeNodeConflict(claim) => self.volume_node_conflict(claim, node_name),
             FilterFailure::DiskUnfit(claim, unfit) => disk::unfit_disk(claim, node, unfit),
@@ -199,6 +176,33 @@ impl<'w> Explainer<'w> {
             // The remaining variants were handled above.
             other => Cause::new(format!("node/{node_name}: {other}")),
         }
+    }
+
+    /// Explains a host port that another pod uses.
+    fn taken_host_port(&self, pod: &Pod, node: &Node, port: i32) -> Cause {
+        let node_name = name(&node.metadata);
+        let holder = port_holder(self.world, node, pod);
+        let has_same_owner = |other_pod: &Pod| {
+            let owner = controller_of(&pod.metadata).map(|owner| &owner.uid);
+            owner.is_some() && owner == controller_of(&other_pod.metadata).map(|owner| &owner.uid)
+        };
+        let fix = if holder.is_some_and(has_same_owner) {
+            "only one pod per node can use a host port: remove containers[].ports[].hostPort, or \
+                     run no more replicas than nodes"
+        } else {
+            "change or remove containers[].ports[].hostPort"
+        };
+        let holder = match holder {
+            Some(other_pod) => {
+                format!(
+                    "by pod/{}{}",
+                    name(&other_pod.metadata),
+                    namespace_flag(namespace(&other_pod.metadata))
+                )
+            }
+            None => "by another pod".to_owned(),
+        };
+        Cause::new(format!("host port {port} of node/{node_name} is taken {holder}")).fix(fix)
     }
 
     /// Explains a PVC whose volume is tied to another node.
