@@ -1,10 +1,11 @@
-//! Quantities and the other scalar formats: times, durations and ranges of ordinals.
+//! Quantities and the other scalar formats: times, durations, ranges of ordinals and disk paths.
 
 #![cfg_attr(fuzzing, no_main)]
 
 use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
 use apimachinery::{duration, time};
+use planner::volume_binder::parameters::normalize_path;
 
 fuzz::target!();
 
@@ -25,7 +26,8 @@ fn check(input: &[u8]) -> Option<()> {
     let ordinals = ReservedOrdinals::parse(text).ok().map(|reserved| {
         assert!(reserved.nth_free(0, 3).is_none_or(|ordinal| !reserved.contains(ordinal)));
     });
-    quantity.or(time).or(ordinals).or(duration::parse(text).map(drop))
+    let path = normalize_path(text).ok().map(|path| assert_eq!(normalize_path(&path), Ok(path)));
+    quantity.or(path).or(time).or(ordinals).or(duration::parse(text).map(drop))
 }
 
 fn seeds() -> Vec<impl AsRef<[u8]>> {
@@ -39,5 +41,6 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
         "0001-01-01T00:00:00Z",
         "1h2.5µs",
         "1,3-5",
+        "/mnt//./ssd/",
     ]
 }
