@@ -17,6 +17,9 @@ pub const WHEN_NODE_LOST: &str = "stead.dev/when-node-lost";
 /// StatefulSets whose members replicate their data.
 pub const REBUILD: &str = "rebuild";
 
+/// The [`WHEN_NODE_LOST`] value that starts the replica on the standby copies of its volumes.
+pub const PROMOTE: &str = "promote";
+
 /// All annotations that users can set on a StatefulSet.
 pub const STATEFUL_SET_ANNOTATIONS: [&str; 3] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST];
 

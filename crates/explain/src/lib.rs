@@ -46,6 +46,7 @@ mod survey;
 mod unresponsive_volume;
 mod unschedulable;
 mod volume;
+mod volume_move;
 mod wait;
 mod webhook;
 
@@ -193,6 +194,7 @@ impl<'w> Explainer<'w> {
             }
             kind => vec![self.explain_object(kind, namespace, name)],
         };
+        causes.extend(self.volume_copies(kind, namespace, name));
         causes.extend(scaled_by(self.world, kind, namespace, name).map(Cause::healthy));
         Chain { causes }
     }
@@ -219,7 +221,9 @@ impl<'w> Explainer<'w> {
         }
         match kind {
             "Pod" => self.pod(namespace, name),
-            "PersistentVolumeClaim" => self.claim(namespace, name),
+            "PersistentVolumeClaim" => {
+                self.moving_claim(namespace, name).unwrap_or_else(|| self.claim(namespace, name))
+            }
             "Service" => self.service(namespace, name),
             "PodDisruptionBudget" => self.budget(namespace, name),
             "NetworkPolicy" => self.network_policy(namespace, name),

@@ -74,6 +74,10 @@ pub enum Remedy {
     DeleteRestore,
     /// Lets pods use a PVC whose restore did not finish.
     UseUnrestoredClaim,
+    /// Cancels a VolumeMove, or deletes a failed one.
+    DeleteMove,
+    /// Continues with the standby copy of a lost volume.
+    PromoteStandby,
     /// Makes a Released volume available.
     ReuseVolume,
     /// Deletes an unpopulated PVC that holds a terminating snapshot.
@@ -116,6 +120,7 @@ impl Remedy {
                 "this deletes the PVC's data, unless its reclaim policy is Retain"
             }
             Self::RevertToVolume => "this deletes the data written since the rebuild",
+            Self::PromoteStandby => "this loses the writes since the last sync",
             Self::CancelRestore => "this deletes the snapshot's data, unless its deletion policy is Retain",
             Self::CancelClone => "this deletes the source's data, unless its reclaim policy is Retain",
             Self::ForgetVolume => "the cluster loses access to its data",

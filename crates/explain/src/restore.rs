@@ -16,6 +16,7 @@ pub(super) fn sentence(wait: &RestoreWait, blocker: &str) -> Sentence {
             format!("is {}; the last attempt failed: {error}", phase.activity())
         }
         RestoreWait::ClaimUnbound => format!("is waiting for pvc/{blocker} to get a volume"),
+        RestoreWait::ClaimMoving => format!("is waiting for volumemove/{blocker} to finish"),
         RestoreWait::PodTerminating => format!("is waiting for pod/{blocker} to terminate"),
         RestoreWait::SetNotReady => {
             format!("is waiting for its copy of statefulset/{blocker} to become Ready")

@@ -12,6 +12,8 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
     let ObjectRef { kind, namespace, name, .. } = &waiting.waiter;
     let (kind, flag) = (kind.to_lowercase(), namespace_flag(namespace));
     let edit_hpa = |text: &str| edit_fix(text, &format!("hpa {name}"), namespace);
+    let delete_move =
+        |text| Fix::run(Remedy::DeleteMove, text, format!("stead delete volumemove {name}{flag}"));
     let resume = |kind: &str| {
         Fix::run(Remedy::ResumeRollout, "to resume", format!("stead rollout resume {kind}/{name}{flag}"))
     };
@@ -46,6 +48,8 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             "fix the cause and restore again; to dismiss this failure",
             format!("stead delete restores.stead.dev {name}{flag}"),
         ),
+        SuggestedFix::CancelMove => delete_move("resolve the cause, or cancel the move"),
+        SuggestedFix::RepeatMove => delete_move("fix the cause and try again; to dismiss this failure"),
         SuggestedFix::DeleteConflictingClaim => Fix::run(
             Remedy::DeleteConflictingClaim,
             "rename the pod or its volume, or delete that PVC",

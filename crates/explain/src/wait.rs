@@ -23,6 +23,8 @@ pub(super) fn sentence(waiting: &Waiting) -> Sentence {
         WaitCause::Backup(wait) => crate::backup::sentence(wait),
         WaitCause::Deletion(wait) => deletion(wait, waiting),
         WaitCause::Storage(wait) => storage(wait, waiting),
+        WaitCause::Move(wait) => crate::volume_move::move_sentence(wait, &waiting.blocker),
+        WaitCause::Standby(wait) => crate::volume_move::standby_sentence(wait),
         WaitCause::Restore(wait) => crate::restore::sentence(wait, blocker),
         WaitCause::Scheduling(wait) => scheduling(wait, blocker),
         WaitCause::OldPodRunning => Clause(format!("new pods are created once {blocker} has terminated")),

@@ -9,6 +9,7 @@
 
 pub mod daemon_sets;
 pub mod jobs;
+pub mod placement;
 pub mod rebuilds;
 pub mod replicas;
 

@@ -66,6 +66,7 @@ pub mod numbers;
 pub mod objects;
 pub mod overlay;
 pub mod phases;
+pub mod placement;
 pub mod plan;
 pub mod pod_gc;
 pub mod pods;
@@ -79,6 +80,7 @@ pub mod scheduler;
 pub mod servers;
 pub mod service_cidrs;
 pub mod snapshot;
+pub mod standby;
 pub mod state_restore;
 pub mod stateful_set;
 mod suggested_fix;
@@ -87,6 +89,7 @@ mod template;
 pub mod token_cleaner;
 pub mod ttl_after_finished;
 pub mod volume_binder;
+pub mod volume_move;
 pub mod webhooks;
 pub mod world;
 
@@ -167,6 +170,9 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &group::GroupSnapshotPlanner,
     &restore::RestorePlanner,
     &restore::RehearsalPlanner,
+    &volume_move::VolumeMovePlanner,
+    &placement::PlacementPlanner,
+    &standby::StandbyPlanner,
     &cron_job::CronJobPlanner,
     &job::JobPlanner,
     &ttl_after_finished::TtlAfterFinished,

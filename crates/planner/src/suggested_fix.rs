@@ -28,6 +28,10 @@ pub enum SuggestedFix {
     },
     /// Repeat the failed Restore, and delete it.
     RepeatRestore,
+    /// Delete the VolumeMove that is not making progress.
+    CancelMove,
+    /// Repeat the failed VolumeMove, and delete it.
+    RepeatMove,
     /// Delete the blocking PVC, which occupies an ephemeral volume's name.
     DeleteConflictingClaim,
     /// Check the snapshotter sidecar of the named CSI driver.

@@ -43,6 +43,8 @@ use crate::resource_quota::QuotaTrackers;
 use crate::restore::Restore;
 pub use crate::scheduler::Placements;
 use crate::snapshot::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
+use crate::standby::StandbyCopy;
+use crate::volume_move::VolumeMove;
 use crate::webhooks::Webhooks;
 use index::{Slot, revision};
 pub use partial::Partial;
@@ -509,6 +511,8 @@ world! {
     backups: Backup;
     restores: Restore;
     backup_maintenances: BackupMaintenance;
+    volume_moves: VolumeMove;
+    standby_copies: StandbyCopy;
 }
 
 /// The pods of a cluster.

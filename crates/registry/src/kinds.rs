@@ -49,6 +49,7 @@ pub use scale::SCALE;
 pub use secret::KIND as SECRET;
 pub use service::{Allocations, KIND as SERVICE};
 pub use stead::STEAD_GROUP;
+pub use stead::volume_move::with_location_of;
 
 /// Every built-in kind that stead stores and serves, in discovery order.
 pub static KINDS: &[&Kind] = &[
@@ -115,6 +116,8 @@ pub static KINDS: &[&Kind] = &[
     &declared::devices::RESOURCE_SLICE,
     &stead::group_snapshot::KIND,
     &stead::snapshot_schedule::KIND,
+    &stead::volume_move::KIND,
+    &stead::standby_copy::KIND,
     &stead::backup_repository::KIND,
     &stead::backup_schedule::KIND,
     &stead::backup::KIND,

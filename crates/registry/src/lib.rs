@@ -44,7 +44,9 @@ pub use bootstrap::bootstrap_objects;
 pub use check::MAX_ERRORS;
 pub use custom::{Catalogue, ConversionWebhook, CustomVersion, DEFINITIONS, Definition, version_rank};
 pub use kind::{ClusterView, Column, Kind, Scale, Scope, Strategy, Subresource};
-pub use kinds::{Allocations, KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS, SCALE, STEAD_GROUP};
+pub use kinds::{
+    Allocations, KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS, SCALE, STEAD_GROUP, with_location_of,
+};
 // The kinds that the API server itself looks up.
 pub use kinds::{ENDPOINT_SLICE, NAMESPACE, NODE, POD, SECRET, SERVICE};
 pub use lookup::{

@@ -360,6 +360,14 @@
 - plural: groupsnapshots
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {phase: Completed, snapshots: [a, b]}}
   then: {Name: before-upgrade, StatefulSet: db, Status: Completed, Volumes: 2, Age: 60m}
+- plural: volumemoves
+  given:
+    metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}
+    status: {phase: Copying, targetNode: c, volumes: [{sourceNode: b}], progress: {bytesDone: 25, bytesTotal: 100}}
+  then: {Name: to-c, PVC: data-db-0, From: b, To: c, Status: Copying, Progress: 25%, Age: 60m}
+- plural: standbycopies
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {syncTime: "2026-01-01T11:59:48.000000Z"}}
+  then: {Name: data-db-0, Node: c, Status: Synced, Last Sync: 12s, Age: 60m}
 - plural: snapshotschedules
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {lastSuccessfulTime: "2026-01-01T11:30:00Z"}}
   then: {Name: db, StatefulSet: db, Schedule: "*/15 * * * *", Status: Active, Last Snapshot: 30m, Age: 60m}

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 
 use super::gaps::{Gap, GapKind};
 use super::{API_VERSION, SUSPENDED_BY_RESTORE, SYSTEM_NAMESPACE};
+use crate::placement;
 use crate::relocation::Relocation;
 use crate::restore::HOLD;
 use crate::scheduler::SELECTED_NODE;
@@ -102,6 +103,13 @@ impl Recovery {
             Relocation { nodes: &names, volumes: &self.volumes, missing: &missing }.apply(objects);
         for object in &mut objects {
             let name = object.name().to_owned();
+            // The new cluster has only the backup's copy of each volume.
+            if let Some(annotations) =
+                object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut)
+            {
+                annotations
+                    .retain(|key, _| ![placement::PROMOTION, placement::UNVERIFIED].contains(&key.as_str()));
+            }
             let volume = text(&object["spec"]["volumeName"]).to_owned();
             match (text(&object["apiVersion"]), text(&object["kind"])) {
                 ("v1", "Namespace") if name == SYSTEM_NAMESPACE => {
@@ -226,7 +234,10 @@ fn adopt(volume: &mut Value, node: &str) {
 fn is_obsolete_operation(object: &Value) -> bool {
     let is_finished = matches!(text(&object["status"]["phase"]), "Completed" | "Partial" | "Failed");
     object["apiVersion"] == API_VERSION
-        && matches!(text(&object["kind"]), "Backup" | "BackupMaintenance" | "Restore")
+        && matches!(
+            text(&object["kind"]),
+            "Backup" | "BackupMaintenance" | "Restore" | "StandbyCopy" | "VolumeMove"
+        )
         && (!is_finished
             || object["spec"]["recover"].is_object()
             || object["metadata"]["finalizers"][0].is_string())

@@ -49,6 +49,11 @@ impl Source {
         if claim.is_some_and(|claim| crate::restore::held_by(claim).is_some()) {
             return Err(self.gap(GapKind::Missing, "it is being restored"));
         }
+        let moved =
+            world.volumes.get("", &self.volume).filter(|volume| crate::placement::generation(volume) > 0);
+        if moved.is_some_and(|volume| crate::placement::home(world, volume) != self.node) {
+            return Err(self.gap(GapKind::Missing, "it moved to another node during the backup"));
+        }
         let Err(reason) = outcome else { return Ok(()) };
         // Otherwise the volumes that were retained on a lost machine would make every later backup partial.
         if self.claim.is_none() && world.nodes.get("", &self.node).is_none() {

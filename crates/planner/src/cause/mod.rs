@@ -36,6 +36,10 @@ pub enum WaitCause {
     Storage(StorageWait),
     /// A wait of a Restore.
     Restore(crate::restore::RestoreWait),
+    /// A wait of a VolumeMove.
+    Move(crate::volume_move::MoveWait),
+    /// A problem of a StandbyCopy.
+    Standby(crate::standby::StandbyWait),
     /// A wait that concerns a pod's placement on a node.
     Scheduling(SchedulingWait),
     /// An intentional wait that only a change to the workload ends.

@@ -22,9 +22,9 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
 use crate::Planner;
-use crate::nodes::{is_unreachable, pods_on};
+use crate::nodes::{is_out_of_service, is_ready, is_unreachable, pods_on, taints};
 use crate::objects::{annotation, guarded_patch, name, namespace};
-use crate::plan::Plan;
+use crate::plan::{Action, Plan};
 use crate::pod_gc::fail_and_force_delete;
 use crate::pods::node_name;
 use crate::world::{Key, KindName, Object, World};
@@ -70,6 +70,30 @@ pub fn is_fenced(lease: &Lease) -> bool {
 /// Returns the node's lease if the node has been declared fenced.
 pub(crate) fn fenced_lease<'w>(world: &'w World, node: &str) -> Option<&'w Lease> {
     world.leases.get(LEASE_NAMESPACE, node).map(|lease| &**lease).filter(|lease| is_fenced(lease))
+}
+
+/// Returns the out-of-service and fenced nodes, whose pods are known to have stopped.
+pub(crate) fn lost_nodes(world: &World) -> impl Iterator<Item = &Node> {
+    world.nodes.iter().map(|node| &**node).filter(|node| has_stopped(world, node))
+}
+
+/// Returns whether the named node is out of service, fenced, or no longer in the cluster.
+pub fn is_lost(world: &World, node: &str) -> bool {
+    world.nodes.get("", node).is_none_or(|node| has_stopped(world, node))
+}
+
+fn has_stopped(world: &World, node: &Node) -> bool {
+    let is_fenced = || is_unreachable(node) && fenced_lease(world, name(&node.metadata)).is_some();
+    // Most nodes have no taint at all.
+    !taints(node).is_empty() && !is_ready(node) && (is_out_of_service(node) || is_fenced())
+}
+
+/// Returns a no-op patch whose precondition fails if the lost node has come back.
+pub(crate) fn confirm_lost(world: &World, node: &Node) -> Action {
+    match fenced_lease(world, name(&node.metadata)) {
+        Some(lease) if !is_out_of_service(node) => guarded_patch(lease, json!({})),
+        _ => guarded_patch(node, json!({})),
+    }
 }
 
 /// The controller that force-deletes the pods of fenced nodes.

@@ -23,8 +23,8 @@ use serde_json::json;
 
 use crate::SuggestedFix;
 use crate::cause::WaitCause;
-use crate::fencing::{self, fenced_lease};
-use crate::nodes::{is_out_of_service, is_ready, is_unreachable, taints};
+use crate::fencing::{self, confirm_lost, lost_nodes};
+use crate::nodes::is_ready;
 use crate::objects::{
     annotation, guarded_patch, is_self_or_namespace_terminating, is_terminating, name, namespace, uid,
 };
@@ -127,17 +127,6 @@ fn all_set_keys(world: &World) -> Vec<Key> {
     world.stateful_sets.iter().map(|set| Key::from_meta(&set.metadata)).collect()
 }
 
-/// Returns the out-of-service and fenced nodes, whose pods are known to have stopped.
-fn lost_nodes(world: &World) -> impl Iterator<Item = &Node> {
-    // Most nodes have no taint at all.
-    let not_ready = world.nodes.iter().filter(|node| !taints(node).is_empty() && !is_ready(node));
-    let lost = not_ready.filter(|node| {
-        is_out_of_service(node)
-            || (is_unreachable(node) && fenced_lease(world, name(&node.metadata)).is_some())
-    });
-    lost.map(|node| &**node)
-}
-
 /// A PVC whose volume is on a lost node.
 struct StrandedClaim<'w> {
     claim: &'w PersistentVolumeClaim,
@@ -225,11 +214,7 @@ fn do_plan_rebuild(
     let mut checked = BTreeSet::new();
     for StrandedClaim { node, .. } in stranded.values().flatten() {
         if checked.insert(name(&node.metadata)) {
-            // A no-op patch whose precondition fails if the node has come back.
-            plan.actions.push(match fenced_lease(world, name(&node.metadata)) {
-                Some(lease) if !is_out_of_service(node) => guarded_patch(lease, json!({})),
-                _ => guarded_patch(*node, json!({})),
-            });
+            plan.actions.push(confirm_lost(world, node));
         }
     }
     for (ordinal, affected) in stranded {

@@ -68,6 +68,8 @@ pub enum RestoreWait {
     },
     /// A PVC has no volume yet.
     ClaimUnbound,
+    /// A move is switching a PVC to another copy.
+    ClaimMoving,
     /// A pod still uses a PVC.
     PodTerminating,
     /// A StatefulSet of a rehearsal is not Ready.

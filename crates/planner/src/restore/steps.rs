@@ -69,6 +69,9 @@ fn prepare_claims(world: &World, restore: &Restore, namespace: &str) -> Option<S
             }
             _ => return Some(Step::Fail(format!("pvc/{} was deleted during the restore", volume.claim))),
         };
+        if let Some(moving) = crate::volume_move::holder(world, claim) {
+            return Some(Step::Wait(object_ref(moving), RestoreWait::ClaimMoving));
+        }
         if !holds(restore, claim) && (volume.incomplete || phase >= RestorePhase::Stopping) {
             return Some(hold(world, restore, claim));
         }

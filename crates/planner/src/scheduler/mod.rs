@@ -10,6 +10,7 @@ mod csi;
 mod disks;
 mod filter_failures;
 mod inter_pod_affinity;
+mod move_target;
 mod placements;
 mod pod_index;
 mod preemption;
@@ -34,6 +35,7 @@ pub(crate) use affinity::{matches_node_affinity, selects, untolerated};
 pub use csi::CsiFailure;
 pub use filter_failures::{FilterFailure, failures_by_node, node_of_claim, node_of_volume, port_holder};
 pub use inter_pod_affinity::conflicting_pod;
+pub(crate) use move_target::check_move_target;
 pub use placements::Placements;
 pub use reservation::{SCHEDULED_KIND, assign, can_reserve, reserve, unreserve};
 pub use resources::{Shortage, ports_on_host, requested};
@@ -102,6 +104,8 @@ impl Planner for Scheduler {
             Object::Namespace(_) | Object::VolumeSnapshot(_) | Object::VolumeSnapshotContent(_) => {
                 world.pods.aggregate().pending(&world.pods).next().is_some()
             }
+            // A move holds its PVCs.
+            Object::VolumeMove(_) => true,
             Object::Node(_)
             | Object::CSIDriver(_)
             | Object::CSINode(_)

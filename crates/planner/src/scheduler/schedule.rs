@@ -161,7 +161,7 @@ fn report_claim_problem(
     let reason = reasons::CLAIM_NOT_READY;
     plan.waiting_on.push(Waiting { waiter: object_ref(pod), blocker, reason, cause, since: None, fix });
     // This briefly applies to every new pod, so do not report it yet.
-    if matches!(problem, ClaimProblem::NotCreated(_))
+    if matches!(problem, ClaimProblem::NotCreated(_) | ClaimProblem::Moving(_))
         && let Some(remaining) = grace_remaining(pod, now)
     {
         return plan.requeue(remaining);

@@ -61,6 +61,8 @@ pub(super) enum ClaimProblem {
     Terminating(String),
     /// A restore holds the PVC.
     Restoring(String),
+    /// A VolumeMove holds the PVC.
+    Moving(String),
     /// The PVC's volume no longer exists.
     Lost(String),
     /// The PVC uses immediate binding and is not bound yet.
@@ -78,6 +80,7 @@ impl ClaimProblem {
             Self::NotOwned(_, message) => message.clone(),
             Self::Terminating(claim) => format!("persistentvolumeclaim \"{claim}\" is being deleted"),
             Self::Restoring(claim) => format!("persistentvolumeclaim \"{claim}\" is being restored"),
+            Self::Moving(claim) => format!("persistentvolumeclaim \"{claim}\" is being moved"),
             Self::Lost(claim) => {
                 format!("persistentvolumeclaim \"{claim}\" bound to non-existent persistentvolume")
             }
@@ -93,6 +96,7 @@ impl ClaimProblem {
             | Self::NotOwned(claim, _)
             | Self::Terminating(claim)
             | Self::Restoring(claim)
+            | Self::Moving(claim)
             | Self::Lost(claim)
             | Self::Unbound(claim) => claim,
         }
@@ -115,6 +119,9 @@ pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w
         }
         if held_by(claim).is_some() {
             return Err(ClaimProblem::Restoring(claim_name));
+        }
+        if crate::volume_move::holder(world, claim).is_some() {
+            return Err(ClaimProblem::Moving(claim_name));
         }
         if is_ephemeral && !is_owned_by(pod, claim) {
             let message = ephemeral_volume::not_owner_message(pod, &claim_name);

@@ -16,7 +16,8 @@ use super::provisioner::{self, LocalVolumeParams};
 pub const ADOPTED: &str = "stead.dev/adopted";
 
 /// The metadata of a volume found on disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
 pub struct OrphanedVolume {
     /// The volume name.
     pub name: String,

@@ -133,7 +133,7 @@ pub(crate) fn is_assigned_to(world: &World, claim: &PersistentVolumeClaim, node:
 }
 
 /// Returns the nodes that match the class's `allowedTopologies`, ordered by name.
-pub(super) fn allowed_nodes<'w>(world: &'w World, class: &'w StorageClass) -> impl Iterator<Item = &'w Node> {
+pub(crate) fn allowed_nodes<'w>(world: &'w World, class: &'w StorageClass) -> impl Iterator<Item = &'w Node> {
     let allowed = |node: &&Node| {
         let terms = class.allowed_topologies.as_deref().unwrap_or_default();
         terms.is_empty()

@@ -37,5 +37,6 @@ mod script;
 mod sim;
 mod snapshots;
 mod updates;
+mod volume_moves;
 mod volumes;
 mod why;

@@ -4,7 +4,7 @@ mod expansion;
 mod immutable;
 
 use apimachinery::annotations::{
-    self, PAUSED, REBUILD, RESERVE_ORDINALS, STATEFUL_SET_ANNOTATIONS, WHEN_NODE_LOST,
+    self, PAUSED, PROMOTE, REBUILD, RESERVE_ORDINALS, STATEFUL_SET_ANNOTATIONS, WHEN_NODE_LOST,
 };
 use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::Selector;
@@ -195,6 +195,13 @@ impl Strategy for Rules {
                 STATEFUL_SET_ANNOTATIONS.join(", ")
             )
         }));
+        if set["metadata"]["annotations"][WHEN_NODE_LOST] == PROMOTE && number(&spec["replicas"]) > 1 {
+            warnings.push(format!(
+                "{}: if the replicas replicate their own data, a promoted primary can be behind its replicas; use \
+                 \"rebuild\" for such a set",
+                annotations.key(WHEN_NODE_LOST)
+            ));
+        }
         warnings.extend(long_name_warning(set));
         warnings.extend(pod_spec::pod_warnings(&path.child("template"), &spec["template"]));
         for (i, claim) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
@@ -293,9 +300,9 @@ fn validate_stead_annotations(errors: &mut Errors, set: &Value) {
         errors.add(FieldError::invalid(&path.key(PAUSED), paused, detail));
     }
     if let Some(when_lost) = annotations[WHEN_NODE_LOST].as_str()
-        && when_lost != REBUILD
+        && ![REBUILD, PROMOTE].contains(&when_lost)
     {
-        let detail = "must be \"rebuild\"; omit it to let replicas wait for their node";
+        let detail = "must be \"rebuild\" or \"promote\"; omit it to let replicas wait for their node";
         errors.add(FieldError::invalid(&path.key(WHEN_NODE_LOST), when_lost, detail));
     }
 }

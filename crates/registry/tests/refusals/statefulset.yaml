@@ -72,7 +72,7 @@ changed:
 - when: {metadata: {annotations: {stead.dev/when-node-lost: rebuild}}}
   then: []
 - when: {metadata: {annotations: {stead.dev/when-node-lost: Rebuild}}}
-  then: ["metadata.annotations[stead.dev/when-node-lost]: Invalid value: \"Rebuild\": must be \"rebuild\"; omit it to let replicas wait for their node"]
+  then: ["metadata.annotations[stead.dev/when-node-lost]: Invalid value: \"Rebuild\": must be \"rebuild\" or \"promote\"; omit it to let replicas wait for their node"]
 - when: {metadata: {annotations: {stead.dev/paused: "1"}}}
   then: ["metadata.annotations[stead.dev/paused]: Invalid value: \"1\": must be \"true\" to pause the rollout or \"false\" to resume it"]
 - when: {spec: {selector: {matchLabels: {tier: db}}, template: {metadata: {labels: {tier: db}}}}}

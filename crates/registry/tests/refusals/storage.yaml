@@ -150,3 +150,12 @@ plural: volumeattachments
 made:
 - when: {spec: {source: {persistentVolumeName: null}}}
   then: ["spec.source: Required value: must specify exactly one of inlineVolumeSpec and persistentVolumeName"]
+---
+plural: volumemoves
+made:
+- when: {spec: {toNode: null}}
+  then: ["spec: Required value: set toNode, fromNode, storageClassName or promote"]
+- when: {spec: {promote: true}}
+  then: ["spec.toNode: Forbidden: may not be set together with promote"]
+- when: {spec: {claimName: null, fromNode: b}}
+  then: ["spec.claimName: Required value", "spec.fromNode: Forbidden: may not be set together with toNode"]

@@ -19,8 +19,12 @@ const CLAIMS: &str = "/core/persistentvolumeclaims/";
 /// It identifies the cluster, and records its floating addresses and certificate rotations.
 const SYSTEM_NAMESPACE: &str = "/core/namespaces/kube-system";
 /// Resuming an operation that has since completed would overwrite or prune newer data.
-const OPERATIONS: [&str; 3] =
-    ["/stead.dev/restores/", "/stead.dev/backupmaintenances/", "/stead.dev/backups/"];
+const OPERATIONS: [&str; 4] = [
+    "/stead.dev/restores/",
+    "/stead.dev/backupmaintenances/",
+    "/stead.dev/backups/",
+    "/stead.dev/volumemoves/",
+];
 /// An outdated retention policy would delete backups and volume snapshots.
 const SCHEDULES: [&str; 2] = ["/stead.dev/backupschedules/", "/stead.dev/snapshotschedules/"];
 const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
@@ -113,6 +117,7 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
         if newer["spec"][RECLAIM_POLICY] == "Retain" || is_claim_deleted(&original, volume) {
             volume["spec"][RECLAIM_POLICY] = "Retain".into();
         }
+        planner::placement::mark_unverified(volume, if latest.is_current { &newer } else { &Value::Null });
     });
 }
 

@@ -7,6 +7,8 @@ pub(super) mod backup_schedule;
 pub(super) mod group_snapshot;
 pub(super) mod restore;
 pub(super) mod snapshot_schedule;
+pub(super) mod standby_copy;
+pub(super) mod volume_move;
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::schedule::{self, Schedule};
@@ -76,7 +78,9 @@ impl Strategy for Rules {
     }
 
     fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
-        let is_durable = |(field, _): &(&String, &Value)| *field != "progress";
+        // A standby copy whose last update is lost appears older than it is, which is safe.
+        let is_repeated_sync = new["kind"] == "StandbyCopy" && old["status"]["syncTime"].is_string();
+        let is_durable = |(field, _): &(&String, &Value)| *field != "progress" && !is_repeated_sync;
         entries(&new["status"]).filter(is_durable).eq(entries(&old["status"]).filter(is_durable))
     }
 

@@ -1,0 +1,169 @@
+//! Explains moves, standby copies, and volumes whose location is not confirmed.
+
+use apimachinery::time::human_duration;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use planner::ObjectRef;
+use planner::cause::Sentence::{self, Predicate};
+use planner::fencing::is_lost;
+use planner::objects::{annotation, name, namespace};
+use planner::placement::{LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, home, is_unsettled};
+use planner::pods::{claim_names, phase};
+use planner::standby::{StandbyWait, replication_warning};
+use planner::stateful_set::ordinal_of_claim;
+use planner::volume_binder::inventory::pods_using_claim;
+use planner::volume_binder::volume_of;
+use planner::volume_move::{MovePhase, MoveWait, Unit, moves_of};
+
+use super::{Cause, Explainer, Fix, Remedy, message, namespace_flag};
+
+const PVC: &str = "PersistentVolumeClaim";
+
+pub(super) fn move_sentence(wait: &MoveWait, blocker: &ObjectRef) -> Sentence {
+    Predicate(match wait {
+        MoveWait::Reported(summary) => summary.clone(),
+        wait => format!("is {}", wait.message(blocker)),
+    })
+}
+
+pub(super) fn standby_sentence(wait: &StandbyWait) -> Sentence {
+    let failure = |error: &str| {
+        if error.is_empty() { String::new() } else { format!("; the last sync failed: {error}") }
+    };
+    Predicate(match wait {
+        StandbyWait::NoNode => {
+            "has no node: add a second Ready node that has the disk of the StorageClass and enough free space"
+                .to_owned()
+        }
+        StandbyWait::FirstSync { progress: Some(progress), .. } => format!("is not complete yet: {progress}"),
+        StandbyWait::FirstSync { error, .. } => format!("is not complete yet{}", failure(error)),
+        StandbyWait::Stale { age, error } => format!("is {} old{}", human_duration(*age), failure(error)),
+        StandbyWait::UnprotectedSibling(claim) => format!(
+            "cannot be promoted, because its pod also uses pvc/{claim}, which has no standby copy: move that PVC to a \
+             StorageClass with standbyCopies"
+        ),
+    })
+}
+
+impl<'w> Explainer<'w> {
+    /// Returns the moves, standby copies and promotions of the PVCs of a StatefulSet or a pod, or of one PVC.
+    pub(super) fn volume_copies(&mut self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
+        let (world, mut causes) = (self.world, Vec::new());
+        let claims: Vec<String> = match (kind, world.stateful_sets.get(ns, object)) {
+            ("StatefulSet", Some(set)) => {
+                let names = world.claims.in_namespace(ns).map(|claim| name(&claim.metadata));
+                names.filter(|claim| ordinal_of_claim(set, claim).is_some()).map(str::to_owned).collect()
+            }
+            ("Pod", _) => world
+                .pods
+                .get(ns, object)
+                .into_iter()
+                .flat_map(|pod| claim_names(pod))
+                .map(String::from)
+                .collect(),
+            (PVC, _) => vec![object.to_owned()],
+            _ => Vec::new(),
+        };
+        for claim in claims.iter().filter_map(|claim| world.claims.get(ns, claim)) {
+            let moves = moves_of(world, claim).map(|running| ("VolumeMove", name(&running.metadata)));
+            let copy = world
+                .standby_copies
+                .get(ns, name(&claim.metadata))
+                .map(|copy| ("StandbyCopy", name(&copy.metadata)));
+            for (kind, object) in moves.chain(copy) {
+                if !self.has_visited(kind, ns, object) {
+                    causes.push(self.explain_object(kind, ns, object));
+                }
+            }
+            if !self.has_visited("VolumeLocation", ns, name(&claim.metadata)) {
+                self.visited.insert((
+                    "VolumeLocation".to_owned(),
+                    ns.to_owned(),
+                    name(&claim.metadata).to_owned(),
+                ));
+                causes.extend(self.unconfirmed_location(claim));
+                causes.extend(self.possible_promotion(claim));
+                causes.extend(self.past_promotions(claim));
+            }
+        }
+        causes
+    }
+
+    /// Explains a PVC whose pods cannot be scheduled until a move has switched it to the new copy.
+    pub(super) fn moving_claim(&mut self, ns: &str, claim_name: &str) -> Option<Cause> {
+        let holder = planner::volume_move::holder(self.world, self.world.claims.get(ns, claim_name)?)?;
+        let holder = self.explain_object("VolumeMove", ns, name(&holder.metadata));
+        Some(Cause::new(format!("pvc/{claim_name} is being moved")).because([holder]))
+    }
+
+    fn unconfirmed_location(&self, claim: &'w PersistentVolumeClaim) -> Option<Cause> {
+        let (ns, claim_name, volume) =
+            (namespace(&claim.metadata), name(&claim.metadata), volume_of(self.world, claim));
+        let event = self.latest_event(PVC, ns, claim_name, &[LOCATION_UNKNOWN])?;
+        // The API does not show a handoff that only a node has recorded, but a pod that cannot mount the volume does.
+        let is_refused = |pod: &Pod| {
+            let failure = self.latest_event("Pod", ns, name(&pod.metadata), &["FailedMount"]);
+            phase(pod) == "Pending"
+                && failure.is_some_and(|failure| message(failure).contains(planner::placement::NOT_WRITABLE))
+        };
+        if !volume.is_some_and(is_unsettled) && !pods_using_claim(self.world, ns, claim_name).any(is_refused)
+        {
+            return None;
+        }
+        let mut advice = "start that node with its disks, or declare it off if it is lost".to_owned();
+        if let Some(volume) = volume
+            && let Some(key) =
+                [PROMOTION, UNVERIFIED].into_iter().find(|key| annotation(&volume.metadata, key).is_some())
+        {
+            advice += &format!(
+                "; to continue with older data or from a backup, remove the annotation {key} from pv/{}",
+                name(&volume.metadata)
+            );
+        }
+        Some(Cause::new(format!("pvc/{claim_name} has no writable copy: {}", message(event))).fix(advice))
+    }
+
+    /// Advises a promotion if the PVC's node is lost. A user who cannot see nodes gets the advice once the pod has lost
+    /// its node and the syncs fail.
+    fn possible_promotion(&self, claim: &'w PersistentVolumeClaim) -> Option<Cause> {
+        let (world, ns, claim_name) = (self.world, namespace(&claim.metadata), name(&claim.metadata));
+        let copy = world.standby_copies.get(ns, claim_name)?;
+        let age = self.age(copy.sync_time()?);
+        let problem = match volume_of(world, claim)
+            .filter(|_| !world.is_hidden("Node"))
+            .map(|volume| home(world, volume))
+        {
+            _ if moves_of(world, claim).any(|running| running.spec.promote) => return None,
+            Some(node) if is_lost(world, node) => format!("is on node {node}, which is lost"),
+            None if !copy.status.message.is_empty()
+                && pods_using_claim(world, ns, claim_name).next().is_none() =>
+            {
+                "may be lost with its node".to_owned()
+            }
+            _ => return None,
+        };
+        let warning = Unit::of(world, ns, claim_name).replica.and_then(|(set, _)| replication_warning(set));
+        Some(Cause::new(format!("pvc/{claim_name} {problem}")).because(warning.map(Cause::new)).fix(
+            Fix::run(
+                Remedy::PromoteStandby,
+                format!("continue with its standby copy on node {}, which is {age} old", copy.spec.node_name),
+                format!("stead volume promote {claim_name}{} --yes", namespace_flag(ns)),
+            ),
+        ))
+    }
+
+    fn past_promotions(&self, claim: &PersistentVolumeClaim) -> Vec<Cause> {
+        let moves = self.world.volume_moves.in_namespace(namespace(&claim.metadata));
+        let completed = moves.filter(|found| found.status.phase == MovePhase::Completed);
+        let volumes = completed
+            .flat_map(|found| &found.status.volumes)
+            .filter(|moved| moved.claim == name(&claim.metadata));
+        let causes = volumes.filter_map(|moved| {
+            let (claim, node, old) = (&moved.claim, &moved.source_node, moved.kept_as.as_ref()?);
+            Some(Cause::healthy(format!(
+                "pvc/{claim} was promoted from its standby copy; node {node} keeps the old data as volume {old} until \
+                 you delete it"
+            )))
+        });
+        causes.collect()
+    }
+}

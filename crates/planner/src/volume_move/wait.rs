@@ -1,0 +1,48 @@
+//! The causes for which a move waits.
+
+use crate::ObjectRef;
+use crate::objects::display_name;
+
+/// A wait of a VolumeMove.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MoveWait {
+    /// The move's own description of its state, after its name.
+    Reported(String),
+    /// Another replica of the workload, or the same PVC, is moved first.
+    Queued,
+    /// A backup, restore, snapshot or clone uses a volume where it is.
+    VolumeBusy,
+    /// The state was restored, and the volume's location is not confirmed yet.
+    LocationUnconfirmed,
+    /// The source or the target is not Ready.
+    NodeNotReady,
+    /// The source of a promotion has not been declared fenced yet.
+    Fencing,
+    /// A PodDisruptionBudget does not allow the eviction.
+    DisruptionBudget,
+    /// The StatefulSet would not recreate the pod, because a lower ordinal is not Ready.
+    PredecessorNotReady,
+    /// An old pod still uses a volume.
+    PodTerminating,
+    /// The data has moved, and a new pod is not Ready yet.
+    PodNotReady,
+}
+
+impl MoveWait {
+    /// Describes the wait after the word "is", for `status.message`.
+    pub fn message(&self, blocker: &ObjectRef) -> String {
+        let event = match self {
+            Self::Reported(text) => return text.clone(),
+            Self::Queued => "to finish, because replicas move one at a time",
+            Self::VolumeBusy => "to finish with the volume",
+            Self::LocationUnconfirmed => "to have its location confirmed by the nodes",
+            Self::NodeNotReady => "to become Ready",
+            Self::Fencing => "to be fenced",
+            Self::DisruptionBudget => "to allow an eviction",
+            Self::PredecessorNotReady => "to become Ready, because the StatefulSet starts its pods in order",
+            Self::PodTerminating => "to terminate",
+            Self::PodNotReady => "to become Ready on the new copy",
+        };
+        format!("waiting for {} {event}", display_name(blocker))
+    }
+}
