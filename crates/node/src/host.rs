@@ -137,6 +137,7 @@ pub(crate) struct Host {
     pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
     /// The leader's requests for snapshots of groups.
     pub(crate) group_copies: GroupCopies,
+    pub(crate) placement_sessions: crate::placement::PlacementSessions,
     pub(crate) images: Arc<ImageStore>,
     /// Serializes copies of images from other nodes, so that pods with the same image share one.
     pub(crate) image_copy_lock: tokio::sync::Mutex<()>,
@@ -204,6 +205,7 @@ impl Host {
             volumes: dependencies.volumes,
             quiesce_lock: Arc::default(),
             group_copies: GroupCopies::default(),
+            placement_sessions: crate::placement::PlacementSessions::default(),
             trashed: Mutex::default(),
             images: dependencies.images,
             image_copy_lock: tokio::sync::Mutex::default(),

@@ -39,6 +39,7 @@ mod manager;
 mod metrics;
 mod offline_termination;
 mod overlay;
+mod placement;
 mod pod_files;
 mod pod_volumes;
 mod policies;

@@ -14,6 +14,7 @@ const BUFFER_SIZE: usize = 256 << 10;
 fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture<'static, io::Result<()>>> {
     Some(match service {
         backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
+        planner::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
         backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
         transfer::SERVICE => node.serve_transfer(stream).boxed(),
         volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),

@@ -1,11 +1,30 @@
-//! Derives a volume's specification from its PersistentVolume.
+//! Converts between a volume's specification and its PersistentVolume.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::volume_binder::adoption::OrphanedVolume;
 use planner::volume_binder::{matching, parameters, provisioner};
 
 use crate::{Backing, FsType, VolumeSpec};
 
 impl VolumeSpec {
+    /// Describes the volume, whose data is at `data`, for a PV.
+    pub fn to_orphan(&self, data: &std::path::Path) -> OrphanedVolume {
+        OrphanedVolume {
+            name: self.name.clone(),
+            path: data.display().to_string(),
+            capacity_bytes: self.capacity_bytes,
+            namespace: self.namespace.clone(),
+            claim: self.claim.clone(),
+            storage_class: self.storage_class.clone(),
+            access_modes: self.access_modes.clone(),
+            is_image: self.backing == Backing::Image,
+            fs_type: self.fs_type.map(|fs_type| fs_type.name().to_owned()),
+            mount_options: self.mount_options.clone(),
+            disk: self.disk.as_ref().map(|disk| disk.display().to_string()),
+            enforce_size: self.enforce_size,
+        }
+    }
+
     /// Returns the specification that a PV describes. A PV of another provisioner yields a plain directory.
     pub fn from_volume(volume: &PersistentVolume) -> Self {
         let spec = volume.spec.clone().unwrap_or_default();

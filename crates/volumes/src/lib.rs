@@ -49,6 +49,7 @@ mod mount_point;
 mod mounts;
 pub mod nfs;
 mod persistent;
+mod placement;
 mod projected;
 mod quota;
 mod record;

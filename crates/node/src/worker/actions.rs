@@ -48,10 +48,15 @@ impl Worker {
         // Once a container has run, file ownership is no longer changed.
         let in_use = self.handle.has_run();
         let pvc_check = if in_use { Ok(()) } else { claims::check_not_in_use(&self.host, &pod).await };
-        let outcome = match pvc_check {
+        let is_running = matches!(lock(&self.state).sandbox, SandboxPhase::Alive { .. });
+        let check_writable =
+            || if is_running { Ok(()) } else { crate::placement::check_writable(&self.host, &pod) };
+        let outcome = match pvc_check.and_then(|()| check_writable()) {
             Ok(()) => pod_volumes::prepare(&self.host, &self.handle, in_use).await,
             Err(missing) => Err(missing.into()),
         };
+        // The setup may have used PVs that the cache did not have at the first check.
+        let outcome = outcome.and_then(|mounts| Ok(check_writable().map(|()| mounts)?));
         let mut state = lock(&self.state);
         match outcome {
             Ok(mounts) => {

@@ -1,0 +1,61 @@
+//! Reads and changes this node's copies of a volume. All calls block.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::time::SystemTime;
+
+use planner::placement::{DiskStep, LocalCopy, Replica};
+use planner::volume_binder::adoption::OrphanedVolume;
+use transfer::replica;
+use volumes::Volumes;
+
+pub(super) type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Returns the names of the volumes of which the node has data or a record.
+pub(super) fn names(volumes: &Volumes) -> Result<BTreeSet<String>> {
+    let mut names = BTreeSet::from_iter(volumes.names_with_placement()?);
+    let is_snapshot =
+        |volume: &volumes::Volume| volume.spec.as_ref().is_some_and(|spec| spec.snapshot.is_some());
+    names.extend(volumes.list()?.into_iter().filter(|volume| !is_snapshot(volume)).map(|volume| volume.name));
+    names.extend(replica::list(volumes)?.into_iter().map(|replica| replica.spec.name));
+    Ok(names)
+}
+
+pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
+    let replica = replica::state(volumes, name)?;
+    Ok(LocalCopy {
+        placement: volumes.placement(name)?,
+        has_volume: volumes.has_data(name),
+        replica: replica.map(|state| Replica { committed: state.captured_at, prepared: state.prepared_at }),
+    })
+}
+
+pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Result<LocalCopy> {
+    for step in steps {
+        match step {
+            DiskStep::Record(placement) => volumes.set_placement(name, placement)?,
+            DiskStep::CommitReplica => replica::commit_prepared(volumes, name)?,
+            DiskStep::ActivateReplica(time) if read(volumes, name)?.replica_time() != Some(*time) => {
+                return Err(format!("the replica of volume {name} changed before its activation").into());
+            }
+            DiskStep::ActivateReplica(_) => replica::activate(volumes, name)?,
+            DiskStep::DiscardReplica => replica::discard(volumes, name)?,
+            DiskStep::Trash(new_name) => drop(volumes.delete_as(name, new_name, SystemTime::now())?),
+            DiskStep::SetAside(new_name) => volumes.rename(name, new_name)?,
+        }
+        tracing::info!(volume = name, ?step, "changed the placement of a volume");
+    }
+    read(volumes, name)
+}
+
+/// Describes a volume for its PV, after expanding it if necessary.
+pub(super) fn describe(volumes: &Volumes, name: &str, capacity_bytes: u64) -> Result<OrphanedVolume> {
+    let spec = volumes.describe(name)?;
+    if spec.capacity_bytes < capacity_bytes
+        && let Err(error) = volumes.grow(name, capacity_bytes).and_then(|()| volumes.grow_file_system(name))
+    {
+        // A smaller volume is better than none.
+        tracing::warn!("volume {name} stays smaller than its PV: {error}");
+    }
+    Ok(spec.to_orphan(&volumes.data_path(name)?))
+}
