@@ -38,6 +38,7 @@ pub struct Context {
     pub settings: ExportSettings,
     /// Held while a repository may be created, because two creations would write conflicting keys.
     pub(crate) initializing: Arc<Mutex<()>>,
+    pub(crate) moves: crate::volume_moves::Shared,
     recorder: Recorder,
     changed: watch::Sender<()>,
 }
@@ -61,6 +62,7 @@ impl Context {
         informers.on_change(move |_, _| sender.send(()).unwrap_or_default());
         let initializing = Arc::default();
         Arc::new(Self {
+            moves: crate::volume_moves::Shared::new(&clients, &informers, &host),
             client,
             clients,
             informers,

@@ -1,4 +1,5 @@
-//! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups and maintenance.
+//! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups, maintenance, volume
+//! moves and standby copies.
 //!
 //! Each unfinished object has one task (`operations`), which records its progress in the object's status, so that
 //! the next leader can resume it. The decisions are in `planner`, and the repository format is in `backup`.
@@ -19,6 +20,7 @@ mod metrics;
 mod operations;
 mod repositories;
 mod restore;
+mod volume_moves;
 
 pub use context::{Context, ExportSettings};
 pub use failure::Failure;

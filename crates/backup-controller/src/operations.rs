@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::Context;
+use crate::{Context, volume_moves};
 
 /// The delays before an operation that left work is run again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
@@ -42,12 +42,23 @@ fn operation(
         Object::BackupRepository(repository) if crate::repositories::needs_check(&repository) => {
             crate::repositories::check(cx, repository, cancel).boxed()
         }
+        Object::VolumeMove(current) if current.is_running() => {
+            volume_moves::run_move(cx, current, cancel).boxed()
+        }
+        Object::StandbyCopy(copy) if !copy.spec.node_name.is_empty() => {
+            volume_moves::run_standby(cx, copy, cancel).boxed()
+        }
         _ => return None,
     })
 }
 
 /// Runs operations until `stop` is cancelled.
 pub async fn run(cx: Arc<Context>, stop: CancellationToken) {
+    let surveys = stop.run_until_cancelled(volume_moves::run_surveys(&cx).boxed());
+    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys);
+}
+
+async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
     let changed = Arc::new(Notify::new());
     let notify = Arc::clone(&changed);
     cx.informers.on_change(move |_, change| {

@@ -1,0 +1,68 @@
+//! Runs VolumeMoves and the syncs of StandbyCopies, and keeps each PV pointed at its volume's writable copy.
+//!
+//! A task that needs both kinds of lock takes those of its [`transfers`] before those of its volumes' [`placement`], each
+//! in the order of the PVCs' names.
+
+mod execute;
+mod locks;
+mod placement;
+mod standby;
+mod survey;
+mod transfers;
+
+use std::sync::Arc;
+
+use apimachinery::inject::Clock;
+use client::{Clients, Executor, Informers, Recorder};
+use jiff::Timestamp;
+use tokio::sync::{Mutex, Notify, Semaphore};
+
+pub(crate) use execute::run as run_move;
+pub(crate) use standby::run as run_standby;
+pub(crate) use survey::run as run_surveys;
+
+use locks::Locks;
+
+/// The number of moves that make their first copy at the same time.
+const MAX_CONCURRENT_COPIES: usize = 4;
+
+/// The state that the tasks of one leader share.
+pub(crate) struct Shared {
+    /// The client of [`planner::placement::USER`].
+    client: kube::Client,
+    executor: Executor,
+    /// Held while a move starts, so that two replicas cannot both find that it is their turn.
+    starting: Mutex<()>,
+    first_copies: Semaphore,
+    /// The idle transfers, by volume and target node. They know what the target has, which makes the next sync cheap.
+    transfers: Locks<(String, String), Option<transfers::Idle>>,
+    /// Held while the copies of a volume are read and changed.
+    placements: Locks<String, ()>,
+    survey_needed: Arc<Notify>,
+}
+
+impl Shared {
+    pub(crate) fn new(clients: &Clients, informers: &Arc<Informers>, host: &str) -> Self {
+        let client = clients.for_user(planner::placement::USER);
+        let recorder =
+            Recorder::new(client.clone(), "volume-move-controller", host, Clock::new(Timestamp::now));
+        Self {
+            executor: Executor::new(client.clone(), Arc::clone(informers), recorder),
+            client,
+            starting: Mutex::default(),
+            first_copies: Semaphore::new(MAX_CONCURRENT_COPIES),
+            transfers: Locks::new(),
+            placements: Locks::new(),
+            survey_needed: Arc::default(),
+        }
+    }
+}
+
+/// Returns a capture time in the form that replicas record.
+fn nanoseconds(time: Timestamp) -> i64 {
+    i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX)
+}
+
+fn milliseconds(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,144 @@
+//! Reads the copies of one volume from the nodes, and executes [`next_repair`] on them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use futures::future::join_all;
+use jiff::Timestamp;
+use planner::placement::protocol::{Command, Request, SERVICE};
+use planner::placement::{
+    Copies, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted, home, next_repair, point_at,
+};
+use serde::de::DeserializeOwned;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::timeout;
+use tunnel::service::{ServiceStream, receive, send};
+use volumes::VolumeSpec;
+
+use crate::Context;
+
+/// The time for a node to report its copies.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time for a command, which may apply a journal or remove a large replica.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The number of repairs per node after which the nodes' responses are taken to be false.
+const MAX_REPAIRS_PER_NODE: usize = 8;
+
+/// Exclusive access to the copies of one volume on some nodes.
+pub(super) struct Session<'a> {
+    cx: &'a Context,
+    pub(super) volume: String,
+    /// The copies on the nodes that responded.
+    pub(super) copies: Copies,
+    /// The stream to each node, or the reason why there is none.
+    streams: BTreeMap<String, Result<ServiceStream>>,
+    _exclusive: OwnedMutexGuard<()>,
+}
+
+impl<'a> Session<'a> {
+    pub(super) async fn open(cx: &'a Context, volume: &str, nodes: &BTreeSet<String>) -> Self {
+        let _exclusive = cx.moves.placements.get(volume.to_owned()).lock_owned().await;
+        let opened =
+            join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, open_node(cx, volume, node)))).await;
+        let (mut copies, mut streams) = (Copies::new(), BTreeMap::new());
+        for (node, opened) in nodes.iter().zip(opened) {
+            let stream = opened.unwrap_or_else(|_| Err(anyhow!("the request timed out"))).and_then(
+                |(copy, stream)| {
+                    copies.insert(node.clone(), copy);
+                    stream.context("its release cannot move volumes: upgrade it")
+                },
+            );
+            streams.insert(node.clone(), stream);
+        }
+        Self { cx, volume: volume.to_owned(), copies, streams, _exclusive }
+    }
+
+    /// Fails unless the node has responded.
+    pub(super) fn require(&mut self, node: &str) -> Result<&mut ServiceStream> {
+        let stream = self.streams.get_mut(node).with_context(|| format!("node {node} is not connected"))?;
+        stream.as_mut().map_err(|error| anyhow!("node {node}: {error:#}"))
+    }
+
+    async fn call<T: DeserializeOwned>(&mut self, node: &str, command: Command) -> Result<T> {
+        let stream = self.require(node)?;
+        let exchange = async {
+            send(stream, &command).await?;
+            timeout(COMMAND_TIMEOUT, response(stream)).await?
+        };
+        exchange.await.with_context(|| format!("node {node}"))
+    }
+
+    /// Sends a command whose response is the node's copy. After an error, the session must not be used again.
+    pub(super) async fn run(&mut self, node: &str, command: Command) -> Result<()> {
+        let copy = self.call(node, command).await?;
+        self.copies.insert(node.to_owned(), copy);
+        Ok(())
+    }
+
+    /// Executes repairs until none is left or possible. Returns the reason why the volume has no writable copy.
+    pub(super) async fn repair(&mut self) -> Result<Option<Obstacle>> {
+        for _ in 0..MAX_REPAIRS_PER_NODE * (self.copies.len() + 1) {
+            let repair = next_repair(&self.cx.informers.world(), &self.volume, &self.copies);
+            match repair {
+                None => return Ok(None),
+                Some(Repair::Wait(obstacle)) => return Ok(Some(obstacle)),
+                Some(Repair::Disk(node, steps)) => self.run(&node, Command::Execute(steps)).await?,
+                Some(Repair::Write(action)) => self.cx.moves.executor.execute_action(&action).await?,
+                Some(Repair::PointAt(owner)) => self.point_at(&owner).await?,
+            }
+        }
+        bail!("the nodes' records of volume {} do not converge", self.volume)
+    }
+
+    async fn point_at(&mut self, owner: &Placement) -> Result<()> {
+        let (volume, node) = {
+            let world = self.cx.informers.world();
+            let found =
+                world.volumes.get("", &self.volume).cloned().zip(world.nodes.get("", &owner.node).cloned());
+            found.context("the PV or its new node was deleted")?
+        };
+        let capacity_bytes = VolumeSpec::from_volume(&volume).capacity_bytes;
+        let copy = self.call(&owner.node, Command::Describe { capacity_bytes }).await?;
+        let action = point_at(&volume, (&node, &copy), owner.generation, Timestamp::now());
+        Ok(self.cx.moves.executor.execute_action(&action).await?)
+    }
+}
+
+/// Brings the replicas of a pod's volumes on `node` to one instant, if their last sync was interrupted between commits.
+pub(super) async fn complete_commits(sessions: &mut [Session<'_>], node: &str) -> Result<()> {
+    sessions.iter_mut().try_for_each(|session| session.require(node).map(drop))?;
+    let replicas: Vec<_> = sessions.iter().map(|session| (&*session.volume, &session.copies[node])).collect();
+    let behind: Vec<String> = commit_interrupted(&replicas).into_iter().map(str::to_owned).collect();
+    for session in sessions {
+        if behind.contains(&session.volume) {
+            session.run(node, Command::Execute(vec![DiskStep::CommitReplica])).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns no stream for a node of an older release. Such a node has just the volumes that were created on it.
+async fn open_node(cx: &Context, volume: &str, node: &str) -> Result<(LocalCopy, Option<ServiceStream>)> {
+    let Some(mut stream) = request(cx, node, &Request::Open(volume.to_owned())).await? else {
+        let world = cx.informers.world();
+        let has_volume = world.volumes.get("", volume).is_some_and(|volume| home(&world, volume) == node);
+        return Ok((LocalCopy { has_volume, ..LocalCopy::default() }, None));
+    };
+    Ok((response(&mut stream).await?, Some(stream)))
+}
+
+/// Sends a request. Returns `None` if the node's release lacks the service.
+pub(super) async fn request(cx: &Context, node: &str, request: &Request) -> Result<Option<ServiceStream>> {
+    let mut stream = match cx.nodes.open(node, SERVICE).await {
+        Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
+        opened => opened?,
+    };
+    send(&mut stream, request).await?;
+    Ok(Some(stream))
+}
+
+pub(super) async fn response<T: DeserializeOwned>(stream: &mut ServiceStream) -> Result<T> {
+    receive::<Result<T, String>>(stream).await.context("the connection was lost")?.map_err(anyhow::Error::msg)
+}

@@ -1,0 +1,154 @@
+//! Finds the volumes that need a repair: after a restart or a restore, when a node returns, and when a move or a standby
+//! copy ends. It does nothing in between.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use backoff::Backoff;
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use planner::nodes::{is_out_of_service, is_ready};
+use planner::objects::{annotation, name};
+use planner::placement::protocol::{Listed, Request};
+use planner::placement::{LOCATION_UNKNOWN, is_unsettled, next_repair};
+use planner::state_restore::UNCONFIRMED;
+use planner::volume_binder::inventory::bound_claim;
+use planner::world::object_ref;
+use planner::{Change, EventType, Object, World, standby, volume_move};
+use tokio::time::timeout;
+
+use super::placement::{READ_TIMEOUT, Session, request, response};
+use crate::Context;
+
+/// The delays between surveys while work is left.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// The number of volumes that a node may report.
+const MAX_VOLUMES: usize = 100_000;
+/// The longest name of a volume or a node.
+const MAX_NAME_LEN: usize = 253;
+
+/// The volumes of each node that responded.
+type Listings = BTreeMap<String, BTreeMap<String, Listed>>;
+
+/// Repairs volumes whenever that may be necessary. Never returns.
+pub(crate) async fn run(cx: &Context) {
+    let has_replicas = Arc::new(AtomicBool::new(false));
+    let (needed, watches_deletions) = (Arc::clone(&cx.moves.survey_needed), Arc::clone(&has_replicas));
+    cx.informers.on_change(move |_, change| {
+        if needs_survey(change, watches_deletions.load(Ordering::Relaxed)) {
+            needed.notify_one();
+        }
+    });
+    cx.informers.synced().await;
+    let mut backoff = BACKOFF;
+    loop {
+        let delay = if survey(cx, &has_replicas).await { Duration::MAX } else { backoff.next_delay() };
+        if timeout(delay, cx.moves.survey_needed.notified()).await.is_ok() {
+            backoff.reset();
+        }
+    }
+}
+
+fn needs_survey(change: &Change, has_replicas: bool) -> bool {
+    let state = |node: &Node| {
+        (is_ready(node), is_out_of_service(node), annotation(&node.metadata, UNCONFIRMED).is_some())
+    };
+    match (&change.old, &change.new) {
+        (Some(Object::Node(old)), Some(Object::Node(new))) => state(old) != state(new),
+        (None, Some(Object::Node(_)))
+        | (Some(Object::Node(_) | Object::StandbyCopy(_) | Object::VolumeMove(_)), None) => true,
+        (Some(Object::VolumeMove(old)), Some(Object::VolumeMove(new))) => {
+            old.is_running() && !new.is_running()
+        }
+        (Some(Object::PersistentVolume(_)), None) => has_replicas,
+        (Some(Object::PersistentVolume(old)), Some(Object::PersistentVolume(new))) => {
+            is_unsettled(old) != is_unsettled(new)
+        }
+        _ => false,
+    }
+}
+
+/// Returns whether no work is left.
+async fn survey(cx: &Context, has_replicas: &AtomicBool) -> bool {
+    let nodes: Vec<Arc<Node>> = cx.informers.world().nodes.iter().cloned().collect();
+    let responses = join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, list(cx, node)))).await;
+    let (mut listings, mut is_done) = (Listings::new(), true);
+    for (node, response) in nodes.iter().zip(responses) {
+        match response {
+            Ok(Ok(listing)) => drop(listings.insert(name(&node.metadata).to_owned(), listing)),
+            _ => is_done &= !is_ready(node),
+        }
+    }
+    let any_replica =
+        listings.values().flat_map(BTreeMap::values).any(|listed| listed.copy.replica.is_some());
+    has_replicas.store(any_replica, Ordering::Relaxed);
+    let volumes = {
+        let world = cx.informers.world();
+        cx.moves.placements.prune(|_| false);
+        cx.moves.transfers.prune(|(volume, node)| {
+            let standby = world.volumes.get("", volume).and_then(|volume| standby::node_of(&world, volume));
+            standby == Some(node.as_str()) || volume_move::is_target(&world, volume, node)
+        });
+        in_need_of_repair(&world, &listings)
+    };
+    let nodes: BTreeSet<String> = listings.into_keys().collect();
+    for volume in volumes {
+        let is_busy = cx.moves.placements.get(volume.clone()).try_lock().is_err();
+        is_done &= !is_busy && repair(cx, &volume, &nodes).await;
+    }
+    is_done
+}
+
+async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
+    // The connection of a lost node may stay open for a while.
+    if planner::fencing::is_lost(&cx.informers.world(), name(&node.metadata)) {
+        bail!("the node is lost");
+    }
+    let mut listing = BTreeMap::new();
+    let Some(mut stream) = request(cx, name(&node.metadata), &Request::List).await? else {
+        return Ok(listing);
+    };
+    while let Some(listed) = response::<Option<Listed>>(&mut stream).await? {
+        let owner = listed.copy.placement.as_ref().map_or("", |placement| &placement.node);
+        if listing.len() == MAX_VOLUMES || listed.volume.len().max(owner.len()) > MAX_NAME_LEN {
+            bail!("the list exceeds its limits");
+        }
+        listing.insert(listed.volume.clone(), listed);
+    }
+    Ok(listing)
+}
+
+/// The listings are not from one instant, so they only select the volumes whose state is then read exclusively.
+fn in_need_of_repair(world: &World, listings: &Listings) -> BTreeSet<String> {
+    let unsettled = world.volumes.iter().filter(|volume| is_unsettled(volume));
+    let mut volumes: BTreeSet<String> = unsettled.map(|volume| name(&volume.metadata).to_owned()).collect();
+    for (volume, listed) in listings.values().flatten() {
+        let copy_in =
+            |listing: &BTreeMap<String, Listed>| listing.get(volume).map(|listed| listed.copy.clone());
+        let copies =
+            listings.iter().map(|(node, listing)| (node.clone(), copy_in(listing).unwrap_or_default()));
+        if listed.has_session || next_repair(world, volume, &copies.collect()).is_some() {
+            volumes.insert(volume.clone());
+        }
+    }
+    volumes
+}
+
+/// Repairs a volume, and reports an obstacle on its PVC. Returns whether no work is left.
+async fn repair(cx: &Context, volume: &str, nodes: &BTreeSet<String>) -> bool {
+    let mut session = Session::open(cx, volume, nodes).await;
+    let message = match session.repair().await {
+        Ok(None) => return session.copies.len() == nodes.len(),
+        Ok(Some(obstacle)) => obstacle.to_string(),
+        Err(error) => format!("{error:#}"),
+    };
+    let world = cx.informers.world();
+    match bound_claim(&world, volume).and_then(|(namespace, claim)| world.claims.get(&namespace, &claim)) {
+        Some(claim) => cx.event(&object_ref(&**claim), EventType::Warning, LOCATION_UNKNOWN, &message),
+        None => tracing::warn!(volume, "cannot repair the placement of a volume yet: {message}"),
+    }
+    false
+}
