@@ -5,6 +5,7 @@
 //! intermediate state shows in `ls`: a restored volume without objects is one to adopt.
 
 mod group;
+mod moves;
 mod objects;
 mod output;
 mod removal;
@@ -20,8 +21,7 @@ use datadir::Instance;
 use group::Target;
 use k8s_openapi::api::core::v1::PersistentVolume;
 pub(crate) use objects::ClusterView;
-use planner::volume_binder::adoption::OrphanedVolume;
-use volumes::{Backing, VolumeSpec, Volumes};
+use volumes::{VolumeSpec, Volumes};
 
 use crate::backup::Cluster;
 
@@ -80,6 +80,10 @@ enum VolumeCommand {
         /// The new size, like 20Gi
         size: String,
     },
+    /// Move a PVC's data to another node or StorageClass, with one restart of its pods
+    Move(moves::MoveArgs),
+    /// Continue with a PVC's standby copy after its node or disk is lost
+    Promote(moves::PromoteArgs),
     /// Delete volumes that no PVC uses, with their data
     Rm {
         /// The volumes
@@ -122,6 +126,12 @@ pub fn run_with_api(volume: &Volume, connection: &cli::Connection) -> Option<Res
         VolumeCommand::Rollback(args) => {
             with_cluster(connection, async |cluster| rollback::run(cluster, args).await)
         }
+        VolumeCommand::Move(args) => {
+            with_cluster(connection, async |cluster| moves::run_move(cluster, args).await)
+        }
+        VolumeCommand::Promote(args) => {
+            with_cluster(connection, async |cluster| moves::promote(cluster, args).await)
+        }
         _ => return None,
     })
 }
@@ -148,6 +158,8 @@ pub fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
             VolumeCommand::Ls { output } => ls(&instance, &volumes, objects.as_ref(), *output).await,
             VolumeCommand::Snapshot { target: Target::StatefulSet(_), .. }
             | VolumeCommand::Schedule(_)
+            | VolumeCommand::Move(_)
+            | VolumeCommand::Promote(_)
             | VolumeCommand::Rollback(_) => unreachable!("run_with_api handles these commands"),
             VolumeCommand::Snapshot { target: Target::Claim(claim), name } => {
                 snapshots::take(
@@ -317,20 +329,7 @@ async fn adopt(
         format!("there is no node {node:?}: volumes belong to the node that runs in this data directory")
     })?;
     volumes.reassign(spec)?;
-    let orphan = OrphanedVolume {
-        name: name.clone(),
-        path: volumes.data_path(name)?.display().to_string(),
-        capacity_bytes: spec.capacity_bytes,
-        namespace: spec.namespace.clone(),
-        claim: spec.claim.clone(),
-        storage_class: spec.storage_class.clone(),
-        access_modes: spec.access_modes.clone(),
-        is_image: spec.backing == Backing::Image,
-        fs_type: spec.fs_type.map(|fs_type| fs_type.name().to_owned()),
-        mount_options: spec.mount_options.clone(),
-        disk: spec.disk.as_ref().map(|disk| disk.display().to_string()),
-        enforce_size: spec.enforce_size,
-    };
+    let orphan = spec.to_orphan(&volumes.data_path(name)?);
     match existing {
         None => {
             objects.create_volume(&orphan, node).await?;

@@ -153,7 +153,7 @@ fn print_warnings(restore: &Restore) {
     restore.status.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
 }
 
-pub(super) fn confirm() -> Result<()> {
+pub(crate) fn confirm() -> Result<()> {
     if !std::io::stdin().is_terminal() {
         bail!("nothing was changed: confirm with --yes");
     }

@@ -15,12 +15,13 @@ use planner::volume_binder::adoption::{ADOPTED, OrphanedVolume};
 use serde_json::{Value, json};
 
 /// The kinds that own or use volumes.
-const KINDS: [&str; 9] = [
+const KINDS: [&str; 10] = [
     "Namespace",
     "Node",
     "PersistentVolume",
     "PersistentVolumeClaim",
     "Pod",
+    "StandbyCopy",
     "StatefulSet",
     "StorageClass",
     "VolumeSnapshot",
@@ -55,8 +56,9 @@ impl ClusterView {
             );
             let api: Api<DynamicObject> = Api::all_with(client.clone(), &resource);
             let list = match api.list(&ListParams::default()).await {
-                // A worker node may list its volumes' objects, but not the owners of the pods that use them.
-                Err(kube::Error::Api(status)) if status.code == 403 => {
+                // A worker node may list its volumes' objects, but not the owners of the pods that use them. An older
+                // server lacks some kinds.
+                Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => {
                     world.hide(*kind);
                     continue;
                 }

@@ -8,6 +8,7 @@ use anyhow::Result;
 use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use planner::World;
+use planner::standby::{self, StandbyCopy};
 use planner::volume_binder::inventory::{self, VolumeUse};
 use serde_json::{Value, json};
 use volumes::{Backing, VolumeSpec, Volumes};
@@ -55,6 +56,7 @@ pub(super) struct Row {
     backing: &'static str,
     /// The `--volume-path` of its disk.
     disk: Option<PathBuf>,
+    standby: Option<StandbyCopy>,
     state: State,
 }
 
@@ -74,6 +76,7 @@ impl Row {
             used,
             backing: spec.map_or("-", backing),
             disk: spec.and_then(|spec| spec.disk.clone()),
+            standby: None,
             state,
         }
     }
@@ -139,6 +142,13 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -
             }
             rows.push(row);
         }
+        for row in &mut rows {
+            row.standby = world
+                .volumes
+                .get("", &row.name)
+                .and_then(|volume| standby::of_volume(world, volume))
+                .cloned();
+        }
     }
     Ok(rows)
 }
@@ -172,6 +182,7 @@ fn to_json(row: &Row) -> Value {
         "name": row.name, "claim": row.claim, "set": row.stateful_set, "pods": row.pods, "size": row.size,
         "used": row.used, "backing": row.backing, "state": state_name(&row.state), "deleted": deleted,
         "disk": row.disk,
+        "standby": row.standby.as_ref().map(|copy| json!({"node": copy.spec.node_name, "syncTime": copy.status.sync_time})),
     })
 }
 
@@ -209,12 +220,15 @@ fn table(rows: &[Row], now: SystemTime) -> String {
                 None => row.backing.to_owned(),
             },
             state,
+            row.standby.as_ref().map_or_else(|| "-".to_owned(), |copy| standby_age(copy, now)),
         ]
     });
-    let header = ["NAME", "CLAIM", "SET", "POD", "SIZE", "USED", "BACKING", "STATE"].map(str::to_owned);
+    let header =
+        ["NAME", "CLAIM", "SET", "POD", "SIZE", "USED", "BACKING", "STATE", "STANDBY"].map(str::to_owned);
     let lines: Vec<_> = std::iter::once(header).chain(lines).collect();
     let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
+    let columns = lines[0].len() - usize::from(rows.iter().all(|row| row.standby.is_none()));
+    let widths: Vec<usize> = (0..columns).map(width).collect();
     let mut out = String::new();
     for line in &lines {
         let padded = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
@@ -223,6 +237,15 @@ fn table(rows: &[Row], now: SystemTime) -> String {
         let _ = writeln!(out, "{}", padded.trim_end());
     }
     out
+}
+
+fn standby_age(copy: &StandbyCopy, now: SystemTime) -> String {
+    let age = copy.sync_time().map(|time| now.duration_since(time.into()).unwrap_or_default());
+    match (&*copy.spec.node_name, age) {
+        ("", _) => "no node".to_owned(),
+        (node, None) => format!("copying to {node}"),
+        (node, Some(age)) => format!("{} old on {node}", apimachinery::time::human_duration(age)),
+    }
 }
 
 /// Returns one line of advice for each volume that needs attention.
@@ -278,6 +301,7 @@ mod tests {
             stateful_set: Some("db".to_owned()),
             pods: vec!["db-0".to_owned()],
             disk: None,
+            standby: None,
             size: Some(10 << 30),
             used: Some(1_500_000),
             backing: "ext4",

@@ -1,8 +1,10 @@
-//! `node`: creates join tokens, removes nodes, and marks nodes as powered off.
+//! `node`: creates join tokens, drains and removes nodes, and marks nodes as powered off.
 
+mod drain;
 mod off;
 mod remove;
 mod token;
+mod volumes;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -12,6 +14,10 @@ use crate::session::Session;
 pub enum Node {
     /// Print the command that lets another machine join
     Token(token::Token),
+    /// Move the pods of a node to other nodes, together with their volumes
+    Drain(drain::Drain),
+    /// Let a drained node take pods again
+    Uncordon(drain::Uncordon),
     /// Drain a node and remove it from the cluster
     Remove(remove::Remove),
     /// Declare that a node is powered off, so that its pods can be replaced
@@ -22,6 +28,8 @@ impl Node {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         match self {
             Self::Token(verb) => verb.run(session).await,
+            Self::Drain(verb) => verb.run(session).await,
+            Self::Uncordon(verb) => verb.run(session).await,
             Self::Remove(verb) => verb.run(session).await,
             Self::Off(verb) => verb.run(session).await,
         }

@@ -92,7 +92,7 @@ impl Off {
     }
 }
 
-fn is_ready(node: &Value) -> bool {
+pub(super) fn is_ready(node: &Value) -> bool {
     let conditions = node["status"]["conditions"].as_array().into_iter().flatten();
     conditions.into_iter().any(|current| current["type"] == "Ready" && current["status"] == "True")
 }

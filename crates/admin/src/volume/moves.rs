@@ -1,0 +1,163 @@
+//! `stead volume move` and `promote`: create a VolumeMove and follow it. They need only a namespace's permissions.
+
+use std::ops::ControlFlow;
+
+use anyhow::{Context, Result, bail};
+use apimachinery::meta::ObjectExt;
+use apimachinery::time::human_age;
+use cli::outln;
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use planner::backup::API_VERSION;
+use planner::standby::{StandbyCopy, replication_warning};
+use planner::stateful_set::ordinal_of_claim;
+use planner::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
+use serde::Deserialize;
+
+use super::group::{Target, get};
+use crate::backup::{Cluster, selective};
+
+/// Flags of `stead volume move`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("action").args(["to", "class", "cancel"]).required(true).multiple(true)))]
+pub(super) struct MoveArgs {
+    /// The PVC
+    #[arg(value_parser = parse_claim)]
+    claim: String,
+    /// Node to move to, together with the other volumes of the PVC's pods
+    #[arg(long, value_name = "NODE", value_parser = parse_name)]
+    to: Option<String>,
+    /// StorageClass to move to, for another disk or backing
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    class: Option<String>,
+    /// Cancel the PVC's running move
+    #[arg(long, conflicts_with_all = ["to", "class"])]
+    cancel: bool,
+}
+
+/// Flags of `stead volume promote`.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct PromoteArgs {
+    /// The PVC
+    #[arg(value_parser = parse_claim)]
+    claim: String,
+    /// Do not ask for confirmation
+    #[arg(long, short = 'y')]
+    yes: bool,
+}
+
+fn parse_claim(text: &str) -> Result<String, String> {
+    match Target::parse(text) {
+        Ok(Target::Claim(claim)) => Ok(claim),
+        _ => Err("write the name of a PVC, like data-db-0".to_owned()),
+    }
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    apimachinery::names::dns1123_subdomain(text).map(|()| text.to_owned())
+}
+
+pub(super) async fn run_move(cluster: &Cluster, args: &MoveArgs) -> Result<()> {
+    if args.cancel {
+        return cancel(cluster, &args.claim).await;
+    }
+    let MoveArgs { claim: claim_name, to: to_node, class: storage_class_name, .. } = args.clone();
+    let spec = VolumeMoveSpec { claim_name, to_node, storage_class_name, ..VolumeMoveSpec::default() };
+    let status = submit(cluster, &spec).await?.status;
+    let node = &status.target_node;
+    for moved in &status.volumes {
+        let class = moved.storage_class_name.as_ref().map(|class| format!("StorageClass {class} on "));
+        let (claim, class, source) = (&moved.claim, class.unwrap_or_default(), &moved.source_node);
+        outln!(
+            "pvc/{claim} moved to {class}node {node}; node {source} keeps the old copy in its trash for a day"
+        );
+    }
+    if status.volumes.is_empty() {
+        outln!("pvc/{} is already there: nothing was moved", args.claim);
+    } else if let Some(downtime) = status.downtime_milliseconds.filter(|_| status.awaits_pods) {
+        outln!("the pods were down for {downtime} ms plus their own restart");
+    }
+    Ok(())
+}
+
+async fn cancel(cluster: &Cluster, claim: &str) -> Result<()> {
+    let moves =
+        cluster.list("VolumeMove", &cluster.namespace).await?.context("listing volumemoves is forbidden")?;
+    let mut is_found = false;
+    for mut object in moves {
+        let found = VolumeMove::deserialize(&object)?;
+        if found.is_running() && found.includes(claim) {
+            (object["apiVersion"], object["kind"]) = (API_VERSION.into(), "VolumeMove".into());
+            cluster.delete(&object).await?;
+            let effect = match found.status.phase {
+                MovePhase::Switching => "the switch had begun, and may still complete",
+                MovePhase::Starting => "the data had already moved",
+                _ => "the data stays where it is",
+            };
+            outln!("volumemove/{} cancelled: {effect}", object.name());
+            is_found = true;
+        }
+    }
+    if !is_found {
+        bail!(
+            "pvc/{claim} is not being moved: `stead get volumemoves -n {}` lists the moves",
+            cluster.namespace
+        );
+    }
+    Ok(())
+}
+
+pub(super) async fn promote(cluster: &Cluster, args: &PromoteArgs) -> Result<()> {
+    let (claim, namespace) = (&args.claim, &cluster.namespace);
+    let copy = get(cluster, &format!("apis/{API_VERSION}"), &format!("standbycopies/{claim}")).await?;
+    let copy = copy.map(StandbyCopy::deserialize).transpose()?.unwrap_or_default();
+    let synced = copy.sync_time().with_context(|| {
+        format!("pvc/{claim} has no complete standby copy: `stead get standbycopies -n {namespace}` lists the copies")
+    })?;
+    outln!(
+        "the standby copy of pvc/{claim} on node {} is {} old: writes after {} may be lost",
+        copy.spec.node_name,
+        human_age(synced.min(Timestamp::now()), Timestamp::now()),
+        synced.strftime("%Y-%m-%d %H:%M:%S UTC")
+    );
+    let sets = get(cluster, "apis/apps/v1", "statefulsets").await?.unwrap_or_default();
+    for set in sets["items"].as_array().into_iter().flatten() {
+        let set = StatefulSet::deserialize(set)?;
+        if let Some(warning) = ordinal_of_claim(&set, claim).and(replication_warning(&set)) {
+            eprintln!("Warning: {warning}");
+        }
+    }
+    if !args.yes {
+        selective::confirm()?;
+    }
+    let spec = VolumeMoveSpec { claim_name: claim.clone(), promote: true, ..VolumeMoveSpec::default() };
+    let status = submit(cluster, &spec).await?.status;
+    for moved in status.volumes {
+        let (claim, source, old) = (moved.claim, moved.source_node, moved.kept_as.unwrap_or_default());
+        outln!(
+            "pvc/{claim} now uses the copy on node {}; node {source} keeps the old data as volume {old}",
+            status.target_node
+        );
+    }
+    Ok(())
+}
+
+/// Creates a move, and returns it once it has succeeded.
+async fn submit(cluster: &Cluster, spec: &VolumeMoveSpec) -> Result<VolumeMove> {
+    let created = cluster.create(spec.manifest(&cluster.namespace)).await?;
+    let finished = cluster.follow(&created, |object| match VolumeMove::deserialize(object) {
+        Ok(current) if current.status.phase < MovePhase::Completed => {
+            ControlFlow::Continue(format!("volumemove/{} {}", object.name(), current.summary()))
+        }
+        finished => ControlFlow::Break(finished),
+    });
+    let finished = finished.await??;
+    if finished.status.volumes.is_empty() {
+        // A move that did not start has nothing to show later.
+        cluster.delete(&created).await.ok();
+    }
+    if finished.status.phase == MovePhase::Failed {
+        bail!("{}", finished.status.message);
+    }
+    Ok(finished)
+}

@@ -1,0 +1,243 @@
+//! `node drain`: cordons a node, moves its volumes with their pods, and evicts the other pods like `kubectl drain`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use apimachinery::meta::ObjectExt;
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+
+use super::off::is_ready;
+use super::volumes::{NodeVolumes, move_away};
+use crate::api::{PatchType, Url};
+use crate::error::Error;
+use crate::resource::Resource;
+use crate::selection::FetchedObject;
+use crate::session::Session;
+use crate::verbs::delete::wait_until_deleted;
+
+/// The retry interval for an eviction that a PodDisruptionBudget blocks (`kubectl drain`: 5 s).
+const EVICTION_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Flags of `node drain`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Drain {
+    /// The node's name
+    pub(super) name: String,
+    /// Do not move the node's volumes; their data stays on that machine
+    #[arg(long)]
+    leave_volumes: bool,
+    /// Also delete pods that have no controller
+    #[arg(long)]
+    force: bool,
+}
+
+impl Drain {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
+        let (url, node) = self.find_node(session).await?;
+        self.drain(session, &url, &node).await?;
+        session.println(format!(
+            "node/{0} drained: `stead node uncordon {0}` lets it take pods again",
+            self.name
+        ))
+    }
+
+    pub(super) async fn find_node(&self, session: &Session) -> Result<(Url, Value), Error> {
+        let url = session.resource("nodes").await?.url("", &self.name);
+        let node = session.api.find(&url).await?;
+        Ok((url, node.ok_or_else(|| Error::plain(format!("there is no node {}", self.name)))?))
+    }
+
+    /// Leaves only the pods of DaemonSets on the node.
+    pub(super) async fn drain(&self, session: &Session, url: &Url, node: &Value) -> Result<(), Error> {
+        if !self.leave_volumes {
+            NodeVolumes::fetch(session, &self.name).await?.check(&self.name, is_ready(node))?;
+        }
+        let pods = self.pods(session).await?;
+        reject_unready_node(node, &pods)?;
+        self.reject_unmanaged_pods(&pods)?;
+        set_cordon(session, url, &self.name, true).await?;
+        if !self.leave_volumes {
+            // A volume does not move while a pod without a controller uses it.
+            evict(session, pods.into_iter().filter(|pod| controller(pod).is_none()).collect()).await?;
+            self.move_volumes(session, url, node).await?;
+        }
+        let owners = by_owner(self.pods(session).await?.into_iter().filter(|pod| !is_daemon(pod)).collect());
+        try_join_all(owners.into_values().map(|pods| evict(session, pods))).await.map(drop)
+    }
+
+    /// Moves volumes until none is left, because one may have been provisioned just before the cordon.
+    async fn move_volumes(&self, session: &Session, url: &Url, node: &Value) -> Result<(), Error> {
+        let name = &self.name;
+        loop {
+            let volumes = NodeVolumes::fetch(session, name).await?;
+            volumes.check(name, is_ready(node))?;
+            match (volumes.movable.len(), volumes.unclaimed) {
+                (0, 0) => return Ok(()),
+                (0, count) => {
+                    return session.eprintln(format!(
+                        "Warning: snapshots and volumes without a PVC stay on node {name}: {count}"
+                    ));
+                }
+                _ => {}
+            }
+            let failures = move_away(session, name, &volumes.movable).await?;
+            if failures.is_empty() {
+                continue;
+            }
+            // The pods of the remaining volumes could not be replaced on a cordoned node.
+            if node["spec"]["unschedulable"] != true {
+                set_cordon(session, url, name, false).await?;
+            }
+            return Err(Error::plain(format!(
+                "node {name} has the data of {}; or use --leave-volumes to leave it on that machine",
+                failures.join("; ")
+            )));
+        }
+    }
+
+    pub(super) async fn pods(&self, session: &Session) -> Result<Vec<Value>, Error> {
+        let url = Url::new("/api/v1/pods").with("fieldSelector", format!("spec.nodeName={}", self.name));
+        let mut list = session.api.get(&url).await?;
+        Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+    }
+
+    fn reject_unmanaged_pods(&self, pods: &[Value]) -> Result<(), Error> {
+        let is_orphan = |pod: &&Value| controller(pod).is_none() && !is_finished(pod);
+        let orphans: Vec<String> = pods.iter().filter(is_orphan).map(namespaced_name).collect();
+        if self.force || orphans.is_empty() {
+            return Ok(());
+        }
+        let orphans = orphans.join(", ");
+        Err(Error::plain(format!(
+            "these pods have no controller and will not be recreated: {orphans}; delete them, or add --force"
+        )))
+    }
+}
+
+/// Flags of `node uncordon`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Uncordon {
+    /// The node's name
+    name: String,
+}
+
+impl Uncordon {
+    pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
+        set_cordon(session, &session.resource("nodes").await?.url("", &self.name), &self.name, false).await
+    }
+}
+
+async fn set_cordon(session: &Session, url: &Url, node: &str, is_cordoned: bool) -> Result<(), Error> {
+    session
+        .api
+        .patch(url, PatchType::Merge, &json!({"spec": {"unschedulable": is_cordoned.then_some(true)}}))
+        .await?;
+    session.println(format!("node/{node} {}", if is_cordoned { "cordoned" } else { "uncordoned" }))
+}
+
+/// Rejects an unready node that has pods, because only the node can confirm their termination.
+fn reject_unready_node(node: &Value, pods: &[Value]) -> Result<(), Error> {
+    if is_ready(node) || pods.is_empty() {
+        return Ok(());
+    }
+    let (name, pods) = (node.name(), pods.iter().map(namespaced_name).collect::<Vec<_>>().join(", "));
+    Err(Error::plain(format!(
+        "node {name} is not Ready, so it cannot confirm the termination of these pods: {pods}; start stead \
+         on it, or see `stead why node/{name}` if it is permanently lost"
+    )))
+}
+
+/// Groups pods by controller, highest ordinal first, as in a scale-down.
+fn by_owner(mut pods: Vec<Value>) -> BTreeMap<String, Vec<Value>> {
+    pods.sort_by(|a, b| (b.name().len(), b.name()).cmp(&(a.name().len(), a.name())));
+    let mut owners = BTreeMap::<String, Vec<Value>>::new();
+    for pod in pods {
+        let owner = controller(&pod).map_or_else(|| pod.uid().to_owned(), |owner| owner["uid"].to_string());
+        owners.entry(owner).or_default().push(pod);
+    }
+    owners
+}
+
+/// Evicts the pods one at a time, honouring PodDisruptionBudgets.
+async fn evict(session: &Session, pods: Vec<Value>) -> Result<(), Error> {
+    for pod in pods {
+        let pod_name = namespaced_name(&pod);
+        session.println(format!("evicting pod {pod_name}"))?;
+        let url = Url::new(format!("/api/v1/namespaces/{}/pods/{}/eviction", pod.namespace(), pod.name()));
+        let eviction = json!({"apiVersion": "policy/v1", "kind": "Eviction",
+            "metadata": {"name": pod.name(), "namespace": pod.namespace()},
+            "deleteOptions": {"preconditions": {"uid": pod.uid()}}});
+        let mut is_reported = false;
+        loop {
+            match session.api.create(&url, &eviction).await {
+                Err(Error::Server(refusal)) if refusal.code == 429 => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        session.eprintln(format!("pod {pod_name} waits: {}", refusal.message))?;
+                    }
+                    tokio::time::sleep(EVICTION_RETRY_INTERVAL).await;
+                }
+                Err(error) if !error.is_not_found() && !error.is_conflict() => return Err(error),
+                _ => break,
+            }
+        }
+        wait_for_deletion(session, pod).await?;
+        session.println(format!("pod/{pod_name} evicted"))?;
+    }
+    Ok(())
+}
+
+pub(super) async fn wait_for_deletion(session: &Session, object: Value) -> Result<(), Error> {
+    let resource: Resource = session.resource("pods").await?;
+    wait_until_deleted(session, &FetchedObject { resource, object }).await
+}
+
+fn controller(pod: &Value) -> Option<&Value> {
+    let mut owners = pod["metadata"]["ownerReferences"].as_array()?.iter();
+    owners.find(|owner| owner["controller"] == true)
+}
+
+pub(super) fn is_daemon(pod: &Value) -> bool {
+    controller(pod).is_some_and(|owner| owner["kind"] == "DaemonSet")
+}
+
+fn is_finished(pod: &Value) -> bool {
+    matches!(pod["status"]["phase"].as_str(), Some("Succeeded" | "Failed"))
+}
+
+fn namespaced_name(pod: &Value) -> String {
+    format!("{}/{}", pod.namespace(), pod.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(name: &str, owner: &str) -> Value {
+        json!({"metadata": {"name": name, "namespace": "shop", "uid": name,
+            "ownerReferences": [{"kind": "StatefulSet", "uid": owner, "controller": true}]}})
+    }
+
+    #[test]
+    fn evicts_highest_ordinal_first() {
+        let pods =
+            ["db-2", "db-10", "db-9"].map(|name| pod(name, "1")).into_iter().chain([pod("web-0", "2")]);
+        let order: Vec<Vec<String>> = by_owner(pods.collect())
+            .into_values()
+            .map(|pods| pods.iter().map(|pod| pod.name().to_owned()).collect())
+            .collect();
+        assert_eq!(order, [vec!["db-10", "db-9", "db-2"], vec!["web-0"]]);
+    }
+
+    #[test]
+    fn unready_node_with_pods_is_rejected() {
+        let node = |ready| json!({"metadata": {"name": "b"}, "status": {"conditions": [{"type": "Ready", "status": ready}]}});
+        let pods = [pod("db-0", "1")];
+        assert!(
+            reject_unready_node(&node("True"), &pods).is_ok()
+                && reject_unready_node(&node("Unknown"), &[]).is_ok()
+        );
+        let error = reject_unready_node(&node("Unknown"), &pods).unwrap_err().to_string();
+        assert!(error.contains("the termination of these pods: shop/db-0"), "{error}");
+    }
+}

@@ -1,0 +1,225 @@
+//! Moves the volumes of a node that is being drained.
+
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use apimachinery::meta::ObjectExt;
+use planner::World;
+use planner::backup::API_VERSION;
+use planner::objects::{label, name, namespace};
+use planner::placement::home;
+use planner::restore::is_ephemeral_claim;
+use planner::volume_binder::provisioner::is_provisioned_by_stead;
+use planner::volume_binder::volume_of;
+use planner::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::api::Url;
+use crate::error::Error;
+use crate::follow::{WatchUpdate, follow_with_retry};
+use crate::resource::Resource;
+use crate::session::Session;
+
+/// The interval between progress lines of one move.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+const KINDS: [&str; 4] = ["Node", "PersistentVolume", "PersistentVolumeClaim", "VolumeSnapshotContent"];
+
+/// The data that is tied to a node.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct NodeVolumes {
+    /// The namespaces and names of the PVCs that can move, highest ordinal first.
+    pub(super) movable: Vec<(String, String)>,
+    /// The PVCs whose volumes stead did not provision.
+    pub(super) pinned: Vec<(String, String)>,
+    /// The number of snapshots and of volumes without a PVC.
+    pub(super) unclaimed: usize,
+}
+
+impl NodeVolumes {
+    pub(super) async fn fetch(session: &Session, node: &str) -> Result<Self, Error> {
+        let mut world = World::default();
+        for kind in World::KINDS.iter().filter(|(_, kind)| KINDS.contains(kind)) {
+            let Some(known) = registry::by_gvk(kind.0, kind.1) else { continue };
+            let list = session.api.find(&Resource::from(known).collection(None)).await?.unwrap_or_default();
+            for object in list["items"].as_array().into_iter().flatten() {
+                world.apply(*kind, object.clone()).map_err(|error| Error::plain(error.to_string()))?;
+            }
+        }
+        Ok(Self::of(&world, node))
+    }
+
+    fn of(world: &World, node: &str) -> Self {
+        let is_here = |volume: &&_| is_only_on(world, volume, node);
+        let snapshots = world.snapshot_contents.iter();
+        let snapshots =
+            snapshots.filter(|content| label(&content.metadata, planner::snapshot::MANAGED_BY) == Some(node));
+        let volumes = world.volumes.iter().map(|volume| &**volume).filter(is_here);
+        let mut found = Self { unclaimed: snapshots.count() + volumes.count(), ..Self::default() };
+        for claim in world.claims.iter() {
+            let Some(volume) = volume_of(world, claim).filter(is_here) else { continue };
+            found.unclaimed -= 1;
+            let list = if is_provisioned_by_stead(volume) { &mut found.movable } else { &mut found.pinned };
+            if !is_ephemeral_claim(claim) {
+                list.push((namespace(&claim.metadata).to_owned(), name(&claim.metadata).to_owned()));
+            }
+        }
+        let ordinal =
+            |claim: &str| planner::stateful_set::parent_and_ordinal(claim).map(|(_, ordinal)| ordinal);
+        found.movable.sort_by_key(|(_, claim)| std::cmp::Reverse(ordinal(claim)));
+        found
+    }
+
+    /// Rejects a node whose data would be left behind.
+    pub(super) fn check(&self, node: &str, is_ready: bool) -> Result<(), Error> {
+        let (claims, problem) = match &self.pinned[..] {
+            [] if is_ready || self.movable.is_empty() => return Ok(()),
+            [] => (
+                &self.movable,
+                "cannot move while the node is not Ready: start it, or promote their standby copies",
+            ),
+            _ => (&self.pinned, "cannot move because stead did not provision it: back it up and restore it"),
+        };
+        let claims: Vec<String> =
+            claims.iter().map(|(namespace, claim)| format!("{namespace}/{claim}")).collect();
+        Err(Error::plain(format!(
+            "node {node} has the data of {}, which {problem}, or use --leave-volumes to leave it on that machine",
+            claims.join(", ")
+        )))
+    }
+}
+
+fn is_only_on(world: &World, volume: &k8s_openapi::api::core::v1::PersistentVolume, node: &str) -> bool {
+    let nodes =
+        world.nodes.iter().filter(|node| planner::volume_binder::provisioner::is_on_node(volume, node));
+    home(world, volume) == node && nodes.count() == 1
+}
+
+/// Creates a move for each PVC, and waits for all. Returns the errors of those that failed.
+pub(super) async fn move_away(
+    session: &Session,
+    node: &str,
+    claims: &[(String, String)],
+) -> Result<Vec<String>, Error> {
+    let mut created = Vec::new();
+    for (namespace, claim) in claims {
+        let spec = VolumeMoveSpec {
+            claim_name: claim.clone(),
+            from_node: Some(node.to_owned()),
+            ..VolumeMoveSpec::default()
+        };
+        created.push(session.api.create(&Url::new(collection(namespace)), &spec.manifest(namespace)).await?);
+    }
+    let mut failures = Vec::new();
+    for (object, (namespace, claim)) in created.iter().zip(claims) {
+        session.println(format!("moving pvc {namespace}/{claim}"))?;
+        let status = follow(session, object).await?.status;
+        match status.phase {
+            MovePhase::Completed => {
+                session.println(format!("pvc/{namespace}/{claim} moved to node {}", status.target_node))?
+            }
+            _ => failures.push(format!("{namespace}/{claim}: {}", status.message)),
+        }
+        if status.volumes.is_empty() {
+            // A move that did not start has nothing to show later.
+            let url = Url::new(format!("{}/{}", collection(namespace), object.name()));
+            session.api.delete(&url, &json!({})).await.ok();
+        }
+    }
+    Ok(failures)
+}
+
+fn collection(namespace: &str) -> String {
+    format!("/apis/{API_VERSION}/namespaces/{namespace}/volumemoves")
+}
+
+/// Waits until a move has finished, also across a restart of the server.
+async fn follow(session: &Session, object: &Value) -> Result<VolumeMove, Error> {
+    let url = Url::new(collection(object.namespace()))
+        .with("fieldSelector", format!("metadata.name={}", object.name()));
+    let cancelled = || Err(Error::plain(format!("volumemove/{} was cancelled", object.name())));
+    let (mut result, summary) = (cancelled(), std::sync::Mutex::new(String::new()));
+    let set_summary = |text: String| summary.lock().map(|mut summary| *summary = text).unwrap_or_default();
+    let watch = follow_with_retry(&session.api, &url, async |update| {
+        let current = match update {
+            Ok(WatchUpdate::List(list)) => VolumeMove::deserialize(&list["items"][0]).ok(),
+            Ok(WatchUpdate::Change(change, current)) => {
+                VolumeMove::deserialize(current).ok().filter(|_| change != "DELETED")
+            }
+            Err(error) => {
+                set_summary(format!("cannot be followed: {error}"));
+                result = Err(error);
+                return ControlFlow::Continue(());
+            }
+        };
+        if let Some(current) = current.as_ref().filter(|current| current.status.phase < MovePhase::Completed)
+        {
+            set_summary(current.summary());
+            return ControlFlow::Continue(());
+        }
+        result = current.map_or_else(cancelled, Ok);
+        ControlFlow::Break(())
+    });
+    {
+        let mut ticks =
+            tokio::time::interval_at((Instant::now() + PROGRESS_INTERVAL).into(), PROGRESS_INTERVAL);
+        let mut watch = std::pin::pin!(watch);
+        while tokio::select! { biased; () = &mut watch => false, _ = ticks.tick() => true } {
+            let summary =
+                summary.lock().map(|summary| summary.replace(char::is_control, " ")).unwrap_or_default();
+            session.eprintln(format!("volumemove/{} {summary}", object.name()))?;
+        }
+    }
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the data of node b, given the node, the PVC and the provisioner of each PV.
+    fn volumes(all: &[(&str, &str, &str)]) -> NodeVolumes {
+        let mut world = World::default();
+        for (node, claim, provisioner) in all {
+            let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": [node]});
+            let meta = json!({"namespace": "shop", "name": claim, "uid": claim});
+            let volume = json!({"metadata": {"name": claim, "annotations": {"pv.kubernetes.io/provisioned-by": provisioner}},
+                "spec": {"claimRef": meta, "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}}});
+            world.apply(("v1", "PersistentVolume"), volume).unwrap();
+            world
+                .apply(
+                    ("v1", "Node"),
+                    json!({"metadata": {"name": node, "labels": {"kubernetes.io/hostname": node}}}),
+                )
+                .unwrap();
+            let mut pvc =
+                json!({"metadata": meta, "spec": {"volumeName": claim}, "status": {"phase": "Bound"}});
+            pvc["metadata"]["annotations"][planner::volume_binder::BIND_COMPLETED] = "yes".into();
+            if *claim != "released" {
+                world.apply(("v1", "PersistentVolumeClaim"), pvc).unwrap();
+            }
+        }
+        NodeVolumes::of(&world, "b")
+    }
+
+    #[test]
+    fn highest_ordinal_moves_first() {
+        let found =
+            volumes(&["data-db-2", "data-db-10", "wal-db-9"].map(|claim| ("b", claim, "stead.dev/local")));
+        let order: Vec<&str> = found.movable.iter().map(|(_, claim)| &**claim).collect();
+        assert_eq!(order, ["data-db-10", "wal-db-9", "data-db-2"]);
+        assert!(found.check("b", true).is_ok());
+    }
+
+    #[test]
+    fn node_with_volumes_that_cannot_move_is_rejected() {
+        for (provisioner, is_ready) in [("", true), ("stead.dev/local", false)] {
+            let error =
+                volumes(&[("b", "data-db-0", provisioner)]).check("b", is_ready).unwrap_err().to_string();
+            assert!(error.contains("has the data of shop/data-db-0"), "{error}");
+        }
+        let others = volumes(&[("a", "data-db-0", ""), ("b", "released", "")]);
+        assert_eq!(others, NodeVolumes { unclaimed: 1, ..NodeVolumes::default() });
+        assert!(others.check("b", false).is_ok());
+    }
+}
