@@ -9,7 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use simulator::{Failure, Outcome, RunLength, simulate, simulate_fencing, simulate_verbose};
+use simulator::{
+    Failure, Outcome, RunLength, simulate, simulate_fencing, simulate_placement, simulate_verbose,
+};
 
 /// The interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -74,7 +76,7 @@ fn main() -> ExitCode {
     let args = Args::parse();
     let extent = if args.brief { RunLength::Brief } else { RunLength::Full };
     if let Some(seed) = args.seed {
-        let outcome = with_fencing(simulate_verbose(seed, extent, |line| println!("{line}")));
+        let outcome = with_protocols(simulate_verbose(seed, extent, |line| println!("{line}")));
         println!(
             "trace {:016x}, {} requests, {} writes",
             outcome.trace_hash, outcome.requests, outcome.writes
@@ -102,9 +104,9 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Also runs the fencing simulation with the outcome's seed.
-fn with_fencing(mut outcome: Outcome) -> Outcome {
-    if let Err(message) = simulate_fencing(outcome.seed) {
+/// Also runs the simulations of fencing and volume placement with the outcome's seed.
+fn with_protocols(mut outcome: Outcome) -> Outcome {
+    if let Err(message) = simulate_fencing(outcome.seed).and_then(|()| simulate_placement(outcome.seed)) {
         outcome.failure.get_or_insert(Failure { message, lines: Vec::new() });
     }
     outcome
@@ -124,7 +126,7 @@ fn run_all(seeds: std::ops::Range<u64>, extent: RunLength, started: Instant) -> 
                     if seed >= seeds.end {
                         return;
                     }
-                    let outcome = with_fencing(simulate(seed, extent));
+                    let outcome = with_protocols(simulate(seed, extent));
                     let mut guard = totals.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
                     let (totals, last_report) = &mut *guard;
                     totals.add(outcome);

@@ -1,0 +1,30 @@
+use std::collections::BTreeMap;
+
+use super::{Bug, Simulation};
+
+const SEEDS: u64 = 200;
+
+#[test]
+fn one_copy_is_writable_and_no_write_is_lost() {
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for seed in 0..SEEDS {
+        let mut sim = Simulation::new(seed, None);
+        assert_eq!(sim.run(), Ok(()), "seed {seed}");
+        sim.counts.into_iter().for_each(|(event, count)| *counts.entry(event).or_default() += count);
+    }
+    for event in ["switch", "promotion", "correction after a restore"] {
+        assert!(counts.get(event) > Some(&(SEEDS / 10)), "too few runs had a {event}: {counts:?}");
+    }
+}
+
+#[test]
+fn breaking_a_rule_is_detected() {
+    for bug in [
+        Bug::NodeIgnoresRecord,
+        Bug::SourceIsNotLocked,
+        Bug::RestoreIsNotVerified,
+        Bug::SupersededCopyIsDeleted,
+    ] {
+        assert!((0..SEEDS * 5).any(|seed| Simulation::new(seed, Some(bug)).run().is_err()), "{bug:?}");
+    }
+}
