@@ -3,6 +3,7 @@
 mod backups;
 mod case;
 mod diagnoses;
+mod moves;
 mod nodes;
 mod references;
 mod restores;
@@ -15,6 +16,8 @@ use std::process::Command;
 use explain::Remedy;
 
 use crate::harness::Stead;
+use case::{concurrently, in_order};
+use moves::after_node_loss;
 
 /// Declares tests, the cases that share each test's stead, and the remedies that each case must paste. Fails to compile
 /// unless every remedy has a case.
@@ -22,7 +25,7 @@ macro_rules! cases {
     ($($test:ident: $runner:ident { $($case:path => [$($remedy:ident),*],)* })*) => {
         $(#[test]
         fn $test() {
-            case::$runner(&[$((stringify!($case), $case, &[$(Remedy::$remedy),*])),*]);
+            $runner(&[$((stringify!($case), $case, &[$(Remedy::$remedy),*])),*]);
         })*
         const _: fn(Remedy) = |remedy| match remedy { $($($(Remedy::$remedy => (),)*)*)* };
     };
@@ -51,6 +54,7 @@ cases! {
         storage::full_wal => [AllowExpansion, ExpandClaim],
         storage::terminating_claim => [ReleaseClaim, UndeleteVolume],
         restores::failed_restore => [DeleteRestore, UseUnrestoredClaim],
+        moves::failed_move => [DeleteMove],
         storage::released_volume => [ReuseVolume],
         storage::terminating_snapshot => [CancelRestore],
         storage::unused_clone => [CancelClone],
@@ -65,6 +69,9 @@ cases! {
         diagnoses::webhook_blocks_finalizer => [],
         diagnoses::webhook_blocks_dependent => [],
         diagnoses::postgres_version => [RestoreImage],
+    }
+    advice_about_standby_copies_works: after_node_loss {
+        moves::lost_volume => [PromoteStandby],
     }
     advice_about_nodes_works: in_order {
         nodes::placement => [LabelNode, Uncordon, RemoveTaint],

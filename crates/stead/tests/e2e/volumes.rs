@@ -9,6 +9,7 @@ mod expansion;
 mod full_disk;
 mod groups;
 mod images;
+mod moves;
 mod nfs;
 mod postgres;
 mod snapshots;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::harness::{IDLE_SCRIPT, Stead, TIMEOUT_SECS, poll, root};
 
 /// A case's name, its function, and the remedies that it must paste.
-type CaseSpec<'a> = (&'a str, fn(&Case<'_>), &'a [Remedy]);
+pub(super) type CaseSpec<'a> = (&'a str, fn(&Case<'_>), &'a [Remedy]);
 
 /// The number of cases that run at once. Each polls `stead why`, which takes CPU time from the others.
 const CONCURRENCY: usize = 4;
@@ -39,7 +39,7 @@ fn with_stead(test: impl FnOnce(&Stead)) {
     test(&Stead::start_in(parent.path(), &name, &["busybox"], &[]));
 }
 
-fn run(stead: &Stead, (name, function, remedies): &CaseSpec<'_>) {
+pub(super) fn run(stead: &Stead, (name, function, remedies): &CaseSpec<'_>) {
     let namespace = name.rsplit(':').next().expect("a name").trim().replace('_', "-");
     stead.run(&format!("create namespace {namespace}"));
     let case = Case { stead, namespace, pasted: RefCell::default() };

@@ -1,0 +1,48 @@
+//! Advice about moves and standby copies.
+
+use explain::Remedy;
+use serde_json::json;
+
+use super::case::{Case, CaseSpec, claim, mounts_data, object, run, set};
+use crate::harness::{Hosts, kill_daemon_and_pods};
+
+pub(super) fn failed_move(case: &Case<'_>) {
+    case.apply(&object(
+        "stead.dev/v1",
+        "VolumeMove",
+        "m",
+        json!({"spec": {"claimName": "missing", "toNode": "b"}}),
+    ));
+    case.wait_for_explanation("volumemove/m", "pvc/missing does not exist");
+    case.paste("volumemove/m", Remedy::DeleteMove);
+    case.wait("delete", "volumemove/m");
+}
+
+/// Runs cases on a server whose worker `b` has the set `db` of the default namespace, and is then lost.
+pub(super) fn after_node_loss(cases: &[CaseSpec<'_>]) {
+    let hosts = Hosts::new(2);
+    let server = hosts.up(0, &["busybox"], &["--links=vxlan"]);
+    let mut worker = hosts.join(1, &server.run("node token"), &["busybox"], &[]);
+    server.wait("condition=Ready", "node/b");
+    let class = json!({"provisioner": "stead.dev/local", "volumeBindingMode": "WaitForFirstConsumer",
+        "parameters": {"standbyCopies": "1"}});
+    server.apply(&object("storage.k8s.io/v1", "StorageClass", "protected", class).to_string());
+    server.run("node drain a");
+    let claims = json!({"volumeClaimTemplates": [claim("data", json!({"storageClassName": "protected"}))]});
+    server.apply(&set(claims, json!({}), mounts_data()).to_string());
+    server.wait_for_pod_ready("db-0");
+    server.wait("create", "standbycopy/data-db-0");
+    server.wait("jsonpath={.status.syncTime}", "standbycopy/data-db-0");
+    server.run("node uncordon a");
+    kill_daemon_and_pods(&mut worker);
+    server.run("node off b");
+    // Pasted commands must reach the server's address.
+    hosts[0].enter_network();
+    cases.iter().for_each(|case| run(&server, case));
+}
+
+pub(super) fn lost_volume(case: &Case<'_>) {
+    let output = case.paste("sts/db -n default", Remedy::PromoteStandby);
+    assert!(output.contains("pvc/data-db-0 now uses the copy on node a"), "{output}");
+    case.stead.wait("condition=Ready", "pod/db-0");
+}

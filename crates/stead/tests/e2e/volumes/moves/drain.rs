@@ -1,0 +1,47 @@
+//! Drains and removes nodes that have volumes.
+
+use super::ledger::Ledger;
+use super::{Cluster, assert_contains, create_move, forbid_evictions, wait_for_output};
+use crate::harness::until;
+
+#[test]
+fn drain_moves_one_replica_at_a_time_and_a_move_can_be_cancelled() {
+    let mut cluster = Cluster::start(&["busybox"], &[]);
+    let ledger = cluster.only_on("b", |a| Ledger::files(a, "db", 3, ["standard"; 2]));
+    let Cluster { a, c, .. } = &cluster;
+    let (pod, volume) = (a.field("pod/db-0", ".metadata.uid"), a.field("pvc/data-db-0", ".spec.volumeName"));
+
+    forbid_evictions(a, "db");
+    create_move(a, "blocked", "claimName: data-db-0, toNode: c");
+    wait_for_output(a, "why sts/db", "waiting for poddisruptionbudget/db to allow an eviction");
+    let replica = c.dir().join("volumes/.replicas").join(&volume);
+    assert!(replica.exists());
+    assert_contains(
+        &a.run("volume move wal-db-0 --cancel"),
+        "volumemove/blocked cancelled: the data stays where it is",
+    );
+    until("the partial copy is removed", || !replica.exists());
+    assert_eq!(a.field("pod/db-0", ".metadata.uid"), pod);
+    a.run(r#"patch pdb db -p '{"spec": {"maxUnavailable": 2}}'"#);
+
+    assert_contains(&a.run("node drain b"), "node/b drained");
+    let nodes = [0, 1, 2].map(|ordinal| a.field(&format!("pod/db-{ordinal}"), ".spec.nodeName"));
+    assert!(nodes.contains(&"a".to_owned()) && nodes.contains(&"c".to_owned()), "{nodes:?}");
+    (0..).zip(&nodes).for_each(|(ordinal, node)| ledger.assert_complete(a, ordinal, node));
+    let [first, second, third] = [2, 1, 0].map(|ordinal| ledger.departure(ordinal, "b"));
+    assert!(
+        first.1 < second.0 && second.1 < third.0,
+        "the downtimes overlap: {first:?} {second:?} {third:?}"
+    );
+    assert_contains(
+        &a.expect_failure("volume move data-db-0 --to b"),
+        "the pods cannot run on node b: it is cordoned",
+    );
+
+    assert_contains(&a.run("node remove c"), "node/c removed");
+    cluster.c.wait_for_exit();
+    let a = &cluster.a;
+    (0..3).for_each(|ordinal| ledger.assert_complete(a, ordinal, "a"));
+    assert_contains(&a.expect_failure("node drain a"), "no node can take pvc/data-db-2 (b: it is cordoned)");
+    assert_eq!(a.field("node/a", ".spec.unschedulable"), "");
+}
