@@ -80,9 +80,9 @@ fn host_network_and_writable_host_paths_defeat_isolation() {
 }
 
 #[test]
-fn writable_nfs_volumes_defeat_isolation() {
-    for read_only in [false, true] {
-        let spec = json!({"volumes": [{"name": "v", "nfs": {"readOnly": read_only}}],
+fn writable_network_volumes_defeat_isolation() {
+    for (kind, read_only) in [("nfs", false), ("nfs", true), ("csi", false), ("csi", true)] {
+        let spec = json!({"volumes": [{"name": "v", kind: {"readOnly": read_only}}],
             "containers": [{"volumeMounts": [{"name": "v"}]}]});
         assert_eq!(host_access(&object("Pod", "p", &spec)).is_none(), read_only);
     }
