@@ -15,6 +15,7 @@ use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace,
 use crate::plan::{Action, EventType, Plan};
 use crate::volume_binder::matching::volume_of;
 use crate::volume_binder::provisioner::{self, PROVISIONER};
+use crate::volume_move::{self, MoveWait};
 use crate::world::{World, object_ref};
 
 /// The reason that a snapshot cannot be taken yet.
@@ -45,6 +46,12 @@ pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &
             return report_blocker(snapshot, blocker, plan);
         }
         return sync_from_content(snapshot, content, plan);
+    }
+    // The content would be assigned to the node that the volume is leaving.
+    let source = snapshot.spec.source.persistent_volume_claim_name.as_deref();
+    let source = source.and_then(|claim| world.claims.get(namespace(&snapshot.metadata), claim));
+    if let Some(moving) = source.and_then(|claim| volume_move::holder(world, claim)) {
+        return plan.wait(snapshot, moving, reasons::CLAIM_NOT_READY, WaitCause::Move(MoveWait::VolumeBusy));
     }
     let is_pre_provisioned = snapshot.spec.source.volume_snapshot_content_name.is_some();
     let started = if is_pre_provisioned || is_ready(snapshot) {

@@ -92,7 +92,7 @@ impl Planner for SnapshotController {
                     Key::new(&or_empty(&snapshot.namespace), &or_empty(&snapshot.name)),
                 ]
             }
-            Object::VolumeSnapshotClass(_) | Object::PersistentVolume(_) => {
+            Object::VolumeSnapshotClass(_) | Object::PersistentVolume(_) | Object::VolumeMove(_) => {
                 let unready = world.snapshots.iter().filter(|snapshot| !is_ready(snapshot));
                 unready.map(|snapshot| Key::from_meta(&snapshot.metadata)).collect()
             }
