@@ -22,7 +22,8 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
     if !is_terminating(&claim.metadata) || !has_finalizer(&claim.metadata, CLAIM_FINALIZER) {
         return;
     }
-    match first_consumer(world, namespace(&claim.metadata), name(&claim.metadata)) {
+    let consumer = first_consumer(world, namespace(&claim.metadata), name(&claim.metadata));
+    match consumer.or_else(|| csi_consumer(world, claim)) {
         None => plan.actions.push(remove_finalizer(claim, CLAIM_FINALIZER)),
         Some(pod) => {
             plan.wait(claim, pod, reasons::CLAIM_IN_USE, StorageWait::ClaimInUse);
@@ -35,6 +36,17 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
 /// finalizer are also ignored: they may own the PVC and be waiting for its deletion.
 pub(super) fn first_consumer<'w>(world: &'w World, namespace: &'w str, claim: &str) -> Option<&'w Pod> {
     consumers(world, namespace, claim).next()
+}
+
+/// Returns a pod that may still have the PVC's CSI volume mounted. A node unmounts after the pod has finished, and a
+/// driver cannot unmount a volume that it has deleted.
+fn csi_consumer<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> Option<&'w Pod> {
+    crate::csi::source(super::volume_of(world, claim)?)?;
+    world.pods.in_namespace(namespace(&claim.metadata)).map(|pod| &**pod).find(|pod| {
+        node_name(pod).is_some()
+            && !is_shut_down(pod)
+            && claim_names(pod).any(|used| used == name(&claim.metadata))
+    })
 }
 
 /// Returns all pods that use the PVC, as defined by [`first_consumer`].

@@ -35,6 +35,18 @@ fn provisioner_creates_and_deletes_the_volume() {
 }
 
 #[test]
+fn finished_pod_keeps_its_claim_until_it_is_removed() {
+    let mut sim = with_volume();
+    pod(&mut sim, "job", "data", None);
+    patch(&mut sim, "Pod", "job", json!({"status": {"phase": "Succeeded"}}));
+    remove(&mut sim, CLAIM, "data");
+    assert_why(&sim, "pvc/data", "once pod/job no longer uses it");
+    sim.remove("Pod", "job", &[]);
+    sim.settle();
+    assert_eq!(sim.names(CLAIM), [""; 0]);
+}
+
+#[test]
 fn expansion_waits_for_the_resizer_and_then_the_node() {
     let mut sim = with_volume();
     let report = |sim: &mut Sim, kind: &str, message: &str| {
