@@ -12,19 +12,13 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
     let ObjectRef { kind, namespace, name, .. } = &waiting.waiter;
     let (kind, flag) = (kind.to_lowercase(), namespace_flag(namespace));
     let edit_hpa = |text: &str| edit_fix(text, &format!("hpa {name}"), namespace);
-    let delete_move =
-        |text| Fix::run(Remedy::DeleteMove, text, format!("stead delete volumemove {name}{flag}"));
     let resume = |kind: &str| {
         Fix::run(Remedy::ResumeRollout, "to resume", format!("stead rollout resume {kind}/{name}{flag}"))
     };
     Some(match waiting.fix.as_ref()? {
         SuggestedFix::ResumeStatefulSet => resume("sts"),
         SuggestedFix::ResumeDeployment => resume("deploy"),
-        SuggestedFix::LowerPartition => {
-            let patch = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;
-            let command = format!("stead patch sts {name}{flag} -p '{patch}'");
-            Fix::run(Remedy::LowerPartition, "to update them, too", command)
-        }
+        SuggestedFix::LowerPartition => lower_partition(name, &flag),
         SuggestedFix::ReplacePod(pod) => {
             replace_pod("to update the next one", world.pods.get(namespace, pod)?)
         }
@@ -48,8 +42,10 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             "fix the cause and restore again; to dismiss this failure",
             format!("stead delete restores.stead.dev {name}{flag}"),
         ),
-        SuggestedFix::CancelMove => delete_move("resolve the cause, or cancel the move"),
-        SuggestedFix::RepeatMove => delete_move("fix the cause and try again; to dismiss this failure"),
+        SuggestedFix::CancelMove => delete_move(waiting, "resolve the cause, or cancel the move"),
+        SuggestedFix::RepeatMove => {
+            delete_move(waiting, "fix the cause and try again; to dismiss this failure")
+        }
         SuggestedFix::DeleteConflictingClaim => Fix::run(
             Remedy::DeleteConflictingClaim,
             "rename the pod or its volume, or delete that PVC",
@@ -104,4 +100,15 @@ fn start_empty(pod: &str, volumes: &[String], claims: &[String], flag: &str) -> 
     let commands: Vec<String> = retain.chain([delete]).collect();
     let text = format!("restart that node, or start {pod} with empty volumes and retain the old data");
     Fix::run(Remedy::StartEmpty, text, commands.join(" && "))
+}
+
+fn lower_partition(name: &str, flag: &str) -> Fix {
+    let patch = r#"{"spec":{"updateStrategy":{"rollingUpdate":{"partition":0}}}}"#;
+    let command = format!("stead patch sts {name}{flag} -p '{patch}'");
+    Fix::run(Remedy::LowerPartition, "to update them, too", command)
+}
+
+fn delete_move(waiting: &Waiting, text: &str) -> Fix {
+    let ObjectRef { namespace, name, .. } = &waiting.waiter;
+    Fix::run(Remedy::DeleteMove, text, format!("stead delete volumemove {name}{}", namespace_flag(namespace)))
 }

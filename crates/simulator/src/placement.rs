@@ -1,9 +1,9 @@
 //! Simulates moves, standby syncs and promotions of a pod's two volumes on three nodes. The decisions are those of
 //! [`planner::placement`] and [`planner::volume_move`].
 //!
-//! The leader and the nodes crash between any two durable steps, nodes are declared off and return, moves are cancelled,
-//! and the state is restored from any earlier snapshot. Pods ignore the scheduler: one writes on every node that would
-//! mount the volumes, judging by a cache that may be stale.
+//! The leader and the nodes crash between any two durable steps, nodes are declared off and return, moves are
+//! cancelled, and the state is restored from any earlier snapshot. Pods ignore the scheduler: one writes on every node
+//! that would mount the volumes, judging by a cache that may be stale.
 
 mod api;
 mod disk;

@@ -1,7 +1,7 @@
 //! Runs VolumeMoves and the syncs of StandbyCopies, and keeps each PV pointed at its volume's writable copy.
 //!
-//! A task that needs both kinds of lock takes those of its [`transfers`] before those of its volumes' [`placement`], each
-//! in the order of the PVCs' names.
+//! A task that needs both kinds of lock takes those of its [`transfers`] before those of its volumes' [`placement`],
+//! each in the order of the PVCs' names.
 
 mod execute;
 mod locks;

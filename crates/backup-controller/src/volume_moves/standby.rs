@@ -57,8 +57,8 @@ impl Job {
         })
     }
 
-    /// Returns the time before which the copies now have all writes, and the duration of the freeze. Returns `None` if a
-    /// move or a restore has intervened.
+    /// Returns the time before which the copies now have all writes, and the duration of the freeze. Returns `None` if
+    /// a move or a restore has intervened.
     async fn run(&self, cx: &Context, is_new_group: bool) -> Result<Option<(Timestamp, Duration)>> {
         let is_current = || Self::plan(&cx.informers.world(), &self.copies[0]).as_ref() == Some(self);
         let mut transfers = Transfers::open(cx, &self.sources, &self.target).await?;

@@ -1,9 +1,8 @@
-//! Finds the volumes that need a repair: after a restart or a restore, when a node returns, and when a move or a standby
-//! copy ends. It does nothing in between.
+//! Finds the volumes that need a repair: after a restart or a restore, when a node returns, and when a move or a
+//! standby copy ends. It does nothing in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -18,6 +17,7 @@ use planner::state_restore::UNCONFIRMED;
 use planner::volume_binder::inventory::bound_claim;
 use planner::world::object_ref;
 use planner::{Change, EventType, Object, World, standby, volume_move};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::placement::{READ_TIMEOUT, Session, request, response};
@@ -35,24 +35,25 @@ type Listings = BTreeMap<String, BTreeMap<String, Listed>>;
 
 /// Repairs volumes whenever that may be necessary. Never returns.
 pub(crate) async fn run(cx: &Context) {
-    let has_replicas = Arc::new(AtomicBool::new(false));
-    let (needed, watches_deletions) = (Arc::clone(&cx.moves.survey_needed), Arc::clone(&has_replicas));
+    let (tracked, watched) = watch::channel(BTreeSet::new());
+    let needed = Arc::clone(&cx.moves.survey_needed);
     cx.informers.on_change(move |_, change| {
-        if needs_survey(change, watches_deletions.load(Ordering::Relaxed)) {
+        if needs_survey(change, &watched.borrow()) {
             needed.notify_one();
         }
     });
     cx.informers.synced().await;
     let mut backoff = BACKOFF;
     loop {
-        let delay = if survey(cx, &has_replicas).await { Duration::MAX } else { backoff.next_delay() };
+        let delay = if survey(cx, &tracked).await { Duration::MAX } else { backoff.next_delay() };
         if timeout(delay, cx.moves.survey_needed.notified()).await.is_ok() {
             backoff.reset();
         }
     }
 }
 
-fn needs_survey(change: &Change, has_replicas: bool) -> bool {
+/// `tracked` are the volumes of which some node had a replica or a record at the last survey.
+fn needs_survey(change: &Change, tracked: &BTreeSet<String>) -> bool {
     let state = |node: &Node| {
         (is_ready(node), is_out_of_service(node), annotation(&node.metadata, UNCONFIRMED).is_some())
     };
@@ -63,7 +64,9 @@ fn needs_survey(change: &Change, has_replicas: bool) -> bool {
         (Some(Object::VolumeMove(old)), Some(Object::VolumeMove(new))) => {
             old.is_running() && !new.is_running()
         }
-        (Some(Object::PersistentVolume(_)), None) => has_replicas,
+        (Some(Object::PersistentVolume(volume)), None) | (None, Some(Object::PersistentVolume(volume))) => {
+            tracked.contains(name(&volume.metadata))
+        }
         (Some(Object::PersistentVolume(old)), Some(Object::PersistentVolume(new))) => {
             is_unsettled(old) != is_unsettled(new)
         }
@@ -72,7 +75,7 @@ fn needs_survey(change: &Change, has_replicas: bool) -> bool {
 }
 
 /// Returns whether no work is left.
-async fn survey(cx: &Context, has_replicas: &AtomicBool) -> bool {
+async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool {
     let nodes: Vec<Arc<Node>> = cx.informers.world().nodes.iter().cloned().collect();
     let responses = join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, list(cx, node)))).await;
     let (mut listings, mut is_done) = (Listings::new(), true);
@@ -82,9 +85,9 @@ async fn survey(cx: &Context, has_replicas: &AtomicBool) -> bool {
             _ => is_done &= !is_ready(node),
         }
     }
-    let any_replica =
-        listings.values().flat_map(BTreeMap::values).any(|listed| listed.copy.replica.is_some());
-    has_replicas.store(any_replica, Ordering::Relaxed);
+    let is_tracked = |listed: &&Listed| listed.copy.replica.is_some() || listed.copy.placement.is_some();
+    let listed = listings.values().flat_map(BTreeMap::values);
+    tracked.send_replace(listed.filter(is_tracked).map(|listed| listed.volume.clone()).collect());
     let volumes = {
         let world = cx.informers.world();
         cx.moves.placements.prune(|_| false);

@@ -23,10 +23,14 @@ pub(super) fn names(volumes: &Volumes) -> Result<BTreeSet<String>> {
 
 pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
     let replica = replica::state(volumes, name)?;
+    // A replica whose creation or removal was interrupted has no state.
+    let remains = volumes.replica_names()?.iter().any(|replica| replica == name).then(Replica::default);
     Ok(LocalCopy {
         placement: volumes.placement(name)?,
         has_volume: volumes.has_data(name),
-        replica: replica.map(|state| Replica { committed: state.captured_at, prepared: state.prepared_at }),
+        replica: replica
+            .map(|state| Replica { committed: state.captured_at, prepared: state.prepared_at })
+            .or(remains),
     })
 }
 

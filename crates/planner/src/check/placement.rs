@@ -1,8 +1,8 @@
 //! The invariant checker for the steps that hand a volume from one node to another.
 //!
 //! A PV points only at data whose node has recorded itself as the owner, and only once the previous node can no longer
-//! mount its copy. Only complete replicas are activated, and never over a volume. A copy goes to the trash only if it was
-//! handed over, and the copy that a PV points at is never removed.
+//! mount its copy. Only complete replicas are activated, and never over a volume. A copy goes to the trash only if it
+//! was handed over, and the copy that a PV points at is never removed.
 
 use crate::objects::annotation;
 use crate::placement::{Copies, DiskStep, LocalCopy, PROMOTION, Repair, UNVERIFIED, home};

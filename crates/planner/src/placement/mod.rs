@@ -68,8 +68,8 @@ impl Placement {
         Some(Self { generation: generation.parse().ok()?, node: node.to_owned(), replica })
     }
 
-    /// Returns the handoff of a volume to the replica on `target`. Generations follow the clock, so that they also order
-    /// two histories that diverged at a restore.
+    /// Returns the handoff of a volume to the replica on `target`. Generations follow the clock, so that they also
+    /// order two histories that diverged at a restore.
     pub fn handoff(
         world: &World,
         volume: &PersistentVolume,

@@ -12,8 +12,8 @@ pub const SERVICE: &str = "volume-placement";
 pub enum Request {
     /// Send an `Option<Listed>` for each volume of which the node has data or a record, and then `None`.
     List,
-    /// Start a session for the named volume, and respond with its [`LocalCopy`]. This ends any earlier session, so that a
-    /// delayed command cannot take effect after the state was read.
+    /// Start a session for the named volume, and respond with its [`LocalCopy`]. This ends any earlier session, so that
+    /// a delayed command cannot take effect after the state was read.
     Open(String),
 }
 

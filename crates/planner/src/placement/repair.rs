@@ -64,8 +64,8 @@ pub fn superseded_name(volume: &str, generation: u64) -> String {
     format!("{volume}-superseded-{generation}")
 }
 
-/// Returns the replicas whose prepared changes must be applied because another replica of the same pod has applied those
-/// of the same instant.
+/// Returns the replicas whose prepared changes must be applied because another replica of the same pod has applied
+/// those of the same instant.
 pub fn commit_interrupted<'c>(replicas: &[(&'c str, &LocalCopy)]) -> Vec<&'c str> {
     let is_committed = |time| replicas.iter().any(|(_, copy)| copy.replica_time() == Some(time));
     let is_behind =

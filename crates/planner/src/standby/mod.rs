@@ -1,8 +1,8 @@
 //! Standby copies: crash-consistent, asynchronous copies of volumes on another node.
 //!
 //! This planner selects the nodes, and creates the promotions of `stead.dev/when-node-lost: promote`. The leader runs
-//! the syncs ([`sync_group`]). **Invariant: a copy keeps its node while the volume's own node is not Ready**, because it
-//! may then be the only one.
+//! the syncs ([`sync_group`]). **Invariant: a copy keeps its node while the volume's own node is not Ready**, because
+//! it may then be the only one.
 
 mod assignment;
 mod failover;

@@ -91,8 +91,8 @@ fn operation_on(world: &World, claim: &PersistentVolumeClaim) -> Option<ObjectRe
         .next()
 }
 
-/// Returns whether the budget allows the eviction of all pods, so that none is stopped in vain. The Eviction API has the
-/// last word.
+/// Returns whether the budget allows the eviction of all pods, so that none is stopped in vain. The Eviction API has
+/// the last word.
 fn allows_eviction(budget: &PodDisruptionBudget, pods: &[&Pod]) -> bool {
     let status = budget.status.clone().unwrap_or_default();
     let policy = budget.spec.as_ref().and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref());

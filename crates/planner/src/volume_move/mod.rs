@@ -1,8 +1,8 @@
 //! Moves volumes to another node or disk, and promotes standby copies.
 //!
-//! [`next_step`] decides, and the leader executes. A move only arranges that the data is copied and the pods are stopped;
-//! [`crate::placement`] decides which copy is writable. **Invariant: deleting a VolumeMove is safe at any moment.** It has
-//! no finalizer, and the hold that keeps pods from being scheduled ends with the object ([`holder`]).
+//! [`next_step`] decides, and the leader executes. A move only arranges that the data is copied and the pods are
+//! stopped; [`crate::placement`] decides which copy is writable. **Invariant: deleting a VolumeMove is safe at any
+//! moment.** It has no finalizer, and the hold that keeps pods from being scheduled ends with the object ([`holder`]).
 
 mod blockers;
 pub mod promotion;

@@ -112,6 +112,11 @@ fn moved_volumes(world: &World, current: &VolumeMove, unit: &Unit<'_>, target: &
 fn check_pods<'w>(world: &'w World, unit: &Unit<'_>, target: &str) -> Result<&'w Node, String> {
     let node = world.nodes.get("", target).ok_or_else(|| format!("there is no node {target}"))?;
     unit.check_recreated(world)?;
+    // Pods that are down lose nothing, and a node with a full disk takes no pods until a volume has left that disk.
+    let stays = unit.volumes.values().all(|(_, volume)| home(world, volume) == target);
+    if stays && !unit.pods.iter().any(|pod| crate::pods::is_ready(pod)) {
+        return Ok(node);
+    }
     unit.check_node(world, node)
         .map_err(|problem| format!("the pods cannot run on node {target}: {problem}"))?;
     Ok(node)
@@ -182,7 +187,8 @@ pub fn target_volume(
     Ok(new)
 }
 
-/// Selects the node of the standby copy, or else the one with the fewest replicas of the workload and the fewest volumes.
+/// Selects the node of the standby copy, or else the one with the fewest replicas of the workload and the fewest
+/// volumes.
 fn select_target<'w>(
     world: &'w World,
     current: &VolumeMove,

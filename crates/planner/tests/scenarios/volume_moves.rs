@@ -183,6 +183,23 @@ fn move_that_would_strand_or_delete_data_fails_before_it_stops_the_pod() {
     }
 }
 
+#[test]
+fn volume_changes_its_disk_on_an_unschedulable_node_only_while_its_pod_is_down() {
+    let mut sim = cluster();
+    sim.create_object(
+        json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "other"},
+        "provisioner": "stead.dev/local"}),
+    );
+    for node in ["node-b", "node-c"] {
+        sim.edit("Node", node, |node| node["spec"]["unschedulable"] = true.into());
+    }
+    create_move(&mut sim, 1, json!({"storageClassName": "other"}));
+    assert_eq!(run(&mut sim, "m1"), "has failed: the pods cannot run on node node-b: it is cordoned");
+    replace_pod(&mut sim, "web-2");
+    create_move(&mut sim, 2, json!({"storageClassName": "other"}));
+    assert_eq!(run(&mut sim, "m2"), "Switch");
+}
+
 fn lose_node(sim: &mut Sim, node: &str) {
     sim.unreachable_nodes.insert(node.to_owned());
     advance(sim, 50);

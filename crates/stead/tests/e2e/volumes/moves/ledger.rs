@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::harness::{Stead, TIMEOUT_SECS, poll, until};
 
-/// Appends each row to two volumes, `wal` first. The files `hold-start` and `hold-stop` delay readiness and termination.
+/// Appends each row to two volumes, `wal` first. The files `hold-start` and `hold-stop` delay readiness and
+/// termination.
 const FILE_WRITER: &str = r#"
 trap 'while [ -e /log/hold-stop ]; do sleep 0.05; done; exit' TERM
 while read row idle < /proc/uptime; do
