@@ -6,6 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rustix::mount::{UnmountFlags, unmount};
 use serde_json::json;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tonic::Code;
@@ -236,16 +237,21 @@ impl LockedVolume<'_> {
             .map_err(Error::io("write", &path))
     }
 
-    /// A volume that the driver no longer has does not block its pod, provided that nothing is mounted.
+    /// A volume that the driver no longer has is unmounted here, because it would block its pod permanently.
     fn check_unmounted(
         &self,
         result: Result<(), Error>,
         path: &str,
         method: &'static str,
     ) -> Result<(), Error> {
-        match (result, is_mount_point(&self.publisher.dir.to_host(path))) {
+        let host_path = self.publisher.dir.to_host(path);
+        match (result, is_mount_point(&host_path)) {
             (Ok(()), true) => Err(Error::StillMounted { path: path.to_owned(), method }),
             (Err(Error::Rpc { code: Code::NotFound, .. }), false) => Ok(()),
+            (Err(Error::Rpc { code: Code::NotFound, .. }), true) => {
+                unmount(&host_path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW)
+                    .map_err(Error::io("unmount", &host_path))
+            }
             (result, _) => result,
         }
     }

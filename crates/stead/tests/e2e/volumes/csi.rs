@@ -122,8 +122,11 @@ fn failures_are_reported(stead: &Stead, storage: &Storage) {
         stead.run("delete pod stuck --wait=false");
         wait_for_event(stead, "pod/stuck", "FailedUnmount", "is still mounted after NodeUnpublishVolume");
         assert!(stead.field("node/csi", ".status.volumesInUse").contains(NAME));
+        // The node unmounts a volume that the driver has lost.
+        storage.with_fault("fail-NodeUnpublishVolume", || {
+            storage.with_fault("not-found", || stead.wait("delete", "pod/stuck"));
+        });
     });
-    stead.wait("delete", "pod/stuck");
 }
 
 /// Kills stead during each call. The pod's object is gone before its teardown ends.

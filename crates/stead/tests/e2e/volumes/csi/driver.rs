@@ -24,6 +24,9 @@ use tokio::signal::unix::{SignalKind, signal};
 pub(super) const NAME: &str = "test.stead.dev";
 /// The variable with the node's name, which only the driver's pod has.
 pub(super) const NODE_VARIABLE: &str = "STEAD_TEST_CSI_NODE";
+/// The gRPC status of failures, unless the file `not-found` exists.
+const INTERNAL: u16 = 13;
+const NOT_FOUND: u16 = 5;
 const ENDPOINT: &str = "/var/lib/kubelet/plugins/test.sock";
 const REGISTRAR: &str = "/registration/test.sock";
 
@@ -67,7 +70,8 @@ async fn serve(listener: UnixListener) {
         if fs::remove_file(storage(&format!("hang-{method}"))).is_ok() {
             std::future::pending::<()>().await;
         }
-        trailers.insert("grpc-status", if result.is_ok() { 0 } else { 13 }.into());
+        let error_code = if storage("not-found").exists() { NOT_FOUND } else { INTERNAL };
+        trailers.insert("grpc-status", if result.is_ok() { 0 } else { error_code }.into());
         match result {
             Ok(message) => {
                 frame = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat()

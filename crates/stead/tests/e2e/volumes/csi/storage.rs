@@ -75,7 +75,7 @@ impl Storage {
             "env": [{"name": NODE_VARIABLE, "valueFrom": {"fieldRef": {"fieldPath": "spec.nodeName"}}}]}]})
     }
 
-    /// Runs `action` with a `fail-` or `skip-` fault.
+    /// Runs `action` while the file `fault` exists.
     pub(super) fn with_fault(&self, fault: &str, action: impl FnOnce()) {
         fs::write(self.path(fault), "").expect("a file");
         action();
