@@ -66,6 +66,15 @@ pub(super) fn filter_failure(failure: &CsiFailure<'_>, node: &str) -> Cause {
             ))
             .fix(Fix::run(Remedy::Inspect, advice, "stead get csistoragecapacities -A"))
         }
+        CsiFailure::Declined(claim) => {
+            let (claim, flag) = (name(&claim.metadata), super::namespace_flag(namespace(&claim.metadata)));
+            Cause::new(format!("the provisioner could not create the volume of pvc/{claim} for node/{node}"))
+                .fix(Fix::run(
+                    Remedy::Inspect,
+                    "it will be retried; read the error",
+                    format!("stead describe pvc {claim}{flag}"),
+                ))
+        }
         CsiFailure::VolumeLimit { driver, limit } => {
             Cause::new(format!("node/{node} would exceed its volume limit of {limit} for {driver}"))
                 .fix("delete pods with such volumes that are not needed, or add a node")

@@ -8,8 +8,8 @@ use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
 
-use super::SELECTED_NODE;
 use super::cluster::PreFilterState;
+use super::{SELECTED_NODE, tried_nodes};
 use crate::csi::{self, external_class, registration};
 use crate::nodes::pods_on;
 use crate::objects::{annotation, label, name, namespace, selector, uid};
@@ -30,6 +30,8 @@ pub enum CsiFailure<'w> {
         /// The largest volume that it can create for the node; `None` if it has reported nothing.
         largest: Option<Quantity>,
     },
+    /// The provisioner could not create this PVC's volume for the node.
+    Declined(&'w PersistentVolumeClaim),
     /// The node would have more volumes than the driver supports.
     VolumeLimit {
         /// The driver's name.
@@ -44,7 +46,9 @@ impl fmt::Display for CsiFailure<'_> {
         match self {
             Self::DriverMissing(driver) => write!(f, "node(s) didn't have CSI driver {driver}"),
             Self::Topology(_) => f.write_str("node(s) didn't find available persistent volumes to bind"),
-            Self::Capacity { .. } => f.write_str("node(s) did not have enough free storage"),
+            Self::Capacity { .. } | Self::Declined(_) => {
+                f.write_str("node(s) did not have enough free storage")
+            }
             Self::VolumeLimit { .. } => f.write_str("node(s) exceed max volume count"),
         }
     }
@@ -84,7 +88,9 @@ fn check_provisioning<'w>(
     node: &Node,
 ) -> Option<CsiFailure<'w>> {
     let class = external_class(world, claim)?;
-    let failure = if allows_node(class, node) {
+    let failure = if tried_nodes::is_declined(claim, name(&node.metadata)) {
+        Some(CsiFailure::Declined(claim))
+    } else if allows_node(class, node) {
         check_capacity(world, claim, class, node)
     } else {
         Some(CsiFailure::Topology(class))

@@ -22,6 +22,7 @@ mod score;
 mod spread;
 mod sysctls;
 mod terms;
+mod tried_nodes;
 mod volumes;
 
 use std::sync::Arc;

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, FailuresByNode};
 use super::preemption::{self, PreemptionResult};
-use super::volumes::{self, ClaimProblem, PodClaims, SELECTED_NODE};
-use super::{gates, nominated_node, reasons};
+use super::volumes::{self, ClaimProblem, PodClaims};
+use super::{gates, nominated_node, reasons, tried_nodes};
 use crate::SuggestedFix;
 use crate::Waiting;
 use crate::cause::{SchedulingWait, WaitCause};
 use crate::numbers::time;
-use crate::objects::{guarded_patch, name, namespace, status_patch};
+use crate::objects::{name, namespace, status_patch};
 use crate::plan::{Action, EventType, ObjectRef, Plan};
 use crate::pods::{UNSCHEDULABLE_GRACE_PERIOD, condition};
 use crate::volume_binder::matching::volume_name;
@@ -40,9 +40,16 @@ pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timesta
         }
         Ok(index) => {
             cluster.assume(pod, index);
-            bind(pod, cluster.node(index), &claims, plan);
+            let node = cluster.node(index);
+            for claim in volumes::unselected(&claims, node) {
+                plan.actions.push(tried_nodes::select(cluster.world, claim, name(&node.metadata), now));
+            }
+            bind(pod, node, &claims, plan);
         }
-        Err(failures) => try_preemption(cluster, pod, &claims, &failures, now, plan),
+        Err(failures) => {
+            tried_nodes::do_plan_retry(&claims, now, plan);
+            try_preemption(cluster, pod, &claims, &failures, now, plan);
+        }
     }
 }
 
@@ -86,13 +93,9 @@ fn try_preemption<'w>(
     }
 }
 
-/// Binds the pod, or first requests its volumes on the node.
+/// Binds the pod, or waits for its volumes on the node.
 fn bind(pod: &Pod, node: &Node, claims: &PodClaims<'_>, plan: &mut Plan) {
     let node_name = name(&node.metadata);
-    for claim in volumes::unselected(claims, node) {
-        let patch = json!({"metadata": {"annotations": {SELECTED_NODE: node_name}}});
-        plan.actions.push(guarded_patch(claim, patch));
-    }
     if let Some(claim) = claims.pending_claim() {
         let cause = match volume_name(claim) {
             Some(volume) => SchedulingWait::ClaimBinding { volume: volume.to_owned() },

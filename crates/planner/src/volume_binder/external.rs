@@ -16,13 +16,14 @@ const BETA_STORAGE_PROVISIONER: &str = "volume.beta.kubernetes.io/storage-provis
 
 /// Requests a volume from the PVC's external provisioner, if `plan` has found that one must be provisioned.
 pub(super) fn do_plan_request(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
-    if plan.waiting_on.iter().any(|waiting| waiting.reason == reasons::PROVISIONING)
+    // The request is the last write: a later one would make the provisioner's own update of the PVC conflict.
+    if plan.actions.is_empty()
+        && plan.waiting_on.iter().any(|waiting| waiting.reason == reasons::PROVISIONING)
         && let Some(class) = external_class(world, claim)
         && annotation(&claim.metadata, STORAGE_PROVISIONER) != Some(&class.provisioner)
     {
         let annotations =
             json!({STORAGE_PROVISIONER: class.provisioner, BETA_STORAGE_PROVISIONER: class.provisioner});
-        // It goes first, because a status write would invalidate its precondition.
-        plan.actions.insert(0, guarded_patch(claim, json!({"metadata": {"annotations": annotations}})));
+        plan.actions.push(guarded_patch(claim, json!({"metadata": {"annotations": annotations}})));
     }
 }

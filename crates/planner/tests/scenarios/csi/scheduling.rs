@@ -81,3 +81,19 @@ fn volume_limit_counts_each_volume_once_from_selection_until_detach() {
     patch_attachment(&mut sim, "node-a", json!({"metadata": {"finalizers": null}}));
     assert_eq!(selected(&sim, "third"), Some("node-a"));
 }
+
+#[test]
+fn declined_node_is_selected_again_only_after_the_others_and_a_delay() {
+    let mut sim = cluster();
+    pod_with_claim(&mut sim, "db");
+    for node in ["node-a", "node-b"] {
+        assert_eq!(selected(&sim, "db"), Some(node));
+        patch(&mut sim, CLAIM, "db", json!({"metadata": {"annotations": {SELECTED_NODE: null}}}));
+    }
+    assert_why(&sim, "pod/db", "could not create the volume of pvc/db for node/node-b");
+    for (seconds, expected) in [(9, None), (1, Some("node-a"))] {
+        sim.tick(seconds);
+        sim.settle();
+        assert_eq!(selected(&sim, "db"), expected);
+    }
+}
