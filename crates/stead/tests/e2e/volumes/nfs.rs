@@ -74,6 +74,12 @@ fn export(server: &str, path: &str) -> Value {
     json!({"nfs": {"server": server, "path": path}})
 }
 
+/// Waits for a `FailedMount` event, which is much faster than `stead why` under emulation.
+fn wait_for_mount_failure(stead: &Stead, pod: &str, text: &str) {
+    let events = stead.events(pod, "FailedMount");
+    while !events.line().contains(text) {}
+}
+
 #[test]
 fn nfs_volumes_meet_the_contract_and_a_hung_server_stalls_only_its_pods() {
     let hosts = Hosts::new(1);
@@ -112,7 +118,7 @@ fn mounts_without_the_helper(stead: &Stead, guest: &Guest) {
     stead.apply(&pod("locking", export("127.0.0.3", "/export")).to_string());
     let uid = start(stead, &pod("v3", claim_source("v3")));
     guest.assert_mounted_with(&uid, &["vers=3", "timeo=123", "nodev"]);
-    wait_for_cause(stead, "locking", "for NFSv3 install nfs-common");
+    wait_for_mount_failure(stead, "locking", "for NFSv3 install nfs-common");
     stead.run("delete pod v3 locking");
 }
 
@@ -120,7 +126,7 @@ fn static_volumes_wait_for_their_fstab_entry(stead: &Stead, guest: &Guest) {
     guest.run("mkdir /mnt; echo 'nas:/ /mnt nfs defaults 0 0' > /etc/fstab");
     for name in ["local", "host-path"] {
         stead.apply(&pod(name, claim_source(name)).to_string());
-        wait_for_cause(stead, name, "/mnt is listed in /etc/fstab and is not mounted");
+        wait_for_mount_failure(stead, name, "/mnt is listed in /etc/fstab and is not mounted");
     }
 }
 
@@ -153,7 +159,7 @@ fn hung_server_stalls_only_its_pods(stead: &mut Stead, guest: &Guest) {
     assert!(stead.run(&format!("get --raw /api/v1/nodes/{node}/proxy/stats/summary")).contains(&other));
     let cancelled = stead.field("pod/cancelled", ".metadata.uid");
     stead.run("delete pod cancelled inline");
-    wait_for_cause(stead, "waiting", "the server is not responding");
+    wait_for_mount_failure(stead, "waiting", "the server is not responding");
 
     guest.run("nft delete table hang");
     stead.apply(&pod("missing", export("nas", "/missing")).to_string());
@@ -161,7 +167,7 @@ fn hung_server_stalls_only_its_pods(stead: &mut Stead, guest: &Guest) {
     stead.wait("condition=Ready", "pod/waiting");
     guest.assert_mounted_with(&start(stead, &pod("v3", claim_source("v3"))), &["vers=3", "timeo=123"]);
     wait_for_cause(stead, "stalled", "is Running and Ready");
-    wait_for_cause(stead, "missing", "cannot mount NFS export nas:/missing: mount.nfs: ");
+    wait_for_mount_failure(stead, "missing", "cannot mount NFS export nas:/missing: mount.nfs: ");
     let remaining = guest.mounts_and_pod_dirs(stead);
     assert!(!remaining.contains(&cancelled) && !remaining.contains(&inline), "{remaining}");
 }
