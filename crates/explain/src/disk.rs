@@ -1,14 +1,27 @@
 //! Explains volumes that wait for a disk, or for the node of their data source.
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim};
-use planner::objects::name;
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use planner::objects::{name, namespace};
+use planner::pods::claim_names;
 use planner::volume_binder::capacity::Unfit;
 use planner::volume_binder::new_volume::NewVolume;
+use planner::volume_binder::provisioner::disk_error;
+use planner::volume_binder::volume_of;
 
 use super::unschedulable::MAX_NODES;
 use super::{Cause, Explainer};
 
 impl Explainer<'_> {
+    /// Explains an unready pod whose disk is unavailable. If it started before, its containers report only I/O errors.
+    pub(super) fn unavailable_disk(&self, pod: &Pod) -> Option<Cause> {
+        let world = self.world;
+        let cause = claim_names(pod).find_map(|claim| {
+            let volume = volume_of(world, world.claims.get(namespace(&pod.metadata), &claim)?)?;
+            Some(Cause::new(format!("pvc/{claim} cannot be mounted: {}", disk_error(world, volume)?)))
+        })?;
+        Some(Cause::new(format!("pod/{} is not Ready", name(&pod.metadata))).because([cause]))
+    }
+
     /// Explains why each node cannot provision a PVC with immediate binding.
     pub(super) fn unfit_disks(&self, claim: &PersistentVolumeClaim) -> Vec<Cause> {
         let Some(volume) = NewVolume::for_claim(self.world, claim) else { return Vec::new() };

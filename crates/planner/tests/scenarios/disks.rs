@@ -138,3 +138,15 @@ fn a_pod_can_mount_a_new_volume_and_its_clone() {
     sim.settle();
     assert_eq!(scheduling_result(&sim, "app"), "node-a");
 }
+
+#[test]
+fn an_unready_pod_is_traced_to_its_unmounted_disk() {
+    let mut sim = cluster(DELAYED, "directory", [99, 99]);
+    add_claim(&mut sim, "data", None);
+    add_pod(&mut sim, "app", &["data"], None);
+    sim.settle();
+    let report = json!({"disks": [{"path": "/ssd", "error": "disk /ssd is not mounted"}]});
+    sim.edit("Node", "node-a", |node| node["metadata"]["annotations"][STORAGE] = report.to_string().into());
+    let text = why(&sim, "pod/app");
+    assert!(text.contains("node/node-a reports that disk /ssd is not mounted"), "{text}");
+}

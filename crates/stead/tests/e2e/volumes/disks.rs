@@ -128,6 +128,8 @@ impl Cluster {
         for object in ["pod/image", "pvc/image", "pvc/late", &format!("pv/{deleted}")] {
             wait_for_why(server, object, "ssd is not mounted");
         }
+        let mount_failures = server.events("pod/image", "FailedMount");
+        while !mount_failures.line().contains("ssd is not mounted") {}
         assert!(server.event(&format!("pv/{deleted}"), "VolumeFailedDelete").contains("is not mounted"));
         server.wait("jsonpath={.status.error.message}", "vsc --all");
         assert!(worker.run("volume ls").contains("Unmounted"));
