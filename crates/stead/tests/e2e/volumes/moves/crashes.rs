@@ -59,6 +59,10 @@ fn move_with_kills(
     let why = format!("why volumemove/{name}");
     // A suspended target holds the move in a step that transfers data.
     let kill_during_transfer = |cluster: &mut Cluster, phase: &str, enter: &dyn Fn(&Cluster)| {
+        for node in ["b", "c"] {
+            let probe = format!("get --raw /api/v1/nodes/{node}/proxy/metrics");
+            until("the node has its tunnel", || cluster.a.try_run(&probe).status.success());
+        }
         let suspended = Suspended::new(Pid::from_raw(cluster.node(target).pid().cast_signed()));
         enter(cluster);
         wait_for_phase(&cluster.a, name, phase);

@@ -50,9 +50,10 @@ fn namespace_user_moves_a_volume_to_another_disk_and_off_a_full_one() {
     fs::remove_file(large).expect("the file is removed");
 
     for class in ["ssd", "ssd-image", "standard"] {
-        if class == "standard" {
+        if class == "ssd-image" {
             stead.run("volume resize data-db-0 24Mi");
             stead.wait("jsonpath={.status.capacity.storage}=24Mi", "pvc/data-db-0");
+        } else if class == "standard" {
             disk.fill(0);
         }
         let output = stead.run(&format!("--as=ann volume move data-db-0 --class {class}"));
