@@ -66,11 +66,8 @@ pub(super) async fn run_move(cluster: &Cluster, args: &MoveArgs) -> Result<()> {
     let status = submit(cluster, &spec).await?.status;
     let node = &status.target_node;
     for moved in &status.volumes {
-        let class = moved.storage_class_name.as_ref().map(|class| format!("StorageClass {class} on "));
-        let (claim, class, source) = (&moved.claim, class.unwrap_or_default(), &moved.source_node);
-        outln!(
-            "pvc/{claim} moved to {class}node {node}; node {source} keeps the old copy in its trash for a day"
-        );
+        let (claim, destination, source) = (&moved.claim, moved.destination(node), &moved.source_node);
+        outln!("pvc/{claim} moved to {destination}; node {source} keeps the old copy in its trash for a day");
     }
     if status.volumes.is_empty() {
         outln!("pvc/{} is already there: nothing was moved", args.claim);

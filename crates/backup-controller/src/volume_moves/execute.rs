@@ -1,31 +1,30 @@
 //! Executes the steps of a VolumeMove.
 
-use std::collections::BTreeSet;
+mod handoff;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
+use backoff::Backoff;
 use client::send_json;
 use http::Method;
 use jiff::Timestamp;
-use planner::fencing::is_lost;
-use planner::objects::{name, namespace, uid};
-use planner::placement::protocol::Command;
-use planner::placement::{DiskStep, Obstacle, Placement, generation, home};
-use planner::volume_move::{
-    MovePhase, Step, Unit, VolumeMove, after_failure, fail, next_step, promotion, target_volume,
-};
+use planner::objects::uid;
+use planner::placement::{generation, home};
+use planner::volume_move::{MovePhase, Step, VolumeMove, after_failure, fail, next_step, target_volume};
 use planner::world::object_ref;
 use planner::{ObjectRef, Plan, World};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 
-use super::placement::{Session, complete_commits};
+use super::milliseconds;
 use super::transfers::{Source, Transfers};
-use super::{milliseconds, nanoseconds};
 use crate::Context;
 
+/// The delays after a failed step. They are short, because the pods may be down.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// The number of passes before the pods are stopped, if each is much shorter than the last.
 const MAX_CATCH_UP_PASSES: usize = 5;
 /// A pass that takes less than this leaves few enough changes.
@@ -36,22 +35,25 @@ const SHORT_PASS: Duration = Duration::from_secs(1);
 #[error("{0}")]
 struct Rejected(String);
 
-/// Runs a move until it ends or a step fails.
+/// Runs a move until it ends.
 pub(crate) async fn run(cx: Arc<Context>, initial: Arc<VolumeMove>, cancel: CancellationToken) -> Result<()> {
     let task = Task { cx: &cx, reference: object_ref(&*initial), cancel };
-    let Err(error) = task.run().await else { return Ok(()) };
-    cx.moves.survey_needed.notify_one();
-    let plan = {
-        let (world, message, now) = (cx.informers.world(), format!("{error:#}"), Timestamp::now());
-        let Some(current) = task.find(&world) else { return Ok(()) };
-        if is_permanent(&error) && current.status.phase == MovePhase::Copying {
-            fail(&current, &message, now)
-        } else {
-            after_failure(&world, &current, &message, now)
-        }
-    };
-    task.write(&plan).await?;
-    Err(error)
+    let mut backoff = BACKOFF;
+    while let Err(error) = task.run().await {
+        cx.moves.survey_needed.notify_one();
+        let plan = {
+            let (world, message, now) = (cx.informers.world(), format!("{error:#}"), Timestamp::now());
+            let Some(current) = task.find(&world) else { break };
+            if is_permanent(&error) && current.status.phase == MovePhase::Copying {
+                fail(&current, &message, now)
+            } else {
+                after_failure(&world, &current, &message, now)
+            }
+        };
+        task.write(&plan).await?;
+        task.cancel.run_until_cancelled(tokio::time::sleep(backoff.next_delay())).await;
+    }
+    Ok(())
 }
 
 fn is_permanent(error: &anyhow::Error) -> bool {
@@ -203,102 +205,4 @@ impl Task<'_> {
         self.cx.moves.executor.refresh(pod).await?;
         Ok(())
     }
-
-    /// Opens the placement of each volume on its source and the target, and completes any earlier handoff.
-    async fn open_placements(&self, sources: &[Source], target: &str) -> Result<Vec<Session<'_>>> {
-        let mut sessions = Vec::new();
-        for source in sources {
-            let nodes = BTreeSet::from([source.node.clone(), target.to_owned()]);
-            let mut session = Session::open(self.cx, &source.replica.name, &nodes).await;
-            session.require(&source.node)?;
-            session.require(target)?;
-            if let Some(obstacle) = session.repair().await? {
-                bail!("{obstacle}");
-            }
-            sessions.push(session);
-        }
-        Ok(sessions)
-    }
-
-    /// Copies the last changes while the sources keep pods away, and hands the volumes over.
-    async fn switch(&self, current: &VolumeMove) -> Result<()> {
-        let (sources, target) = (self.sources(current)?, &*current.status.target_node);
-        // A transfer fails to open if an earlier attempt has activated its replica, which the repair then discovers.
-        let transfers = Transfers::open(self.cx, &sources, target).await;
-        let mut sessions = self.open_placements(&sources, target).await?;
-        if self.sources(current)? != sources {
-            return Ok(());
-        }
-        let mut transfers = transfers?;
-        for (source, session) in sources.iter().zip(&mut sessions) {
-            session.run(&source.node, Command::Lock).await?;
-        }
-        let now = Timestamp::now();
-        transfers.capture().await?;
-        transfers.commit(nanoseconds(now)).await?;
-        transfers.close();
-        for session in &mut sessions {
-            // Read the replica's new state.
-            session.run(target, Command::Execute(Vec::new())).await?;
-        }
-        if !matches!(self.plan(&self.cx.informers.world()), Some((Step::Switch, _))) {
-            return Ok(());
-        }
-        for (source, session) in sources.iter().zip(&mut sessions) {
-            let handoff = {
-                let world = self.cx.informers.world();
-                let volume = world.volumes.get("", &session.volume).context("the PV was deleted")?;
-                Placement::handoff(&world, volume, &session.copies, (target, nanoseconds(now)), now)
-            };
-            session.run(&source.node, Command::Execute(vec![DiskStep::Record(handoff)])).await?;
-        }
-        repair_all(&mut sessions).await?;
-        if !self.sources(current)?.is_empty() {
-            bail!("node {target} did not activate its copy");
-        }
-        Ok(())
-    }
-
-    async fn promote(&self, current: &VolumeMove) -> Result<()> {
-        let (volumes, target, nodes) = {
-            let world = self.cx.informers.world();
-            let unit = Unit::of(&world, namespace(&current.metadata), &current.spec.claim_name);
-            let volumes: Vec<String> =
-                unit.volumes.values().map(|(_, pv)| name(&pv.metadata).to_owned()).collect();
-            let nodes =
-                world.nodes.iter().map(|node| name(&node.metadata)).filter(|node| !is_lost(&world, node));
-            let target = promotion::target(&world, current, &unit).map_err(Rejected)?;
-            (volumes, target.to_owned(), nodes.map(str::to_owned).collect::<BTreeSet<_>>())
-        };
-        let mut sessions = Vec::new();
-        for volume in &volumes {
-            sessions.push(Session::open(self.cx, volume, &nodes).await);
-        }
-        complete_commits(&mut sessions, &target).await?;
-        repair_all(&mut sessions).await?;
-        let copies =
-            sessions.iter().map(|session| (session.volume.clone(), session.copies.clone())).collect();
-        let plan = {
-            let world = self.cx.informers.world();
-            let Some((Step::Promote, current)) = self.plan(&world) else { return Ok(()) };
-            promotion::plan(&world, &current, &copies, Timestamp::now())
-        };
-        self.write(&plan).await?;
-        match repair_all(&mut sessions).await? {
-            Some(obstacle) if current.status.phase == MovePhase::Switching => bail!("{obstacle}"),
-            _ => Ok(()),
-        }
-    }
-}
-
-/// Repairs all volumes, even if that fails for some. Returns an obstacle that a promotion could remove.
-async fn repair_all(sessions: &mut [Session<'_>]) -> Result<Option<Obstacle>> {
-    let mut lost = None;
-    for result in futures::future::join_all(sessions.iter_mut().map(Session::repair)).await {
-        match result? {
-            Some(obstacle @ Obstacle::NoResponse(_)) => bail!("{obstacle}"),
-            obstacle => lost = lost.or(obstacle),
-        }
-    }
-    Ok(lost)
 }

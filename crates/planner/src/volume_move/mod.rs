@@ -64,6 +64,14 @@ pub fn is_target(world: &World, volume: &str, node: &str) -> bool {
     })
 }
 
+impl MovedVolume {
+    /// Describes the new class, if any, and the target `node`.
+    pub fn destination(&self, node: &str) -> String {
+        let class = self.storage_class_name.as_ref().map(|class| format!("StorageClass {class} on "));
+        format!("{}node {node}", class.unwrap_or_default())
+    }
+}
+
 impl VolumeMoveSpec {
     /// Returns a VolumeMove with this spec and a generated name.
     pub fn manifest(&self, namespace: &str) -> serde_json::Value {

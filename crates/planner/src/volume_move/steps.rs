@@ -203,7 +203,7 @@ fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) 
                 &claim,
                 EventType::Normal,
                 "VolumeMoved",
-                format!("moved from node {source} to {target}"),
+                format!("moved from node {source} to {}", moved.destination(target)),
             ),
         }
     }
