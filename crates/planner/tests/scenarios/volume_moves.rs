@@ -218,7 +218,7 @@ fn standby_node(sim: &Sim, ordinal: u32) -> String {
 
 fn cluster_with_standby_copies() -> Sim {
     let mut sim = cluster();
-    sim.edit("StorageClass", "standard", |class| class["parameters"] = json!({"standbyCopies": "1"}));
+    sim.edit("StorageClass", "local", |class| class["parameters"] = json!({"standbyCopies": "1"}));
     sim.settle();
     let status = json!({"syncTime": sim.now.to_string()});
     for copy in sim.names("StandbyCopy") {

@@ -4,6 +4,7 @@ mod crashes;
 mod disks;
 mod drain;
 mod ledger;
+mod servers;
 mod standby;
 
 use std::fs;
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 
 use crate::harness::{Hosts, Stead, poll};
 
-/// A server `a` and the workers `b` and `c`.
+/// Three nodes, of which at least `a` is a server.
 struct Cluster {
     a: Stead,
     b: Stead,

@@ -1,8 +1,10 @@
 //! Drains and removes nodes that have volumes.
 
+use serde_json::json;
+
 use super::ledger::Ledger;
-use super::{Cluster, assert_contains, create_move, forbid_evictions, wait_for_output};
-use crate::harness::until;
+use super::{Cluster, assert_contains, create_class, create_move, forbid_evictions, wait_for_output};
+use crate::harness::{IDLE_SCRIPT, Stead, until};
 
 #[test]
 fn drain_moves_one_replica_at_a_time_and_a_move_can_be_cancelled() {
@@ -24,6 +26,7 @@ fn drain_moves_one_replica_at_a_time_and_a_move_can_be_cancelled() {
     assert_eq!(a.field("pod/db-0", ".metadata.uid"), pod);
     a.run(r#"patch pdb db -p '{"spec": {"maxUnavailable": 2}}'"#);
 
+    cluster.only_on("b", start_block_writer);
     assert_contains(&a.run("node drain b"), "node/b drained");
     let nodes = [0, 1, 2].map(|ordinal| a.field(&format!("pod/db-{ordinal}"), ".spec.nodeName"));
     assert!(nodes.contains(&"a".to_owned()) && nodes.contains(&"c".to_owned()), "{nodes:?}");
@@ -42,6 +45,23 @@ fn drain_moves_one_replica_at_a_time_and_a_move_can_be_cancelled() {
     cluster.c.wait_for_exit();
     let a = &cluster.a;
     (0..3).for_each(|ordinal| ledger.assert_complete(a, ordinal, "a"));
+    assert_eq!(a.shell("raw-0", "head -c 7 /dev/raw"), "written");
     assert_contains(&a.expect_failure("node drain a"), "no node can take pvc/data-db-2 (b: it is cordoned)");
     assert_eq!(a.field("node/a", ".spec.unschedulable"), "");
+}
+
+/// Starts the set `raw` with a block volume, and writes to that.
+fn start_block_writer(stead: &Stead) {
+    create_class(stead, "image", "backing: image");
+    let container = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT],
+        "volumeDevices": [{"name": "disk", "devicePath": "/dev/raw"}]});
+    let claim = json!({"metadata": {"name": "disk"}, "spec": {"storageClassName": "image", "volumeMode": "Block",
+        "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "4Mi"}}}});
+    let labels = json!({"app": "raw"});
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "raw"}, "spec": {
+        "selector": {"matchLabels": labels}, "volumeClaimTemplates": [claim],
+        "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}}}});
+    stead.apply(&set.to_string());
+    stead.wait_for_pod_ready("raw-0");
+    stead.shell("raw-0", "printf written > /dev/raw");
 }

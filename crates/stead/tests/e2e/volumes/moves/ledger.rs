@@ -14,6 +14,7 @@ const FILE_WRITER: &str = r#"
 trap 'while [ -e /log/hold-stop ]; do sleep 0.05; done; exit' TERM
 while read row idle < /proc/uptime; do
   echo $row >> /wal/rows && echo $row >> /data/rows && read now idle < /proc/uptime && echo $row $NODE $now >> /log/$HOSTNAME
+  : > /has-written
   sleep 0.05
 done"#;
 
@@ -48,7 +49,7 @@ impl Ledger {
     /// Starts a set with the volumes `data` and `wal` of the given classes.
     pub(super) fn files(stead: &Stead, name: &'static str, replicas: u32, [data, wal]: [&str; 2]) -> Self {
         let mut writer = writer("busybox", FILE_WRITER, &["log", "data", "wal"]);
-        let ready = "while [ -e /log/hold-start ]; do sleep 0.05; done";
+        let ready = "while [ -e /log/hold-start ] || [ ! -e /has-written ]; do sleep 0.05; done";
         writer["startupProbe"] = json!({"exec": {"command": ["sh", "-c", ready]}, "timeoutSeconds": TIMEOUT_SECS, "periodSeconds": 1});
         let ledger = Self::new(name, &["cat /data/rows", "cat /wal/rows"]);
         ledger.start(stead, replicas, &[writer], &[("data", data), ("wal", wal)]);

@@ -8,11 +8,11 @@ use super::ledger::Ledger;
 use super::{Cluster, assert_contains, cordon, create_class, create_move, wait_for_output, wait_for_phase};
 use crate::harness::{Stead, kill_daemon_and_pods, poll, until};
 
-const STANDBY: &str = "standbyCopies: '1', standbyInterval: 1s";
+pub(super) const STANDBY: &str = "standbyCopies: '1', standbyInterval: 1s";
 
 /// Waits for a sync that begins after this call, and returns the node of the copy.
 #[track_caller]
-fn wait_for_sync(stead: &Stead, claim: &str) -> String {
+pub(super) fn wait_for_sync(stead: &Stead, claim: &str) -> String {
     let start = Timestamp::now() + jiff::SignedDuration::from_millis(100);
     poll(|| {
         let output = stead.try_run(&format!("get standbycopy {claim} -o json"));
