@@ -14,8 +14,15 @@ use serde_json::Value;
 /// attempts.
 const MAX_ATTEMPTS: usize = 5;
 /// The kinds from which the volumes are selected.
-const SELECTION_KINDS: &[&str] =
-    &["Node", "Pod", "PersistentVolume", "PersistentVolumeClaim", "VolumeSnapshot", "VolumeSnapshotContent"];
+const SELECTION_KINDS: &[&str] = &[
+    "CSINode",
+    "Node",
+    "Pod",
+    "PersistentVolume",
+    "PersistentVolumeClaim",
+    "VolumeSnapshot",
+    "VolumeSnapshotContent",
+];
 
 /// The objects of a backup. Events and Leases are omitted.
 #[derive(Default)]
@@ -103,7 +110,8 @@ impl Objects {
         if is_included {
             self.push(&object);
         }
-        let is_needed = (is_included || kind == "Node") && SELECTION_KINDS.contains(&kind);
+        let is_needed =
+            (is_included || matches!(kind, "CSINode" | "Node")) && SELECTION_KINDS.contains(&kind);
         if let Some(kind) = World::KINDS.iter().find(|known| is_needed && known.1 == kind) {
             self.world.apply(*kind, object)?;
         }
