@@ -69,6 +69,11 @@ impl Error {
         )
     }
 
+    /// Returns whether the driver has responded that the call failed.
+    pub fn is_final(&self) -> bool {
+        matches!(self, Self::Rpc { .. }) && !self.is_uncertain()
+    }
+
     /// Returns whether repeating the same expansion cannot succeed (upstream's `isInfeasibleError`).
     pub fn is_infeasible(&self) -> bool {
         matches!(self, Self::Rpc { code: Code::InvalidArgument | Code::OutOfRange | Code::NotFound, .. })

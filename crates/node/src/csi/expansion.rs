@@ -52,7 +52,13 @@ pub(super) async fn expand_if_needed(host: &Host, source: &Source, known_size: &
     if !(is_pending || has_grown && is_expanded_on_another_node(&claim, size)) {
         return true;
     }
-    let result = match expand(host, source, size).await {
+    let allocated =
+        claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref()?.get("storage"));
+    let target = if allocated.is_some() && is_pending { bytes(allocated) } else { size };
+    let requested =
+        claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()?.get("storage"));
+    let is_superseded = allocated.is_some() && bytes(requested) != target;
+    let result = match expand(host, source, target, is_superseded).await {
         Ok(false) => return true,
         result => result.map(drop),
     };
@@ -115,8 +121,9 @@ fn is_expanded_on_another_node(claim: &PersistentVolumeClaim, size: i64) -> bool
         && annotation(&claim.metadata, NOT_REQUIRED).is_none()
 }
 
-/// Returns `false` if the volume is read-only or no longer published.
-async fn expand(host: &Host, source: &Source, size: i64) -> Result<bool, Failure> {
+/// Returns `false` if the volume is read-only or no longer published. If the user has requested another size
+/// (`is_superseded`), any final error is infeasible, because only then does the resizer start over.
+async fn expand(host: &Host, source: &Source, size: i64, is_superseded: bool) -> Result<bool, Failure> {
     let describe = driver_error(&source.volume.driver);
     let Some(record) = host.csi.publisher.published(&source.volume).filter(|_| !source.read_only) else {
         return Ok(false);
@@ -139,9 +146,10 @@ async fn expand(host: &Host, source: &Source, size: i64) -> Result<bool, Failure
         secrets: mount::secret(host, source, source.csi.node_expand_secret_ref.as_ref()).await?,
     };
     let result = client.expand(request).await;
-    result
-        .map(|()| true)
-        .map_err(|error| Failure { is_infeasible: error.is_infeasible(), message: describe(error) })
+    result.map(|()| true).map_err(|error| Failure {
+        is_infeasible: error.is_infeasible() || is_superseded && error.is_final(),
+        message: describe(error),
+    })
 }
 
 /// Returns the patch of the PVC's status after an attempt.
