@@ -1,10 +1,12 @@
 //! Chooses the node through which a backup or restore accesses a CSI volume.
 
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 
 use crate::csi::{external_class, is_registered, registration, source};
+use crate::node_restriction::is_worker;
 use crate::objects::{annotation, name, namespace};
 use crate::pods::{address, node_name};
+use crate::scheduler::untolerated;
 use crate::volume_binder::inventory::pods_using_claim;
 use crate::volume_binder::provisioner::is_on_node;
 use crate::{World, nodes};
@@ -19,17 +21,23 @@ pub fn consumer_node<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> 
     candidates.min().map(|(_, node)| node)
 }
 
-/// Returns the Ready nodes that can mount the volume.
-fn eligible_nodes<'w>(world: &'w World, volume: &'w PersistentVolume) -> impl Iterator<Item = &'w str> {
-    let is_anywhere = volume.spec.as_ref().is_some_and(|spec| spec.node_affinity.is_none());
-    let nodes = world
-        .nodes
-        .iter()
-        .filter(move |node| nodes::is_ready(node) && (is_anywhere || is_on_node(volume, node)));
-    let has_driver = move |node: &&str| {
-        source(volume).is_some_and(|source| registration(world, node, &source.driver).is_some())
+/// Returns a Ready node that can mount the volume. It gets the data and the PV's Secrets, so servers come first, and a
+/// cordoned or tainted worker qualifies only if the PV's affinity allows no other node.
+fn eligible_node<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w str> {
+    let driver = &source(volume)?.driver;
+    let is_anywhere = volume.spec.as_ref()?.node_affinity.is_none();
+    let is_schedulable = |node: &Node| {
+        node.spec.as_ref().is_none_or(|spec| spec.unschedulable != Some(true))
+            && untolerated(&Pod::default(), node, &["NoSchedule", "NoExecute"]).is_none()
     };
-    nodes.map(|node| name(&node.metadata)).filter(has_driver)
+    let mut candidates: Vec<&Node> = world.nodes.iter().map(|node| &**node).collect();
+    candidates.retain(|node| is_anywhere || is_on_node(volume, node));
+    if candidates.len() > 1 {
+        candidates.retain(|node| !is_worker(node) || is_schedulable(node));
+    }
+    candidates
+        .retain(|node| nodes::is_ready(node) && registration(world, name(&node.metadata), driver).is_some());
+    candidates.into_iter().min_by_key(|node| is_worker(node)).map(|node| name(&node.metadata))
 }
 
 /// Returns the node that reads the volume for a backup, or the reason why there is none.
@@ -38,9 +46,11 @@ pub(crate) fn backup_node<'w>(
     claim: &'w PersistentVolumeClaim,
     volume: &'w PersistentVolume,
 ) -> Result<&'w str, String> {
-    consumer_node(world, claim).or_else(|| eligible_nodes(world, volume).next()).ok_or_else(|| {
+    consumer_node(world, claim).or_else(|| eligible_node(world, volume)).ok_or_else(|| {
         let driver = source(volume).map_or("", |source| &source.driver);
-        format!("CSI driver {driver} is not registered on a Ready node that can mount the volume")
+        format!(
+            "CSI driver {driver} is not registered on a Ready, schedulable node that can mount the volume"
+        )
     })
 }
 
