@@ -58,6 +58,11 @@ impl Publisher {
         &self.dir
     }
 
+    /// Returns the directory of the pod that uses the volume.
+    pub fn pod_dir(&self, volume: &Volume) -> PathBuf {
+        self.pods_dir.join(&volume.pod_uid)
+    }
+
     /// Returns the records that match `filter`.
     pub fn records(&self, filter: impl Fn(&Record) -> bool) -> Vec<Record> {
         locked(&self.records).values().filter(|record| filter(record)).cloned().collect()

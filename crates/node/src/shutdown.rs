@@ -126,6 +126,15 @@ async fn unmount_csi_volumes(
     let records =
         volumes.records(|record| remaining.iter().all(|pod| pod.config.id != record.volume.pod_uid));
     let releases = records.iter().map(|record| async move {
+        // A subPath mount would keep the file system alive, with unwritten data, while the driver disconnects it.
+        let dir = volumes.pod_dir(&record.volume).join("volumes");
+        let unmounted = tokio::task::spawn_blocking(move || volumes::unmount_below(&dir)).await;
+        if !matches!(unmounted, Ok(Ok(()))) {
+            return tracing::warn!(
+                volume = record.volume.name,
+                "cannot unmount the pod's subPaths: {unmounted:?}"
+            );
+        }
         if let Err(error) =
             async { volumes.lock(&record.volume, &record.client).await?.release().await }.await
         {

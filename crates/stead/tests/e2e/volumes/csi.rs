@@ -176,9 +176,11 @@ fn data_survives_reboot_shutdown_and_purge(mut stead: Stead, storage: &Storage, 
         stead.up();
         stead.wait(&format!("jsonpath={{.status.containerStatuses[0].restartCount}}={count}"), "pod/db");
         stead.wait_for_pod_ready("db");
-        assert_eq!(stead.shell("db", "cat /data/sub/row"), "1\n2\n");
+        assert_eq!(stead.shell("db", "cat /data/row"), "1\n2\n");
     };
-    start(&stead, &pod("db", claim_source("data")));
+    let mut db = pod("db", claim_source("data"));
+    db["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = "sub".into();
+    let uid = start(&stead, &db);
     simulate_power_loss(&mut stead);
     restart(&mut stead, 1);
     until("the summary has the driver's statistics", || {
@@ -188,7 +190,13 @@ fn data_survives_reboot_shutdown_and_purge(mut stead: Stead, storage: &Storage, 
             .contains(r#""availableBytes":999,"#)
     });
 
-    stead.stop_with("down");
+    std::thread::scope(|scope| {
+        let stead = &mut stead;
+        storage.hang("NodeUnpublishVolume", move || drop(scope.spawn(move || stead.stop_with("down"))));
+        let mounts = fs::read_to_string("/proc/self/mounts").expect("mounts");
+        fs::write(storage.path("resume"), "").expect("a file");
+        assert!(!mounts.contains(&uid), "the subPath is unmounted before the volume: {mounts}");
+    });
     let history = storage.history(volume);
     assert!(history.ends_with("Stage Publish Stage Publish Unpublish Unstage"), "{history}");
     let dir = stead.dir().to_owned();

@@ -68,7 +68,10 @@ async fn serve(listener: UnixListener) {
         let (mut frame, mut trailers) = (Vec::new(), HeaderMap::new());
         let result = handle(&method, &body[5..]);
         if fs::remove_file(storage(&format!("hang-{method}"))).is_ok() {
-            std::future::pending::<()>().await;
+            tokio::task::spawn_blocking(|| {
+                crate::harness::until("the test resumes", || storage("resume").exists())
+            })
+            .await?;
         }
         let error_code = if storage("not-found").exists() { NOT_FOUND } else { INTERNAL };
         trailers.insert("grpc-status", if result.is_ok() { 0 } else { error_code }.into());

@@ -82,7 +82,7 @@ impl Storage {
         fs::remove_file(self.path(fault)).expect("a file");
     }
 
-    /// Runs `action`, and waits until the driver has executed `method`. The driver never responds to that call.
+    /// Runs `action`, and waits until the driver has executed `method`. It responds once `resume` exists.
     pub(super) fn hang(&self, method: &str, action: impl FnOnce()) {
         let fault = self.path(&format!("hang-{method}"));
         fs::write(&fault, "").expect("a file");
