@@ -99,6 +99,11 @@ impl Session {
         &self.spec
     }
 
+    /// Returns whether the replica has a commit, and nothing has been sent since.
+    pub fn is_committed(&self) -> bool {
+        self.is_committed
+    }
+
     /// Returns a handle that follows the progress.
     pub fn progress(&self) -> Progress {
         self.progress.clone()

@@ -57,19 +57,26 @@ impl Job {
         })
     }
 
-    /// Returns the time before which the copies now have all writes, and the duration of the freeze. Returns `None` if
-    /// a move or a restore has intervened.
-    async fn run(&self, cx: &Context, is_new_group: bool) -> Result<Option<(Timestamp, Duration)>> {
+    /// Returns the time before which the copies now have all writes, or `None` if a move or a restore has intervened.
+    /// Sets `frozen` to the duration of the freeze, even on an error.
+    async fn run(
+        &self,
+        cx: &Context,
+        is_new_group: bool,
+        frozen: &mut Duration,
+    ) -> Result<Option<Timestamp>> {
         let is_current = || Self::plan(&cx.informers.world(), &self.copies[0]).as_ref() == Some(self);
         let mut transfers = Transfers::open(cx, &self.sources, &self.target).await?;
-        let (mut time, mut frozen) = (Timestamp::now(), Duration::ZERO);
+        let mut time = Timestamp::now();
         // The replicas of a new group need a common capture time even if they are idle.
         let has_changed = !transfers.precopy(cx, &self.copies[0]).await? || is_new_group;
         if has_changed && is_current() {
             let pods = freeze(&*cx.nodes, self.freeze_request()?).await?;
             time = Timestamp::now();
-            transfers.capture().await?;
-            frozen = pods.thaw().await?;
+            let (start, captured) = (Instant::now(), transfers.capture().await);
+            *frozen = start.elapsed();
+            captured?;
+            *frozen = pods.thaw().await?;
         } else if has_changed {
             transfers.keep();
             return Ok(None);
@@ -79,7 +86,7 @@ impl Job {
             transfers.commit(nanoseconds(time)).await?;
         }
         transfers.keep();
-        Ok(is_valid.then_some((time, frozen)))
+        Ok(is_valid.then_some(time))
     }
 
     fn freeze_request(&self) -> Result<BTreeMap<String, Request>> {
@@ -109,14 +116,14 @@ async fn sync_forever(cx: &Context, copy: &StandbyCopy) -> Result<()> {
     let (reference, mut backoff, mut synced) = (object_ref(copy), BACKOFF, Vec::new());
     loop {
         let (job, start) = (Job::plan(&cx.informers.world(), &reference), Instant::now());
-        let mut next = None;
+        let (mut next, mut frozen) = (None, Duration::ZERO);
         if let Some(job) = job {
-            match job.run(cx, job.copies != synced).await {
-                Ok(Some((time, frozen))) => {
+            match job.run(cx, job.copies != synced, &mut frozen).await {
+                Ok(Some(time)) => {
                     let status = json!({"syncTime": MicroTime(time), "frozenMilliseconds": milliseconds(frozen),
                         "message": null, "progress": null});
                     job.report(cx, status).await?;
-                    next = Some((start + job.interval).max(Instant::now() + frozen * MIN_RUN_PER_FREEZE));
+                    next = Some(start + job.interval);
                     synced = job.copies;
                     backoff.reset();
                 }
@@ -130,6 +137,7 @@ async fn sync_forever(cx: &Context, copy: &StandbyCopy) -> Result<()> {
                 }
             }
         }
-        sleep_until(next.unwrap_or_else(|| Instant::now() + backoff.next_delay().min(copy.interval()))).await;
+        let next = next.unwrap_or_else(|| Instant::now() + backoff.next_delay().min(copy.interval()));
+        sleep_until(next.max(Instant::now() + frozen * MIN_RUN_PER_FREEZE)).await;
     }
 }

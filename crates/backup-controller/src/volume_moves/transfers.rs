@@ -59,7 +59,7 @@ impl Transfers {
         for (source, idle) in sources.iter().zip(idle) {
             sessions.push(match idle {
                 Some(session) => session,
-                None => Session::open(&*cx.nodes, &source.node, target, &source.replica).await?,
+                None => start(cx, source, target).await?,
             });
         }
         Ok(Self { sessions, slots })
@@ -114,4 +114,15 @@ impl Transfers {
             *slot = Some((source, session));
         }
     }
+}
+
+/// Starts a transfer. If that finds a standby copy gone, or has replaced it for another class, its age is withdrawn.
+async fn start(cx: &Context, source: &Source, target: &str) -> Result<Session> {
+    let session = Session::open(&*cx.nodes, &source.node, target, &source.replica).await?;
+    let copy =
+        cx.informers.world().standby_copies.get(&source.replica.namespace, &source.replica.claim).cloned();
+    if let Some(copy) = copy.filter(|copy| copy.spec.node_name == target && !session.is_committed()) {
+        cx.patch_status(&planner::world::object_ref(&*copy), json!({"syncTime": null})).await?;
+    }
+    Ok(session)
 }

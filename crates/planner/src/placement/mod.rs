@@ -43,6 +43,8 @@ pub const MOVED_AT: &str = "stead.dev/moved-at";
 pub const PROMOTION: &str = "stead.dev/promoting";
 /// The annotation of a PV from a restored state, until the nodes' records have confirmed its location.
 pub const UNVERIFIED: &str = "stead.dev/unverified-location";
+/// The value of [`UNVERIFIED`] for a volume that is known to have changed hands since the snapshot.
+pub const KNOWN_TO_HAVE_MOVED: &str = "moved";
 /// The phrase in a pod's FailedMount event if its node does not have the writable copy.
 pub const NOT_WRITABLE: &str = "is not writable on this node";
 /// The reason of the event on a PVC whose volume has no writable copy.
@@ -173,7 +175,12 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
         annotations.remove(PROMOTION);
         let promotion = current["metadata"]["annotations"].get(PROMOTION);
         annotations.extend(promotion.map(|handoff| (PROMOTION.to_owned(), handoff.clone())));
-        annotations.insert(UNVERIFIED.to_owned(), "true".into());
+        let known = &current["metadata"]["annotations"];
+        let has_moved =
+            known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION))
+                || known[UNVERIFIED] == KNOWN_TO_HAVE_MOVED;
+        annotations
+            .insert(UNVERIFIED.to_owned(), if has_moved { KNOWN_TO_HAVE_MOVED } else { "true" }.into());
     }
 }
 

@@ -5,7 +5,9 @@ use std::fmt;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use serde_json::json;
 
-use super::{Copies, DiskStep, LocalCopy, PROMOTION, Placement, UNVERIFIED, generation, home};
+use super::{
+    Copies, DiskStep, KNOWN_TO_HAVE_MOVED, LocalCopy, PROMOTION, Placement, UNVERIFIED, generation, home,
+};
 use crate::fencing::is_lost;
 use crate::objects::{annotation, guarded_patch, name};
 use crate::state_restore::unconfirmed_nodes;
@@ -32,11 +34,18 @@ pub enum Obstacle {
     NoResponse(String),
     /// The latest copy was on this node, which is lost or no longer has it.
     CopyLost(String),
+    /// This node reports a newer copy, and nothing else confirms that the volume was handed to it.
+    Disputed(String),
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Disputed(node) => write!(
+                f,
+                "node {node} reports a newer copy: if you trust it, set the PV's annotation {UNVERIFIED} to \
+                 \"{KNOWN_TO_HAVE_MOVED}\""
+            ),
             Self::NoResponse(node) => {
                 write!(f, "node {node} may have the latest copy, and has not responded")
             }
@@ -108,7 +117,10 @@ impl Situation<'_> {
         }
         let at_home = self.copies.get(self.home)?;
         if self.is_unverified() {
-            return Some(self.remove_annotation(UNVERIFIED));
+            return Some(match self.latest_after(at_home.generation().max(generation(self.volume))) {
+                Some(claimed) => Repair::Wait(Obstacle::Disputed(claimed.node.clone())),
+                None => self.remove_annotation(UNVERIFIED),
+            });
         }
         // Other copies are given up only while the current one is known to exist.
         let mut copies = self.copies.iter().filter(|_| at_home.has_volume);
@@ -134,8 +146,9 @@ impl Situation<'_> {
         let at_home = self.copies.get(self.home);
         let has_data = at_home.is_some_and(|copy| copy.has_volume);
         let known = at_home.map_or(0, LocalCopy::generation).max(generation(self.volume));
-        let trusts_others =
-            self.is_unverified() && (!has_data || standby::interval(self.world, self.volume).is_some());
+        let has_moved = annotation(&self.volume.metadata, UNVERIFIED) == Some(KNOWN_TO_HAVE_MOVED);
+        let trusts_others = self.is_unverified()
+            && (has_moved || !has_data || standby::interval(self.world, self.volume).is_some());
         self.latest_after(known).filter(|_| trusts_others).or_else(|| {
             let own = at_home?.placement.as_ref()?;
             (!own.is_owned_by(self.home) || (has_data && own.generation > generation(self.volume)))

@@ -10,7 +10,9 @@ use crate::fencing::is_lost;
 use crate::nodes::is_ready;
 use crate::objects::{delete, guarded_patch, is_namespace_terminating, name};
 use crate::placement::{home, is_unsettled};
+use crate::volume_binder::capacity::{self, Unfit};
 use crate::volume_binder::matching::volume_name;
+use crate::volume_binder::parameters::Parameters;
 use crate::volume_binder::volume_of;
 use crate::volume_move::{Unit, check_disk, holder};
 use crate::{Action, Plan, World, backup};
@@ -40,7 +42,15 @@ pub(super) fn do_plan_copies(world: &World, ns: &str, plan: &mut Plan) {
 fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, plan: &mut Plan) {
     let is_stable = unit.volumes.values().all(|(claim, volume)| {
         let source = world.nodes.get("", home(world, volume));
-        source.is_some_and(|node| is_ready(node)) && !is_unsettled(volume) && holder(world, claim).is_none()
+        let has_disk = |node| {
+            !matches!(
+                capacity::check(node, &Parameters::of_volume(volume), 0),
+                Err(Unfit::Unavailable { .. })
+            )
+        };
+        source.is_some_and(|node| is_ready(node) && has_disk(node))
+            && !is_unsettled(volume)
+            && holder(world, claim).is_none()
     });
     let volumes = unit.volumes.values().map(|(_, volume)| *volume);
     let volumes: Vec<&PersistentVolume> =

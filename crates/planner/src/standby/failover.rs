@@ -41,7 +41,7 @@ pub(super) fn do_plan_promotions(world: &World, ns: &str, plan: &mut Plan) {
             plan.actions.extend(failed.map(|failed| delete(&**failed)));
             continue;
         }
-        let unit = Unit::of(world, ns, claim_name);
+        let unit = Unit::for_failover(world, ns, claim_name);
         let Some((set, ordinal)) = unit.replica else { continue };
         let is_wanted = annotation(&set.metadata, WHEN_NODE_LOST) == Some(PROMOTE)
             && Ordinals::for_set(set).contains(ordinal)
@@ -51,7 +51,9 @@ pub(super) fn do_plan_promotions(world: &World, ns: &str, plan: &mut Plan) {
             .values()
             .flat_map(|(claim, _)| moves_of(world, claim))
             .any(|other| other.spec.promote);
-        let mut stranded = unit.volumes.iter().filter(|(_, (_, volume))| home(world, volume) == source);
+        let mut stranded = unit.volumes.iter().filter(|(_, (_, volume))| {
+            home(world, volume) == source && super::of_volume(world, volume).is_some()
+        });
         let is_first = stranded.next().is_some_and(|(first, _)| *first == claim_name);
         let has_copy = copy.sync_time().is_some() && !is_lost(world, &copy.spec.node_name);
         if is_wanted && is_first && has_copy && !is_running && existing.is_none() {

@@ -84,7 +84,7 @@ impl StandbyCopy {
         if !error.is_empty() || age > self.interval() * 2 + STALE_MARGIN.unsigned_abs() {
             return Some(StandbyWait::Stale { age, error });
         }
-        let mut siblings = Unit::of(world, ns, name(&self.metadata)).volumes.into_keys();
+        let mut siblings = Unit::for_failover(world, ns, name(&self.metadata)).volumes.into_keys();
         let unprotected = siblings.find(|claim| world.standby_copies.get(ns, claim).is_none())?;
         Some(StandbyWait::UnprotectedSibling(unprotected.to_owned()))
     }

@@ -11,11 +11,26 @@ use crate::fencing::{confirm_lost, fence_timeout_of, is_lost};
 use crate::nodes::{is_out_of_service, is_ready};
 use crate::objects::{annotation, guarded_patch, name, namespace};
 use crate::placement::{Copies, PROMOTION, Placement, generation, home, superseded_name};
+use crate::volume_binder::volume_of;
 use crate::world::object_ref;
 use crate::{Plan, World, standby};
 
 /// The copies of each volume, by the name of its PV.
 pub type CopiesByVolume = BTreeMap<String, Copies>;
+
+/// Returns the volumes and pods of a promotion. The volumes are fixed at its start, because it deletes the pods that
+/// link them.
+pub fn unit<'w>(world: &'w World, current: &'w VolumeMove) -> Unit<'w> {
+    let ns = namespace(&current.metadata);
+    let mut unit = Unit::for_failover(world, ns, &current.spec.claim_name);
+    if current.status.phase != MovePhase::Pending {
+        let claims = current.status.volumes.iter().filter_map(|moved| world.claims.get(ns, &moved.claim));
+        let bound =
+            claims.filter_map(|claim| Some((name(&claim.metadata), (&**claim, volume_of(world, claim)?))));
+        unit.volumes = bound.collect();
+    }
+    unit
+}
 
 /// Returns the first step of a promotion, or the message with which it fails.
 pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<Step, String> {
@@ -40,7 +55,11 @@ pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Res
         _ => {}
     }
     match world.nodes.get("", target) {
-        Some(node) if is_ready(node) => Ok(Step::Promote),
+        // No writes are given up for a pod that could not start.
+        Some(node) if is_ready(node) => Ok(match unit.check_node(world, node) {
+            Ok(()) => Step::Promote,
+            Err(problem) => Step::Wait(object_ref(&**node), MoveWait::PodsDoNotFit(problem)),
+        }),
         Some(node) => Ok(Step::Wait(object_ref(&**node), MoveWait::NodeNotReady)),
         None => Err(format!("the standby copy was on node {target}, which is no longer in the cluster")),
     }
@@ -85,7 +104,7 @@ fn try_plan(
     now: Timestamp,
 ) -> Result<Plan, String> {
     let ns = namespace(&current.metadata);
-    let unit = Unit::of(world, ns, &current.spec.claim_name);
+    let unit = unit(world, current);
     let target = target(world, current, &unit)?;
     let (mut plan, mut moved, mut times) = (Plan::default(), Vec::new(), BTreeSet::new());
     let mut is_justified = current.is_past_return(world);
@@ -120,7 +139,10 @@ fn try_plan(
     }
     let claim = &current.spec.claim_name;
     if !is_justified {
-        return Err(format!("the volume of pvc/{claim} is not lost: move it instead, which loses no writes"));
+        return Err(format!(
+            "the volume of pvc/{claim} is not lost: move it instead, which loses no writes, or unmount its disk \
+             if that has failed"
+        ));
     }
     if times.len() > 1 {
         return Err(format!(

@@ -42,7 +42,10 @@ pub enum Step {
 
 /// Returns the next step of a running move.
 pub fn next_step(world: &World, current: &VolumeMove, now: Timestamp) -> Step {
-    let unit = Unit::of(world, namespace(&current.metadata), &current.spec.claim_name);
+    let unit = match current.spec.promote {
+        true => promotion::unit(world, current),
+        false => Unit::of(world, namespace(&current.metadata), &current.spec.claim_name),
+    };
     let step = match current.status.phase {
         MovePhase::Pending if current.spec.promote => promotion::start(world, current, &unit),
         MovePhase::Pending => start::start(world, current, &unit, now),
@@ -183,9 +186,14 @@ fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) 
         return Step::Write(plan);
     }
     let target = &current.status.target_node;
-    if let Some(pod) =
-        awaited_pod(world, unit).filter(|_| current.status.awaits_pods && !is_lost(world, target))
-    {
+    if is_lost(world, target) {
+        let message = format!(
+            "node {target} was lost after it had received the data: start it, or recover the old copy on the source \
+             node, whose trash keeps it for a day"
+        );
+        return Step::Write(fail(current, &message, now));
+    }
+    if let Some(pod) = awaited_pod(world, unit).filter(|_| current.status.awaits_pods) {
         return Step::Wait(pod, MoveWait::PodNotReady);
     }
     let mut plan = enter(current, MovePhase::Completed, json!({}), now);

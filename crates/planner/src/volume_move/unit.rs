@@ -60,6 +60,25 @@ impl<'w> Unit<'w> {
         unit
     }
 
+    /// Like [`Unit::of`], but without the unprotected volumes that a StatefulSet's replica does not need, and without
+    /// their pods. A Job that dumps a database to another volume must not block its failover.
+    pub fn for_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
+        let mut unit = Self::of(world, namespace, claim);
+        let Some((set, ordinal)) = unit.replica else { return unit };
+        let template =
+            Pod { spec: set.spec.as_ref().and_then(|spec| spec.template.spec.clone()), ..Pod::default() };
+        let is_needed = |other: &str| {
+            other == claim
+                || ordinal_of_claim(set, other) == Some(ordinal)
+                || pod_uses_claim(&template, other)
+                || world.standby_copies.get(namespace, other).is_some()
+        };
+        unit.volumes.retain(|other, _| is_needed(other));
+        unit.unmanaged.retain(|(other, _)| is_needed(name(&other.metadata)));
+        unit.pods.retain(|pod| claim_names(pod).all(|other| is_needed(&other)));
+        unit
+    }
+
     /// Returns the uids of the controllers of the pods.
     pub(super) fn workloads(&self) -> BTreeSet<&'w str> {
         let owners = self.pods.iter().filter_map(|pod| Some(&*controller_of(&pod.metadata)?.uid));

@@ -16,6 +16,8 @@ pub enum MoveWait {
     LocationUnconfirmed,
     /// The source or the target is not Ready.
     NodeNotReady,
+    /// The pods could not be scheduled to the node of the standby copy, for this reason.
+    PodsDoNotFit(String),
     /// The source of a promotion has not been declared fenced yet.
     Fencing,
     /// A PodDisruptionBudget does not allow the eviction.
@@ -31,12 +33,13 @@ pub enum MoveWait {
 impl MoveWait {
     /// Describes the wait after the word "is", for `status.message`.
     pub fn message(&self, blocker: &ObjectRef) -> String {
-        let event = match self {
+        let event: &str = match self {
             Self::Reported(text) => return text.clone(),
             Self::Queued => "to finish, because replicas move one at a time",
             Self::VolumeBusy => "to finish with the volume",
             Self::LocationUnconfirmed => "to have its location confirmed by the nodes",
             Self::NodeNotReady => "to become Ready",
+            Self::PodsDoNotFit(problem) => &format!("to be able to run the pods: {problem}"),
             Self::Fencing => "to be fenced",
             Self::DisruptionBudget => "to allow an eviction",
             Self::PredecessorNotReady => "to become Ready, because the StatefulSet starts its pods in order",

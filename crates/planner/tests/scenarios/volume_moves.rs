@@ -270,6 +270,39 @@ fn automatic_promotion_needs_a_node_that_is_known_to_be_off() {
 }
 
 #[test]
+fn promotion_waits_for_a_cordoned_node_but_not_for_the_volume_of_a_dump_job() {
+    let mut sim = cluster_with_standby_copies();
+    sim.create_object(
+        json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "plain"},
+        "provisioner": "stead.dev/local"}),
+    );
+    let claim = json!({"storageClassName": "plain", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}});
+    create(&mut sim, "PersistentVolumeClaim", "archive", json!({"spec": claim}));
+    lose_node(&mut sim, "node-b");
+    let volumes = ["archive", "data-web-1"]
+        .map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
+    create(&mut sim, "Pod", "dump", json!({"spec": {"containers": [], "volumes": volumes}}));
+    assert_eq!(planner::volume_move::Unit::of(&sim.world, "default", "data-web-1").volumes.len(), 2);
+    create_move(&mut sim, 1, json!({"promote": true}));
+    assert_eq!(run(&mut sim, "m1"), "Promote");
+    let current = sim.world.volume_moves.get("default", "m1").expect("the move");
+    assert!(promotion::unit(&sim.world, current).volumes.into_keys().eq(["data-web-1"]));
+    sim.edit("Node", "node-a", |node| node["spec"]["unschedulable"] = true.into());
+    assert_eq!(run(&mut sim, "m1"), "waiting for node/node-a to be able to run the pods: it is cordoned");
+}
+
+#[test]
+fn move_fails_if_its_target_is_lost_before_the_pod_is_ready() {
+    let mut sim = cluster();
+    let status = json!({"phase": "Starting", "targetNode": "node-c", "awaitsPods": true});
+    create(&mut sim, "VolumeMove", "m", json!({"spec": {"claimName": "data-web-2"}, "status": status}));
+    lose_node(&mut sim, "node-c");
+    assert!(
+        run(&mut sim, "m").starts_with("has failed: node node-c was lost after it had received the data")
+    );
+}
+
+#[test]
 fn node_cannot_claim_a_volume_that_was_not_handed_to_it() {
     let mut sim = cluster();
     let (volume, claimed) =
@@ -290,7 +323,11 @@ fn node_cannot_claim_a_volume_that_was_not_handed_to_it() {
         assert!(!violations(&sim.world, &volume, &copies, &unsafe_repair).is_empty(), "{unsafe_repair:?}");
     }
     sim.edit("PersistentVolume", &volume, |volume| mark_unverified(volume, &Value::Null));
-    assert!(matches!(next_repair(&sim.world, &volume, &copies), Some(Repair::Write(_))));
+    let disputed = Repair::Wait(planner::placement::Obstacle::Disputed("node-b".to_owned()));
+    assert_eq!(next_repair(&sim.world, &volume, &copies), Some(disputed));
+    let replaced = json!({"metadata": {"annotations": {planner::placement::GENERATION: "9"}}});
+    sim.edit("PersistentVolume", &volume, |volume| mark_unverified(volume, &replaced));
+    assert!(matches!(next_repair(&sim.world, &volume, &copies), Some(Repair::PointAt(_))));
 }
 
 #[test]

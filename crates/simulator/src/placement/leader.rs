@@ -5,7 +5,7 @@ use planner::placement::{
     Copies, DiskStep, Obstacle, PROMOTION, Placement, Repair, commit_interrupted, home, next_repair, point_at,
 };
 use planner::standby::{StandbyPlanner, sync_group};
-use planner::volume_move::{Step, Unit, VolumeMove, after_failure, next_step, promotion};
+use planner::volume_move::{Step, VolumeMove, after_failure, next_step, promotion};
 use planner::{Key, Plan, Planner, check};
 use serde_json::json;
 
@@ -164,7 +164,7 @@ impl Simulation {
     }
 
     fn promote(&mut self, current: &VolumeMove) -> Option<()> {
-        let unit = Unit::of(&self.api.world, NAMESPACE, VOLUMES[0]);
+        let unit = promotion::unit(&self.api.world, current);
         let target = promotion::target(&self.api.world, current, &unit).ok()?.to_owned();
         self.survive().filter(|()| !self.nodes[&*target].is_down)?;
         self.complete_commits(&target)?;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use planner::fencing::is_lost;
-use planner::objects::{name, namespace};
+use planner::objects::name;
 use planner::placement::protocol::Command;
 use planner::placement::{DiskStep, Obstacle, Placement};
-use planner::volume_move::{MovePhase, Step, Unit, VolumeMove, promotion};
+use planner::volume_move::{MovePhase, Step, VolumeMove, promotion};
 
 use super::{Rejected, Task};
 use crate::volume_moves::nanoseconds;
@@ -45,6 +45,10 @@ impl Task<'_> {
         for (source, session) in sources.iter().zip(&mut sessions) {
             session.run(&source.node, Command::Lock).await?;
         }
+        if current.status.attempts > 1 {
+            // A capture is faster, but the source may lack the space to stage the changes.
+            transfers.precopy(self.cx, &self.reference).await?;
+        }
         let now = Timestamp::now();
         transfers.capture().await?;
         transfers.commit(nanoseconds(now)).await?;
@@ -74,7 +78,7 @@ impl Task<'_> {
     pub(super) async fn promote(&self, current: &VolumeMove) -> Result<()> {
         let (volumes, target, nodes) = {
             let world = self.cx.informers.world();
-            let unit = Unit::of(&world, namespace(&current.metadata), &current.spec.claim_name);
+            let unit = promotion::unit(&world, current);
             let volumes: Vec<String> =
                 unit.volumes.values().map(|(_, pv)| name(&pv.metadata).to_owned()).collect();
             let nodes =
@@ -108,7 +112,7 @@ async fn repair_all(sessions: &mut [Session<'_>]) -> Result<Option<Obstacle>> {
     let mut lost = None;
     for result in futures::future::join_all(sessions.iter_mut().map(Session::repair)).await {
         match result? {
-            Some(obstacle @ Obstacle::NoResponse(_)) => bail!("{obstacle}"),
+            Some(obstacle @ (Obstacle::NoResponse(_) | Obstacle::Disputed(_))) => bail!("{obstacle}"),
             obstacle => lost = lost.or(obstacle),
         }
     }

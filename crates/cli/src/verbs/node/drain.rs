@@ -26,7 +26,7 @@ pub struct Drain {
     pub(super) name: String,
     /// Do not move the node's volumes; their data stays on that machine
     #[arg(long)]
-    leave_volumes: bool,
+    pub(super) leave_volumes: bool,
     /// Also delete pods that have no controller
     #[arg(long)]
     force: bool,
@@ -81,18 +81,12 @@ impl Drain {
                 }
                 _ => {}
             }
-            let failures = move_away(session, name, &volumes.movable).await?;
-            if failures.is_empty() {
-                continue;
-            }
+            let Err(error) = move_away(session, name, &volumes.movable).await else { continue };
             // The pods of the remaining volumes could not be replaced on a cordoned node.
             if node["spec"]["unschedulable"] != true {
                 set_cordon(session, url, name, false).await?;
             }
-            return Err(Error::plain(format!(
-                "node {name} has the data of {}; or use --leave-volumes to leave it on that machine",
-                failures.join("; ")
-            )));
+            return Err(error);
         }
     }
 

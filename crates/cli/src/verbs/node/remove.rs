@@ -6,6 +6,7 @@ use planner::nodes::JOINED;
 use serde_json::{Value, json};
 
 use super::drain::{Drain, is_daemon, wait_for_deletion};
+use super::volumes::NodeVolumes;
 use crate::api::{PatchType, Url};
 use crate::error::Error;
 use crate::session::Session;
@@ -27,6 +28,14 @@ impl Remove {
             return Err(Error::plain(format!(
                 "node {name} cannot be removed because it was not added with stead join: its own server manages \
                  it"
+            )));
+        }
+        if !self.drain.leave_volumes
+            && let Some(claim) = NodeVolumes::fetch(session, name).await?.last_copy
+        {
+            return Err(Error::plain(format!(
+                "node {name} has the standby copy of {claim}, which may be its last copy: promote it or repair its \
+                 syncs first, or use --leave-volumes"
             )));
         }
         self.drain.drain(session, &url, &node).await?;

@@ -23,7 +23,8 @@ use crate::session::Session;
 
 /// The interval between progress lines of one move.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-const KINDS: [&str; 4] = ["Node", "PersistentVolume", "PersistentVolumeClaim", "VolumeSnapshotContent"];
+const KINDS: [&str; 5] =
+    ["Node", "PersistentVolume", "PersistentVolumeClaim", "StandbyCopy", "VolumeSnapshotContent"];
 
 /// The data that is tied to a node.
 #[derive(Debug, Default, PartialEq)]
@@ -34,6 +35,8 @@ pub(super) struct NodeVolumes {
     pub(super) pinned: Vec<(String, String)>,
     /// The number of snapshots and of volumes without a PVC.
     pub(super) unclaimed: usize,
+    /// A PVC whose standby copy on the node may be its last copy, as `NAMESPACE/NAME`.
+    pub(super) last_copy: Option<String>,
 }
 
 impl NodeVolumes {
@@ -64,6 +67,15 @@ impl NodeVolumes {
                 list.push((namespace(&claim.metadata).to_owned(), name(&claim.metadata).to_owned()));
             }
         }
+        let last_copy = world.volumes.iter().find_map(|volume| {
+            let copy =
+                planner::standby::of_volume(world, volume).filter(|copy| copy.spec.node_name == node)?;
+            let is_up =
+                |node: &str| world.nodes.get("", node).is_some_and(|node| planner::nodes::is_ready(node));
+            let is_failing = is_up(node) && !copy.status.message.is_empty();
+            copy.sync_time().filter(|_| is_failing || !is_up(home(world, volume))).map(|_| &copy.metadata)
+        });
+        found.last_copy = last_copy.map(|meta| format!("{}/{}", namespace(meta), name(meta)));
         let ordinal =
             |claim: &str| planner::stateful_set::parent_and_ordinal(claim).map(|(_, ordinal)| ordinal);
         found.movable.sort_by_key(|(_, claim)| std::cmp::Reverse(ordinal(claim)));
@@ -95,13 +107,29 @@ fn is_only_on(world: &World, volume: &k8s_openapi::api::core::v1::PersistentVolu
     home(world, volume) == node && nodes.count() == 1
 }
 
-/// Creates a move for each PVC, and waits for all. Returns the errors of those that failed.
+/// Creates a move for each PVC, and waits for all. The first failure cancels the others, which could otherwise wait
+/// forever for a pod that cannot return to the cordoned node.
 pub(super) async fn move_away(
     session: &Session,
     node: &str,
     claims: &[(String, String)],
-) -> Result<Vec<String>, Error> {
+) -> Result<(), Error> {
     let mut created = Vec::new();
+    let result = run_moves(session, node, claims, &mut created).await;
+    for object in created {
+        let url = Url::new(format!("{}/{}", collection(object.namespace()), object.name()));
+        session.api.delete(&url, &json!({})).await.ok();
+    }
+    result
+}
+
+/// Leaves in `created` the moves that have not finished, or have nothing to show later because they never started.
+async fn run_moves(
+    session: &Session,
+    node: &str,
+    claims: &[(String, String)],
+    created: &mut Vec<Value>,
+) -> Result<(), Error> {
     for (namespace, claim) in claims {
         let spec = VolumeMoveSpec {
             claim_name: claim.clone(),
@@ -110,23 +138,19 @@ pub(super) async fn move_away(
         };
         created.push(session.api.create(&Url::new(collection(namespace)), &spec.manifest(namespace)).await?);
     }
-    let mut failures = Vec::new();
-    for (object, (namespace, claim)) in created.iter().zip(claims) {
+    for (object, (namespace, claim)) in created.clone().iter().zip(claims) {
         session.println(format!("moving pvc {namespace}/{claim}"))?;
         let status = follow(session, object).await?.status;
-        match status.phase {
-            MovePhase::Completed => {
-                session.println(format!("pvc/{namespace}/{claim} moved to node {}", status.target_node))?
-            }
-            _ => failures.push(format!("{namespace}/{claim}: {}", status.message)),
+        created.retain(|other| other != object || status.volumes.is_empty());
+        if status.phase != MovePhase::Completed {
+            return Err(Error::plain(format!(
+                "node {node} has the data of {namespace}/{claim}: {}; or use --leave-volumes to leave it on that machine",
+                status.message
+            )));
         }
-        if status.volumes.is_empty() {
-            // A move that did not start has nothing to show later.
-            let url = Url::new(format!("{}/{}", collection(namespace), object.name()));
-            session.api.delete(&url, &json!({})).await.ok();
-        }
+        session.println(format!("pvc/{namespace}/{claim} moved to node {}", status.target_node))?;
     }
-    Ok(failures)
+    Ok(())
 }
 
 fn collection(namespace: &str) -> String {

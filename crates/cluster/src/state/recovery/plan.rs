@@ -25,6 +25,8 @@ const OPERATIONS: [&str; 4] = [
     "/stead.dev/backups/",
     "/stead.dev/volumemoves/",
 ];
+/// They describe replicas on disk, which do not go back.
+const STANDBY_COPIES: &str = "/stead.dev/standbycopies/";
 /// An outdated retention policy would delete backups and volume snapshots.
 const SCHEDULES: [&str; 2] = ["/stead.dev/backupschedules/", "/stead.dev/snapshotschedules/"];
 const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
@@ -85,7 +87,8 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
     let original = snapshot.clone();
     let is_kept = |key: &str| {
         let namespace = || format!("/core/namespaces/{}", key.split('/').nth(3).unwrap_or_default());
-        let is_operation = is_in(key, &OPERATIONS) && original.values.contains_key(&namespace());
+        let is_operation = (is_in(key, &OPERATIONS) || key.starts_with(STANDBY_COPIES))
+            && original.values.contains_key(&namespace());
         let is_schedule = is_in(key, &SCHEDULES) && original.values.contains_key(key);
         key.starts_with(NODES)
             || key == SYSTEM_NAMESPACE

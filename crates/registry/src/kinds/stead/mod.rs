@@ -79,7 +79,8 @@ impl Strategy for Rules {
 
     fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
         // A standby copy whose last update is lost appears older than it is, which is safe.
-        let is_repeated_sync = new["kind"] == "StandbyCopy" && old["status"]["syncTime"].is_string();
+        let is_repeated_sync = new["kind"] == "StandbyCopy"
+            && [old, new].iter().all(|copy| copy["status"]["syncTime"].is_string());
         let is_durable = |(field, _): &(&String, &Value)| *field != "progress" && !is_repeated_sync;
         entries(&new["status"]).filter(is_durable).eq(entries(&old["status"]).filter(is_durable))
     }

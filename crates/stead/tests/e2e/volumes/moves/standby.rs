@@ -58,6 +58,7 @@ fn promotion_survives_kills_and_the_returning_node_overwrites_nothing() {
         "run `stead node off b` first",
     );
     cluster.a.run("node off b");
+    assert_contains(&cluster.a.expect_failure("node remove c"), "which may be its last copy");
     let sync_time = promote_with_kills(&mut cluster, &ledger, &wal);
     ledger.assert_promoted(&cluster.a, "c", "b", &sync_time);
     // Both volumes are from one instant, at which at most one row was in the log only.
