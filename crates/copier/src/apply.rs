@@ -83,7 +83,10 @@ impl Applier {
     pub fn apply(&mut self, change: &Change) -> io::Result<()> {
         match change {
             Change::Heartbeat | Change::End(_) => Ok(()),
-            Change::Remove(_) | Change::Truncate(..) if !self.open_dirs.is_empty() => Err(out_of_order()),
+            Change::Remove(_) | Change::Rename(..) | Change::Truncate(..) if !self.open_dirs.is_empty() => {
+                Err(out_of_order())
+            }
+            Change::Rename(from, to) => self.rename(from, to).map_err(|e| path_error(from, "rename", &e)),
             Change::Remove(path) => {
                 self.resolve(path).and_then(|path| remove(&path)).map_err(|e| path_error(path, "remove", &e))
             }
@@ -120,6 +123,14 @@ impl Applier {
     /// Fails on an I/O error.
     pub fn finish(self) -> io::Result<()> {
         self.open_dirs.iter().rev().try_for_each(|dir| self.finish_entry(dir))
+    }
+
+    fn rename(&self, from: &[u8], to: &[u8]) -> io::Result<()> {
+        let (from, to) = (self.resolve(from)?, self.resolve(to)?);
+        match fs::rename(from, &to) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => fs::symlink_metadata(to).map(drop),
+            result => result,
+        }
     }
 
     fn start_entry(&mut self, entry: &Entry, is_new: bool) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! The records of a change stream: removals and truncations, then entries in traversal order with their blocks.
+//! The records of a change stream: renames, removals and truncations, then entries in traversal order with blocks.
 
 use std::ffi::CStr;
 use std::io::{self, Read, Write};
@@ -31,6 +31,8 @@ pub(crate) mod mark {
     pub(crate) const REMOVE: u64 = 7;
     /// The truncation of a file.
     pub(crate) const TRUNCATE: u64 = 8;
+    /// The renaming of a file.
+    pub(crate) const RENAME: u64 = 9;
 }
 
 /// The options of a change stream.
@@ -53,6 +55,8 @@ pub enum Change {
     Heartbeat,
     /// Removes a path and everything below it.
     Remove(Vec<u8>),
+    /// Renames the first path to the second, unless that has been done.
+    Rename(Vec<u8>, Vec<u8>),
     /// Shortens a file to this size.
     Truncate(Vec<u8>, u64),
     /// Creates or updates an entry. A file's blocks and [`Change::EndOfFile`] follow.
@@ -81,6 +85,13 @@ pub enum Change {
 pub fn write_remove(out: &mut impl Write, path: &[u8]) -> io::Result<()> {
     write_varint(out, mark::REMOVE)?;
     write_bytes(out, path)
+}
+
+/// Writes a [`Change::Rename`].
+pub fn write_rename(out: &mut impl Write, from: &[u8], to: &[u8]) -> io::Result<()> {
+    write_varint(out, mark::RENAME)?;
+    write_bytes(out, from)?;
+    write_bytes(out, to)
 }
 
 /// Writes a [`Change::Truncate`].
@@ -180,6 +191,7 @@ impl Decoder {
         Ok(match (read_varint(input)?, self.file_size) {
             (mark::HEARTBEAT, _) => Change::Heartbeat,
             (mark::REMOVE, None) => Change::Remove(read_path(input)?),
+            (mark::RENAME, None) => Change::Rename(read_path(input)?, read_path(input)?),
             (mark::TRUNCATE, None) => Change::Truncate(read_path(input)?, read_varint(input)?),
             (mark::ENTRY, None) => {
                 let entry = Entry::decode(input)?;

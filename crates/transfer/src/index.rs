@@ -23,9 +23,11 @@ pub(crate) struct Indexed {
     /// The metadata, unless a change has disturbed it.
     pub(crate) meta: Option<Meta>,
     pub(crate) blocks: Fingerprints,
+    /// The source's file that was last read for this path.
+    pub(crate) key: Option<FileKey>,
     /// The version of the source's file for which `blocks` is proven to be current.
     pub(crate) settled: Option<(FileKey, Version)>,
-    /// The pass that created the inode. A hard link is current only if it has the same value as its first name.
+    /// The pass that created or renamed it. A hard link is current only if it has the same value as its first name.
     pub(crate) created_in: u64,
     /// The last pass that listed the entry.
     pub(crate) listed_in: u64,
@@ -38,7 +40,7 @@ impl Indexed {
         blocks: Fingerprints,
         created_in: u64,
     ) -> Box<Self> {
-        Box::new(Self { kind, meta, blocks, settled: None, created_in, listed_in: 0 })
+        Box::new(Self { kind, meta, blocks, key: None, settled: None, created_in, listed_in: 0 })
     }
 
     pub(crate) fn matches(&self, entry: &Entry) -> bool {

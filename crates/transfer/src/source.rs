@@ -149,7 +149,7 @@ impl Source {
         let listing = root.scan(!output.is_capture())?;
         let items = tree::items(&listing);
         self.digest = tree::digest(&items)?;
-        self.passes += 1;
+        self.passes += 2;
         let (tree_bytes, index) = (tree::apparent_bytes(&items)?, &mut self.index);
         Diff { root: &root, index, output, pass: self.passes, seed: self.seed, tree_bytes }.run(&items)
     }

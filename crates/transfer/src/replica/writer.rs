@@ -1,12 +1,13 @@
 //! Applies one pass to a replica's data, and syncs it.
 
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 
 use copier::Applier;
 use copier::change::Change;
-use copier::entry::EntryKind;
+use copier::entry::{EntryKind, parent};
 use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
 use volumes::Replica;
 
@@ -21,7 +22,7 @@ pub(crate) struct Writer {
     /// A block volume has none: its image keeps its size and is never sparse.
     applier: Option<Applier>,
     /// The paths to sync, or `None` for the whole file system.
-    changed: Option<Vec<Vec<u8>>>,
+    changed: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl Writer {
@@ -31,7 +32,7 @@ impl Writer {
         Ok(Self {
             root,
             applier: (!is_device).then(|| Applier::new(&path, tree::FORMAT)),
-            changed: Some(Vec::new()),
+            changed: Some(BTreeSet::new()),
         })
     }
 
@@ -42,11 +43,19 @@ impl Writer {
             }
             return Ok(());
         };
-        if let (Change::Entry { entry, .. }, Some(changed)) = (change, &mut self.changed) {
-            changed.push([b"./", entry.path.as_slice()].concat());
-            let can_open = matches!(entry.kind, EntryKind::File(_) | EntryKind::Directory(_));
-            self.changed.take_if(|changed| !can_open || changed.len() > MAX_SYNCED_ENTRIES);
+        let paths = match change {
+            Change::Rename(from, to) => [parent(from), parent(to)],
+            Change::Entry { entry, .. } => {
+                // Other types cannot be opened for a sync.
+                self.changed.take_if(|_| !matches!(entry.kind, EntryKind::File(_) | EntryKind::Directory(_)));
+                [Some(entry.path.as_slice()), None]
+            }
+            _ => [None, None],
+        };
+        if let Some(changed) = &mut self.changed {
+            changed.extend(paths.into_iter().flatten().map(|path| [b"./", path].concat()));
         }
+        self.changed.take_if(|changed| changed.len() > MAX_SYNCED_ENTRIES);
         applier.apply(change)
     }
 
@@ -55,7 +64,12 @@ impl Writer {
         let Some(changed) = self.changed else { return Ok(syncfs(&self.root)?) };
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         for path in changed.into_iter().rev() {
-            fsync(openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), resolve)?)?;
+            // A later rename may have put a FIFO or a device at the path.
+            let handle =
+                openat2(&self.root, path.as_slice(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)?;
+            if File::from(handle).metadata().map(|found| found.is_file() || found.is_dir())? {
+                fsync(openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), resolve)?)?;
+            }
         }
         Ok(self.root.sync_all()?)
     }

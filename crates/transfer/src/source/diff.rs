@@ -3,10 +3,11 @@
 //! A pass can be applied again after a partial application, because it removes only entries whose directories remain,
 //! and then writes each path at most once.
 
+use std::collections::{HashMap, HashSet};
 use std::mem::discriminant;
 
 use changes::{Fingerprints, Root};
-use copier::change::{write_remove, write_truncate};
+use copier::change::{write_remove, write_rename, write_truncate};
 use copier::entry::{EntryKind, parent};
 
 use super::output::Output;
@@ -18,7 +19,7 @@ pub(super) struct Diff<'a, 'o> {
     pub(super) root: &'a Root,
     pub(super) index: &'a mut Index,
     pub(super) output: &'a mut Output<'o>,
-    /// The number of this pass, from 1.
+    /// The number of this pass, from 2. The number before it belongs to its renames.
     pub(super) pass: u64,
     pub(super) seed: u64,
     pub(super) tree_bytes: u64,
@@ -34,6 +35,7 @@ pub(super) struct Summary {
 
 impl Diff<'_, '_> {
     pub(super) fn run(mut self, items: &[Item<'_>]) -> Result<Summary, Error> {
+        self.rename_files(items)?;
         self.output.begin_pass(tree::usage(items));
         if self.root.is_dir() {
             self.free_space(items)?;
@@ -55,6 +57,43 @@ impl Diff<'_, '_> {
         }
         let has_changes = self.output.end_pass()?;
         Ok(Summary { has_changes, has_read: !unread.is_empty(), has_settled: !settled.contains(&false) })
+    }
+
+    /// Follows renamed files, such as the WAL segments that PostgreSQL recycles when it stops. Their content is still
+    /// compared. The renames are a separate pass, which can be repeated because no path appears twice.
+    fn rename_files(&mut self, items: &[Item<'_>]) -> Result<(), Error> {
+        let is_dir =
+            |path: &[u8]| self.index.get(path).is_some_and(|dir| matches!(dir.kind, EntryKind::Directory(_)));
+        let mut added: HashMap<_, _> = items
+            .iter()
+            .filter(|item| {
+                item.is_file()
+                    && !self.index.contains_key(&item.path)
+                    && parent(&item.path).is_some_and(is_dir)
+            })
+            .map(|item| (item.listed.entry.key, &item.path))
+            .collect();
+        if added.is_empty() {
+            return Ok(());
+        }
+        let listed: HashSet<&Vec<u8>> = items.iter().map(|item| &item.path).collect();
+        let missing = self.index.iter().filter(|(path, _)| !listed.contains(path));
+        let mut renames: Vec<_> =
+            missing.filter_map(|(from, known)| Some((added.remove(&known.key?)?, from.clone()))).collect();
+        renames.sort_unstable();
+        self.output.begin_pass(tree::usage(items));
+        for (to, from) in renames {
+            let Some(mut known) = self.index.remove(&from) else { continue };
+            (known.settled, known.created_in) = (None, self.pass - 1);
+            self.index.insert(to.clone(), known);
+            for path in [&from, to] {
+                if let Some(dir) = parent(path).and_then(|dir| self.index.get_mut(dir)) {
+                    dir.meta = None;
+                }
+            }
+            self.output.record(|out| write_rename(out, &from, to))?;
+        }
+        self.output.end_pass().map(drop)
     }
 
     fn must_read(&self, item: &Item<'_>) -> bool {
@@ -129,6 +168,7 @@ impl Diff<'_, '_> {
         self.output.visit(&entry, known.created_in == self.pass, !known.matches(&entry))?;
         self.output.write_file(&entry.path, &file, listed.allocated < file.size, &mut known.blocks)?;
         (known.kind, known.meta) = (entry.kind, Some(entry.meta));
+        known.key = Some(listed.key);
         known.settled = is_settled.then_some((listed.key, listed.version));
         Ok(())
     }

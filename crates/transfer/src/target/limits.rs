@@ -4,7 +4,7 @@ use std::path::Path;
 
 use apimachinery::size::format_bytes;
 use copier::change::Change;
-use copier::entry::{Entry, EntryKind, display_path};
+use copier::entry::{Entry, EntryKind, Meta, display_path};
 use rustix::fs::{XattrFlags, fsetxattr, statvfs};
 use volumes::{Backing, Replica, VolumeSpec};
 
@@ -90,6 +90,10 @@ pub(super) fn check_record(spec: &VolumeSpec, data: &Path, change: &Change) -> R
                 Error::Failed(format!("the copy of volume {} cannot hold {path}: {reason}", spec.name))
             })?;
             Ok(PAGE_BYTES + entry.meta.xattr_bytes() as u64)
+        }
+        Change::Rename(_, to) => {
+            let entry = Entry { path: to.clone(), meta: Meta::default(), kind: EntryKind::File(0) };
+            check_record(spec, data, &Change::Entry { entry, is_new: false })
         }
         _ => Ok(0),
     }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use copier::change::{write_end_of_file, write_entry, write_remove, write_truncate};
+use copier::change::{write_end_of_file, write_entry, write_remove, write_rename, write_truncate};
 use copier::entry::{Entry, EntryKind, Meta};
 use rustix::fs::{XattrFlags, lsetxattr};
 use volumes::{FsType, ReplaceRequest, ReplaceStep, VolumeSpec, Volumes};
@@ -208,6 +208,8 @@ async fn source_is_confined_to_the_replica() {
         (vec![Frame::Data(vec![0; 2 << 20])], "invalid frame header"),
         (pass(&|out| write_remove(out, b"")), "leads out of the volume"),
         (pass(&|out| write_remove(out, b"dir/secret")), "leads out of the volume"),
+        (pass(&|out| write_rename(out, b"dir/secret", b"stolen")), "leads out of the volume"),
+        (pass(&|out| write_rename(out, b"link", b"dir/secret")), "leads out of the volume"),
         (pass(&|out| write_truncate(out, b"link", 0)), "leads out of the volume"),
         (pass(&|out| zeros(out, 1)), "outside its file"),
         (pass(&|out| zeros(out, 1 << 60)), "does not fit"),

@@ -167,3 +167,14 @@ async fn prepared_instant_outlives_its_session_until_the_next_one() {
         assert_eq!(nodes.activate(), if commits && !reopens { describe(&nodes.source) } else { old });
     }
 }
+
+#[tokio::test]
+async fn renamed_file_is_compared_and_not_sent_again() {
+    let nodes = Nodes::new();
+    nodes.write("wal-1", 0, MIB);
+    let mut session = nodes.synced().await;
+    fs::rename(nodes.source.join("wal-1"), nodes.source.join("wal-2")).unwrap();
+    nodes.write("wal-2", 0, 100);
+    assert!(sync(&mut session, 2).await.unwrap() < 9000);
+    assert_eq!(nodes.activate(), describe(&nodes.source));
+}
