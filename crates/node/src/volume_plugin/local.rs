@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use planner::volume_binder::provisioner::{disk, is_provisioned_by_stead};
 use volumes::{FsStats, VolumeError};
 
@@ -29,7 +29,8 @@ impl VolumePlugin for LocalPlugin {
         let (host, spec, name) = (Arc::clone(host), request.spec.clone(), request.name.to_owned());
         let dir = device::mounts_dir(&host, &request.worker.uid);
         // If the device of a pod that has run is blank, its name now refers to another disk.
-        let may_format = !request.read_only && !request.worker.has_run();
+        let may_format =
+            !request.read_only && !request.worker.has_run() && !reports_a_run(&request.worker.pod());
         let path = blocking(move || {
             let Some(path) = static_volume_path(&volume) else {
                 return open_provisioned(&host, &volume, spec.is_block()).map_err(|error| error.to_string());
@@ -62,6 +63,16 @@ impl VolumePlugin for LocalPlugin {
         let path = device::mounts_dir(host, pod_uid).join(name);
         blocking(move || mount_stats(&path)).await
     }
+}
+
+/// Returns whether the pod's status shows a started container. Unlike the runtime's records, it survives `stead down`.
+fn reports_a_run(pod: &Pod) -> bool {
+    let Some(status) = &pod.status else { return false };
+    status.container_statuses.iter().chain(&status.init_container_statuses).flatten().any(|container| {
+        container.container_id.is_some()
+            || container.restart_count > 0
+            || container.last_state.as_ref().is_some_and(|state| state.terminated.is_some())
+    })
 }
 
 /// Checks that a PV's path is not on the empty mount point of a missing disk.

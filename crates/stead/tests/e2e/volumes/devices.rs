@@ -68,4 +68,15 @@ fn only_a_blank_device_is_formatted_and_its_files_are_backed_up() {
         wait_for_cause(&stead, name, expected);
         assert!(fs::read(&device.path).expect("a device") == before, "{name} was changed");
     }
+
+    // After a reboot, the device's name can refer to another disk.
+    stead.run("delete pod mismatch");
+    start(&stead, &pod("existing", claim_source("blank")));
+    stead.stop_with("down");
+    let zeros = vec![0; 32 << 20];
+    blank.file.write_all_at(&zeros, 0).expect("a write");
+    stead.up();
+    assert!(stead.event("pod/existing", "FailedMount").contains("it is blank"));
+    wait_for_cause(&stead, "existing", "it is blank");
+    assert!(fs::read(&blank.path).expect("a device") == zeros, "the device was formatted");
 }
