@@ -98,7 +98,7 @@ impl Explainer<'_> {
                 Cause::new(text).because(consumers)
             }
             reasons::PROVISIONING => self.provisioning(claim, class),
-reasons::NO_SUITABLE_DISK => cause.because(self.unfit_disks(claim)),
+            reasons::NO_SUITABLE_DISK => cause.because(self.unfit_disks(claim)),
             reasons::SOURCE_NOT_READY => self.unpopulated_claim(claim, claim_name, message),
             reasons::PROVISIONING_FAILED => cause.fix(
                 "the PVC spec and StorageClass parameters are immutable: delete and recreate the \
