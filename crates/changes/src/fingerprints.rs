@@ -107,7 +107,7 @@ impl Fingerprints {
                     }
                     match changed.last_mut() {
                         Some((first, run)) if *first + run.len() as u64 == offset => {
-                            *run = &data[(*first - start) as usize..end]
+                            *run = &data[(*first - start) as usize..end];
                         }
                         _ => changed.push((offset, block)),
                     }

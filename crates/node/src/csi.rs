@@ -165,7 +165,7 @@ fn on_change(host: &Host, change: &Change) {
         }
         Some(Object::CSIDriver(_)) => host.csi.wake(),
         Some(Object::PersistentVolume(_) | Object::PersistentVolumeClaim(_)) => {
-            host.csi.changed.send_replace(())
+            host.csi.changed.send_replace(());
         }
         _ => {}
     }

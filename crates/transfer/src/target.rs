@@ -169,7 +169,7 @@ impl Target {
                 let bytes = if replica.spec.backing == Backing::Image { 0 } else { bytes };
                 match &mut destination {
                     Destination::Data(writer) => {
-                        reserve.take(bytes).and_then(|()| Ok(writer.apply(&change)?))?
+                        reserve.take(bytes).and_then(|()| Ok(writer.apply(&change)?))?;
                     }
                     Destination::Journal(_) => self.replay_bytes += bytes,
                 }

@@ -97,7 +97,7 @@ impl Task<'_> {
                 Step::Copy => self.unless_cancelled(self.copy(&current)).await?,
                 Step::CatchUp(_) => self.unless_cancelled(self.catch_up(&current)).await?,
                 Step::Wait(ref blocker, ref wait) => {
-                    self.unless_cancelled(self.wait(&step, wait.message(blocker))).await?
+                    self.unless_cancelled(self.wait(&step, wait.message(blocker))).await?;
                 }
             }
         }

@@ -37,7 +37,7 @@ impl Node {
                 match command {
                     Command::Lock => send(&mut stream, &self.lock_volume(&volume, &slot).await).await?,
                     Command::Execute(steps) => {
-                        send(&mut stream, &self.execute_steps(&volume, steps).await).await?
+                        send(&mut stream, &self.execute_steps(&volume, steps).await).await?;
                     }
                     Command::Describe { capacity_bytes } => {
                         let describe = move |volumes: &Volumes, name: &str| {

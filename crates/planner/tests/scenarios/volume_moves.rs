@@ -54,7 +54,7 @@ fn run(sim: &mut Sim, name: &str) -> String {
         match next_step(&sim.world, &current, sim.now) {
             Step::Write(plan) | Step::CatchUp(plan) => execute(sim, &plan),
             Step::Copy => {
-                sim.edit("VolumeMove", name, |object| object["status"]["copyMilliseconds"] = 1.into())
+                sim.edit("VolumeMove", name, |object| object["status"]["copyMilliseconds"] = 1.into());
             }
             Step::Wait(blocker, wait) => return wait.message(&blocker),
             Step::Evict(pod) => return format!("evict {}", pod.name),
@@ -149,9 +149,10 @@ fn move_that_would_strand_or_delete_data_fails_before_it_stops_the_pod() {
         (
             |sim| {
                 sim.edit("Pod", "web-2", |pod| {
-                let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {}});
-                pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] = json!([term]);
-            })
+                    let term = json!({"topologyKey": "kubernetes.io/hostname", "labelSelector": {}});
+                    pod["spec"]["affinity"]["podAntiAffinity"] =
+                        json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
+                });
             },
             "the pods cannot run on node node-a: it didn't match pod anti-affinity rules",
         ),
@@ -160,7 +161,7 @@ fn move_that_would_strand_or_delete_data_fails_before_it_stops_the_pod() {
                 sim.edit("StatefulSet", "web", |set| {
                     set["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
                     set["spec"]["template"]["spec"]["nodeName"] = "node-c".into();
-                })
+                });
             },
             "the template of pod/web-2 sets spec.nodeName to node-c",
         ),
@@ -244,7 +245,7 @@ fn copy_on_a_lost_node_is_replaced_but_the_copy_of_a_lost_node_stays() {
 fn automatic_promotion_needs_a_node_that_is_known_to_be_off() {
     let mut sim = cluster_with_standby_copies();
     sim.edit("StatefulSet", "web", |set| {
-        set["metadata"]["annotations"] = json!({"stead.dev/when-node-lost": "promote"})
+        set["metadata"]["annotations"] = json!({"stead.dev/when-node-lost": "promote"});
     });
     sim.unreachable_nodes.insert("node-b".to_owned());
     advance(&mut sim, 1000);

@@ -66,7 +66,7 @@ impl Simulation {
         self.survive()?;
         match repair {
             Repair::Disk(node, steps) => {
-                steps.iter().try_for_each(|step| self.on_disk(&node, volume, step))?
+                steps.iter().try_for_each(|step| self.on_disk(&node, volume, step))?;
             }
             Repair::Write(action) => self.api.execute(&action),
             Repair::PointAt(owner) => {

@@ -69,7 +69,7 @@ async fn serve(listener: UnixListener) {
         let result = handle(&method, &body[5..]);
         if fs::remove_file(storage(&format!("hang-{method}"))).is_ok() {
             tokio::task::spawn_blocking(|| {
-                crate::harness::until("the test resumes", || storage("resume").exists())
+                crate::harness::until("the test resumes", || storage("resume").exists());
             })
             .await?;
         }
@@ -77,7 +77,7 @@ async fn serve(listener: UnixListener) {
         trailers.insert("grpc-status", if result.is_ok() { 0 } else { error_code }.into());
         match result {
             Ok(message) => {
-                frame = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat()
+                frame = [&[0][..], &u32::try_from(message.len())?.to_be_bytes(), &message].concat();
             }
             Err(error) => drop(trailers.insert("grpc-message", format!("{error:#}").parse()?)),
         }
@@ -102,7 +102,7 @@ fn handle(method: &str, body: &[u8]) -> Result<Vec<u8>> {
                 .encode_to_vec());
         }
         "NotifyRegistrationStatus" => {
-            log(method, "", json!({"error": proto::RegistrationStatus::decode(body)?.error}))
+            log(method, "", json!({"error": proto::RegistrationStatus::decode(body)?.error}));
         }
         "NodeGetInfo" => {
             let accessible_topology =
