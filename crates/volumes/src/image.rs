@@ -84,7 +84,10 @@ impl Volumes {
             let device = LoopDevice::attach(&image, true)
                 .map_err(VolumeError::io("attach a loop device to", &image))?;
             let fs_type = spec.fs_type.unwrap_or_default();
-            let options = MountOptions::parse(&spec.mount_options);
+            // ext4 would zero its inode tables in the background, which a loop device does by punching holes in the
+            // image. The preallocated blocks already read as zeros.
+            let own = (fs_type == FsType::Ext4).then(|| "noinit_itable".to_owned());
+            let options = MountOptions::parse(&[own.as_slice(), &spec.mount_options].concat());
             mounts::mount_device(&device.path, &mount, fs_type.name(), &options).map_err(|errno| {
                 VolumeError::Mount {
                     name: spec.name.clone(),

@@ -241,6 +241,7 @@ fn mount_options_are_applied_and_invalid_ones_reported() {
             disk.volumes.provision(&VolumeSpec { mount_options: options, ..ext4("pvc-1", 16) }).unwrap();
         let mounted = mountinfo_line(data.parent().unwrap()).unwrap();
         assert!(mounted.contains("noatime") && mounted.contains("commit=17"), "{mounted}");
+        assert!(mounted.contains("noinit_itable"), "the image would become sparse: {mounted}");
         let wrong = VolumeSpec { mount_options: vec!["colour=red".into()], ..ext4("pvc-2", 16) };
         let error = disk.volumes.provision(&wrong).unwrap_err().to_string();
         assert!(
