@@ -152,7 +152,11 @@ impl Database<'_> {
         // The first run supplies a whole interval of changes.
         self.throughput()?;
         let during = self.throughput()?;
-        let frozen = self.status("standbycopies", "frozenMilliseconds")?.parse()?;
+        // A sync of a large volume can take longer than both runs, and the status omits a freeze of zero.
+        let frozen = || self.status("standbycopies", "frozenMilliseconds");
+        wait_for("a sync under load", || Ok(!frozen()?.is_empty() || self.throughput().map(|_| false)?))
+            .await?;
+        let frozen = frozen()?.parse()?;
         self.add("standby, under pgbench: frozen per sync", Unit::Milliseconds, Goal::NONE, frozen);
         self.start_light_load()?;
         self.wait_for_sync().await?;
