@@ -1,0 +1,1 @@
+//! Bounded on-disk history of timeline entries and resource usage.
