@@ -26,6 +26,7 @@ mod inter_pod_affinity;
 mod job;
 mod kinds;
 mod lost_replica;
+pub mod measurements;
 mod moving;
 mod network_policy;
 mod node;

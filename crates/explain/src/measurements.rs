@@ -1,0 +1,137 @@
+//! The facts that warnings need and API objects lack: how full volumes and disks are, clocks, and certificates.
+//!
+//! The crate `usage` collects them. A missing entry is unknown, and a node that stops responding keeps its last values.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use planner::Key;
+use serde::{Deserialize, Serialize};
+
+/// The latest measurements of a cluster. The default has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Measurements {
+    /// The volumes, by PVC.
+    pub volumes: BTreeMap<Key, VolumeMeasurement>,
+    /// The nodes, by name.
+    pub nodes: BTreeMap<String, NodeMeasurement>,
+    /// The certificate of each TLS Secret, or `None` if it cannot be parsed.
+    pub secrets: BTreeMap<Key, Option<Certificate>>,
+}
+
+/// The sustained change of a [`Level`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Trend {
+    /// There are too few samples.
+    #[default]
+    Unknown,
+    /// The usage is constant, falling or periodic.
+    Stable,
+    /// The usage rises by this amount per day.
+    Rising(u64),
+}
+
+/// The usage of bytes or inodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Level {
+    /// The amount in use. It can exceed a capacity that is not enforced.
+    pub used: u64,
+    /// The usable amount, or 0 if there is no limit.
+    pub capacity: u64,
+    /// The sustained change of `used`.
+    pub trend: Trend,
+}
+
+impl Level {
+    /// The percentage above which a volume or disk is reported.
+    pub const WARNING_PERCENT: u64 = 85;
+
+    /// Returns the unused amount.
+    pub fn available(&self) -> u64 {
+        self.capacity.saturating_sub(self.used)
+    }
+
+    /// Returns the percentage in use, rounded up as by df(1).
+    pub fn percent(&self) -> u64 {
+        if self.capacity == 0 {
+            return 0;
+        }
+        u64::try_from((u128::from(self.used) * 100).div_ceil(self.capacity.into())).unwrap_or(u64::MAX)
+    }
+
+    /// Returns the time until the capacity is reached, if the usage is rising.
+    pub fn full_in(&self) -> Option<Duration> {
+        let Trend::Rising(per_day) = self.trend else { return None };
+        let seconds = (u128::from(self.available()) * 86_400).checked_div(per_day.into())?;
+        u64::try_from(seconds).ok().filter(|_| self.capacity > 0).map(Duration::from_secs)
+    }
+}
+
+/// The usage of a PVC's volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VolumeMeasurement {
+    /// The PVC's uid.
+    pub uid: String,
+    /// The node that measured it.
+    pub node: String,
+    /// The PVC's `status.capacity` before the measurement, in bytes.
+    pub size: u64,
+    /// The bytes. The capacity of a directory is its own size, however full its disk is.
+    pub bytes: Level,
+    /// The inodes. A directory has no limit of its own.
+    pub inodes: Level,
+    /// The bytes per second that were added between the last two samples.
+    pub write_rate: u64,
+    /// The API's response to the last automatic expansion, if it was rejected.
+    pub growth_error: Option<String>,
+}
+
+/// The state of a node's machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeMeasurement {
+    /// One entry for each file system that responded, the data directory's first.
+    pub disks: Vec<DiskMeasurement>,
+    /// The clock, unless the node did not respond to the last request.
+    pub clock: Option<ClockMeasurement>,
+    /// stead's certificates, by their names in `stead certificate ls`.
+    pub certificates: BTreeMap<String, Certificate>,
+}
+
+/// The usage of a file system with the data directory or with volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DiskMeasurement {
+    /// The data directory, or else the first `--volume-path` on this file system.
+    pub path: String,
+    /// The `--volume-path`s on this file system; `None` is the data directory.
+    pub volume_paths: Vec<Option<String>>,
+    /// The bytes.
+    pub bytes: Level,
+    /// The inodes.
+    pub inodes: Level,
+}
+
+/// A reading of a node's clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClockMeasurement {
+    /// Whether this is the leader's clock.
+    pub is_leader: bool,
+    /// How far the clock is ahead of the leader's.
+    pub offset: SignedDuration,
+    /// The sum of the clock's steps since the leader first read it. A suspend is not a step.
+    pub stepped_by: SignedDuration,
+    /// The time since the last step.
+    pub since_step: Duration,
+}
+
+/// The subject and validity of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Certificate {
+    /// The common name, or else the first DNS name.
+    pub subject: String,
+    /// The start of the validity period.
+    pub not_before: Timestamp,
+    /// The end of the validity period.
+    pub not_after: Timestamp,
+}
