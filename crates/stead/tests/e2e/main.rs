@@ -8,6 +8,7 @@
 mod access;
 mod addresses;
 mod advice;
+mod alerts;
 mod autoscaling;
 mod backups;
 mod browser;

@@ -1,0 +1,8 @@
+//! Alerts: their causes, and the delivery of notifications to local receivers.
+
+mod receiver;
+
+pub(crate) use receiver::Receiver;
+
+/// The flags that make alerts fire and resolve within seconds.
+pub(crate) const FAST: &[&str] = &["--alert-delay", "2s"];
