@@ -151,6 +151,7 @@ impl Writer {
                 .restrict_node_write(user, target, Operation::Create, &object, &Value::Null)
                 .await?;
             self.authorizer.authorize_rehearsal(user, target, &object, &Value::Null).await?;
+            self.authorizer.authorize_receiver(user, target, &object, &Value::Null).await?;
             if kind.strategy.receives_secret_data(&object) {
                 self.authorizer.authorize_get(user, target).await?;
             }
@@ -279,6 +280,7 @@ impl Writer {
         if let Some(user) = author.user() {
             self.authorizer.authorize_snapshot_commands(user, target, new, old).await?;
             self.authorizer.authorize_rehearsal(user, target, new, old).await?;
+            self.authorizer.authorize_receiver(user, target, new, old).await?;
         }
         if scope.affects_spec() {
             kind.strategy.set_defaults(new);

@@ -105,6 +105,9 @@ pub struct Settings {
     /// Time without heartbeats after which another server replaces the leader; use the same on all servers
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = election_timeout)]
     pub election_timeout: Duration,
+    /// Time for which a problem must persist before its alert fires; use the same on all servers
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = alert_delay)]
+    pub alert_delay: Duration,
 }
 
 /// Parses `--fence-after`. The minimum spans a few lease renewals, so that a brief outage does not stop pods.
@@ -115,6 +118,11 @@ fn fence_after(text: &str) -> Result<Duration, &'static str> {
 fn election_timeout(text: &str) -> Result<Duration, &'static str> {
     let allowed = store::ELECTION_TIMEOUT..=Duration::from_mins(1);
     parse_time(text).filter(|time| allowed.contains(time)).ok_or("write a time from 2s to 1m, like 5s")
+}
+
+fn alert_delay(text: &str) -> Result<Duration, &'static str> {
+    let allowed = Duration::from_secs(1)..=Duration::from_hours(1);
+    parse_time(text).filter(|time| allowed.contains(time)).ok_or("write a time from 1s to 1h, like 5m")
 }
 
 fn parse_time(text: &str) -> Option<Duration> {

@@ -37,11 +37,8 @@ pub(super) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
         SuggestedFix::CreateBackup { repository, all_namespaces } => {
             crate::backup::create_backup(repository, (!all_namespaces).then_some(namespace.as_str()))
         }
-        SuggestedFix::RepeatRestore => Fix::run(
-            Remedy::DeleteRestore,
-            "fix the cause and restore again; to dismiss this failure",
-            format!("stead delete restores.stead.dev {name}{flag}"),
-        ),
+        SuggestedFix::TestReceiver => test_receiver(name, namespace),
+        SuggestedFix::RepeatRestore => delete_restore(name, &flag),
         SuggestedFix::CancelMove => delete_move(waiting, "resolve the cause, or cancel the move"),
         SuggestedFix::RepeatMove => {
             delete_move(waiting, "fix the cause and try again; to dismiss this failure")
@@ -111,4 +108,14 @@ fn lower_partition(name: &str, flag: &str) -> Fix {
 fn delete_move(waiting: &Waiting, text: &str) -> Fix {
     let ObjectRef { namespace, name, .. } = &waiting.waiter;
     Fix::run(Remedy::DeleteMove, text, format!("stead delete volumemove {name}{}", namespace_flag(namespace)))
+}
+
+fn delete_restore(name: &str, flag: &str) -> Fix {
+    let text = "fix the cause and restore again; to dismiss this failure";
+    Fix::run(Remedy::DeleteRestore, text, format!("stead delete restores.stead.dev {name}{flag}"))
+}
+
+fn test_receiver(name: &str, namespace: &str) -> Fix {
+    let text = "repair the receiver or the URL in its Secret, then send a test message";
+    Fix::run(Remedy::Inspect, text, format!("stead alerts test {name} -n {namespace}"))
 }

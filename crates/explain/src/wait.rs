@@ -20,6 +20,7 @@ pub(super) fn sentence(waiting: &Waiting) -> Sentence {
         WaitCause::Attach(wait) => crate::csi::sentence(wait, blocker),
         WaitCause::Hold(hold) => hold.sentence(),
         WaitCause::Job(wait) => job(wait, blocker),
+        WaitCause::DeliveryFailed { error } => Predicate(format!("is not receiving notifications: {error}")),
         WaitCause::Backup(wait) => crate::backup::sentence(wait),
         WaitCause::Deletion(wait) => deletion(wait, waiting),
         WaitCause::Storage(wait) => storage(wait, waiting),

@@ -33,6 +33,7 @@
 //!   changes (`world::CachedFields`, `world::Aggregate`). Planning a thousand replicas then reads no pod.
 
 mod actors;
+pub mod alert;
 pub mod attach_detach;
 pub mod backup;
 pub mod cause;
@@ -189,4 +190,5 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &backup::BackupSchedulePlanner,
     &backup::BackupPlanner,
     &backup::maintenance::MaintenancePlanner,
+    &alert::AlertPlanner,
 ];

@@ -26,6 +26,8 @@ pub enum SuggestedFix {
         /// Whether to back up the whole cluster.
         all_namespaces: bool,
     },
+    /// Repair the AlertReceiver, and send a test message.
+    TestReceiver,
     /// Repeat the failed Restore, and delete it.
     RepeatRestore,
     /// Delete the VolumeMove that is not making progress.

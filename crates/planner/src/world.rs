@@ -30,6 +30,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{ClusterResourceScope, Metadata, NamespaceResourceScope, Resource};
 use serde_json::Value;
 
+use crate::alert::{Alert, AlertReceiver, AlertSilence};
 use crate::backup::maintenance::BackupMaintenance;
 use crate::backup::{Backup, BackupRepository, BackupSchedule};
 use crate::custom_resources::CustomResourceDefinition;
@@ -513,6 +514,9 @@ world! {
     backup_maintenances: BackupMaintenance;
     volume_moves: VolumeMove;
     standby_copies: StandbyCopy;
+    alerts: Alert;
+    alert_receivers: AlertReceiver;
+    alert_silences: AlertSilence;
 }
 
 /// The pods of a cluster.

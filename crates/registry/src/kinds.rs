@@ -123,6 +123,9 @@ pub static KINDS: &[&Kind] = &[
     &stead::backup::KIND,
     &stead::restore::KIND,
     &stead::backup_maintenance::KIND,
+    &stead::alerts::ALERT,
+    &stead::alerts::RECEIVER,
+    &stead::alerts::SILENCE,
 ];
 
 /// The PodDisruptionBudget kind, used by evictions.

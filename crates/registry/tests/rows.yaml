@@ -392,3 +392,12 @@
 - plural: backupmaintenances
   given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}}
   then: {Name: nightly, Operation: verify, Repository: offsite, Status: Pending, Age: 60m}
+- plural: alerts
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {state: Firing}}
+  then: {Name: sample, Severity: critical, State: Firing, Summary: node/b is lost, Age: 60m}
+- plural: alertreceivers
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}, status: {error: timed out}}
+  then: {Name: sample, Format: webhook, Secret: hook, Status: Failing, Age: 60m}
+- plural: alertsilences
+  given: {metadata: {creationTimestamp: "2026-01-01T11:00:00Z"}}
+  then: {Name: sample, Alert: <all>, Object: statefulset/db, Until: "2100-01-01T00:00:00Z", Age: 60m}

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 /// The modules of the planner that define the kinds.
-const MODULES: [&str; 5] = ["backup", "group", "restore", "standby", "volume_move"];
+const MODULES: [&str; 6] = ["alert", "backup", "group", "restore", "standby", "volume_move"];
 const FILES: [&str; 2] =
     ["crates/apimachinery/data/stead-fields.txt", "crates/apimachinery/data/stead-descriptions.txt"];
 const HEADER: &str =

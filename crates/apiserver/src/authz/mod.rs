@@ -146,6 +146,30 @@ impl Authorizer {
         Ok(())
     }
 
+    /// Requires the permission to read an AlertReceiver's Secret for a write that sets its spec.
+    ///
+    /// # Errors
+    /// 403.
+    pub(crate) async fn authorize_receiver(
+        &self,
+        user: &UserInfo,
+        target: &Target,
+        new: &Value,
+        old: &Value,
+    ) -> Result<(), Status> {
+        let is_receiver =
+            (target.kind.group, target.kind.plural) == (registry::STEAD_GROUP, "alertreceivers");
+        if !is_receiver || new["spec"] == old["spec"] {
+            return Ok(());
+        }
+        let (namespace, name) = (&target.namespace, new["spec"]["secretName"].as_str().unwrap_or_default());
+        let get = Attributes { verb: "get", resource: "secrets", namespace, name, ..Attributes::default() };
+        if self.decide(user, &get).await?.allowed {
+            return Ok(());
+        }
+        Err(forbidden(user, &get, "spec.secretName needs that permission"))
+    }
+
     /// Returns the authorization decision for a request.
     ///
     /// # Errors

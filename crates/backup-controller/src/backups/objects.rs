@@ -99,6 +99,8 @@ impl Objects {
                 self.includes(object["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default(), scope)
             }
             "StorageClass" => true,
+            // A restored cluster must not resolve the alerts of the original.
+            "Alert" => false,
             // A schedule keeps dozens of snapshots of each volume.
             "GroupSnapshot" | "VolumeSnapshot" | "VolumeSnapshotContent" => {
                 scope.is_none()

@@ -88,6 +88,11 @@ pub enum WaitCause {
         /// The message of the `NamesAccepted` condition.
         conflict: Option<String>,
     },
+    /// The last notification to the AlertReceiver failed.
+    DeliveryFailed {
+        /// The error message.
+        error: String,
+    },
     /// A failure that the planner also records in an event or status. The wait's reason identifies it.
     Reported {
         /// The text written to the API.

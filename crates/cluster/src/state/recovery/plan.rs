@@ -27,6 +27,8 @@ const OPERATIONS: [&str; 4] = [
 ];
 /// They describe replicas on disk, which do not go back.
 const STANDBY_COPIES: &str = "/stead.dev/standbycopies/";
+/// They record notifications that have been sent, which must not be repeated.
+const ALERTS: &str = "/stead.dev/alerts/";
 /// An outdated retention policy would delete backups and volume snapshots.
 const SCHEDULES: [&str; 2] = ["/stead.dev/backupschedules/", "/stead.dev/snapshotschedules/"];
 const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
@@ -83,11 +85,11 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
     }
     let is_in = |key: &str, prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     // Membership does not go back: newer nodes may run pods, and removed ones must not regain access.
-    snapshot.values.retain(|key, _| !is_in(key, &[NODES, NODE_LEASES]) && !is_in(key, &OPERATIONS));
+    snapshot.values.retain(|key, _| !is_in(key, &[NODES, NODE_LEASES, ALERTS]) && !is_in(key, &OPERATIONS));
     let original = snapshot.clone();
     let is_kept = |key: &str| {
         let namespace = || format!("/core/namespaces/{}", key.split('/').nth(3).unwrap_or_default());
-        let is_operation = (is_in(key, &OPERATIONS) || key.starts_with(STANDBY_COPIES))
+        let is_operation = (is_in(key, &OPERATIONS) || is_in(key, &[STANDBY_COPIES, ALERTS]))
             && original.values.contains_key(&namespace());
         let is_schedule = is_in(key, &SCHEDULES) && original.values.contains_key(key);
         key.starts_with(NODES)
@@ -205,6 +207,7 @@ mod tests {
                 ("/core/namespaces/", json!({"metadata": {"name": "n"}})),
                 ("/core/persistentvolumeclaims/n/", item("v1", "PersistentVolumeClaim")),
                 ("/stead.dev/backupmaintenances/n/", item("stead.dev/v1", "BackupMaintenance")),
+                ("/stead.dev/alerts/n/", item("stead.dev/v1", "Alert")),
                 ("/stead.dev/snapshotschedules/n/", item("stead.dev/v1", "SnapshotSchedule")),
             ])
         };
@@ -215,6 +218,7 @@ mod tests {
             let mut snapshot = cluster(true);
             roll_back(&mut snapshot, &Latest { contents: cluster(false), is_current }, 9);
             assert_eq!(object(&snapshot, "/stead.dev/backupmaintenances/n/x")["spec"], prune);
+            assert_eq!(object(&snapshot, "/stead.dev/alerts/n/x")["spec"], prune);
             assert_eq!(object(&snapshot, "/stead.dev/snapshotschedules/n/x")["spec"], schedule);
             assert_eq!(object(&snapshot, "/core/persistentvolumeclaims/n/x").annotation(HOLD), None);
         }

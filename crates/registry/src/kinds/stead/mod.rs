@@ -1,5 +1,6 @@
 //! The kinds of `stead.dev/v1`, and the rules that they share.
 
+pub(super) mod alerts;
 pub(super) mod backup;
 pub(super) mod backup_maintenance;
 pub(super) mod backup_repository;
