@@ -27,7 +27,11 @@ fn check(input: &[u8]) -> Option<()> {
         assert!(reserved.nth_free(0, 3).is_none_or(|ordinal| !reserved.contains(ordinal)));
     });
     let path = normalize_path(text).ok().map(|path| assert_eq!(normalize_path(&path), Ok(path)));
-    quantity.or(path).or(time).or(ordinals).or(duration::parse(text).map(drop))
+    let now = time::parse("2026-01-02T03:04:05Z")?;
+    let bound = time::parse_bound(text, now).ok().map(|bound| {
+        time::parse(&time::format_micros(bound)).expect("a printed time is valid");
+    });
+    quantity.or(bound).or(path).or(time).or(ordinals).or(duration::parse(text).map(drop))
 }
 
 fn seeds() -> Vec<impl AsRef<[u8]>> {
@@ -40,6 +44,8 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
         "2026-01-02T03:04:05.678+01:00",
         "0001-01-01T00:00:00Z",
         "1h2.5µs",
+        "1d12h",
+        "9:30",
         "1,3-5",
         "/mnt//./ssd/",
     ]

@@ -49,6 +49,15 @@ pub fn parse(text: &str) -> Option<SignedDuration> {
     i64::try_from(sign * nanos).ok().map(SignedDuration::from_nanos)
 }
 
+/// Like [`parse`], but also accepts a leading number of days: `7d`, `1d12h`.
+pub fn parse_with_days(text: &str) -> Option<SignedDuration> {
+    let Some((days, rest)) = text.split_once('d') else { return parse(text) };
+    if !days.chars().all(|c| c == '.' || c.is_ascii_digit()) {
+        return None;
+    }
+    parse(&format!("{days}h"))?.checked_mul(24)?.checked_add(parse(&format!("0s{rest}"))?)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
