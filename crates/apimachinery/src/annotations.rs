@@ -20,8 +20,11 @@ pub const REBUILD: &str = "rebuild";
 /// The [`WHEN_NODE_LOST`] value that starts the replica on the standby copies of its volumes.
 pub const PROMOTE: &str = "promote";
 
+/// On a PVC or a StatefulSet: the size up to which a filling volume is expanded automatically.
+pub const GROW_UP_TO: &str = "stead.dev/grow-up-to";
+
 /// All annotations that users can set on a StatefulSet.
-pub const STATEFUL_SET_ANNOTATIONS: [&str; 3] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST];
+pub const STATEFUL_SET_ANNOTATIONS: [&str; 4] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST, GROW_UP_TO];
 
 /// The manifest most recently applied by client-side apply (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";

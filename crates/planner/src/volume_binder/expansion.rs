@@ -117,6 +117,12 @@ pub(super) fn do_plan_wait(world: &World, claim: &PersistentVolumeClaim, plan: &
     plan.wait(claim, claim, reasons::EXPANDING, cause);
 }
 
+/// Returns the bytes in the PVC's `status.capacity`, which changes when an expansion is complete.
+pub fn current_size(claim: &PersistentVolumeClaim) -> u64 {
+    let size = claim.status.as_ref().and_then(status_capacity);
+    size.and_then(|size| u64::try_from(size.value()).ok()).unwrap_or(0)
+}
+
 /// Returns the storage in the PVC's `status.capacity`.
 fn status_capacity(status: &PersistentVolumeClaimStatus) -> Option<Quantity> {
     Quantity::parse(&status.capacity.as_ref()?.get("storage")?.0).ok()

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use apimachinery::annotations::GROW_UP_TO;
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
 use apimachinery::names;
@@ -76,9 +77,21 @@ impl Strategy for Rules {
         set(claim, "status", json!({"phase": "Pending"}));
     }
 
+    /// Keeps the size of a PVC that grows automatically, so that its original manifest can be applied again.
+    fn prepare_for_update(&self, new: &mut Value, old: &Value) {
+        let capacity = &old["status"]["capacity"]["storage"];
+        if old.annotation(GROW_UP_TO).is_some()
+            && compare_quantities(storage_request(new), storage_request(old)) == Some(Ordering::Less)
+            && compare_quantities(storage_request(new), capacity).is_some_and(Ordering::is_le)
+        {
+            new["spec"]["resources"]["requests"]["storage"] = storage_request(old).clone();
+        }
+    }
+
     fn validate(&self, claim: &Value) -> Vec<FieldError> {
         let mut errors = Errors::new();
         validate_spec(&mut errors, &Path::new("spec"), &claim["spec"]);
+        validate_growth_limit(&mut errors, &Path::new("metadata"), claim);
         errors
     }
 
@@ -199,6 +212,16 @@ impl Strategy for Rules {
                 Ok(())
             }
         }
+    }
+}
+
+/// Validates [`GROW_UP_TO`] on an object whose metadata is at `metadata`. The minimum catches a missing unit.
+pub(crate) fn validate_growth_limit(errors: &mut Errors, metadata: &Path, object: &Value) {
+    if let Some(limit) = object.annotation(GROW_UP_TO)
+        && !Quantity::parse(limit).is_ok_and(|limit| limit.value() >= 1 << 20)
+    {
+        let detail = "must be a size of at least 1Mi, such as 100Gi; omit it to disable automatic growth";
+        errors.add(FieldError::invalid(&metadata.child("annotations").key(GROW_UP_TO), limit, detail));
     }
 }
 

@@ -138,6 +138,11 @@ impl Strategy for Rules {
         validate_selector(&mut errors, &path, spec);
         validate_template(&mut errors, &path.child("template"), spec);
         validate_stead_annotations(&mut errors, set);
+        persistent_volume_claim::validate_growth_limit(&mut errors, &Path::new("metadata"), set);
+        for (i, template) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
+            let metadata = path.child("volumeClaimTemplates").index(i).child("metadata");
+            persistent_volume_claim::validate_growth_limit(&mut errors, &metadata, template);
+        }
         errors
     }
 
