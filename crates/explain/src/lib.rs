@@ -12,6 +12,7 @@ mod budget;
 mod cause;
 mod claim;
 mod container;
+pub mod crash_logs;
 mod crashes;
 mod csi;
 mod custom;

@@ -4,18 +4,14 @@ use std::cmp::Reverse;
 
 use apimachinery::meta::ObjectExt;
 use explain::RECENT_CRASH_PERIOD;
+use explain::crash_logs::{excerpt, tail_lines};
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::excerpt::{TAIL, excerpt};
 use crate::session::Session;
 
 /// The maximum number of container logs to read.
 const MAX_LOGS: usize = 8;
-/// The number of final lines that are searched for the cause. Stack traces and shutdown messages can follow it.
-const SEARCHED_LINES: usize = 500;
-/// The exit code after SIGKILL, whose cause is outside the program.
-const KILLED: i32 = 137;
 
 /// Adds a log excerpt to the status of each container that failed without a termination message. Unreadable logs are
 /// skipped. Covers the pods of `namespace`, or of all namespaces, starting with those of `target`.
@@ -40,7 +36,7 @@ pub(super) async fn add(session: &Session, namespace: Option<&str>, target: &Val
             .subresource_url(pod.namespace(), pod.name(), "log")
             .with("container", run.container.as_str());
         let Some(end) = pod.pointer_mut(&run.pointer) else { continue };
-        let lines = if end["exitCode"] == KILLED { TAIL } else { SEARCHED_LINES }.to_string();
+        let lines = tail_lines(end["exitCode"].as_i64().unwrap_or_default()).to_string();
         let url =
             url.with("tailLines", lines.as_str()).flag("timestamps", true).flag("previous", run.is_previous);
         let Ok(log) = session.api.get_text(&url).await else { continue };

@@ -1,7 +1,6 @@
 //! `why`: fetches the cluster's state and prints the chain of causes that blocks an object.
 
 mod crash_logs;
-mod excerpt;
 mod fetch;
 mod live;
 

@@ -1,8 +1,9 @@
 //! Parses and ranks one log line, in plain text, logfmt or JSON.
 
-use explain::{reports_no_space, reports_version_mismatch};
 use jiff::Timestamp;
 use serde_json::{Map, Value};
+
+use crate::{reports_no_space, reports_version_mismatch};
 
 /// Longer lines are truncated, in characters.
 const MAX_LENGTH: usize = 600;

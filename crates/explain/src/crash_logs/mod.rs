@@ -14,7 +14,11 @@ use jiff::{SignedDuration, Timestamp};
 use line::{Level, Line};
 
 /// The number of final lines that are quoted even if they name no cause.
-pub(super) const TAIL: usize = 5;
+const TAIL: usize = 5;
+/// The number of final lines that are searched for the cause. Stack traces and shutdown messages can follow it.
+const SEARCHED_LINES: usize = 500;
+/// The exit code after SIGKILL, whose cause is outside the program.
+const KILLED: i64 = 137;
 /// The number of lines that are selected by rank.
 const MAX_CAUSES: usize = 4;
 /// Errors that are at most this many lines apart belong to one failure.
@@ -22,8 +26,13 @@ const MAX_GAP: usize = 3;
 /// An error that the program outlived by this much is not the cause of its exit.
 const MAX_AGE: SignedDuration = SignedDuration::from_mins(2);
 
+/// Returns the number of final log lines to request after an exit with this code.
+pub fn tail_lines(exit_code: i64) -> usize {
+    if exit_code == KILLED { TAIL } else { SEARCHED_LINES }
+}
+
 /// Returns the lines to quote, in their original order. `log` was requested with `timestamps=true`.
-pub(super) fn excerpt(log: &str, exited: Option<Timestamp>) -> String {
+pub fn excerpt(log: &str, exited: Option<Timestamp>) -> String {
     let lines: Vec<Line> = log.lines().map(Line::parse).filter(|line| !line.text.is_empty()).collect();
     let is_old =
         |line: &Line| exited.zip(line.time).is_some_and(|(end, at)| end.duration_since(at) > MAX_AGE);
