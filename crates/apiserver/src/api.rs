@@ -17,6 +17,7 @@ use crate::blocking::BlockingExecutor;
 use crate::connections::client_limit::ClientLimit;
 use crate::connections::fairness::{FairQueue, RequestPermit, is_lease_renewal};
 use crate::endpoints::origin::Origin;
+use crate::history::HistorySources;
 use crate::joining::servers::HaState;
 use crate::metrics::{Metrics, MetricsSource};
 use crate::node_streams::NodeStreams;
@@ -79,6 +80,7 @@ struct Inner {
     lease_queue: FairQueue,
     watches: ClientLimit,
     ha_state: HaState,
+    history: HistorySources,
     connections: AtomicU64,
     metrics: Arc<Metrics>,
     blocking: BlockingExecutor,
@@ -138,6 +140,7 @@ impl ApiServer {
             lease_queue: FairQueue::new(),
             watches: ClientLimit::new(MAX_WATCHES),
             ha_state: HaState::default(),
+            history: HistorySources::default(),
             connections: AtomicU64::new(0),
             metrics,
             blocking: BlockingExecutor::new(),
@@ -203,6 +206,10 @@ impl ApiServer {
 
     pub(crate) fn aggregator(&self) -> &Aggregator {
         &self.inner.aggregator
+    }
+
+    pub(crate) fn history(&self) -> &HistorySources {
+        &self.inner.history
     }
 
     pub(crate) fn blocking(&self) -> &BlockingExecutor {

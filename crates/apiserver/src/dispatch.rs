@@ -63,6 +63,9 @@ impl ApiServer {
                 let check = request.path.split('/').find(|segment| !segment.is_empty()).unwrap_or_default();
                 Ok(respond::health(check, request.query.all("verbose").next().is_some()))
             }
+            Route::History(resource, namespace) => {
+                handlers::history::read(self, &request, resource, namespace).await
+            }
             Route::OpenIdConfiguration => Ok(authn::openid_configuration()),
             Route::KeySet => Ok(authn::key_set(self.token_key())),
             Route::OpenApiV2 => {

@@ -30,6 +30,7 @@ mod discovery;
 mod dispatch;
 mod endpoints;
 mod handlers;
+pub mod history;
 mod joining;
 mod maintenance;
 pub mod metrics;

@@ -1,6 +1,6 @@
 //! Atomic create and update operations on the store, with admission and the kind's strategy applied.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use apimachinery::field::{FieldError, Path};
 use apimachinery::inject::{Clock, Random};
@@ -9,6 +9,7 @@ use apimachinery::names;
 use apimachinery::status::Status;
 use bytes::Bytes;
 use futures::future;
+use jiff::Timestamp;
 use registry::admission::webhooks::ReinvocationContext;
 use registry::nodes::Operation;
 use registry::{Kind, Scope};
@@ -21,12 +22,14 @@ use crate::authz::Authorizer;
 use crate::endpoints::respond::with_retry_after;
 use crate::endpoints::route::Target;
 use crate::endpoints::warnings;
+use crate::history::{ObservedWrite, WriteObserver};
 use crate::objects::codec::Stored;
 use crate::objects::identifiers;
 use crate::objects::ownership::{self, Author};
 use crate::objects::reader::Reader;
 use crate::objects::rest::{self, UpdateScope};
 use crate::objects::storage::{Storage, custom, durability, error_status};
+use crate::user::UserInfo;
 
 /// The maximum number of attempts before a write conflict is returned to the client.
 const MAX_UPDATE_ATTEMPTS: usize = 16;
@@ -42,6 +45,14 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
+    /// Returns the encoded object, unless it was deleted.
+    pub(crate) fn kept_bytes(&self) -> Option<Bytes> {
+        match self {
+            Self::Kept(stored) => Some(stored.bytes.clone()),
+            Self::Removed(_) => None,
+        }
+    }
+
     pub(crate) fn into_stored(self) -> Stored {
         match self {
             Self::Kept(stored) | Self::Removed(stored) => stored,
@@ -66,6 +77,7 @@ pub(crate) struct Writer {
     admission: Arc<AdmissionChain>,
     clock: Clock,
     random: Random,
+    pub(crate) observer: OnceLock<WriteObserver>,
 }
 
 impl Writer {
@@ -77,7 +89,22 @@ impl Writer {
         clock: Clock,
         random: Random,
     ) -> Self {
-        Self { reader, storage, authorizer, admission, clock, random }
+        Self { reader, storage, authorizer, admission, clock, random, observer: OnceLock::new() }
+    }
+
+    /// Passes a committed write, which began at `time`, to the observer.
+    pub(crate) fn notify(
+        &self,
+        kind: &'static Kind,
+        user: Option<&UserInfo>,
+        time: Timestamp,
+        old: Option<Bytes>,
+        new: Option<Bytes>,
+    ) {
+        if let Some(observer) = self.observer.get() {
+            let user = user.map(|user| user.name.clone()).unwrap_or_default();
+            observer(ObservedWrite { kind, user, time, old, new });
+        }
     }
 
     /// Creates an object: applies defaults, admission and validation, then stores it.
@@ -210,10 +237,12 @@ impl Writer {
             };
         }
         let (key, durability) = (target.key(), durability(kind, UpdateScope::Main));
+        let time = self.clock.now();
         let write = self.write_with_guard(guard, &key, Some(bytes.clone()), Expect::Absent, durability);
         // Compute the warnings while the write is in flight.
         let (written, create_warnings) = future::join(write, async { warn() }).await;
         let revision = written.map_err(|e| error_status(&target, e))?;
+        self.notify(kind, author.user(), time, None, Some(bytes.clone()));
         warnings.extend(create_warnings);
         let stored = Stored { bytes, revision };
         self.storage.cache_written(kind, &stored, object);
@@ -388,8 +417,10 @@ impl Writer {
         } else {
             durability(kind, update.scope)
         };
+        let (time, kept) = (self.clock.now(), value.clone());
         let written = self.write_with_guard(guard, &update.target.key(), value, expect, durability).await;
         Ok(written.map(|revision| {
+            self.notify(kind, update.author.user(), time, Some(current.bytes), kept);
             let stored = Stored { bytes, revision };
             if should_delete { Outcome::Removed(stored) } else { Outcome::Kept(stored) }
         }))

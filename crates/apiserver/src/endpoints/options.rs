@@ -92,6 +92,8 @@ pub(crate) struct DeleteOptions {
     /// The requesting user, if admission webhooks should be called. `None` if the deletion follows from a request that
     /// they already admitted.
     pub(crate) user: Option<Arc<UserInfo>>,
+    /// The user who requested the eviction, if this deletion is one.
+    pub(crate) evicted_by: Option<Arc<UserInfo>>,
     /// Whether the caller is an in-process component that would repeat the deletion after a crash.
     pub(crate) allow_deferred_sync: bool,
 }
@@ -134,6 +136,7 @@ impl DeleteOptions {
             dry_run: dry_run(dry_run_values.iter().filter_map(Value::as_str))
                 .map_err(invalid_delete_options)?,
             user: None,
+            evicted_by: None,
             allow_deferred_sync: false,
         })
     }

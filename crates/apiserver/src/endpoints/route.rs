@@ -7,6 +7,8 @@ use percent_encoding::percent_decode_str;
 use registry::aggregation::AggregatedServer;
 use registry::{Catalogue, Kind, Scope, Subresource, VERSIONS, Version};
 
+use crate::history::HistoryResource;
+
 /// The endpoint that a request addresses.
 pub(crate) enum Route {
     /// `/healthz`, `/livez`, `/readyz`, and the one check below each of them, `/ping`.
@@ -41,6 +43,8 @@ pub(crate) enum Route {
     OpenIdConfiguration,
     /// `/openid/v1/jwks`: the issuer's public keys.
     KeySet,
+    /// The recorded history of a namespace, or of the cluster if that is empty.
+    History(HistoryResource, String),
     /// Objects of a kind.
     Resource(Target),
     /// A path served by an aggregated API server.
@@ -87,6 +91,9 @@ pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
         .map(|part| percent_decode_str(part).decode_utf8_lossy().into_owned())
         .collect();
     let segments: Vec<&str> = parts.iter().map(String::as_str).collect();
+    if let Some(route) = history(&segments) {
+        return Ok(route);
+    }
     match segments.as_slice() {
         [] => Ok(Route::Root),
         ["healthz" | "livez" | "readyz"] | ["healthz" | "livez" | "readyz", "ping"] => Ok(Route::Health),
@@ -110,6 +117,16 @@ pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
         ["apis", group, version, rest @ ..] => resource(kinds, group, version, rest).map(Route::Resource),
         _ => Err(Status::no_such_path()),
     }
+}
+
+fn history(segments: &[&str]) -> Option<Route> {
+    let (namespace, plural) = match segments.strip_prefix(&["apis", registry::STEAD_GROUP, "v1"])? {
+        ["namespaces", namespace, plural] => (*namespace, *plural),
+        [plural] => ("", *plural),
+        _ => return None,
+    };
+    let resource = HistoryResource::ALL.into_iter().find(|resource| resource.plural() == plural)?;
+    Some(Route::History(resource, namespace.to_owned()))
 }
 
 fn resource(kinds: &Catalogue, group: &str, version: &str, rest: &[&str]) -> Result<Target, Status> {

@@ -120,6 +120,7 @@ async fn delete_in_version(
             api.admission().admit_deletion(target, options, &object, warnings).await?;
         }
         let now = api.clock().now();
+        let old = current.bytes.clone();
         let result = match plan(target, object, options, now) {
             DeleteAction::NoChange => return Ok(Outcome::Kept(current)),
             DeleteAction::Remove if options.dry_run => return Ok(Outcome::Removed(current)),
@@ -134,6 +135,10 @@ async fn delete_in_version(
                 mark(api, target, marked, &current, options).await?.map(Outcome::Kept)
             }
         };
+        if let Some(outcome) = result.as_ref().ok().filter(|_| !options.dry_run) {
+            let user = options.user.as_deref().or(options.evicted_by.as_deref());
+            api.writer().notify(target.kind, user, now, Some(old), outcome.kept_bytes());
+        }
         match result {
             Err(Error::Conflict { .. }) => {}
             other => return other.map_err(|e| storage::error_status(target, e)),

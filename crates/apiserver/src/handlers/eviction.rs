@@ -39,6 +39,7 @@ pub(crate) async fn eviction(
     }
     let mut options = DeleteOptions::from_json(&eviction["deleteOptions"])?;
     options.dry_run |= write.dry_run;
+    options.evicted_by = Some(request.user.clone());
     api.admission().restrict_node_deletion(&request.user, target, Operation::Create, &options).await?;
     api.admission()
         .admit_subresource_create(request, target, &mut eviction, options.dry_run, &mut warnings)

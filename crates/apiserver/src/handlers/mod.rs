@@ -12,6 +12,7 @@ pub(crate) mod eviction;
 pub(crate) mod exec;
 pub(crate) mod finalize;
 pub(crate) mod get;
+pub(crate) mod history;
 pub(crate) mod images;
 pub(crate) mod list;
 pub(crate) mod log;
