@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
+pub(crate) use explain::timeline::container_status;
 use serde_json::Value;
 
 use crate::error::Error;
@@ -17,15 +18,6 @@ const FIRST_POD_TIMEOUT: Duration = Duration::from_secs(20);
 const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
 /// The lists of a pod's containers, in the order that they run.
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
-
-/// The pod status fields that hold container statuses.
-const STATUS_LISTS: [&str; 3] = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
-
-/// Returns a container's status, or null if the node has not reported it yet.
-pub(crate) fn container_status<'p>(pod: &'p Value, container: &str) -> &'p Value {
-    let mut all = STATUS_LISTS.iter().filter_map(|list| pod["status"][list].as_array()).flatten();
-    all.find(|status| status["name"] == container).unwrap_or(&Value::Null)
-}
 
 /// Returns the named pod, or the pods selected by a reference such as `sts/web` or `svc/web`. Running and ready pods
 /// come first.

@@ -45,6 +45,7 @@ mod step;
 mod stored;
 mod suggested_fix;
 mod survey;
+pub mod timeline;
 mod unresponsive_volume;
 mod unschedulable;
 mod volume;

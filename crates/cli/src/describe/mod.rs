@@ -22,7 +22,7 @@ use jiff::Timestamp;
 use serde_json::Value;
 
 use crate::output::tabwriter;
-pub(crate) use common::{Lines, count, interval};
+pub(crate) use common::{Lines, interval};
 pub(crate) use containers::pod_template;
 
 /// Spaces between the columns of a description.

@@ -1,5 +1,6 @@
-//! Steps as lines: `+0.012 s   0.002 s  pod/db-0  created`.
+//! Steps as lines: `2026-01-02T03:04:05Z  +0.012 s   0.002 s  pod/db-0  created`.
 
+use apimachinery::time::format_seconds;
 use jiff::{SignedDuration, Timestamp};
 
 use super::{Step, StepTime};
@@ -25,7 +26,7 @@ struct Span {
 }
 
 impl Lines {
-    /// Renders each step's offset, its gap to the previous step if known and non-zero, its subject and its description.
+    /// Renders each step's time, offset, gap to the previous step if known and non-zero, subject and description.
     pub(crate) fn render(&mut self, steps: &[Step]) -> String {
         let mut out = String::new();
         let origin = match (self.origin, origin(steps)) {
@@ -46,7 +47,8 @@ impl Lines {
             };
             let now = Span { length, is_exact: step.time.is_exact };
             let gap = self.previous.map(|before| gap(before, now)).unwrap_or_default();
-            rows.push([format!("+{}", format_span(now)), gap, step.subject.clone()]);
+            let subject = format!("{} {}", step.details.namespace, step.subject).trim_start().to_owned();
+            rows.push([format!("+{}", format_span(now)), gap, subject]);
             self.previous = Some(now);
         }
         for row in &rows {
@@ -57,7 +59,11 @@ impl Lines {
         let [first, second, third] = self.widths;
         let (first, second) = (first.max(MIN_TIME_WIDTH), second.max(MIN_TIME_WIDTH));
         for ([elapsed, gap, who], step) in rows.iter().zip(steps) {
-            out += &format!("{elapsed:>first$}  {gap:>second$}  {who:<third$}  {}\n", step.sentence());
+            let (time, sentence) = (format_seconds(step.time.at), step.sentence());
+            out += &format!("{time}  {elapsed:>first$}  {gap:>second$}  {who:<third$}  {sentence}\n");
+            for line in step.details.output.lines() {
+                out += &format!("{:indent$}  | {line}\n", "", indent = time.len());
+            }
         }
         out
     }

@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{Step, StepTime, TimelineScope, display_name, observed, predecessors, steps};
+use super::{Step, StepTime, TimelineScope, display_name, observed_changes, predecessors, steps};
 
 /// The cached objects and events, and the steps reported so far.
 #[derive(Debug)]
@@ -65,8 +65,7 @@ impl Live {
         let in_scope = self.scope.includes(&object);
         let (key, who) = ((kind.to_owned(), object.name().to_owned()), display_name(kind, object.name()));
         let before = self.objects.insert(key.clone(), object);
-        let changes =
-            before.map(|before| observed::changes(&before, &self.objects[&key])).unwrap_or_default();
+        let changes = before.map(|before| observed_changes(&before, &self.objects[&key])).unwrap_or_default();
         let observed = received_at.filter(|_| in_scope).map(|received_at| {
             changes
                 .iter()

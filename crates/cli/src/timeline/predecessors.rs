@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
-use super::{StepTime, TimelineScope, events, text};
+use super::{StepTime, TimelineScope, text};
 
 /// Drops the events of earlier objects with the same names. A deleted pod counts as earlier if its events began before
 /// the root was created.
@@ -17,7 +17,7 @@ pub(super) fn filter_out<'e, 'o>(
     let by_uid: HashMap<&str, &Value> = objects.map(|object| (object.uid(), object)).collect();
     let mut first_seen: HashMap<&str, i64> = HashMap::new();
     for event in &events {
-        if let Some(first) = events::first_seen(event) {
+        if let Some(first) = explain::timeline::first_seen(event) {
             let begin = first_seen.entry(involved_uid(event)).or_insert(first.second());
             *begin = (*begin).min(first.second());
         }

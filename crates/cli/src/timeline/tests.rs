@@ -115,20 +115,20 @@ fn a_set_comes_up_in_order_within_a_second() {
     let events = [startup_events("db-0", 10), startup_events("db-1", 60)].concat();
     insta::assert_snapshot!(render("StatefulSet/db", &objects, events), @r#"
     since 2026-01-02T03:04:05.010Z
-         +0 s             statefulset/db             created
-         +0 s             controllerrevision/db-7d9  created as revision 1
-     +0.000 s             pvc/data-db-0              created
-     +0.001 s    0.001 s  pod/db-0                   created
-     +0.003 s    0.002 s  pod/db-0                   scheduled to n1
-     +0.030 s    0.027 s  pod/db-0                   container db created
-     +0.035 s    0.005 s  pod/db-0                   container db started
-         +0 s             pod/db-0                   Ready
-     +0.050 s             pvc/data-db-1              created
-     +0.051 s    0.001 s  pod/db-1                   created
-     +0.053 s    0.002 s  pod/db-1                   scheduled to n1
-     +0.080 s    0.027 s  pod/db-1                   container db created
-     +0.085 s    0.005 s  pod/db-1                   container db started
-         +0 s             pod/db-1                   Ready
+    2026-01-02T03:04:05Z       +0 s             statefulset/db             created
+    2026-01-02T03:04:05Z       +0 s             controllerrevision/db-7d9  created as revision 1
+    2026-01-02T03:04:05Z   +0.000 s             pvc/data-db-0              created
+    2026-01-02T03:04:05Z   +0.001 s    0.001 s  pod/db-0                   created
+    2026-01-02T03:04:05Z   +0.003 s    0.002 s  pod/db-0                   scheduled to n1
+    2026-01-02T03:04:05Z   +0.030 s    0.027 s  pod/db-0                   container db created
+    2026-01-02T03:04:05Z   +0.035 s    0.005 s  pod/db-0                   container db started
+    2026-01-02T03:04:05Z       +0 s             pod/db-0                   Ready
+    2026-01-02T03:04:05Z   +0.050 s             pvc/data-db-1              created
+    2026-01-02T03:04:05Z   +0.051 s    0.001 s  pod/db-1                   created
+    2026-01-02T03:04:05Z   +0.053 s    0.002 s  pod/db-1                   scheduled to n1
+    2026-01-02T03:04:05Z   +0.080 s    0.027 s  pod/db-1                   container db created
+    2026-01-02T03:04:05Z   +0.085 s    0.005 s  pod/db-1                   container db started
+    2026-01-02T03:04:05Z       +0 s             pod/db-1                   Ready
     "#);
 }
 
@@ -137,7 +137,7 @@ fn creation_at_second_boundary_is_reported_once() {
     let objects = [("StatefulSet", set()), ("Pod", pod("db-1", 990))];
     let story = render("StatefulSet/db", &objects, startup_events("db-1", 1020));
     let created: Vec<&str> = story.lines().filter(|line| line.ends_with("pod/db-1        created")).collect();
-    assert!(matches!(created[..], [one] if one.starts_with(" +1.021 s")), "{story}");
+    assert!(matches!(created[..], [one] if one.starts_with("2026-01-02T03:04:06Z   +1.021 s")), "{story}");
 }
 
 #[test]
@@ -157,11 +157,11 @@ fn deployment_includes_replica_sets_and_pods() {
     ];
     insta::assert_snapshot!(render("Deployment/web", &objects, events), @r#"
     since 2026-01-02T03:04:05.010Z
-         +0 s             deployment/web      created
-         +0 s             replicaset/web-7d9  created
-         +0 s             pod/web-7d9-abcde   created
-     +0.000 s             replicaset/web-7d9  SuccessfulCreate: Created pod: web-7d9-abcde
-     +0.010 s    0.010 s  pod/web-7d9-gone1   Killing: Stopping container web
+    2026-01-02T03:04:05Z       +0 s             deployment/web      created
+    2026-01-02T03:04:05Z       +0 s             replicaset/web-7d9  created
+    2026-01-02T03:04:05Z       +0 s             pod/web-7d9-abcde   created
+    2026-01-02T03:04:05Z   +0.000 s             replicaset/web-7d9  SuccessfulCreate: Created pod: web-7d9-abcde
+    2026-01-02T03:04:05Z   +0.010 s    0.010 s  pod/web-7d9-gone1   Killing: Stopping container web
     "#);
 }
 
@@ -176,12 +176,12 @@ fn pod_includes_only_its_own_pvc() {
     let events = [startup_events("db-0", 10), startup_events("db-1", 60)].concat();
     insta::assert_snapshot!(render("Pod/db-1", &objects, events), @r#"
     since 2026-01-02T03:04:05.060Z
-     +0.000 s             pvc/data-db-1  created
-     +0.001 s    0.001 s  pod/db-1       created
-     +0.003 s    0.002 s  pod/db-1       scheduled to n1
-     +0.030 s    0.027 s  pod/db-1       container db created
-     +0.035 s    0.005 s  pod/db-1       container db started
-         +0 s             pod/db-1       Ready
+    2026-01-02T03:04:05Z   +0.000 s             pvc/data-db-1  created
+    2026-01-02T03:04:05Z   +0.001 s    0.001 s  pod/db-1       created
+    2026-01-02T03:04:05Z   +0.003 s    0.002 s  pod/db-1       scheduled to n1
+    2026-01-02T03:04:05Z   +0.030 s    0.027 s  pod/db-1       container db created
+    2026-01-02T03:04:05Z   +0.035 s    0.005 s  pod/db-1       container db started
+    2026-01-02T03:04:05Z       +0 s             pod/db-1       Ready
     "#);
 }
 
@@ -210,17 +210,17 @@ fn restarts_and_termination_have_second_precision() {
     back_off["lastTimestamp"] = time(209_000).into();
     insta::assert_snapshot!(render("Pod/db-0", &[("Pod", pod)], vec![back_off]), @r#"
     since 2026-01-02T03:04:05Z
-           +0 s              pod/db-0  created
-           +0 s              pod/db-0  scheduled to n1
-           +1 s         1 s  pod/db-0  container init started
-           +2 s         1 s  pod/db-0  container init ended with exit code 0 (Completed)
-           +3 s         1 s  pod/db-0  container db started
-    +3 min 20 s  3 min 17 s  pod/db-0  container db ended with exit code 1 (Error): no password
-    +3 min 20 s              pod/db-0  not Ready: containers with unready status: [db]
-    +3 min 21 s         1 s  pod/db-0  Warning BackOff: Back-off restarting failed container db
-    +3 min 29 s         7 s  pod/db-0  Warning BackOff: Back-off restarting failed container db (4 times so far)
-    +3 min 30 s         1 s  pod/db-0  container db started
-    +2 h 12 min   2 h 9 min  pod/db-0  terminating with a grace period of 30 s
+    2026-01-02T03:04:05Z         +0 s              pod/db-0  created
+    2026-01-02T03:04:05Z         +0 s              pod/db-0  scheduled to n1
+    2026-01-02T03:04:06Z         +1 s         1 s  pod/db-0  container init started
+    2026-01-02T03:04:07Z         +2 s         1 s  pod/db-0  container init ended with exit code 0 (Completed)
+    2026-01-02T03:04:08Z         +3 s         1 s  pod/db-0  container db started
+    2026-01-02T03:07:25Z  +3 min 20 s  3 min 17 s  pod/db-0  container db ended with exit code 1 (Error): no password
+    2026-01-02T03:07:25Z  +3 min 20 s              pod/db-0  not Ready: containers with unready status: [db]
+    2026-01-02T03:07:26Z  +3 min 21 s         1 s  pod/db-0  Warning BackOff: Back-off restarting failed container db
+    2026-01-02T03:07:34Z  +3 min 29 s         7 s  pod/db-0  Warning BackOff: Back-off restarting failed container db (4 times so far)
+    2026-01-02T03:07:35Z  +3 min 30 s         1 s  pod/db-0  container db started
+    2026-01-02T05:16:55Z  +2 h 12 min   2 h 9 min  pod/db-0  terminating with a grace period of 30 s
     "#);
 }
 
@@ -239,15 +239,15 @@ fn deleted_pods_appear_through_events() {
     ];
     insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set())], events.clone()), @r#"
     since 2026-01-02T03:04:05.000Z
-         +0 s             statefulset/db  created
-     +0.000 s             pvc/data-db-2   ProvisioningSucceeded: Successfully provisioned volume v
-     +5.000 s    5.000 s  pod/db-2        deleted by statefulset/db
-     +5.010 s    0.010 s  pod/db-2        Killing: Stopping container db
+    2026-01-02T03:04:05Z       +0 s             statefulset/db  created
+    2026-01-02T03:04:05Z   +0.000 s             pvc/data-db-2   ProvisioningSucceeded: Successfully provisioned volume v
+    2026-01-02T03:04:10Z   +5.000 s    5.000 s  pod/db-2        deleted by statefulset/db
+    2026-01-02T03:04:10Z   +5.010 s    0.010 s  pod/db-2        Killing: Stopping container db
     "#);
     insta::assert_snapshot!(render("Pod/db-2", &[], events), @r#"
     since 2026-01-02T03:04:10.000Z
-     +0.000 s             pod/db-2  deleted by statefulset/db
-     +0.010 s    0.010 s  pod/db-2  Killing: Stopping container db
+    2026-01-02T03:04:10Z   +0.000 s             pod/db-2  deleted by statefulset/db
+    2026-01-02T03:04:10Z   +0.010 s    0.010 s  pod/db-2  Killing: Stopping container db
     "#);
 }
 
@@ -257,12 +257,12 @@ fn imprecise_step_follows_its_prerequisites() {
     let killing = event("Pod/db-0", 700, "Killing", "Stopping container db");
     insta::assert_snapshot!(render("Pod/db-0", &[("Pod", pod("db-0", 0))], vec![unready, killing]), @r#"
     since 2026-01-02T03:04:05.500Z
-         +0 s             pod/db-0  created
-         +0 s             pod/db-0  scheduled to n1
-         +0 s             pod/db-0  container db started
-     +0.000 s             pod/db-0  container db: Warning Unhealthy: Readiness probe failed: refused
-         +0 s             pod/db-0  Ready
-     +0.200 s             pod/db-0  Killing: Stopping container db
+    2026-01-02T03:04:05Z       +0 s             pod/db-0  created
+    2026-01-02T03:04:05Z       +0 s             pod/db-0  scheduled to n1
+    2026-01-02T03:04:05Z       +0 s             pod/db-0  container db started
+    2026-01-02T03:04:05Z   +0.000 s             pod/db-0  container db: Warning Unhealthy: Readiness probe failed: refused
+    2026-01-02T03:04:05Z       +0 s             pod/db-0  Ready
+    2026-01-02T03:04:05Z   +0.200 s             pod/db-0  Killing: Stopping container db
     "#);
 }
 
@@ -291,13 +291,13 @@ fn watch_reports_each_step_once() {
     assert_eq!(others, None);
     insta::assert_snapshot!(out, @r#"
     since 2026-01-02T03:04:05Z
-         +0 s             pod/db-0  created
-     +0.120 s             pod/db-0  scheduled to n1
-     +0.120 s             pod/db-0  container db started
-     +0.120 s             pod/db-0  Ready
-     +0.010 s             pvc/data-db-0  created
-     +0.040 s    0.030 s  pod/db-0       container db created
-     +0.900 s    0.860 s  pod/db-0       gone
+    2026-01-02T03:04:05Z       +0 s             pod/db-0  created
+    2026-01-02T03:04:05Z   +0.120 s             pod/db-0  scheduled to n1
+    2026-01-02T03:04:05Z   +0.120 s             pod/db-0  container db started
+    2026-01-02T03:04:05Z   +0.120 s             pod/db-0  Ready
+    2026-01-02T03:04:05Z   +0.010 s             pvc/data-db-0  created
+    2026-01-02T03:04:05Z   +0.040 s    0.030 s  pod/db-0       container db created
+    2026-01-02T03:04:05Z   +0.900 s    0.860 s  pod/db-0       gone
     "#);
 }
 
@@ -308,11 +308,11 @@ fn long_spans_lose_their_milliseconds_and_long_kinds_their_names() {
         .into();
     insta::assert_snapshot!(Lines::default().render(&steps), @r#"
     since 2026-01-02T03:04:05.000Z
-       +0.000 s               pvc/data  seen
-      +99.999 s     99.999 s  pvc/data  seen
-    +1 min 40 s      0.001 s  pvc/data  seen
-     +1 h 0 min  58 min 20 s  pvc/data  seen
-       +2 d 7 h      2 d 6 h  pvc/data  seen
+    2026-01-02T03:04:05Z     +0.000 s               pvc/data  seen
+    2026-01-02T03:05:44Z    +99.999 s     99.999 s  pvc/data  seen
+    2026-01-02T03:05:45Z  +1 min 40 s      0.001 s  pvc/data  seen
+    2026-01-02T04:04:05Z   +1 h 0 min  58 min 20 s  pvc/data  seen
+    2026-01-04T10:37:25Z     +2 d 7 h      2 d 6 h  pvc/data  seen
     "#);
     assert_eq!(Lines::default().render(&[]), "");
 }
@@ -334,8 +334,8 @@ fn conditions_report_availability_and_stalls() {
     ]);
     insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set.clone())], vec![]), @r#"
     since 2026-01-02T03:04:05Z
-         +0 s             statefulset/db  created
-         +0 s             statefulset/db  Progressing
+    2026-01-02T03:04:05Z       +0 s             statefulset/db  created
+    2026-01-02T03:04:05Z       +0 s             statefulset/db  Progressing
     "#);
     set["status"]["conditions"] = json!([
         set_condition("Available", "True", 9000, "2 of 2 replicas are available"),
@@ -347,20 +347,20 @@ fn conditions_report_availability_and_stalls() {
         warning("StatefulSet/db", 65_200, "Stalled", "db-1 is not Ready: CrashLoopBackOff: back-off 10s");
     insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set.clone())], vec![stalled]), @r#"
     since 2026-01-02T03:04:05Z
-         +0 s             statefulset/db  created
-         +9 s        9 s  statefulset/db  Available
-         +9 s             statefulset/db  not Progressing
-        +30 s       21 s  statefulset/db  BackedUp
-    +65.200 s       35 s  statefulset/db  Stalled: db-1 is not Ready
+    2026-01-02T03:04:05Z       +0 s             statefulset/db  created
+    2026-01-02T03:04:14Z       +9 s        9 s  statefulset/db  Available
+    2026-01-02T03:04:14Z       +9 s             statefulset/db  not Progressing
+    2026-01-02T03:04:35Z      +30 s       21 s  statefulset/db  BackedUp
+    2026-01-02T03:05:10Z  +65.200 s       35 s  statefulset/db  Stalled: db-1 is not Ready
     "#);
     set["status"]["conditions"][2] = set_condition("Stalled", "False", 80_000, "");
     insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set)], vec![]), @r#"
     since 2026-01-02T03:04:05Z
-         +0 s             statefulset/db  created
-         +9 s        9 s  statefulset/db  Available
-         +9 s             statefulset/db  not Progressing
-        +30 s       21 s  statefulset/db  BackedUp
-        +80 s       50 s  statefulset/db  not Stalled any more
+    2026-01-02T03:04:05Z       +0 s             statefulset/db  created
+    2026-01-02T03:04:14Z       +9 s        9 s  statefulset/db  Available
+    2026-01-02T03:04:14Z       +9 s             statefulset/db  not Progressing
+    2026-01-02T03:04:35Z      +30 s       21 s  statefulset/db  BackedUp
+    2026-01-02T03:05:25Z      +80 s       50 s  statefulset/db  not Stalled any more
     "#);
 }
 
@@ -388,21 +388,21 @@ fn rollout_shows_revision_and_replaced_pods() {
     events.extend(startup_events("db-0", 61_010).split_off(1));
     insta::assert_snapshot!(render("StatefulSet/db", &objects, events), @r#"
     since 2026-01-02T03:04:05.010Z
-         +0 s             statefulset/db             created
-         +0 s             controllerrevision/db-7d9  created as revision 1
-     +0.000 s             pvc/data-db-0              created
-     +0.001 s    0.001 s  pod/db-0                   created
-     +0.003 s    0.002 s  pod/db-0                   scheduled to n1
-     +0.030 s    0.027 s  pod/db-0                   container db created
-     +0.035 s    0.005 s  pod/db-0                   container db started
-        +59 s       59 s  controllerrevision/db-f00  created as revision 2
-    +60.000 s             pod/db-0                   deleted by statefulset/db
-    +60.010 s    0.010 s  pod/db-0                   Killing: Stopping container db
-    +61.001 s    0.991 s  pod/db-0                   created
-    +61.003 s    0.002 s  pod/db-0                   scheduled to n1
-    +61.030 s    0.027 s  pod/db-0                   container db created
-    +61.035 s    0.005 s  pod/db-0                   container db started
-        +61 s             pod/db-0                   Ready
+    2026-01-02T03:04:05Z       +0 s             statefulset/db             created
+    2026-01-02T03:04:05Z       +0 s             controllerrevision/db-7d9  created as revision 1
+    2026-01-02T03:04:05Z   +0.000 s             pvc/data-db-0              created
+    2026-01-02T03:04:05Z   +0.001 s    0.001 s  pod/db-0                   created
+    2026-01-02T03:04:05Z   +0.003 s    0.002 s  pod/db-0                   scheduled to n1
+    2026-01-02T03:04:05Z   +0.030 s    0.027 s  pod/db-0                   container db created
+    2026-01-02T03:04:05Z   +0.035 s    0.005 s  pod/db-0                   container db started
+    2026-01-02T03:05:05Z      +59 s       59 s  controllerrevision/db-f00  created as revision 2
+    2026-01-02T03:05:05Z  +60.000 s             pod/db-0                   deleted by statefulset/db
+    2026-01-02T03:05:05Z  +60.010 s    0.010 s  pod/db-0                   Killing: Stopping container db
+    2026-01-02T03:05:06Z  +61.001 s    0.991 s  pod/db-0                   created
+    2026-01-02T03:05:06Z  +61.003 s    0.002 s  pod/db-0                   scheduled to n1
+    2026-01-02T03:05:06Z  +61.030 s    0.027 s  pod/db-0                   container db created
+    2026-01-02T03:05:06Z  +61.035 s    0.005 s  pod/db-0                   container db started
+    2026-01-02T03:05:06Z      +61 s             pod/db-0                   Ready
     "#);
 }
 
@@ -444,18 +444,18 @@ fn an_earlier_set_of_the_name_and_its_pods_are_left_out() {
     set["metadata"]["creationTimestamp"] = time(60_000).into();
     insta::assert_snapshot!(render("StatefulSet/db", &[("StatefulSet", set)], events.clone()), @r#"
     since 2026-01-02T03:05:05.010Z
-         +0 s             statefulset/db  created
-     +0.000 s             pod/db-0        created
-     +0.010 s    0.010 s  pod/db-0        scheduled to n1
-     +1.990 s    1.980 s  pod/db-1        created
-     +4.990 s    3.000 s  pod/db-0        Killing: Stopping container db
+    2026-01-02T03:05:05Z       +0 s             statefulset/db  created
+    2026-01-02T03:05:05Z   +0.000 s             pod/db-0        created
+    2026-01-02T03:05:05Z   +0.010 s    0.010 s  pod/db-0        scheduled to n1
+    2026-01-02T03:05:07Z   +1.990 s    1.980 s  pod/db-1        created
+    2026-01-02T03:05:10Z   +4.990 s    3.000 s  pod/db-0        Killing: Stopping container db
     "#);
     insta::assert_snapshot!(render("StatefulSet/db", &[], events), @r#"
     since 2026-01-02T03:05:05.010Z
-     +0.000 s             pod/db-0  created
-     +0.010 s    0.010 s  pod/db-0  scheduled to n1
-     +1.990 s    1.980 s  pod/db-1  created
-     +4.990 s    3.000 s  pod/db-0  Killing: Stopping container db
+    2026-01-02T03:05:05Z   +0.000 s             pod/db-0  created
+    2026-01-02T03:05:05Z   +0.010 s    0.010 s  pod/db-0  scheduled to n1
+    2026-01-02T03:05:07Z   +1.990 s    1.980 s  pod/db-1  created
+    2026-01-02T03:05:10Z   +4.990 s    3.000 s  pod/db-0  Killing: Stopping container db
     "#);
 }
 
@@ -470,15 +470,15 @@ fn a_set_is_available_after_its_pods_have_become_ready() {
     let objects = [("StatefulSet", set), ("Pod", pod("db-0", 0))];
     insta::assert_snapshot!(render("StatefulSet/db", &objects, startup_events("db-0", 10)), @r#"
     since 2026-01-02T03:04:00Z
-         +0 s             statefulset/db  created
-     +5.010 s        5 s  pvc/data-db-0   created
-     +5.011 s    0.001 s  pod/db-0        created
-     +5.013 s    0.002 s  pod/db-0        scheduled to n1
-     +5.040 s    0.027 s  pod/db-0        container db created
-     +5.045 s    0.005 s  pod/db-0        container db started
-         +5 s             pod/db-0        Ready
-         +5 s             statefulset/db  Available
-         +5 s             statefulset/db  not Progressing
+    2026-01-02T03:04:00Z       +0 s             statefulset/db  created
+    2026-01-02T03:04:05Z   +5.010 s        5 s  pvc/data-db-0   created
+    2026-01-02T03:04:05Z   +5.011 s    0.001 s  pod/db-0        created
+    2026-01-02T03:04:05Z   +5.013 s    0.002 s  pod/db-0        scheduled to n1
+    2026-01-02T03:04:05Z   +5.040 s    0.027 s  pod/db-0        container db created
+    2026-01-02T03:04:05Z   +5.045 s    0.005 s  pod/db-0        container db started
+    2026-01-02T03:04:05Z       +5 s             pod/db-0        Ready
+    2026-01-02T03:04:05Z       +5 s             statefulset/db  Available
+    2026-01-02T03:04:05Z       +5 s             statefulset/db  not Progressing
     "#);
 }
 
@@ -499,11 +499,11 @@ fn repeated_events_are_reported_with_backoff() {
     }
     insta::assert_snapshot!(out, @r#"
     since 2026-01-02T03:04:10.000Z
-     +0.000 s             pod/db-0  Warning Unhealthy: Readiness probe failed: refused
-    +10.100 s   10.100 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (2 times so far)
-    +30.100 s   20.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (4 times so far)
-    +70.100 s   40.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (8 times so far)
-    +2 min 30 s   80.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (16 times so far)
+    2026-01-02T03:04:10Z   +0.000 s             pod/db-0  Warning Unhealthy: Readiness probe failed: refused
+    2026-01-02T03:04:20Z  +10.100 s   10.100 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (2 times so far)
+    2026-01-02T03:04:40Z  +30.100 s   20.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (4 times so far)
+    2026-01-02T03:05:20Z  +70.100 s   40.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (8 times so far)
+    2026-01-02T03:06:40Z  +2 min 30 s   80.000 s  pod/db-0  Warning Unhealthy: Readiness probe failed: refused (16 times so far)
     "#);
 }
 
@@ -539,13 +539,13 @@ fn watch_reports_probe_and_pvc_changes() {
     out += &lines.render(&live.put("Pod", again, Some(at(6000))));
     insta::assert_snapshot!(out, @r#"
     since 2026-01-02T03:04:05Z
-         +0 s             statefulset/db  created
-         +0 s             pvc/data-db-0   created
-         +0 s             pod/db-0        created
-         +0 s             pod/db-0        container db started
-     +0.040 s             pvc/data-db-0   bound to pvc-1
-     +0.900 s    0.860 s  pod/db-0        container db passed its startup probe
-     +0.950 s    0.050 s  pod/db-0        container db passed its readiness probe
-     +5.000 s    4.050 s  pod/db-0        container db fails its readiness probe
+    2026-01-02T03:04:05Z       +0 s             statefulset/db  created
+    2026-01-02T03:04:05Z       +0 s             pvc/data-db-0   created
+    2026-01-02T03:04:05Z       +0 s             pod/db-0        created
+    2026-01-02T03:04:05Z       +0 s             pod/db-0        container db started
+    2026-01-02T03:04:05Z   +0.040 s             pvc/data-db-0   bound to pvc-1
+    2026-01-02T03:04:05Z   +0.900 s    0.860 s  pod/db-0        container db passed its startup probe
+    2026-01-02T03:04:05Z   +0.950 s    0.050 s  pod/db-0        container db passed its readiness probe
+    2026-01-02T03:04:10Z   +5.000 s    4.050 s  pod/db-0        container db fails its readiness probe
     "#);
 }

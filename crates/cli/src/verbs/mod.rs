@@ -97,7 +97,7 @@ pub enum Command {
     Node(node::Node),
     /// Explain why an object is not ready, and what to do about it
     Why(why::Why),
-    /// Show what happened to an object and its pods, in order
+    /// Show what happened to an object or a namespace in the last week
     Timeline(timeline::Timeline),
     /// Show the CPU and memory usage of nodes and pods
     #[command(subcommand)]

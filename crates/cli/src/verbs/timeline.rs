@@ -1,9 +1,10 @@
-//! `timeline`: prints and watches the history of an object and its dependents.
+//! `timeline`: prints and watches the history of an object and its dependents, or of namespaces.
 
 use std::cell::RefCell;
 
 use apimachinery::meta::ObjectExt;
-use futures::future::try_join_all;
+use explain::timeline::event_steps;
+use futures::future::{try_join, try_join_all};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ use crate::follow::{WatchUpdateRef, follow};
 use crate::output::{DataFormat, Format};
 use crate::selection::{Filters, ObjectQuery};
 use crate::session::Session;
-use crate::timeline::{Lines, Live, Step, TimelineScope};
+use crate::timeline::{History, Lines, Live, Print, Step, TimeRange, TimelineScope, Unmatched, merge};
 
 /// The resources that can be dependents in a timeline.
 const DEPENDENT_RESOURCES: &[&str] =
@@ -23,9 +24,18 @@ const DEPENDENT_RESOURCES: &[&str] =
 /// Flags of `timeline`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Timeline {
-    /// TYPE/NAME or TYPE NAME: sts/db, pod/db-0, pvc/data-db-0
-    #[arg(required = true, num_args = 1..=2)]
+    /// TYPE/NAME or TYPE NAME: sts/db, pod/db-0, pvc/data-db-0; default: the whole namespace
+    #[arg(num_args = 0..=2)]
     words: Vec<String>,
+    /// Show all namespaces, with nodes and volumes
+    #[arg(short = 'A', long, conflicts_with = "words")]
+    all_namespaces: bool,
+    /// Start at this age or time in UTC: 90m, 2d, 09:30, 2026-01-02, 2026-01-02T09:30+01:00
+    #[arg(long, value_name = "TIME", value_parser = parse_bound)]
+    since: Option<Timestamp>,
+    /// End at this age or time
+    #[arg(long, value_name = "TIME", value_parser = parse_bound, conflicts_with = "watch")]
+    until: Option<Timestamp>,
     /// Then print new steps as they happen
     #[arg(short = 'w', long)]
     watch: bool,
@@ -40,35 +50,111 @@ struct Source {
     url: Url,
 }
 
+fn parse_bound(text: &str) -> Result<Timestamp, &'static str> {
+    apimachinery::time::parse_bound(text, Timestamp::now())
+}
+
 impl Timeline {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let query = one_object(session, &self.words).await?;
-        let sources = sources(session, &query).await?;
-        let mut live =
-            Live::new(TimelineScope::new(&query.resource.kind, query.name.as_deref().unwrap_or_default()));
-        let lists = try_join_all(sources.iter().map(|source| session.api.get(&source.url))).await?;
-        for (source, list) in sources.iter().zip(lists) {
-            live.list(&source.kind, items(list), None);
+        if let Some((since, until)) = self.since.zip(self.until).filter(|(since, until)| since > until) {
+            return Err(Error::plain(format!(
+                "--since {since:.0} is later than --until {until:.0}: swap them"
+            )));
         }
-        if !live.is_known() {
-            // Get the object, so that the server reports NotFound unless it was just created.
-            session.api.get(&query.url(&Filters::default())).await?;
-        }
-        let steps = live.new_steps(None);
-        let mut printer = match &self.output {
+        let range = TimeRange { since: self.since, until: self.until };
+        let printer = RefCell::new(match &self.output {
             None | Some(Format::Wide) => StepPrinter::Lines(Lines::default()),
             Some(Format::Name) => {
                 return Err(Error::plain("timeline has no names to print: use -o json, yaml or jsonpath=…"));
             }
             Some(Format::Data(format)) if self.watch => StepPrinter::Documents(format),
-            Some(Format::Data(format)) => {
-                let steps: Vec<Value> = steps.iter().map(Step::to_json).collect();
-                return session.print(format.print(&json!({"steps": steps}))?);
+            Some(Format::Data(format)) => StepPrinter::List(format),
+        });
+        let print = |mut steps: Vec<Step>| {
+            steps.retain(|step| range.contains(step.time));
+            printer.borrow_mut().print(session, &steps)
+        };
+        if self.words.is_empty() {
+            self.show_namespaces(session, range, &print).await
+        } else {
+            self.show_object(session, range, &print).await
+        }
+    }
+
+    async fn show_namespaces(
+        &self,
+        session: &Session,
+        range: TimeRange,
+        print: Print<'_>,
+    ) -> Result<(), Error> {
+        let namespace = Some(session.namespace.as_str()).filter(|_| !self.all_namespaces);
+        let history = History::new(session, namespace, "", "");
+        match history.read(range).await {
+            Ok(entries) => {
+                print(entries.iter().map(|entry| entry.step.clone()).collect())?;
+                if self.watch { history.follow(entries, |_| true, print).await } else { Ok(()) }
+            }
+            Err(error) if error.is_not_found() && self.watch => {
+                Err(Error::plain("this server records no history: name an object to watch, such as sts/db"))
+            }
+            Err(error) if error.is_not_found() => {
+                let events =
+                    session.api.get(&session.resource("events").await?.collection(namespace)).await?;
+                session.eprintln("warning: this server records no history, so only its events are shown")?;
+                print(steps_of_events(&items(events), self.all_namespaces))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn show_object(&self, session: &Session, range: TimeRange, print: Print<'_>) -> Result<(), Error> {
+        let query = one_object(session, &self.words).await?;
+        let (kind, name) = (&query.resource.kind, query.name.as_deref().unwrap_or_default());
+        let sources = sources(session, &query).await?;
+        let mut live = Live::new(TimelineScope::new(kind, name));
+        let lists = try_join_all(sources.iter().map(|source| session.api.get(&source.url))).await?;
+        for (source, list) in sources.iter().zip(lists) {
+            live.list(&source.kind, items(list), None);
+        }
+        let namespace = Some(session.namespace.as_str()).filter(|_| query.resource.namespaced);
+        let history = History::new(session, namespace, kind, name);
+        let entries = match history.read(range).await {
+            Ok(entries) => Some(entries),
+            Err(error) => {
+                if self.since.or(self.until).is_some() || !(error.is_not_found() || error.is_forbidden()) {
+                    session.eprintln(format!("warning: the recorded history is not available: {error}"))?;
+                }
+                None
             }
         };
-        printer.print(session, &steps)?;
-        if self.watch { watch_steps(session, &sources, live, printer).await } else { Ok(()) }
+        if !(live.is_known() || (entries.is_some() && history.exists().await?)) {
+            // Get the object, so that the server reports NotFound unless it was just created.
+            session.api.get(&query.url(&Filters::default())).await?;
+        }
+        let (steps, unmatched) = merge(live.new_steps(None), entries.clone().unwrap_or_default());
+        print(steps)?;
+        if !self.watch {
+            return Ok(());
+        }
+        let watching = watch_steps(session, &sources, (live, unmatched), print);
+        let Some(entries) = entries else { return watching.await };
+        try_join(watching, history.follow(entries, |entry| !entry.is_watchable, print)).await.map(drop)
     }
+}
+
+/// Returns the steps of events in order.
+fn steps_of_events(events: &[Value], with_namespace: bool) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for event in events {
+        for mut step in event_steps(event) {
+            if with_namespace {
+                step.details.namespace = event.namespace().to_owned();
+            }
+            steps.push(step);
+        }
+    }
+    steps.sort_by_key(|step| step.time);
+    steps
 }
 
 /// The output format of steps.
@@ -77,12 +163,18 @@ enum StepPrinter<'f> {
     Lines(Lines),
     /// One document per step.
     Documents(&'f DataFormat),
+    /// One document with all steps.
+    List(&'f DataFormat),
 }
 
 impl StepPrinter<'_> {
     fn print(&mut self, session: &Session, steps: &[Step]) -> Result<(), Error> {
         match self {
             Self::Lines(lines) => session.print_escaped(lines.render(steps)),
+            Self::List(format) => {
+                let steps: Vec<Value> = steps.iter().map(Step::to_json).collect();
+                session.print(format.print(&json!({"steps": steps}))?)
+            }
             Self::Documents(format) => steps.iter().try_for_each(|step| {
                 let separator = if matches!(format, DataFormat::Yaml) { "---\n" } else { "" };
                 session.print(separator.to_owned() + &format.print(&step.to_json())?)
@@ -110,13 +202,13 @@ async fn sources(session: &Session, query: &ObjectQuery) -> Result<Vec<Source>, 
 async fn watch_steps(
     session: &Session,
     sources: &[Source],
-    live: Live,
-    printer: StepPrinter<'_>,
+    state: (Live, Unmatched),
+    print: Print<'_>,
 ) -> Result<(), Error> {
-    let state = RefCell::new((live, printer));
+    let state = RefCell::new(state);
     let follow_one = async |source: &Source| {
         follow(&session.api, &source.url, false, |event| {
-            let (live, printer) = &mut *state.borrow_mut();
+            let (live, unmatched) = &mut *state.borrow_mut();
             let received_at = Some(Timestamp::now());
             let mut steps = match event {
                 WatchUpdateRef::List(list) => live.list(&source.kind, items(list.clone()), received_at),
@@ -126,8 +218,10 @@ async fn watch_steps(
                 WatchUpdateRef::Change(_, object) => live.put(&source.kind, object.clone(), received_at),
             };
             steps.extend(live.new_steps(received_at));
+            // The history was read after the lists, so it may have had these steps already.
+            steps.retain(|step| unmatched.take(step).is_none());
             if !steps.is_empty() {
-                printer.print(session, &steps)?;
+                print(steps)?;
             }
             Ok(None::<()>)
         })

@@ -8,32 +8,25 @@ use serde_json::Value;
 
 use super::objects::{cause_suffix, stalled};
 use super::{Rank, Step, StepTime, display_name, text};
-use crate::describe;
 
 /// The first occurrence, and the last one when there were several.
-pub(super) fn steps(event: &Value) -> Vec<Step> {
+pub fn steps(event: &Value) -> Vec<Step> {
     let Some(first) = first_seen(event) else { return Vec::new() };
     let (subject, description, rank) = describe(event);
-    let mut steps = vec![Step {
-        time: first,
-        subject: subject.clone(),
-        description: description.clone(),
-        count: 1,
-        rank,
-    }];
-    let count = describe::count(event);
+    let mut steps = vec![Step::new(first, subject.clone(), description.clone(), rank)];
+    let count = event["series"]["count"].as_i64().or(event["count"].as_i64()).unwrap_or(1);
     let last =
         StepTime::read(&event["series"]["lastObservedTime"]).or(StepTime::read(&event["lastTimestamp"]));
     if let Some(step_time) = last.filter(|last| count > 1 && last.second() > first.second()) {
         // Steps that objects also report carry no count.
         let count = if rank == Rank::Reported || rank == Rank::After { count } else { 1 };
-        steps.push(Step { time: step_time, subject, description, count, rank });
+        steps.push(Step { count, ..Step::new(step_time, subject, description, rank) });
     }
     steps
 }
 
 /// Returns the time of the event's first occurrence.
-pub(super) fn first_seen(event: &Value) -> Option<StepTime> {
+pub fn first_seen(event: &Value) -> Option<StepTime> {
     let reported = StepTime::read(&event["eventTime"])
         .or(StepTime::read(&event["firstTimestamp"]))
         .or(StepTime::read(&event["metadata"]["creationTimestamp"]))?;

@@ -3,10 +3,16 @@
 use serde_json::Value;
 
 use super::{list, text};
-use crate::pods::container_status;
+
+/// Returns the status of a pod's container, or null.
+pub fn container_status<'p>(pod: &'p Value, container: &str) -> &'p Value {
+    let lists = ["containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses"];
+    let mut all = lists.into_iter().flat_map(|field| list(&pod["status"][field]));
+    all.find(|status| status["name"] == container).unwrap_or(&Value::Null)
+}
 
 /// Describes the changes between two versions of an object.
-pub(super) fn changes(before: &Value, now: &Value) -> Vec<String> {
+pub fn changes(before: &Value, now: &Value) -> Vec<String> {
     match now["kind"].as_str() {
         Some("Pod") => probes(before, now),
         Some("PersistentVolumeClaim") if now["status"]["phase"] != before["status"]["phase"] => bound(now),

@@ -13,7 +13,7 @@ const SKIPPED_CONDITIONS: &[&str] = &["PodReadyToStartContainers"];
 const WORKLOAD_CONDITIONS: &[&str] = &[conditions::AVAILABLE, conditions::PROGRESSING, conditions::STALLED];
 
 /// The steps of one object, in the order in which they happen within one second.
-pub(super) fn steps(object: &Value) -> Vec<Step> {
+pub fn steps(object: &Value) -> Vec<Step> {
     let subject = display_name(text(&object["kind"]), object.name());
     let mut collector = StepCollector { subject, steps: Vec::new() };
     let created = StepTime::read(&object["metadata"]["creationTimestamp"]);
@@ -50,7 +50,7 @@ fn matching_conditions(object: &Value, predicate: impl Fn(&str) -> bool) -> impl
 }
 
 /// Returns a colon and the first line of `cause`, or an empty string.
-pub(super) fn cause_suffix(cause: &str) -> String {
+pub fn cause_suffix(cause: &str) -> String {
     match cause.trim().lines().next() {
         None | Some("") => String::new(),
         Some(first) => format!(": {}", first.trim_end()),
@@ -74,13 +74,7 @@ struct StepCollector {
 impl StepCollector {
     fn push(&mut self, step_time: Option<StepTime>, rank: Rank, description: String) {
         if let Some(step_time) = step_time {
-            self.steps.push(Step {
-                time: step_time,
-                subject: self.subject.clone(),
-                description,
-                count: 1,
-                rank,
-            });
+            self.steps.push(Step::new(step_time, self.subject.clone(), description, rank));
         }
     }
 
