@@ -31,6 +31,8 @@ const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "vo
 const ETCD: &str = "etcd";
 /// The snapshots of the state.
 const STATE_SNAPSHOTS: &str = "state-snapshots";
+/// The timeline and the usage history. Exists only on servers.
+const HISTORY: &str = "history";
 /// The sockets and mounts of CSI drivers. Exists only once a pod has used it.
 const KUBELET: &str = "kubelet";
 /// Files below the data directory.
@@ -170,7 +172,7 @@ impl Instance {
         let files = files.flat_map(files::with_leftovers);
         for path in SUBDIRS
             .iter()
-            .chain([&ETCD, &STATE_SNAPSHOTS, &KUBELET])
+            .chain([&ETCD, &STATE_SNAPSHOTS, &HISTORY, &KUBELET])
             .map(|name| self.dir.join(name))
             .chain(files)
         {
@@ -392,9 +394,14 @@ impl Instance {
         self.node_kubeconfig().exists() && self.has_state()
     }
 
-    /// Removes this node's cluster credentials and server list.
+    /// Returns the directory of the cluster's history.
+    pub fn history(&self) -> PathBuf {
+        self.dir.join(HISTORY)
+    }
+
+    /// Removes this node's cluster credentials, its server list and its copy of the cluster's history.
     pub fn remove_membership(&self) -> Result<()> {
-        for path in [self.kubeconfig(), self.node_kubeconfig(), self.dir.join(SERVERS)] {
+        for path in [self.kubeconfig(), self.node_kubeconfig(), self.dir.join(SERVERS), self.history()] {
             volumes::tear_down(&path)?;
         }
         Ok(())

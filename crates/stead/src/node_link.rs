@@ -11,6 +11,7 @@ use apiserver::node_streams::{
     StreamOptions, TerminalSize,
 };
 use futures::future::BoxFuture;
+use history::History;
 use kube::Client;
 use kube::client::Body;
 use node::{ContainerName, Exec, LogQuery, Node, Streams};
@@ -26,9 +27,9 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of queued terminal resize events.
 const RESIZE_QUEUE_SIZE: usize = 8;
 
-/// A handle to a node that may not have started yet, or may have stopped.
+/// A handle to a node that may not have started yet, or may have stopped, and to its server's copy of the history.
 #[derive(Clone, Default)]
-pub(crate) struct NodeLink(Arc<RwLock<Option<Node>>>);
+pub(crate) struct NodeLink(Arc<RwLock<Option<Node>>>, Option<History>);
 
 impl NodeLink {
     /// Attaches the running node.
@@ -58,8 +59,8 @@ impl NodeLink {
 }
 
 /// Serves a remote server's requests for logs, exec, connections and metrics. Never returns.
-pub(crate) async fn serve_tunnel(server: Client, node: Node) {
-    let link = NodeLink::default();
+pub(crate) async fn serve_tunnel(server: Client, node: Node, history: Option<History>) {
+    let link = NodeLink(Arc::default(), history);
     link.connect(node);
     let handler = Handler { streams: Arc::new(link.clone()), metrics: Arc::new(NodeMetrics(link)) };
     let send = |request: http::Request<()>| server.send(request.map(|()| Body::empty()));
@@ -139,9 +140,9 @@ impl NodeStreams for NodeLink {
     }
 
     fn open_service<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
-        Box::pin(
-            async move { crate::node_services::open(self.get().ok_or(io::ErrorKind::NotConnected)?, name) },
-        )
+        Box::pin(async move {
+            crate::node_services::open(self.get().ok_or(io::ErrorKind::NotConnected)?, self.1.clone(), name)
+        })
     }
 
     fn dial(&self, address: SocketAddr, with_tls: bool) -> BoxFuture<'_, io::Result<PodConnection>> {

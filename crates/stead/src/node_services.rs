@@ -4,6 +4,7 @@ use std::io;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use history::History;
 use node::Node;
 use tunnel::service::ServiceStream;
 
@@ -11,11 +12,17 @@ use tunnel::service::ServiceStream;
 const BUFFER_SIZE: usize = 256 << 10;
 
 /// Returns the future that serves one stream, or `None` for an unknown service.
-fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture<'static, io::Result<()>>> {
+fn handler(
+    node: Node,
+    history: Option<History>,
+    service: &str,
+    stream: ServiceStream,
+) -> Option<BoxFuture<'static, io::Result<()>>> {
     Some(match service {
         backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
         planner::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
         backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
+        history::replication::SERVICE => history::replication::serve(history?, stream).boxed(),
         transfer::SERVICE => node.serve_transfer(stream).boxed(),
         volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),
         tunnel::group_copy::SERVICE => node.serve_group_copy(stream).boxed(),
@@ -26,9 +33,9 @@ fn handler(node: Node, service: &str, stream: ServiceStream) -> Option<BoxFuture
 }
 
 /// Starts a session of a service and returns the leader's end of its stream.
-pub(crate) fn open(node: Node, service: &str) -> io::Result<ServiceStream> {
+pub(crate) fn open(node: Node, history: Option<History>, service: &str) -> io::Result<ServiceStream> {
     let (leader_end, node_end) = tokio::io::duplex(BUFFER_SIZE);
-    let serving = handler(node, service, Box::pin(node_end)).ok_or(io::ErrorKind::Unsupported)?;
+    let serving = handler(node, history, service, Box::pin(node_end)).ok_or(io::ErrorKind::Unsupported)?;
     let service = service.to_owned();
     tokio::spawn(async move {
         if let Err(error) = serving.await {

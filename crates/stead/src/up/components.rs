@@ -13,6 +13,8 @@ use cluster::tasks::TaskGroup;
 use cluster::{advertise, join, silent_nodes};
 use datadir::{Instance, topdir};
 use dns::Dns;
+use history::History;
+use history::timeline::{Recorder, Term};
 use images::ImageStore;
 use jiff::Timestamp;
 use kube::Client;
@@ -47,7 +49,8 @@ pub(super) async fn start(
     let node_name = datadir::node_name(settings.node_name.as_deref(), instance)?;
     let dns = prepare((effective, settings.pod_cidr), instance, Some(address.port()), components).await?;
     let group = &components.clients;
-    let context = ControllerContext::for_api(api, group);
+    let context = ControllerContext::for_api(api, instance, group);
+    context.record_timeline(api, Term::Standalone(node_name.clone()), group);
     let mut node_metrics = None;
     if let Some(network) = components.network.get() {
         let host_ip =
@@ -77,7 +80,15 @@ pub(super) fn start_controllers_for(
     host: String,
     components: &Components,
 ) {
-    let mut context = ControllerContext::for_api(api, &components.clients);
+    let mut context = ControllerContext::for_api(api, instance, &components.clients);
+    context.record_timeline(api, Term::Leader(host.clone()), &components.clients);
+    let (history, informers) = (context.history.clone(), Arc::clone(&context.informers));
+    components.clients.spawn_until_stop(history::replication::run(
+        history,
+        informers,
+        api.node_services(),
+        host.clone(),
+    ));
     context.clients = context.clients.with_witnesses(join::witnesses(instance.kubeconfig()));
     context.register_metrics(api, None, None);
     context.start(api, instance, host, &components.clients);
@@ -88,12 +99,13 @@ struct ControllerContext {
     clients: Clients,
     informers: Arc<Informers>,
     clock: Clock,
+    history: History,
     metrics: Arc<controllers::Metrics>,
 }
 
 impl ControllerContext {
     /// Creates in-process clients of `api`, with a separate user for each component.
-    fn for_api(api: &ApiServer, group: &TaskGroup) -> Self {
+    fn for_api(api: &ApiServer, instance: &Instance, group: &TaskGroup) -> Self {
         let handlers = api.clone();
         let clients =
             Clients::new(move |user| Client::new(handlers.service(UserInfo::component(user)), "default"));
@@ -101,7 +113,15 @@ impl ControllerContext {
         let informers =
             Informers::for_all_kinds(clients.for_user("system:kube-controller-manager"), clock.clone());
         group.spawn(Arc::clone(&informers).run(group.stop.clone().cancelled_owned()));
-        Self { clients, informers, clock, metrics: Arc::default() }
+        let history = History::new(instance.history());
+        group.spawn_until_stop(history.clone().maintain());
+        Self { clients, informers, clock, history, metrics: Arc::default() }
+    }
+
+    /// Starts the recorder. It must precede the node, whose first reports show what happened while stead was stopped.
+    fn record_timeline(&self, api: &ApiServer, term: Term, group: &TaskGroup) {
+        let recorder = Recorder::attach(api, &self.history, Arc::clone(&self.informers), term);
+        group.spawn(recorder.run(group.stop.clone()));
     }
 
     fn register_metrics(&self, api: &ApiServer, dns: Option<Arc<dns::Metrics>>, node: Option<NodeMetrics>) {
@@ -129,7 +149,7 @@ impl ControllerContext {
         group.spawn_until_stop(silent_nodes::run(api.clone(), informers, clients, host.clone()));
         let stop = group.stop.clone();
         group.spawn(async move {
-            let Self { clients, informers, clock, metrics } = self;
+            let Self { clients, informers, clock, metrics, .. } = self;
             let planners = planner::PLANNERS;
             controllers::run(planners, &clients, informers, &host, clock, &metrics, stop.cancelled()).await;
         });

@@ -297,10 +297,11 @@ impl Candidacy {
             state: Arc::downgrade(state),
         }));
         let (server, pki, stop) = (api.clone(), Arc::clone(&self.admin.pki), components.server.stop.clone());
+        // Start these first, so that the timeline has the first writes of clients.
+        components::start_controllers_for(&api, &self.instance, self.server.name.clone(), components);
         let accepted = self.router.start_serving();
         components.server.spawn(async move { server.serve(accepted, &pki, stop.cancelled()).await });
         components.server.spawn_until_stop(async move { keys.run().await });
-        components::start_controllers_for(&api, &self.instance, self.server.name.clone(), components);
         // Clients are already being served at this point.
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,

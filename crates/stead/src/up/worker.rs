@@ -128,7 +128,8 @@ pub(super) async fn start(
         identity,
     )
     .await?;
-    components.clients.spawn_until_stop(node_link::serve_tunnel(client, node));
+    let history = instance.is_ha_server().then(|| history::History::new(instance.history()));
+    components.clients.spawn_until_stop(node_link::serve_tunnel(client, node, history));
     membership.set_informers(&informers);
     components.clients.spawn_until_stop(track_servers(informers, instance.clone(), servers));
     Ok(())

@@ -27,6 +27,7 @@ mod examples;
 mod fencing;
 mod garbage_collection;
 mod harness;
+mod history;
 mod images;
 mod jobs;
 mod joining;
