@@ -9,6 +9,12 @@ pub const RESERVE_ORDINALS: &str = "stead.dev/reserve-ordinals";
 /// On a StatefulSet: `true` pauses the rollout, so no pod is replaced because of its revision.
 pub const PAUSED: &str = "stead.dev/paused";
 
+/// On a StatefulSet: `true` restarts its pods when a ConfigMap or Secret that they started with changes.
+pub const RESTART_ON_CHANGE: &str = "stead.dev/restart-on-change";
+
+/// On a pod template: the time of the last `rollout restart`.
+pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
+
 /// On a StatefulSet: the policy for a replica whose node and volumes are lost. By default the replica waits for them to
 /// return.
 pub const WHEN_NODE_LOST: &str = "stead.dev/when-node-lost";
@@ -24,7 +30,8 @@ pub const PROMOTE: &str = "promote";
 pub const GROW_UP_TO: &str = "stead.dev/grow-up-to";
 
 /// All annotations that users can set on a StatefulSet.
-pub const STATEFUL_SET_ANNOTATIONS: [&str; 4] = [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST, GROW_UP_TO];
+pub const STATEFUL_SET_ANNOTATIONS: [&str; 5] =
+    [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST, GROW_UP_TO, RESTART_ON_CHANGE];
 
 /// The manifest most recently applied by client-side apply (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";

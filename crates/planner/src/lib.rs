@@ -76,6 +76,7 @@ pub mod relocation;
 pub mod replica_set;
 pub mod replication_controller;
 pub mod resource_quota;
+pub mod restart_on_change;
 pub mod restore;
 pub mod scheduler;
 pub mod servers;
@@ -166,6 +167,7 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &pod_gc::PodGarbageCollector,
     &fencing::Fencing,
     &rebuild::Rebuild,
+    &restart_on_change::RestartOnChange,
     &snapshot::SnapshotController,
     &group::SnapshotSchedulePlanner,
     &group::GroupSnapshotPlanner,

@@ -4,7 +4,8 @@ mod expansion;
 mod immutable;
 
 use apimachinery::annotations::{
-    self, PAUSED, PROMOTE, REBUILD, RESERVE_ORDINALS, STATEFUL_SET_ANNOTATIONS, WHEN_NODE_LOST,
+    self, PAUSED, PROMOTE, REBUILD, RESERVE_ORDINALS, RESTART_ON_CHANGE, STATEFUL_SET_ANNOTATIONS,
+    WHEN_NODE_LOST,
 };
 use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::Selector;
@@ -303,6 +304,12 @@ fn validate_stead_annotations(errors: &mut Errors, set: &Value) {
     {
         let detail = "must be \"true\" to pause the rollout or \"false\" to resume it";
         errors.add(FieldError::invalid(&path.key(PAUSED), paused, detail));
+    }
+    if let Some(restart) = annotations[RESTART_ON_CHANGE].as_str()
+        && !matches!(restart, "true" | "false")
+    {
+        let detail = "must be \"true\" to restart the pods when their configuration changes, or \"false\"";
+        errors.add(FieldError::invalid(&path.key(RESTART_ON_CHANGE), restart, detail));
     }
     if let Some(when_lost) = annotations[WHEN_NODE_LOST].as_str()
         && ![REBUILD, PROMOTE].contains(&when_lost)

@@ -69,6 +69,8 @@ made:
   - "spec.volumeClaimTemplates[0].spec.accessModes: Required value: at least 1 access mode is required"
   - "spec.volumeClaimTemplates[0].spec.resources[storage]: Required value"
 changed:
+- when: {metadata: {annotations: {stead.dev/restart-on-change: "yes"}}}
+  then: ["metadata.annotations[stead.dev/restart-on-change]: Invalid value: \"yes\": must be \"true\" to restart the pods when their configuration changes, or \"false\""]
 - when: {metadata: {annotations: {stead.dev/when-node-lost: rebuild}}}
   then: []
 - when: {metadata: {annotations: {stead.dev/when-node-lost: Rebuild}}}
@@ -129,7 +131,7 @@ reported:
   then: ["status.collisionCount: Invalid value: 1: cannot be decremented"]
 warned:
 - when: {metadata: {annotations: {stead.dev/pause: "true", stead.dev/paused: "true", example.com/paused: "true"}}}
-  then: ["metadata.annotations[stead.dev/pause]: unknown annotation; StatefulSets support only stead.dev/reserve-ordinals, stead.dev/paused, stead.dev/when-node-lost, stead.dev/grow-up-to"]
+  then: ["metadata.annotations[stead.dev/pause]: unknown annotation; StatefulSets support only stead.dev/reserve-ordinals, stead.dev/paused, stead.dev/when-node-lost, stead.dev/grow-up-to, stead.dev/restart-on-change"]
 - when: {spec: {revisionHistoryLimit: -1}}
   then: ["spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended"]
 - when: {spec: {template: {spec: {terminationGracePeriodSeconds: -1}}}}

@@ -2,7 +2,7 @@
 
 mod status;
 
-use apimachinery::annotations::PAUSED;
+use apimachinery::annotations::{PAUSED, RESTARTED_AT};
 use apimachinery::meta::ObjectExt;
 use apimachinery::time;
 use jiff::Timestamp;
@@ -16,9 +16,6 @@ use crate::output::{DryRun, Report, tabwriter};
 use crate::rollout;
 use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
-
-/// The pod template annotation that triggers a restart (upstream: `objectrestarter.go`).
-const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
 /// Subcommands of `rollout`.
 #[derive(Clone, Debug, clap::Subcommand)]
