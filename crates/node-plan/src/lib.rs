@@ -6,6 +6,7 @@
 //!
 //! **Invariant: no I/O, clock or randomness. The same sequence of inputs yields the same decisions.**
 
+pub mod config_changes;
 pub mod full_volume;
 pub mod network_policy;
 pub mod node_pressure;

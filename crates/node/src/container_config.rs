@@ -30,6 +30,8 @@ pub(crate) mod annotation_keys {
     pub(crate) const STOP_SIGNAL: &str = "stop-signal";
     pub(crate) const TERMINATION_MESSAGE: &str = "termination-message";
     pub(crate) const RESOURCES: &str = "resources";
+    /// The fingerprints of the ConfigMap and Secret data that the container started with.
+    pub(crate) const CONFIG_FINGERPRINTS: &str = "config-fingerprints";
     /// Instructions for terminating the container when the node agent is not running.
     pub(crate) const OFFLINE_TERMINATION: &str = "farewell";
     /// Sandbox annotation: the termination grace period.

@@ -3,6 +3,7 @@
 mod actions;
 mod admit;
 mod clock;
+mod config_changes;
 mod handle;
 mod kill;
 mod linger;
@@ -26,6 +27,7 @@ use backoff::Backoff;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use node_plan::config_changes::Fingerprints;
 use node_plan::pod_actions::{
     ContainerId, ImageState, PodAction, Record, Sandbox, Snapshot, Volumes, is_terminal, plan, plan_rejection,
 };
@@ -85,6 +87,8 @@ struct State {
     has_fetched_references: bool,
     /// Containers whose runtime configuration cannot be built, by name.
     config_failures: BTreeMap<String, RetryableError>,
+    /// The ConfigMap and Secret data that each run started with.
+    fingerprints: BTreeMap<ContainerId, Fingerprints>,
     /// Runs that are being stopped, with their SIGKILL deadlines.
     killing: HashMap<ContainerId, watch::Sender<Instant>>,
     /// Runs whose postStart hook has not ended yet: they are not ready.
@@ -122,6 +126,7 @@ impl Default for State {
             unstarted: BTreeMap::new(),
             has_fetched_references: false,
             config_failures: BTreeMap::new(),
+            fingerprints: BTreeMap::new(),
             killing: HashMap::new(),
             post_start: BTreeSet::new(),
             images: BTreeMap::new(),
@@ -267,6 +272,7 @@ impl Worker {
             return Ok(Step::Wait(Some(Duration::ZERO)));
         }
         self.preserve_start_time(&mut plan.status);
+        self.report_config_changes(&pod, &snapshot.records, &mut plan.status);
         let written = self.write_status(&pod, &plan.status).await;
         // Only the status records that a run has ended, so nothing is removed or started until it is written. A
         // terminating pod does not wait for that.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod};
+use node_plan::config_changes::fingerprints;
 use node_plan::pod_actions::{ContainerId, ProbeState, Record, RecordState, START_ERROR, target_container};
 use planner::EventType;
 use runtime::{ContainerConfig, Mount};
@@ -12,7 +13,7 @@ use tokio::sync::SemaphorePermit;
 
 use super::actions::{RETRY_INTERVAL, ignore_missing, time_after};
 use super::{RetryableError, SandboxPhase, Worker, lock, post_start};
-use crate::container_config::{ContainerInputs, ImageInfo, container_config, runtime_id};
+use crate::container_config::{ContainerInputs, ImageInfo, annotation_keys, container_config, runtime_id};
 use crate::env::environment;
 use crate::host::{host_name, now};
 use crate::probes::Prober;
@@ -32,6 +33,8 @@ impl Worker {
         let pod = self.handle.pod();
         let Some(container) = find(&pod, &id.name) else { return Ok(()) };
         let container = self.as_allocated(container);
+        // Before the data is read, so that a concurrent change is not missed.
+        let started_with = fingerprints(&self.host.informers.world(), &pod, &container);
         // Resolving a subPath blocks for as long as its volume does not respond.
         let config = blocking({
             let (this, pod, container, id) =
@@ -43,7 +46,7 @@ impl Worker {
         })
         .await;
         let Ok(permit) = self.host.start_permits.acquire().await else { return Ok(()) };
-        let config = match config {
+        let mut config = match config {
             Ok(config) => config,
             Err(error) => {
                 let failure = RetryableError { message: error, retry_at: time_after(RETRY_INTERVAL) };
@@ -51,6 +54,10 @@ impl Worker {
                 return Ok(());
             }
         };
+        config.annotations.insert(
+            annotation_keys::CONFIG_FINGERPRINTS.to_owned(),
+            serde_json::json!(started_with).to_string(),
+        );
         lock(&self.state).config_failures.remove(&id.name);
         self.report_present_images(&pod, &container);
         for missing in self.missing_sub_paths(&container) {
