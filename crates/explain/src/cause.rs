@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+use super::fix::Step;
 use super::{Fix, grouping};
 
 /// The state of the object that a cause describes.
@@ -82,6 +83,10 @@ impl Cause {
         self.fix.is_some() || !self.output.is_empty() || self.because.iter().any(Cause::needs_attention)
     }
 
+    fn steps(&self) -> Vec<&Step> {
+        self.because.iter().flat_map(Self::steps).chain(self.fix.iter().flat_map(|fix| &fix.steps)).collect()
+    }
+
     fn map_commands(&mut self, rewrite: &impl Fn(&str) -> String) {
         for step in self.fix.iter_mut().flat_map(|fix| &mut fix.steps).filter(|step| step.node.is_none()) {
             step.command = step.command.as_deref().map(rewrite);
@@ -115,6 +120,11 @@ impl Chain {
     /// Rewrites every suggested command. Commands target the default instance, so other instances need extra flags.
     pub fn map_commands(&mut self, rewrite: &impl Fn(&str) -> String) {
         self.causes.iter_mut().for_each(|cause| cause.map_commands(rewrite));
+    }
+
+    /// Returns the steps of all fixes, in the order in which they are printed.
+    pub(super) fn steps(&self) -> Vec<&Step> {
+        self.causes.iter().flat_map(Cause::steps).collect()
     }
 
     /// Returns whether the object is in its desired state.

@@ -173,13 +173,14 @@ pub(super) fn last_run(explainer: &Explainer<'_>, pod: &Pod, status: &ContainerS
     let termination = last_termination(status)?;
     let ago =
         termination.finished_at.as_ref().map_or(String::new(), |at| format!(" {} ago", explainer.age(at.0)));
-    let output = termination.message.as_deref().unwrap_or_default();
+    let message = termination.message.as_deref().filter(|message| !message.is_empty());
+    let output = message.or_else(|| explainer.logs?.excerpt(pod, &status.name)).unwrap_or_default();
     let mut cause =
         Cause::new(exit_summary(&status.name, termination.exit_code, termination.reason.as_deref()) + &ago)
             .output(output);
     if termination.exit_code != 0 {
         cause = cause
-            .because(explainer.full_volumes(pod, &status.name, termination))
+            .because(explainer.full_volumes(pod, &status.name, termination, output))
             .because(explainer.version_mismatch(pod, &status.name, output));
     } else if probe::kill_cause(explainer, pod, status).is_some() {
         // The container exited cleanly because the node stopped it.

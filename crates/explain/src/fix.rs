@@ -10,6 +10,9 @@ use serde::{Serialize, Serializer};
 
 use super::Remedy;
 
+/// Marks a step whose command must run on a particular node.
+const ON_NODE: &str = "run on node";
+
 /// What the user can do about a cause. A string converts to a single step without a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fix {
@@ -22,7 +25,7 @@ pub(super) struct Step {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) command: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    remedy: Option<Remedy>,
+    pub(super) remedy: Option<Remedy>,
     /// The node on which the command must run. The command then has that node's flags, and none of the client's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) node: Option<String>,
@@ -47,10 +50,20 @@ impl Fix {
             // The warning stays next to the command.
             let warning =
                 step.remedy.and_then(Remedy::data_loss).map_or(0, |warning| warning.len() + " ()".len());
-            step.text.insert_str(step.text.len() - warning, &format!(" (run on node {node})"));
+            step.text.insert_str(step.text.len() - warning, &format!(" ({ON_NODE} {node})"));
             step.node = Some(node.to_owned());
         }
         self
+    }
+
+    /// Recreates a step from its printed form. A command for a particular node stays part of the text.
+    pub(crate) fn from_rendered(line: &str) -> Self {
+        let Some((text, arguments)) = line.split_once(": stead ").filter(|(text, _)| !text.contains(ON_NODE))
+        else {
+            return line.into();
+        };
+        let command = Some(format!("stead {arguments}"));
+        Self { steps: vec![Step { text: text.to_owned(), command, remedy: None, node: None }] }
     }
 
     /// Appends further steps or alternatives.

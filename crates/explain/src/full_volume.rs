@@ -20,11 +20,11 @@ impl Explainer<'_> {
         pod: &Pod,
         container: &str,
         end: &ContainerStateTerminated,
+        output: &str,
     ) -> Vec<Cause> {
         let mounts =
             container::find(pod, container).and_then(|c| c.volume_mounts.as_deref()).unwrap_or_default();
         let mut mounts: Vec<&VolumeMount> = mounts.iter().filter(|m| m.read_only != Some(true)).collect();
-        let output = end.message.as_deref().unwrap_or_default();
         let named = named_mount(&mounts, output);
         mounts.sort_by_key(|mount| &mount.name);
         mounts.dedup_by_key(|mount| &mount.name);

@@ -50,7 +50,9 @@ impl Explainer<'_> {
     /// Explains an anti-affinity conflict between two pods.
     fn anti_affinity_conflict(&self, pod: &Pod, node: &Node, is_own_rule: bool) -> Cause {
         let node_name = name(&node.metadata);
-        let Some((other, label)) = conflicting_pod(self.world, node, pod, is_own_rule) else {
+        let conflict = conflicting_pod(self.world, node, pod, is_own_rule);
+        let Some((other, label)) = conflict.filter(|(other, _)| self.is_in_scope(namespace(&other.metadata)))
+        else {
             return Cause::new(format!(
                 "pod anti-affinity with pods in the topology domain of node/{node_name} excludes this pod"
             ));

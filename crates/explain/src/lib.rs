@@ -10,6 +10,7 @@ mod api_text;
 mod backup;
 mod budget;
 mod cause;
+mod changed_config;
 mod claim;
 mod container;
 pub mod crash_logs;
@@ -51,6 +52,7 @@ mod unschedulable;
 mod volume;
 mod volume_move;
 mod wait;
+pub mod warnings;
 mod webhook;
 
 use std::cell::OnceCell;
@@ -108,7 +110,10 @@ pub fn explain(
                 pod.metadata.namespace.as_deref() == Some(namespace)
                     && explainer.includes_pod(kind, name, pod)
             }));
+            let warnings = explainer.warnings_about(kind, namespace, name, &chain);
+            chain.causes.extend(warnings);
             if kind == "StatefulSet" {
+                chain.causes.extend(explainer.changed_config(namespace, name));
                 chain.causes.extend(explainer.backups_of_set(namespace, name));
             }
             chain
@@ -158,6 +163,10 @@ struct Explainer<'w> {
     explained: BTreeSet<ObjectId>,
     /// The scheduler's plan, computed once because it covers all pods.
     scheduling: OnceCell<Plan>,
+    /// The only namespace whose objects may be named, if the world has more than the reader may see.
+    scope: Option<String>,
+    /// Excerpts for the containers that have no termination message.
+    logs: Option<&'w warnings::Logs>,
 }
 
 impl<'w> Explainer<'w> {
@@ -171,7 +180,14 @@ impl<'w> Explainer<'w> {
             visited,
             explained,
             scheduling: OnceCell::new(),
+            scope: None,
+            logs: None,
         }
+    }
+
+    /// Returns whether the explanation may name the objects of a namespace.
+    fn is_in_scope(&self, namespace: &str) -> bool {
+        namespace.is_empty() || self.scope.as_deref().is_none_or(|scope| scope == namespace)
     }
 
     /// Returns all causes for one object.
@@ -211,6 +227,13 @@ impl<'w> Explainer<'w> {
     /// Explains one object in one line, with its underlying causes.
     fn explain_object(&mut self, kind: &str, namespace: &str, name: &str) -> Cause {
         let namespace = if self.world.is_cluster_scoped(kind) { "" } else { namespace };
+        let volume = self.world.volumes.get("", name).filter(|_| kind == "PersistentVolume");
+        if let Some(foreign) = volume.and_then(|volume| self.foreign_volume(volume)) {
+            return foreign;
+        }
+        if !self.is_in_scope(namespace) {
+            return Cause::new(format!("the {kind} is in another namespace"));
+        }
         let key = (kind.to_owned(), namespace.to_owned(), name.to_owned());
         let see_above = || format!("{}/{name}: see above", kind.to_lowercase());
         if self.explained.contains(&key) {

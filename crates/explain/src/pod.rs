@@ -336,7 +336,7 @@ impl Explainer<'_> {
     /// sysctls of all pods.
     fn allow_sysctls(&self, pod: &Pod) -> Fix {
         let remove_advice = "remove it from spec.securityContext.sysctls";
-        if allowable_sysctls(pod).next().is_none() {
+        if allowable_sysctls(pod).next().is_none() || self.scope.is_some() {
             return remove_advice.into();
         }
         let all: BTreeSet<String> = self.world.pods.iter().flat_map(|pod| allowable_sysctls(pod)).collect();

@@ -40,6 +40,8 @@ pub enum Remedy {
     RestoreImage,
     /// Resumes a paused rollout.
     ResumeRollout,
+    /// Replaces the pods of a StatefulSet whose configuration has changed.
+    RestartRollout,
     /// Sets the partition to 0.
     LowerPartition,
     /// Returns to the previous revision.

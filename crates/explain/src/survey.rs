@@ -1,5 +1,7 @@
 //! Explains all unhealthy objects, reporting each problem once.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use planner::PLANNERS;
@@ -7,7 +9,7 @@ use planner::world::World;
 use serde::Serialize;
 
 use super::kinds::canonical_kind;
-use super::{Cause, Chain, Explainer};
+use super::{Cause, Chain, Explainer, ObjectId};
 
 /// The kinds that are checked first by default, because their explanations cover other objects.
 const FIRST_KINDS: &[&str] = &["StatefulSet", "Deployment"];
@@ -43,6 +45,8 @@ pub struct Survey {
     pub crashes: Vec<Cause>,
     /// The namespace and the last complete backup of each StatefulSet, if backups are in use.
     pub backups: Vec<(String, Cause)>,
+    /// The objects that `waiting` explains.
+    pub(crate) explained: BTreeSet<ObjectId>,
 }
 
 /// Returns the namespaced kinds that have a planner, without duplicates.
@@ -118,7 +122,7 @@ pub fn survey(
             }
         }
     }
-    Some(survey)
+    Some(Survey { explained: explainer.explained, ..survey })
 }
 
 #[cfg(test)]

@@ -112,6 +112,9 @@ impl<'w> Explainer<'w> {
         pods.retain(|(amount, _)| *amount > 0);
         pods.sort_by_key(|(amount, _)| Reverse(*amount));
         let largest = pods.iter().take(MAX_PODS).map(|(amount, pod)| {
+            if !self.is_in_scope(namespace(&pod.metadata)) {
+                return "a pod in another namespace".to_owned();
+            }
             let (pod, flag) = (name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
             format!("pod/{pod}{flag} {}", format_amount(resource, *amount))
         });
@@ -181,7 +184,8 @@ impl<'w> Explainer<'w> {
     /// Explains a host port that another pod uses.
     fn taken_host_port(&self, pod: &Pod, node: &Node, port: i32) -> Cause {
         let node_name = name(&node.metadata);
-        let holder = port_holder(self.world, node, pod);
+        let holder =
+            port_holder(self.world, node, pod).filter(|pod| self.is_in_scope(namespace(&pod.metadata)));
         let has_same_owner = |other_pod: &Pod| {
             let owner = controller_of(&pod.metadata).map(|owner| &owner.uid);
             owner.is_some() && owner == controller_of(&other_pod.metadata).map(|owner| &owner.uid)

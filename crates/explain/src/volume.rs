@@ -22,8 +22,9 @@ impl Explainer<'_> {
                 if class.is_empty() { "without a class".to_owned() } else { format!("of class {class}") };
             return vec![Cause::new(format!("there is no volume {kind}"))];
         }
-        let mismatches =
-            volumes.iter().take(MAX_VOLUMES).filter_map(|volume| explain_mismatch(volume, claim, node));
+        let mismatches = volumes.iter().take(MAX_VOLUMES).filter_map(|volume| {
+            self.foreign_volume(volume).or_else(|| explain_mismatch(volume, claim, node))
+        });
         let mut causes: Vec<Cause> = mismatches.collect();
         if volumes.len() > MAX_VOLUMES {
             causes
@@ -43,7 +44,14 @@ impl Explainer<'_> {
     /// Reports the PVC that a PV is bound to.
     pub(super) fn volume_owner(&self, volume_name: &str) -> Option<Cause> {
         let volume = self.world.volumes.get("", volume_name)?;
-        Some(Cause::new(format!("volume {volume_name} belongs to {}", describe_claim_ref(volume)?)))
+        let owner = Cause::new(format!("volume {volume_name} belongs to {}", describe_claim_ref(volume)?));
+        Some(self.foreign_volume(volume).unwrap_or(owner))
+    }
+
+    /// Reports a PV whose PVC may not be named.
+    pub(super) fn foreign_volume(&self, volume: &PersistentVolume) -> Option<Cause> {
+        let namespace = volume.spec.as_ref()?.claim_ref.as_ref()?.namespace.as_deref()?;
+        (!self.is_in_scope(namespace)).then(|| Cause::new("a volume belongs to a PVC in another namespace"))
     }
 }
 

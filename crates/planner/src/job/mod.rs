@@ -247,13 +247,13 @@ fn index(pod: &Pod) -> Option<i32> {
 }
 
 /// The condition of this type, if it is True.
-pub(crate) fn condition<'j>(job: &'j Job, kind: &str) -> Option<&'j JobCondition> {
+pub fn condition<'j>(job: &'j Job, kind: &str) -> Option<&'j JobCondition> {
     let mut conditions = job.status.as_ref()?.conditions.iter().flatten();
     conditions.find(|existing| existing.type_ == kind && existing.status == "True")
 }
 
 /// Returns `Complete` or `Failed` if the Job has finished.
-pub(crate) fn finished(job: &Job) -> Option<&'static str> {
+pub fn finished(job: &Job) -> Option<&'static str> {
     ["Complete", "Failed"].into_iter().find(|kind| condition(job, kind).is_some())
 }
 

@@ -40,6 +40,7 @@ cases! {
         references::services => [CreateService, Inspect],
         references::other_kinds => [],
         workloads::rollouts => [ResumeRollout, LowerPartition, UndoRollout, Logs],
+        workloads::changed_config => [RestartRollout],
         workloads::on_delete => [ReplacePod],
         workloads::foreign_pods => [DeleteForeignPod, AdoptPod],
         workloads::ordinals => [Scale, RestoreOrdinal],

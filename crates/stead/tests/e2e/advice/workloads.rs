@@ -101,3 +101,32 @@ pub(super) fn probe(case: &Case<'_>) {
     case.run("exec p -- touch /ready");
     assert_eq!(advice.paste(), "run kubectl get -n p\n");
 }
+
+pub(super) fn changed_config(case: &Case<'_>) {
+    let write =
+        |value: &str| case.apply(&object("v1", "Secret", "login", json!({"stringData": {"A": value}})));
+    let expect_rollout = |generation: &str, value: &str| {
+        case.wait(&format!("jsonpath={{.metadata.generation}}={generation}"), "sts/db");
+        case.wait_for_rollout();
+        assert_eq!(case.run("exec db-0 -- sh -c 'echo $A'").trim(), value);
+        assert!(!case.run("why sts/db").contains("has changed"));
+        assert_eq!(case.field("sts/db", ".metadata.generation"), generation);
+    };
+    write("one");
+    case.apply(&set(
+        json!({"replicas": 2}),
+        json!({}),
+        json!({"envFrom": [{"secretRef": {"name": "login"}}]}),
+    ));
+    case.wait_for_rollout();
+    case.run("label secret login team=a");
+    expect_rollout("1", "one");
+    write("two");
+    case.wait_for_explanation("sts/db", "secret/login has changed since 2 pods started");
+    case.paste("sts/db", Remedy::RestartRollout);
+    expect_rollout("2", "two");
+    case.run("annotate sts db stead.dev/restart-on-change=true");
+    case.wait("condition=RestartOnChange", "sts/db");
+    write("three");
+    expect_rollout("3", "three");
+}

@@ -1,0 +1,147 @@
+//! The warnings that `stead why` prints. A client has no measurements and no deleted Jobs, so it takes those warnings
+//! from the Alert objects, and evaluates the others itself.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Event;
+use planner::World;
+use planner::alert::{Alert, AlertState, Severity};
+use planner::objects::namespace;
+use planner::pods::claim_names;
+use planner::stateful_set::ordinal_of_claim;
+use serde::Serialize;
+
+use super::{AlertName, Evaluator, Inputs, Subject, Warning, key_of};
+use crate::measurements::Measurements;
+use crate::{Cause, Chain, Explainer, Fix, Survey};
+
+/// The default alert delay. A client does not know the server's.
+const DELAY: SignedDuration = SignedDuration::from_mins(1);
+
+/// A warning in the output of `stead why`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ListedWarning {
+    /// The alert name.
+    pub alert_name: AlertName,
+    /// The urgency.
+    pub severity: Severity,
+    /// The affected object.
+    #[serde(flatten)]
+    pub subject: Subject,
+    /// One line.
+    pub summary: String,
+    /// The explanation.
+    #[serde(flatten)]
+    pub chain: Chain,
+    /// Whether the survey has the explanation too.
+    #[serde(skip)]
+    pub is_explained: bool,
+}
+
+/// Returns the warnings of one namespace, or of all, and those of the cluster, most urgent first.
+pub fn list(
+    world: &World,
+    events: &[Event],
+    survey: &Survey,
+    namespace: Option<&str>,
+    now: Timestamp,
+) -> Vec<ListedWarning> {
+    let inputs =
+        Inputs { world, events, measurements: &Measurements::default(), firing: &[], delay: DELAY, now };
+    let mut evaluator = Evaluator { jobs: super::jobs::Outcomes::without_recovery(), ..Evaluator::default() };
+    let mut warnings = evaluator.evaluate(&inputs).warnings;
+    let stored: Vec<Warning> =
+        stored(world).filter(|s| warnings.iter().all(|warning| warning.key != s.key)).collect();
+    warnings.retain(|warning| warning.covered_by.is_none());
+    warnings.extend(stored);
+    warnings.sort_by_key(|warning| (warning.severity, warning.name));
+    let listed =
+        warnings.into_iter().filter_map(|Warning { name, severity, subject, summary, chain, .. }| {
+            let id = (subject.kind.clone(), subject.namespace.clone(), subject.name.clone());
+            let is_surveyed = !is_measured(name) && survey.explained.contains(&id);
+            let is_selected =
+                namespace.is_none_or(|namespace| ["", namespace].contains(&subject.namespace.as_str()));
+            // The survey explains the pods of any owner, and their recent crashes.
+            let is_explained = is_surveyed || matches!(name, AlertName::CrashLoop | AlertName::OomKilled);
+            (is_selected || is_surveyed).then_some(ListedWarning {
+                alert_name: name,
+                severity,
+                subject,
+                summary,
+                chain,
+                is_explained,
+            })
+        });
+    listed.collect()
+}
+
+fn is_measured(name: AlertName) -> bool {
+    use AlertName::{CertificateExpiring, ClockWrong, DiskFilling, VolumeFilling};
+    matches!(name, CertificateExpiring | ClockWrong | DiskFilling | VolumeFilling)
+}
+
+/// Returns the current warnings that only the server can evaluate.
+fn stored(world: &World) -> impl Iterator<Item = Warning> {
+    let current = world
+        .alerts
+        .iter()
+        .filter(|alert| alert.status.state != AlertState::Resolved && !alert.status.recovering);
+    current.filter_map(|alert| {
+        let (spec, about) = (&alert.spec, &alert.spec.subject);
+        let name = AlertName::parse(&spec.alert_name)?;
+        let ns = if world.is_cluster_scoped(&about.kind) { "" } else { namespace(&alert.metadata) };
+        let subject = Subject::new(&about.kind, ns, &about.name);
+        (is_measured(name) || subject.key(AlertName::JobFailed, "") == key_of(alert)).then(|| Warning {
+            key: key_of(alert),
+            summary: spec.summary.clone(),
+            ..Warning::new(name, spec.severity, subject, described(alert))
+        })
+    })
+}
+
+/// Converts an alert's description to a cause, whose commands can then be given the client's flags.
+fn described(alert: &Alert) -> Cause {
+    let mut lines =
+        alert.spec.description.lines().take_while(|line| !line.starts_with(super::coverage::AFFECTED));
+    let mut cause = Cause::new(lines.next().unwrap_or(&alert.spec.summary));
+    for line in lines {
+        match line.strip_prefix("→ ") {
+            Some(step) => {
+                cause.fix = Some(cause.fix.take().unwrap_or_default().then(Fix::from_rendered(step)))
+            }
+            None => cause.output.push(line.to_owned()),
+        }
+    }
+    cause
+}
+
+impl Explainer<'_> {
+    /// Returns the stored warnings about an object and its PVCs that `chain` does not report already.
+    pub(crate) fn warnings_about(&self, kind: &str, ns: &str, name: &str, chain: &Chain) -> Vec<Cause> {
+        let world = self.world;
+        let set = world.stateful_sets.get(ns, name).filter(|_| kind == "StatefulSet");
+        let uses = |claim: &str| {
+            let mut pods =
+                world.pods.in_namespace(ns).filter(|pod| claim_names(pod).any(|used| used == claim));
+            set.is_some_and(|set| ordinal_of_claim(set, claim).is_some())
+                || pods.any(|pod| self.includes_pod(kind, name, pod))
+        };
+        let concerns = |subject: &Subject| {
+            ["", ns].contains(&subject.namespace.as_str())
+                && ((subject.kind == kind && subject.name == name)
+                    || (subject.kind == "PersistentVolumeClaim" && uses(&subject.name)))
+        };
+        let is_reported = |warning: &Warning| match is_measured(warning.name) {
+            true => warning.command().is_some_and(|command| {
+                chain.steps().iter().any(|step| step.command.as_deref() == Some(command))
+            }),
+            false => {
+                self.visited.iter().any(|(kind, ns, job)| kind == "Job" && world.jobs.get(ns, job).is_some())
+            }
+        };
+        let mut warnings: Vec<Warning> =
+            stored(world).filter(|warning| concerns(&warning.subject) && !is_reported(warning)).collect();
+        warnings.sort_by_key(|warning| (warning.severity, warning.name));
+        warnings.into_iter().flat_map(|warning| warning.chain.causes).collect()
+    }
+}

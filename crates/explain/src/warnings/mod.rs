@@ -1,0 +1,126 @@
+//! The built-in alerts: the problems that deserve a notification, with the explanations of `stead why`.
+//!
+//! **Invariant: a warning about a namespaced object names no object of another namespace.**
+//!
+//! **Invariant: events and logs change only a warning's text, its cover, and the Jobs that are known to have ended.**
+
+mod backups;
+mod containers;
+mod coverage;
+mod jobs;
+mod listing;
+mod logs;
+mod nodes;
+mod replicas;
+mod standby;
+#[cfg(test)]
+mod tests;
+mod warning;
+mod workloads;
+
+use std::collections::BTreeSet;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Event;
+use planner::alert::Alert;
+use planner::objects::{is_namespace_terminating, namespace};
+use planner::world::{Change, Key, Object, World};
+
+use crate::Explainer;
+use crate::measurements::Measurements;
+pub use listing::{ListedWarning, list};
+pub use logs::LogRequest;
+pub(crate) use logs::Logs;
+pub use warning::{AlertName, Subject, Warning};
+
+/// The state that warnings are derived from.
+pub struct Inputs<'a> {
+    /// The cluster's objects.
+    pub world: &'a World,
+    /// The events, in any order. The first evaluation needs those of Jobs.
+    pub events: &'a [Event],
+    /// The latest measurements.
+    pub measurements: &'a Measurements,
+    /// The alerts that are firing.
+    pub firing: &'a [&'a Alert],
+    /// The time for which a problem must persist. Past failures are reported for multiples of it.
+    pub delay: SignedDuration,
+    /// The current time.
+    pub now: Timestamp,
+}
+
+impl<'a> Inputs<'a> {
+    fn is_firing(&self, key: &Key) -> bool {
+        self.firing
+            .iter()
+            .any(|alert| alert.spec.key == key.name && namespace(&alert.metadata) == key.namespace)
+    }
+
+    /// Returns whether `time` is less than so many delays ago. The distance counts in both directions, so that a clock
+    /// step does not prolong an alert.
+    fn is_recent(&self, time: Timestamp, delays: i32) -> bool {
+        self.now.duration_since(time).abs() < self.delay.saturating_mul(delays)
+    }
+
+    /// Returns an explainer for a warning in `namespace`, or about the cluster if that is empty.
+    fn explainer(&self, namespace: &str) -> Explainer<'a> {
+        let scope = (!namespace.is_empty()).then(|| namespace.to_owned());
+        Explainer { scope, ..Explainer::new(self.world, self.events, self.now) }
+    }
+}
+
+/// Returns the [`Warning::key`] of an alert.
+fn key_of(alert: &Alert) -> Key {
+    Key::new(namespace(&alert.metadata), &alert.spec.key)
+}
+
+/// The result of one evaluation.
+#[derive(Debug, Default)]
+pub struct Evaluation {
+    /// The current problems, most urgent first. Their keys are unique.
+    pub warnings: Vec<Warning>,
+    /// The problems that are neither observed nor known to have ended. Their alerts keep their state.
+    pub unchanged: BTreeSet<Key>,
+}
+
+/// Evaluates the built-in alerts, and keeps the evidence that the world lacks: deleted Jobs and log excerpts.
+#[derive(Default)]
+pub struct Evaluator {
+    jobs: jobs::Outcomes,
+    logs: Logs,
+}
+
+impl Evaluator {
+    /// Records a finished Job, which may be deleted before the next evaluation.
+    pub fn observe(&mut self, world: &World, change: &Change) {
+        if let Some(Object::Job(job)) = &change.new {
+            self.jobs.record(world, job);
+        }
+    }
+
+    /// Stores the response to one of [`Warning::logs`] for later evaluations.
+    pub fn add_log(&mut self, request: &LogRequest, log: &str) {
+        self.logs.add(request, log);
+    }
+
+    /// Returns the current problems.
+    pub fn evaluate(&mut self, inputs: &Inputs<'_>) -> Evaluation {
+        let mut found = Evaluation::default();
+        // Causes come before the warnings that they cover.
+        nodes::evaluate(inputs, &mut found);
+        self.jobs.evaluate(inputs, &self.logs, &mut found);
+        workloads::evaluate(inputs, &self.logs, &mut found);
+        backups::evaluate(inputs, &mut found);
+        standby::evaluate(inputs, &mut found);
+        let mut keys = BTreeSet::new();
+        found.warnings.retain(|warning| {
+            !is_namespace_terminating(inputs.world, &warning.key.namespace)
+                && keys.insert(warning.key.clone())
+        });
+        found.unchanged.retain(|key| !keys.contains(key));
+        coverage::cover_shared_causes(inputs, &mut found.warnings);
+        found.warnings.sort_by_key(|warning| (warning.severity, warning.name));
+        self.logs.sync(&mut found.warnings);
+        found
+    }
+}

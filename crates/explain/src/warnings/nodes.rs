@@ -1,0 +1,59 @@
+//! Lost nodes, and a control plane that tolerates no further failure.
+
+use k8s_openapi::api::core::v1::Node;
+use planner::alert::Severity;
+use planner::nodes::{is_marked_not_ready, is_silent};
+use planner::objects::name;
+use planner::servers::Servers;
+use planner::world::{Key, World};
+
+use super::{AlertName, Evaluation, Inputs, Subject, Warning};
+use crate::{Cause, Fix, Remedy};
+
+fn is_lost(node: &Node) -> bool {
+    is_marked_not_ready(node) || is_silent(node)
+}
+
+/// Returns the key of the node's warning if the node is lost.
+pub(super) fn lost(world: &World, node: &str) -> Option<Key> {
+    is_lost(world.nodes.get("", node)?).then(|| Subject::new("Node", "", node).key(AlertName::NodeLost, ""))
+}
+
+pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
+    let world = inputs.world;
+    let servers =
+        Servers::from_nodes(world.nodes.iter().map(|node| &**node)).filter(|all| all.ready.len() > 1);
+    for node in world.nodes.iter().filter(|node| is_lost(node)).map(|node| name(&node.metadata)) {
+        let explainer = inputs.explainer("");
+        let mut warning = Warning::new(
+            AlertName::NodeLost,
+            Severity::Critical,
+            Subject::new("Node", "", node),
+            explainer.node(node),
+        );
+        warning.summary = format!("node/{node} is lost");
+        warning.chain.causes.extend(explainer.stranded_pods(node));
+        if let Some(servers) = servers.as_ref().filter(|servers| servers.ready.contains_key(node)) {
+            warning.chain.causes.push(Cause::new(format!("it is one of the servers: {}", servers.summary())));
+            if servers.failure_tolerance == 0 {
+                warning.summary += ", and the cluster cannot lose another server";
+            }
+        }
+        found.warnings.push(warning);
+    }
+    let at_risk = servers.filter(|servers| servers.failure_tolerance == 0);
+    found.warnings.extend(at_risk.map(|servers| quorum_at_risk(inputs, &servers)));
+}
+
+fn quorum_at_risk(inputs: &Inputs<'_>, servers: &Servers) -> Warning {
+    let covered_by = servers.ready.keys().find_map(|server| lost(inputs.world, server));
+    let advice = match servers.ready.len() {
+        2 if covered_by.is_none() => "join a third server, because etcd needs a majority",
+        _ => "do not stop a server until all are healthy",
+    };
+    let cause = Cause::new(format!("the cluster cannot lose another server: {}", servers.summary()))
+        .because(servers.lagging.iter().map(|server| inputs.explainer("").node(server)))
+        .fix(Fix::from(advice).then(Fix::run(Remedy::Inspect, "list the servers", "stead get nodes")));
+    let subject = Subject::new("ControlPlane", "", "servers");
+    Warning { covered_by, ..Warning::new(AlertName::QuorumAtRisk, Severity::Warning, subject, cause) }
+}

@@ -1,0 +1,65 @@
+//! Distinguishes a StatefulSet's failed replicas from those that are starting or stopping.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use planner::objects::namespace;
+use planner::pods::{
+    claim_names, condition, container_statuses, is_running_and_ready, long_running_containers, phase,
+    stuck_reason,
+};
+use planner::{restore, volume_move};
+
+use super::{Inputs, coverage};
+use crate::references;
+
+/// The time that a running container may take to become ready, beyond the time that its probes allow.
+const START_TIME: SignedDuration = SignedDuration::from_mins(2);
+
+/// Returns the reason of the set's condition, if it is `True`.
+pub(super) fn true_reason<'s>(set: &'s StatefulSet, kind: &str) -> Option<&'s str> {
+    let mut conditions = set.status.as_ref()?.conditions.iter().flatten();
+    conditions.find(|condition| condition.type_ == kind && condition.status == "True")?.reason.as_deref()
+}
+
+/// Returns whether the pod is unavailable for another reason than an ordinary start or stop. Slow image pulls, init
+/// containers, moves and restores are left to the condition `Stalled`.
+pub(super) fn has_failed(inputs: &Inputs<'_>, pod: &Pod) -> bool {
+    let Inputs { world, now, .. } = *inputs;
+    if let Some(deadline) = &pod.metadata.deletion_timestamp {
+        return now.duration_since(deadline.0) > inputs.delay;
+    }
+    if is_running_and_ready(pod) {
+        return false;
+    }
+    let mut claims = claim_names(pod).filter_map(|claim| world.claims.get(namespace(&pod.metadata), &claim));
+    if claims.any(|claim| restore::held_by(claim).is_some() || volume_move::holder(world, claim).is_some()) {
+        return false;
+    }
+    stuck_reason(pod, now).is_some()
+        || coverage::lost_node(world, pod).is_some()
+        || !references::missing(world, pod).is_empty()
+        || container_statuses(pod).any(|status| !status.ready && status.restart_count > 0)
+        || (phase(pod) == "Running" && should_be_ready(pod, now) == Some(true))
+}
+
+/// Returns whether a running pod has been Ready before, or has used up its time to start.
+fn should_be_ready(pod: &Pod, now: Timestamp) -> Option<bool> {
+    let starts = container_statuses(pod)
+        .filter_map(|status| status.state.as_ref()?.running.as_ref()?.started_at.as_ref());
+    let started = starts.map(|time| time.0).max()?;
+    let transition = |kind| Some(condition(pod, kind)?.last_transition_time.as_ref()?.0);
+    // Unless it was ever true, `Ready` dates from the first status, and so is no newer than `Initialized`.
+    let was_ready = transition("Ready") > transition("Initialized").max(Some(started));
+    let allowed = long_running_containers(pod).map(probe_allowance).max()?;
+    Some(was_ready || now.duration_since(started) > START_TIME + allowed)
+}
+
+fn probe_allowance(container: &Container) -> SignedDuration {
+    let number = |field: Option<i32>| i64::from(field.unwrap_or(0));
+    let probes = [&container.startup_probe, &container.readiness_probe];
+    let delays = probes.into_iter().flatten().map(|probe| number(probe.initial_delay_seconds));
+    let attempts =
+        container.startup_probe.iter().map(|p| number(p.failure_threshold) * number(p.period_seconds));
+    SignedDuration::from_secs(delays.chain(attempts).sum())
+}

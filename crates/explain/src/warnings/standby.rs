@@ -1,0 +1,47 @@
+//! Standby copies that are stale or cannot be created.
+
+use planner::alert::Severity;
+use planner::objects::{is_terminating, name, namespace};
+use planner::placement::home;
+use planner::standby::{StandbyCopy, StandbyWait};
+use planner::world::{Key, World};
+
+use super::{AlertName, Evaluation, Inputs, Subject, Warning, nodes};
+use crate::{Cause, Fix, Remedy, namespace_flag, volume_move};
+
+pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
+    let world = inputs.world;
+    for copy in world.standby_copies.iter().filter(|copy| !is_terminating(&copy.metadata)) {
+        let (ns, claim) = (namespace(&copy.metadata), name(&copy.metadata));
+        let subject = Subject::new("StandbyCopy", ns, claim);
+        let problem = match copy.problem(world, inputs.now) {
+            None | Some(StandbyWait::UnprotectedSibling(_)) => continue,
+            Some(StandbyWait::FirstSync { error, .. }) if error.is_empty() => {
+                found.unchanged.extend(
+                    Some(subject.key(AlertName::StandbyStale, "")).filter(|key| inputs.is_firing(key)),
+                );
+                continue;
+            }
+            Some(problem) => problem,
+        };
+        let text = volume_move::standby_sentence(&problem).standalone(&planner::world::object_ref(&**copy));
+        let command = format!("stead get standbycopies{}", namespace_flag(ns));
+        let cause =
+            Cause::new(text).fix(Fix::run(Remedy::Inspect, "list the copies and their nodes", command));
+        found.warnings.push(Warning {
+            summary: format!("pvc/{claim} has no current standby copy"),
+            covered_by: lost_node(world, copy),
+            shared_cause: Some(copy.spec.node_name.clone()),
+            ..Warning::new(AlertName::StandbyStale, Severity::Warning, subject, cause)
+        });
+    }
+}
+
+/// Returns the warning of a lost node that has the volume or its copy, or that could store a copy that has no node.
+fn lost_node(world: &World, copy: &StandbyCopy) -> Option<Key> {
+    if copy.spec.node_name.is_empty() {
+        return world.nodes.iter().find_map(|node| nodes::lost(world, name(&node.metadata)));
+    }
+    nodes::lost(world, &copy.spec.node_name)
+        .or_else(|| nodes::lost(world, home(world, world.volumes.get("", &copy.spec.volume_name)?)))
+}

@@ -1,0 +1,55 @@
+use super::*;
+
+fn job(outcome: &str, second: i64, ttl: Option<i32>) -> Value {
+    json!({"spec": {"ttlSecondsAfterFinished": ttl, "template": {}},
+        "status": {"conditions": [{"type": outcome, "status": "True", "lastTransitionTime": at(second)}]}})
+}
+
+fn event(job: &str, reason: &str, second: i64) -> Event {
+    let event = json!({"metadata": {"namespace": "default"}, "involvedObject": {"kind": "Job", "name": job},
+        "reason": reason, "lastTimestamp": at(second)});
+    serde_json::from_value(event).unwrap()
+}
+
+#[test]
+fn only_a_deletion_before_the_ttl_acknowledges_a_failure() {
+    for (ttl, expected) in [(None, ["-job/a", ""]), (Some(900), ["-job/a", ""]), (Some(0), ["", "-job/a"])] {
+        let mut cluster = Cluster::new();
+        cluster.put("Job", "a", job("Failed", 0, ttl));
+        cluster.delete("Job", "a");
+        assert_eq!(cluster.step(1), "+JobFailed job/a");
+        assert_eq!([cluster.step(1000), cluster.step(3600)], expected);
+    }
+}
+
+#[test]
+fn a_cron_job_fails_until_its_next_success_also_across_a_restart() {
+    let mut cluster = Cluster::new();
+    cluster.put("CronJob", "dump", json!({"spec": {"schedule": "@daily", "jobTemplate": {}}}));
+    let changes = [(0, "Failed"), (86_400, "Failed"), (172_800, "Complete")].map(|(second, outcome)| {
+        cluster.evaluator = Evaluator::default();
+        assert_eq!(cluster.step(second), "");
+        let (name, mut job) = (format!("dump-{second}"), job(outcome, second, Some(0)));
+        job["metadata"] = owned_by("CronJob", "dump");
+        cluster.put("Job", &name, job);
+        cluster.delete("Job", &name);
+        cluster.step(second)
+    });
+    assert_eq!(changes, ["+JobFailed cronjob/dump", "", "-cronjob/dump"]);
+}
+
+#[test]
+fn events_reveal_the_failures_that_no_alert_has_reported() {
+    let mut cluster = Cluster::new();
+    cluster.put("CronJob", "dump", json!({"spec": {"schedule": "@daily", "jobTemplate": {}}}));
+    cluster.events =
+        ["missed", "dump-12", "retried", "reported"].map(|job| event(job, "BackoffLimitExceeded", 5)).into();
+    cluster.events.push(event("retried", "Completed", 6));
+    let key = Subject::new("Job", "default", "reported").key(AlertName::JobFailed, "");
+    cluster.put(
+        "Alert",
+        "x",
+        json!({"spec": {"key": key.name}, "status": {"state": "Resolved", "resolvedAt": at(9)}}),
+    );
+    assert_eq!(cluster.step(10), "+JobFailed cronjob/dump, +JobFailed job/missed");
+}

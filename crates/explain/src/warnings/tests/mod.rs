@@ -1,0 +1,92 @@
+mod jobs;
+mod workloads;
+
+use planner::alert::{AlertState, AlertSubject};
+use serde_json::{Value, json};
+
+use super::*;
+
+/// A world in which every uncovered warning fires at once.
+#[derive(Default)]
+struct Cluster {
+    world: World,
+    evaluator: Evaluator,
+    events: Vec<Event>,
+    firing: Vec<Alert>,
+    revision: u64,
+    text: String,
+}
+
+fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).unwrap()
+}
+
+fn owned_by(kind: &str, name: &str) -> Value {
+    json!({"ownerReferences": [{"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": true}]})
+}
+
+fn kind_name(kind: &str) -> planner::KindName {
+    *World::KINDS.iter().find(|known| known.1 == kind).unwrap()
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster = Self::default();
+        cluster.put("Namespace", "/default", json!({}));
+        cluster.node("a", "True");
+        cluster
+    }
+
+    fn node(&mut self, name: &str, ready: &str) {
+        let status = json!({"conditions": [{"type": "Ready", "status": ready}], "allocatable": {"cpu": "1", "pods": "9"}});
+        self.put("Node", &format!("/{name}"), json!({"status": status}));
+    }
+
+    fn put(&mut self, kind: &str, path: &str, mut object: Value) {
+        let (ns, name) = path.split_once('/').unwrap_or(("default", path));
+        self.revision += 1;
+        let revision = self.revision.to_string();
+        for (field, value) in
+            [("namespace", ns), ("name", name), ("uid", name), ("resourceVersion", &*revision)]
+        {
+            object["metadata"][field] = value.into();
+        }
+        let change = self.world.apply(kind_name(kind), object).unwrap().unwrap();
+        self.evaluator.observe(&self.world, &change);
+    }
+
+    fn delete(&mut self, kind: &str, name: &str) {
+        self.revision += 1;
+        self.world.remove(kind_name(kind), &Key::new("default", name), self.revision).unwrap();
+    }
+
+    /// Returns the alerts that start (`+`) and end (`-`) at this time.
+    fn step(&mut self, second: i64) -> String {
+        let found = self.evaluator.evaluate(&Inputs {
+            world: &self.world,
+            events: &self.events,
+            measurements: &Measurements::default(),
+            firing: &Vec::from_iter(&self.firing),
+            delay: SignedDuration::from_mins(1),
+            now: at(second),
+        });
+        self.text = crate::render_chains(found.warnings.iter().map(|warning| &warning.chain));
+        let lasts = |key: Key| {
+            found.unchanged.contains(&key) || found.warnings.iter().any(|warning| warning.key == key)
+        };
+        let ended = self.firing.extract_if(.., |alert| !lasts(key_of(alert)));
+        let mut changes: Vec<String> = ended.map(|alert| format!("-{}", alert.spec.subject)).collect();
+        for Warning { key, name, subject, covered_by, .. } in found.warnings {
+            if covered_by.is_none() && self.firing.iter().all(|alert| key_of(alert) != key) {
+                changes.push(format!("+{name} {subject}"));
+                let mut alert = Alert::default();
+                (alert.metadata.namespace, alert.spec.key) = (Some(key.namespace), key.name);
+                alert.spec.subject = AlertSubject { kind: subject.kind, name: subject.name };
+                (alert.status.state, alert.status.since) =
+                    (AlertState::Firing, Some(planner::numbers::time(at(second))));
+                self.firing.push(alert);
+            }
+        }
+        changes.join(", ")
+    }
+}

@@ -1,0 +1,158 @@
+use super::*;
+
+fn set(available: &str) -> Value {
+    json!({"spec": {"replicas": 1, "selector": {"matchLabels": {"app": "db"}},
+            "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"containers": []}}},
+        "status": {"conditions": [{"type": "Available", "status": available, "reason": "Any"}]}})
+}
+
+/// Returns a pod of the set `db` that has been running since second 1000, and whose readiness changed at `since`.
+fn pod(is_ready: bool, since: i64) -> Value {
+    let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "False" }, "lastTransitionTime": at(since)});
+    let container = json!({"name": "c", "ready": is_ready, "state": {"running": {"startedAt": at(1000)}}});
+    let mut pod = json!({"metadata": owned_by("StatefulSet", "db"), "spec": {"nodeName": "a", "containers": [{"name": "c"}]},
+        "status": {"phase": "Running", "conditions": [ready], "containerStatuses": [container]}});
+    pod["metadata"]["labels"] = json!({"app": "db"});
+    pod
+}
+
+/// Returns a Ready pod whose previous run lasted 100 seconds.
+fn restarted(restarts: i32, reason: &str) -> Value {
+    let mut pod = pod(true, 1000);
+    let status = &mut pod["status"]["containerStatuses"][0];
+    status["restartCount"] = restarts.into();
+    status["lastState"] = json!({"terminated": {"exitCode": 137, "reason": reason, "startedAt": at(900), "finishedAt": at(1000)}});
+    pod
+}
+
+fn cluster_with(pod: Value) -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.put("StatefulSet", "db", set("False"));
+    cluster.put("Pod", "db-0", pod);
+    cluster
+}
+
+const DEGRADED: &str = "+StatefulSetDegraded statefulset/db";
+
+#[test]
+fn a_starting_pod_has_the_time_that_its_probes_allow() {
+    let mut starting = pod(false, 1000);
+    let mut cluster = cluster_with(starting.clone());
+    assert_eq!([cluster.step(1100), cluster.step(1130)], ["", DEGRADED]);
+    starting["spec"]["containers"][0]["startupProbe"] = json!({"failureThreshold": 30, "periodSeconds": 10});
+    let mut cluster = cluster_with(starting);
+    assert_eq!([cluster.step(1400), cluster.step(1430)], ["", DEGRADED]);
+}
+
+#[test]
+fn an_evolving_failure_is_one_alert_until_the_set_is_available() {
+    let mut cluster = cluster_with(pod(false, 1005));
+    assert_eq!(cluster.step(1010), DEGRADED);
+    for stage in [restarted(3, "Error"), restarted(4, "OOMKilled"), pod(false, 1000)] {
+        cluster.put("Pod", "db-0", stage);
+        assert_eq!(cluster.step(1020), "");
+    }
+    cluster.put("Pod", "db-0", pod(true, 1030));
+    cluster.put("StatefulSet", "db", set("True"));
+    assert_eq!(cluster.step(1030), "-statefulset/db");
+}
+
+#[test]
+fn crashes_of_ready_pods_are_grouped_under_a_custom_owner() {
+    for (restarts, reason, expected) in [
+        (1, "Error", ["", "", ""]),
+        (3, "Error", ["+CrashLoop cluster/pg", "-cluster/pg", ""]),
+        (1, "OOMKilled", ["+OOMKilled cluster/pg", "", "-cluster/pg"]),
+    ] {
+        let (mut cluster, mut pod) = (Cluster::new(), restarted(restarts, reason));
+        pod["metadata"] = owned_by("Cluster", "pg");
+        cluster.put("Pod", "pg-1", pod.clone());
+        cluster.put("Pod", "pg-2", pod);
+        assert_eq!([1150, 1250, 1301].map(|second| cluster.step(second)), expected);
+    }
+}
+
+#[test]
+fn a_lost_node_covers_only_its_own_pods_and_copies() {
+    let mut cluster = cluster_with(pod(false, 1005));
+    let status = json!({"syncTime": "1970-01-01T00:00:00.000000Z"});
+    cluster.put(
+        "StandbyCopy",
+        "data",
+        json!({"spec": {"nodeName": "a", "intervalSeconds": 60}, "status": status}),
+    );
+    cluster.node("a", "Unknown");
+    assert_eq!(cluster.step(1010), "+NodeLost node/a");
+    assert!(cluster.text.contains("also affected: standbycopy/data, statefulset/db"), "{}", cluster.text);
+    let mut elsewhere = pod(false, 1005);
+    elsewhere["spec"]["nodeName"] = "b".into();
+    cluster.node("b", "True");
+    cluster.put("Pod", "db-1", elsewhere);
+    assert_eq!(cluster.step(1020), DEGRADED);
+    cluster.node("a", "True");
+    assert_eq!(cluster.step(1030), "-node/a, +StandbyStale standbycopy/data");
+}
+
+#[test]
+fn a_lost_server_covers_the_quorum_and_a_single_server_is_no_risk() {
+    use planner::nodes::{LEADER, SERVER, WITH_SERVERS};
+    let server = |ready: &str| {
+        json!({"metadata": {"annotations": {SERVER: "x", LEADER: WITH_SERVERS}},
+            "status": {"conditions": [{"type": "Ready", "status": ready}]}})
+    };
+    let mut cluster = Cluster::new();
+    let changes = [("/a", "True"), ("/b", "True"), ("/c", "True"), ("/c", "Unknown")].map(|(name, ready)| {
+        cluster.put("Node", name, server(ready));
+        cluster.step(0)
+    });
+    assert_eq!(
+        changes,
+        ["", "+QuorumAtRisk controlplane/servers", "-controlplane/servers", "+NodeLost node/c"]
+    );
+}
+
+#[test]
+fn a_warning_names_no_pod_of_another_namespace() {
+    let (cpu, port) = (
+        json!({"resources": {"requests": {"cpu": "1"}}}),
+        json!({"ports": [{"hostPort": 80, "protocol": "TCP"}]}),
+    );
+    for container in [cpu, port] {
+        let mut pending = pod(false, 0);
+        pending["spec"] = json!({"containers": [container]});
+        pending["status"] = json!({"phase": "Pending", "conditions":
+            [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "lastTransitionTime": at(0)}]});
+        let mut cluster = cluster_with(pending);
+        cluster.put("Pod", "private/payroll", json!({"spec": {"nodeName": "a", "containers": [container]}}));
+        let why =
+            crate::explain(&cluster.world, &[], &Value::Null, "pod", "default", "db-0", at(60)).to_string();
+        assert!(why.contains("pod/payroll -n private"), "{why}");
+        assert_eq!(cluster.step(60), DEGRADED);
+        assert!(cluster.text.contains("node/a") && !cluster.text.contains("payroll"), "{}", cluster.text);
+    }
+}
+
+#[test]
+fn why_lists_stored_warnings_by_urgency_and_under_their_objects() {
+    let mut mounting = pod(true, 1000);
+    mounting["spec"]["volumes"] = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]);
+    let mut cluster = cluster_with(mounting);
+    for (path, alert, severity, kind, name, state) in [
+        ("x", "VolumeFilling", "warning", "PersistentVolumeClaim", "data", "Pending"),
+        ("y", "VolumeFilling", "warning", "PersistentVolumeClaim", "data", "Resolved"),
+        ("other/x", "VolumeFilling", "warning", "PersistentVolumeClaim", "data", "Firing"),
+        ("kube-system/x", "ClockWrong", "critical", "Node", "a", "Firing"),
+    ] {
+        let spec = json!({"alertName": alert, "key": path, "severity": severity, "subject": {"kind": kind, "name": name},
+            "summary": path, "description": format!("alert {path}\n→ fix it: stead patch")});
+        cluster.put("Alert", path, json!({"spec": spec, "status": {"state": state}}));
+    }
+    let listed = list(&cluster.world, &[], &crate::Survey::default(), Some("default"), at(1000));
+    assert_eq!(Vec::from_iter(listed.iter().map(|warning| &*warning.summary)), ["kube-system/x", "x"]);
+    for (kind, name, path) in [("sts", "db", "x"), ("pvc", "data", "x"), ("node", "a", "kube-system/x")] {
+        let mut chain = crate::explain(&cluster.world, &[], &Value::Null, kind, "default", name, at(1000));
+        chain.map_commands(&|command| format!("{command} --flag"));
+        chain.causes.retain(|cause| cause.text.starts_with("alert"));
+        assert_eq!(chain.to_string(), format!("alert {path}\n→ fix it: stead patch --flag\n"));
+    }
+}

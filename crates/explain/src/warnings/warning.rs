@@ -1,0 +1,166 @@
+//! A warning, its name and its identity.
+
+use planner::alert::Severity;
+use planner::backup::SYSTEM_NAMESPACE;
+use planner::world::Key;
+use serde::{Deserialize, Serialize};
+
+use super::LogRequest;
+use crate::{Cause, Chain};
+
+/// The longest readable part of a key.
+const MAX_PREFIX: usize = 52;
+
+/// The built-in alerts. Within a severity, earlier ones are more urgent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum AlertName {
+    /// A node is not Ready or does not respond.
+    NodeLost,
+    /// The control plane stops if another server fails.
+    QuorumAtRisk,
+    /// A node's disk is running out of space or inodes.
+    DiskFilling,
+    /// A volume is running out of space or inodes.
+    VolumeFilling,
+    /// A container was killed for lack of memory.
+    #[serde(rename = "OOMKilled")]
+    OomKilled,
+    /// A container keeps exiting.
+    CrashLoop,
+    /// A StatefulSet has the condition `Stalled`.
+    StatefulSetStalled,
+    /// A StatefulSet lacks replicas, and not because they are starting.
+    StatefulSetDegraded,
+    /// The latest backup, verification or prune failed.
+    BackupFailed,
+    /// The latest backup lacks volumes.
+    BackupPartial,
+    /// A scheduled time has passed without a complete backup.
+    BackupOverdue,
+    /// A standby copy is too old, or cannot be created.
+    StandbyStale,
+    /// A Job failed.
+    JobFailed,
+    /// A certificate is near its expiry.
+    CertificateExpiring,
+    /// A node's clock is wrong.
+    ClockWrong,
+}
+
+impl AlertName {
+    /// Parses the displayed name. Returns `None` for the alerts of a later release.
+    pub fn parse(name: &str) -> Option<Self> {
+        serde_json::from_value(name.into()).ok()
+    }
+
+    /// Returns the name shared by the alerts that are stages of one problem.
+    pub(super) fn family(self) -> &'static str {
+        match self {
+            Self::NodeLost => "node",
+            Self::QuorumAtRisk => "quorum",
+            Self::DiskFilling => "disk",
+            Self::VolumeFilling => "volume",
+            Self::OomKilled | Self::CrashLoop | Self::StatefulSetStalled | Self::StatefulSetDegraded => {
+                "workload"
+            }
+            Self::BackupFailed | Self::BackupPartial | Self::BackupOverdue => "backup",
+            Self::StandbyStale => "standby",
+            Self::JobFailed => "job",
+            Self::CertificateExpiring => "certificate",
+            Self::ClockWrong => "clock",
+        }
+    }
+}
+
+impl std::fmt::Display for AlertName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// The object that a warning is about.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Subject {
+    /// The kind, such as `StatefulSet`.
+    pub kind: String,
+    /// Empty for cluster-scoped objects.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// The name.
+    pub name: String,
+}
+
+impl Subject {
+    /// Creates a subject.
+    pub fn new(kind: &str, namespace: &str, name: &str) -> Self {
+        Self { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// Returns the [`Warning::key`] of an alert. `detail` distinguishes alerts of one subject, such as those
+    /// of a node's disks.
+    pub fn key(&self, alert: AlertName, detail: &str) -> Key {
+        let (family, Self { kind, namespace, name }) = (alert.family(), self);
+        let hash = apimachinery::hash::fnv1a_32(format!("{kind}/{name}/{detail}").bytes());
+        let prefix = format!("{family}-{name}").to_ascii_lowercase();
+        let prefix = prefix.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        let namespace = if namespace.is_empty() { SYSTEM_NAMESPACE } else { namespace };
+        Key::new(namespace, &format!("{prefix:.MAX_PREFIX$}-{hash:08x}"))
+    }
+}
+
+impl std::fmt::Display for Subject {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.kind.to_lowercase(), self.name)
+    }
+}
+
+/// A problem that deserves a notification.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The namespace and `spec.key` of its Alert. Only this field stays the same when the problem evolves.
+    pub key: Key,
+    /// The alert name.
+    pub name: AlertName,
+    /// The urgency.
+    pub severity: Severity,
+    /// The affected object.
+    pub subject: Subject,
+    /// One line.
+    pub summary: String,
+    /// The explanation, as `stead why` prints it.
+    pub chain: Chain,
+    /// Whether it reports a final outcome, and so need not persist for the alert delay.
+    pub is_immediate: bool,
+    /// The warning that reports the underlying cause.
+    pub covered_by: Option<Key>,
+    /// The logs that would complete the explanation.
+    pub logs: Vec<LogRequest>,
+    /// The PVCs that cannot be written because of this problem. It covers the failures of their pods.
+    pub(crate) full_claims: Vec<Key>,
+    /// Identifies a cause that has no warning of its own. Of the warnings that share it, one covers the others.
+    pub(crate) shared_cause: Option<String>,
+}
+
+impl Warning {
+    /// Creates a warning that must persist. Its summary is the first line of `cause`.
+    pub(crate) fn new(name: AlertName, severity: Severity, subject: Subject, cause: Cause) -> Self {
+        Self {
+            key: subject.key(name, ""),
+            name,
+            severity,
+            subject,
+            summary: cause.text.clone(),
+            chain: Chain { causes: vec![cause] },
+            is_immediate: false,
+            covered_by: None,
+            logs: Vec::new(),
+            full_claims: Vec::new(),
+            shared_cause: None,
+        }
+    }
+
+    /// Returns the first command of the explanation.
+    pub fn command(&self) -> Option<&str> {
+        self.chain.steps().into_iter().find_map(|step| step.command.as_deref())
+    }
+}

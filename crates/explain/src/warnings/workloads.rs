@@ -1,0 +1,161 @@
+//! Crash loops, OOM kills, and stalled or degraded StatefulSets. A workload has one warning for all of them.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use planner::World;
+use planner::alert::Severity;
+use planner::conditions::reasons::FAILED_CREATE;
+use planner::conditions::{AVAILABLE, PROGRESSING, STALLED};
+use planner::objects::{controller_of, is_terminating, name, namespace};
+use planner::pods::{is_running_and_ready, is_terminal};
+use planner::stateful_set::replicas;
+use planner::world::Key;
+
+use super::containers::Crash;
+use super::replicas::{has_failed, true_reason};
+use super::{AlertName, Evaluation, Inputs, LogRequest, Logs, Subject, Warning, coverage};
+use crate::{Cause, Explainer};
+
+/// The number of pods whose crashes a warning explains.
+const MAX_CRASHES: usize = 3;
+
+struct Workload<'w> {
+    subject: Subject,
+    set: Option<&'w StatefulSet>,
+    pods: Vec<&'w Pod>,
+}
+
+pub(super) fn evaluate(inputs: &Inputs<'_>, logs: &Logs, found: &mut Evaluation) {
+    for workload in workloads(inputs.world) {
+        if let Some(warning) = workload.warning(inputs, logs, &found.warnings) {
+            found.warnings.push(warning);
+        } else if !workload.has_recovered() && inputs.is_firing(&workload.key()) {
+            found.unchanged.insert(workload.key());
+        }
+    }
+}
+
+fn workloads(world: &World) -> impl Iterator<Item = Workload<'_>> {
+    let sets = world
+        .stateful_sets
+        .iter()
+        .map(|set| (namespace(&set.metadata), ("StatefulSet", name(&set.metadata))));
+    let mut pods: BTreeMap<_, Vec<&Pod>> = sets.map(|set| (set, Vec::new())).collect();
+    for pod in world.pods.iter() {
+        pods.entry((namespace(&pod.metadata), owner(world, pod))).or_default().push(pod);
+    }
+    pods.into_iter().map(|((ns, (kind, name)), pods)| {
+        let set = world
+            .stateful_sets
+            .get(ns, name)
+            .filter(|set| kind == "StatefulSet" && !is_terminating(&set.metadata));
+        Workload { subject: Subject::new(kind, ns, name), set: set.map(|set| &**set), pods }
+    })
+}
+
+/// Returns the kind and name of the pod's workload, or of the pod if it has no owner.
+fn owner<'w>(world: &'w World, pod: &'w Pod) -> (&'w str, &'w str) {
+    let (meta, ns) = (&pod.metadata, namespace(&pod.metadata));
+    let Some(owner) = controller_of(meta).or_else(|| meta.owner_references.as_ref()?.first()) else {
+        return ("Pod", name(meta));
+    };
+    let parent = match owner.kind.as_str() {
+        "ReplicaSet" => world.replica_sets.get(ns, &owner.name).and_then(|set| controller_of(&set.metadata)),
+        "Job" => world.jobs.get(ns, &owner.name).and_then(|job| super::jobs::cron_job_of(job)),
+        _ => None,
+    };
+    let owner = parent.unwrap_or(owner);
+    (&owner.kind, &owner.name)
+}
+
+impl Workload<'_> {
+    fn is_job(&self) -> bool {
+        matches!(self.subject.kind.as_str(), "Job" | "CronJob")
+    }
+
+    /// The crashes of a Job's pods and its eventual failure are one problem.
+    fn key(&self) -> Key {
+        self.subject.key(if self.is_job() { AlertName::JobFailed } else { AlertName::CrashLoop }, "")
+    }
+
+    /// The replacement of a failed pod is no recovery until it is Ready.
+    fn has_recovered(&self) -> bool {
+        let is_settled =
+            |pod: &&Pod| is_running_and_ready(pod) || is_terminal(pod) || is_terminating(&pod.metadata);
+        self.set.map_or_else(|| self.pods.iter().all(is_settled), |set| true_reason(set, AVAILABLE).is_some())
+    }
+
+    fn ready_count(&self) -> usize {
+        self.pods.iter().filter(|pod| is_running_and_ready(pod)).count()
+    }
+
+    fn warning(&self, inputs: &Inputs<'_>, logs: &Logs, causes: &[Warning]) -> Option<Warning> {
+        let pods = self.pods.iter().copied();
+        let mut crashes: Vec<Crash<'_>> = pods.clone().filter_map(|pod| Crash::find(inputs, pod)).collect();
+        let mut failed: Vec<&Pod> =
+            pods.filter(|pod| self.set.is_some() && has_failed(inputs, pod)).collect();
+        crashes.sort_by_key(|crash| (!crash.is_looping, !crash.is_oom));
+        let (alert, problem) = self.problem(&crashes, !failed.is_empty())?;
+        failed.extend(crashes.iter().map(|crash| crash.pod));
+        let is_one_off = crashes.first().is_some_and(|crash| !crash.is_looping);
+        let is_down = self.ready_count() == 0 && !is_one_off && !self.is_job();
+        crashes.truncate(MAX_CRASHES);
+        let mut explainer = Explainer { logs: Some(logs), ..inputs.explainer(&self.subject.namespace) };
+        let cause =
+            Cause::new(format!("{} {problem}", self.subject)).because(self.explain(&mut explainer, &crashes));
+        let severity = if is_down { Severity::Critical } else { Severity::Warning };
+        // A full volume does not explain an OOM kill.
+        let causes = if alert == AlertName::OomKilled { &[] } else { causes };
+        let warning = Warning::new(alert, severity, self.subject.clone(), cause);
+        Some(Warning {
+            key: self.key(),
+            is_immediate: alert == AlertName::OomKilled,
+            covered_by: coverage::of_pods(inputs.world, &failed, causes),
+            shared_cause: coverage::shared_fix(&warning.chain),
+            logs: crashes.iter().filter_map(|crash| LogRequest::new(crash.pod, crash.status)).collect(),
+            ..warning
+        })
+    }
+
+    /// Returns the most specific alert that applies, and the predicate of its summary.
+    fn problem(&self, crashes: &[Crash<'_>], has_failed_pods: bool) -> Option<(AlertName, String)> {
+        if let Some(first) = crashes.first() {
+            let (alert, problem) = match first.is_oom {
+                true => (AlertName::OomKilled, "ran out of memory"),
+                false => (AlertName::CrashLoop, "is in a crash loop"),
+            };
+            let count = crashes.iter().filter(|crash| crash.is_oom == first.is_oom).count();
+            let pods = if count == 1 { String::new() } else { format!(" in {count} pods") };
+            return Some((alert, format!("{problem}{pods} (container {})", first.status.name)));
+        }
+        let set = self.set?;
+        let (alert, state) = if true_reason(set, STALLED).is_some() {
+            (AlertName::StatefulSetStalled, "stalled")
+        } else if has_failed_pods || true_reason(set, PROGRESSING) == Some(FAILED_CREATE) {
+            (AlertName::StatefulSetDegraded, "degraded")
+        } else {
+            return None;
+        };
+        Some((alert, format!("is {state}: {} of {} pods are Ready", self.ready_count(), replicas(set))))
+    }
+
+    fn explain(&self, explainer: &mut Explainer<'_>, crashes: &[Crash<'_>]) -> Vec<Cause> {
+        let Subject { kind, namespace, name: workload } = &self.subject;
+        let mut causes = Vec::new();
+        if self.set.is_some() && crashes.first().is_none_or(Crash::is_backing_off) {
+            causes = explainer.explain(kind, namespace, workload).causes;
+            causes.retain(|cause| !cause.is_healthy());
+        }
+        for crash in crashes {
+            let pod = name(&crash.pod.metadata);
+            if !crash.is_backing_off() {
+                causes.push(crash.explain(explainer));
+            } else if !explainer.has_visited("Pod", namespace, pod) {
+                causes.push(explainer.explain_object("Pod", namespace, pod));
+            }
+        }
+        causes
+    }
+}
