@@ -4,6 +4,7 @@ mod crash_logs;
 mod fetch;
 mod live;
 
+use explain::warnings::{self, ListedWarning};
 use explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
@@ -121,8 +122,19 @@ impl Why {
         let kind = resource.map(|resource| resource.kind.as_str());
         let found = survey_waiting(session, &world, &events, kind, namespace);
         let resource_name = resource.map_or("objects", |resource| &resource.plural);
-        let mut text = format_survey(&found, resource_name, namespace, self.all_namespaces);
+        let mut warnings = warnings::list(&world, &events, &found, namespace, Timestamp::now());
+        warnings
+            .retain(|warning| kind.is_none_or(|kind| kind == warning.subject.kind && !warning.is_explained));
+        for warning in &mut warnings {
+            warning.chain.map_commands(&|fix| session.flags.add_to(fix));
+        }
+        let mut text: String = warnings.iter().map(|warning| format_warning(warning, namespace)).collect();
         let mut data = as_data(&world, &found);
+        if !warnings.is_empty() {
+            data["warnings"] = json!(warnings);
+            text.push('\n');
+        }
+        text += &format_survey(&found, resource_name, namespace, self.all_namespaces, !warnings.is_empty());
         for (namespace, last) in &found.backups {
             let prefix = if self.all_namespaces { format!("namespace {namespace}: ") } else { String::new() };
             text += &format!("{prefix}{}\n", last.text);
@@ -179,14 +191,29 @@ fn survey_waiting(
     found
 }
 
+/// Formats a warning: in full, or as one line if its explanation follows.
+fn format_warning(warning: &ListedWarning, namespace: Option<&str>) -> String {
+    let (severity, own) = (warning.severity.as_str(), warning.subject.namespace.as_str());
+    let scope =
+        if own.is_empty() || Some(own) == namespace { String::new() } else { format!(" in namespace {own}") };
+    match warning.is_explained {
+        true => format!("{severity}{scope}: {}\n", warning.summary),
+        false => format!("{severity}{scope}: {}", warning.chain),
+    }
+}
+
 /// Formats the chains, or reports that everything is healthy.
 fn format_survey(
     found: &Survey,
     resource_name: &str,
     namespace: Option<&str>,
     with_namespaces: bool,
+    has_warnings: bool,
 ) -> String {
     let scope = namespace.map_or(String::new(), |namespace| format!(" in namespace {namespace}"));
+    if has_warnings && found.waiting.is_empty() {
+        return format!("no {resource_name} are waiting{scope}\n");
+    }
     if found.checked == 0 {
         return format!("there are no {resource_name}{scope}\n");
     }
