@@ -1,5 +1,6 @@
 //! Alerts: their causes, and the delivery of notifications to local receivers.
 
+mod causes;
 mod receiver;
 
 pub(crate) use receiver::Receiver;
