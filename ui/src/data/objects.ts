@@ -1,6 +1,7 @@
 /** The Kubernetes fields that the UI reads. Most are optional, because they vary by cluster and object state. */
 
 export interface OwnerReference {
+  apiVersion?: string;
   kind: string;
   name: string;
   uid: string;
@@ -39,6 +40,7 @@ export interface ContainerSpec {
 }
 
 export interface PodTemplate {
+  metadata?: { labels?: Record<string, string> };
   spec?: { containers?: ContainerSpec[] };
 }
 
@@ -116,7 +118,77 @@ export interface Claim extends KubeObject {
 }
 
 export interface Service extends KubeObject {
-  spec?: { clusterIP?: string };
+  spec?: {
+    type?: string;
+    clusterIP?: string;
+    externalIPs?: string[];
+    selector?: Record<string, string>;
+    ports?: { name?: string; port: number; protocol?: string; nodePort?: number }[];
+  };
+  status?: { loadBalancer?: { ingress?: { ip?: string; hostname?: string }[] } };
+}
+
+export interface EndpointSlice extends KubeObject {
+  endpoints?: { addresses?: string[]; conditions?: { ready?: boolean }; targetRef?: { name?: string } }[] | null;
+  ports?: { name?: string; port?: number }[] | null;
+}
+
+export interface Job extends KubeObject {
+  spec?: { completions?: number; suspend?: boolean; template?: PodTemplate };
+  status?: { succeeded?: number; failed?: number; startTime?: string; conditions?: Condition[] };
+}
+
+export interface CronJob extends KubeObject {
+  spec?: { schedule?: string; timeZone?: string; suspend?: boolean; jobTemplate?: { spec?: Job["spec"] } };
+  status?: { lastScheduleTime?: string; lastSuccessfulTime?: string };
+}
+
+export interface KubeNode extends KubeObject {
+  spec?: { unschedulable?: boolean };
+  status?: { capacity?: { cpu?: string; memory?: string }; conditions?: Condition[] };
+}
+
+export interface Alert extends KubeObject {
+  spec?: {
+    alertName?: string;
+    severity?: string;
+    subject?: { kind?: string; name?: string };
+    summary?: string;
+    description?: string;
+    command?: string | null;
+  };
+  status?: { state?: string; since?: string | null; silencedUntil?: string | null; recovering?: boolean };
+}
+
+export interface Backup extends KubeObject {
+  spec?: { repository?: string; allNamespaces?: boolean };
+  status?: { phase?: string; message?: string; repository?: string; id?: string; size?: number; completionTime?: string | null };
+}
+
+export interface BackupSchedule extends KubeObject {
+  spec?: { repository?: string; schedule?: string; timeZone?: string | null; suspend?: boolean; allNamespaces?: boolean };
+  status?: { lastSuccessfulTime?: string | null; overdue?: boolean };
+}
+
+export interface Restore extends KubeObject {
+  spec?: {
+    repository?: string;
+    backup?: string;
+    only?: string[];
+    toNamespace?: string;
+    dryRun?: boolean;
+    rehearsal?: object;
+    undo?: string;
+  };
+  status?: {
+    phase?: string;
+    message?: string;
+    progress?: string;
+    backup?: string;
+    volumes?: { claim: string; hadData?: boolean }[];
+    reverted?: string[];
+    warnings?: string[];
+  };
 }
 
 export interface KubeEvent extends KubeObject {
@@ -144,4 +216,26 @@ export interface Snapshot extends KubeObject {
 /** Returns the owner reference of the object's controller. */
 export function controllerOf(object: KubeObject): OwnerReference | undefined {
   return object.metadata.ownerReferences?.find((owner) => owner.controller === true);
+}
+
+/** Returns the condition of a type if its status is True. */
+export function trueCondition(object: { status?: { conditions?: Condition[] } }, type: string): Condition | undefined {
+  return object.status?.conditions?.find((condition) => condition.type === type && condition.status === "True");
+}
+
+export function newestFirst<T extends KubeObject>(objects: Iterable<T>): T[] {
+  const key = ({ metadata }: T) => `${metadata.creationTimestamp ?? ""} ${metadata.name}`;
+  return [...objects].sort((a, b) => key(b).localeCompare(key(a)));
+}
+
+/** Groups items by a key, and keeps their order. */
+export function groupBy<T, K>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
+  const groups = new Map<K, T[]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    const group = groups.get(key);
+    if (group) group.push(item);
+    else groups.set(key, [item]);
+  }
+  return groups;
 }

@@ -12,6 +12,9 @@ const ACCESS_CHECKS = {
   runCommands: ["create", "", "pods", "exec"],
   takeSnapshots: ["create", "snapshot.storage.k8s.io", "volumesnapshots", ""],
   createClaims: ["create", "", "persistentvolumeclaims", ""],
+  createJobs: ["create", "batch", "jobs", ""],
+  changeCronJob: ["patch", "batch", "cronjobs", ""],
+  restoreBackups: ["create", "stead.dev", "restores", ""],
 } as const;
 
 export type Permission = keyof typeof ACCESS_CHECKS;

@@ -4,6 +4,8 @@ export interface Session {
   context: string;
   server: string;
   namespace: string;
+  /** Whether `stead ui` was started with `--namespace`. */
+  isNamespaceExplicit: boolean;
   user: string;
   serverVersion: string;
   isStead: boolean;
@@ -21,6 +23,10 @@ export class HttpError extends Error {
 /** Returns whether a retry would fail in the same way, as for a forbidden or unsupported request. */
 export function isPermanent(error: unknown): boolean {
   return error instanceof HttpError && error.code !== 429 && (error.code < 500 || error.code === 501);
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
 }
 
 /** Calls `fetch`, and throws an `HttpError` for an unsuccessful response. */

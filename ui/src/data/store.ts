@@ -4,7 +4,8 @@
  */
 
 import type {
-  Claim, Deployment, KubeEvent, KubeObject, Pod, ReplicaSet, Revision, Service, Snapshot, StatefulSet,
+  Alert, Backup, BackupSchedule, Claim, CronJob, Deployment, EndpointSlice, Job, KubeEvent, KubeNode, KubeObject, Pod,
+  ReplicaSet, Restore, Revision, Service, Snapshot, StatefulSet,
 } from "./objects.ts";
 import { controllerOf } from "./objects.ts";
 
@@ -18,6 +19,14 @@ export interface Tables {
   services: Service;
   events: KubeEvent;
   volumesnapshots: Snapshot;
+  endpointslices: EndpointSlice;
+  jobs: Job;
+  cronjobs: CronJob;
+  nodes: KubeNode;
+  alerts: Alert;
+  backups: Backup;
+  backupschedules: BackupSchedule;
+  restores: Restore;
 }
 
 export type Resource = keyof Tables;
@@ -31,15 +40,9 @@ export interface Change<R extends Resource = Resource> {
   listed: boolean;
 }
 
-const RESOURCES: Resource[] = [
-  "statefulsets", "deployments", "replicasets", "controllerrevisions", "pods", "persistentvolumeclaims", "services",
-  "events", "volumesnapshots",
-];
-
 export class Store {
-  private readonly tables = new Map<Resource, Map<string, KubeObject>>(RESOURCES.map((name) => [name, new Map()]));
+  private readonly tables = new Map<Resource, Map<string, KubeObject>>();
   private readonly podsOf = new Map<string, Map<string, Pod>>();
-  private readonly ownersOfSets = new Map<string, string>();
   private readonly versions = new Map<string, number>();
   private readonly listeners = new Set<() => void>();
   private readonly watchers = new Set<(change: Change) => void>();
@@ -49,6 +52,7 @@ export class Store {
   constructor(private readonly schedule: (flush: () => void) => void) {}
 
   all<R extends Resource>(resource: R): Map<string, Tables[R]> {
+    if (!this.tables.has(resource)) this.tables.set(resource, new Map());
     return this.tables.get(resource) as Map<string, Tables[R]>;
   }
 
@@ -132,13 +136,7 @@ export class Store {
   private touch(resource: Resource, object: KubeObject): void {
     const { uid, name } = object.metadata;
     this.invalidate(uid);
-    const owner = controllerOf(object)?.uid;
-    if (resource === "replicasets" && uid !== undefined && owner !== undefined) this.ownersOfSets.set(uid, owner);
-    if (owner !== undefined) {
-      this.invalidate(owner);
-      // A change to a ReplicaSet's pod also invalidates the Deployment.
-      this.invalidate(this.ownersOfSets.get(owner));
-    }
+    this.invalidate(controllerOf(object)?.uid);
     if (resource === "persistentvolumeclaims" || resource === "services") {
       for (const set of this.all("statefulsets").values()) {
         const concerned = resource === "services" ? set.spec?.serviceName === name : isClaimOf(set, name);

@@ -4,6 +4,7 @@
  */
 
 import { quantity } from "../model/text.ts";
+import { fetchUsage } from "./history.ts";
 import { requestJson, isPermanent } from "./server.ts";
 
 const POLL_INTERVAL = 5000;
@@ -11,7 +12,7 @@ const POLL_INTERVAL = 5000;
 const VOLUME_POLL_PERIOD = 6;
 /** One hour of samples. */
 const MAX_SAMPLES = 720;
-const MAX_NODES = 50;
+export const MAX_NODES = 50;
 /** Bounds memory use, because every replacement pod of a Deployment has a new name. */
 const MAX_HISTORIES = 5000;
 
@@ -29,7 +30,7 @@ export interface VolumeUsage {
   capacity: number;
 }
 
-/** A time series in uPlot's layout: one column of timestamps and one per metric. */
+/** A time series: one column of timestamps and one per metric. */
 export interface History {
   at: number[];
   cpu: (number | null)[];
@@ -53,9 +54,12 @@ interface PodMetrics {
 export class Usage {
   /** Volume usage by PVC name. */
   readonly volumes = new Map<string, VolumeUsage>();
+  /** The time of the last sample. */
+  sampledAt = 0;
   private readonly histories = new Map<string, History>();
   private timer: number | undefined;
   private source: "kubelet" | "metrics" | "none" = "kubelet";
+  private hasVolumeSamples = true;
   private polls = 0;
   private readonly disks = new Map<string, number>();
   private isPolling = false;
@@ -93,6 +97,7 @@ export class Usage {
     this.histories.set(key, history);
     const [oldest] = this.histories.keys();
     if (this.histories.size > MAX_HISTORIES && oldest !== undefined) this.histories.delete(oldest);
+    this.sampledAt = at;
     history.at.push(at);
     history.cpu.push(sample.cpu ?? null);
     history.memory.push(sample.memory ?? null);
@@ -111,6 +116,7 @@ export class Usage {
     const samples = new Map<string, Sample>();
     if (this.source === "kubelet" && !(await this.pollKubelets(samples))) this.source = "metrics";
     if (this.source === "metrics" && !(await this.pollMetricsApi(samples))) this.source = "none";
+    if (this.source === "metrics") await this.pollVolumes();
     this.isPolling = false;
     if (this.stopped) return;
     if (samples.size > 0) this.onUpdate(samples);
@@ -143,6 +149,19 @@ export class Usage {
       const disk = this.disks.get(podRef.name);
       if (disk !== undefined) sample.disk = disk;
       samples.set(podRef.name, sample);
+    }
+  }
+
+  /** Reads the volume usage that stead has sampled, which needs no access to nodes. */
+  private async pollVolumes(): Promise<void> {
+    if (!this.hasVolumeSamples) return;
+    try {
+      const { items } = await fetchUsage(this.namespace, { kind: "PersistentVolumeClaim", limit: "0" });
+      for (const { metadata, current } of items) {
+        if (current) this.volumes.set(metadata.name, { used: current.used ?? 0, capacity: current.capacity ?? 0 });
+      }
+    } catch (error) {
+      this.hasVolumeSamples = !isPermanent(error);
     }
   }
 

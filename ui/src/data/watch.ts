@@ -1,20 +1,23 @@
-/** Streams the object changes and `stead why` explanations of one namespace. */
+/** Streams the object changes and `stead why` explanations of one namespace, or of all. */
 
 import type { KubeObject } from "./objects.ts";
 import { follow } from "./server.ts";
-import type { Resource, Tables, Store } from "./store.ts";
+import type { Resource } from "./store.ts";
 
-const APPS = ["statefulsets", "deployments", "replicasets", "controllerrevisions"];
-const CORE = ["pods", "persistentvolumeclaims", "services", "events"];
+const [CORE, APPS, BATCH] = ["/api/v1", "/apis/apps/v1", "/apis/batch/v1"];
+export const STEAD_API = "/apis/stead.dev/v1";
 
-/** Maps each watched API path to its resource. */
-export function paths(namespace: string): Map<string, Resource> {
-  const name = encodeURIComponent(namespace);
-  const of = (group: string, plurals: string[]) =>
-    plurals.map((plural) => [`${group}/namespaces/${name}/${plural}`, plural as Resource] as const);
-  return new Map([
-    ...of("/apis/apps/v1", APPS), ...of("/api/v1", CORE), ...of("/apis/snapshot.storage.k8s.io/v1", ["volumesnapshots"]),
-  ]);
+const GROUPS: Record<Resource, string> = {
+  pods: CORE, persistentvolumeclaims: CORE, services: CORE, events: CORE, nodes: CORE,
+  statefulsets: APPS, deployments: APPS, replicasets: APPS, controllerrevisions: APPS, jobs: BATCH, cronjobs: BATCH,
+  volumesnapshots: "/apis/snapshot.storage.k8s.io/v1", endpointslices: "/apis/discovery.k8s.io/v1",
+  alerts: STEAD_API, backups: STEAD_API, backupschedules: STEAD_API, restores: STEAD_API,
+};
+
+/** Returns the API path of a resource in one namespace, or in all. */
+export function pathOf(resource: Resource, namespace: string | undefined): string {
+  const scope = namespace === undefined || resource === "nodes" ? "" : `/namespaces/${encodeURIComponent(namespace)}`;
+  return `${GROUPS[resource]}${scope}/${resource}`;
 }
 
 interface Message {
@@ -31,13 +34,14 @@ export interface WatchHandlers {
   onState: (state: "open" | "lost") => void;
   /** Called when a resource cannot be listed, for example because it is forbidden or unknown. */
   onError: (resource: Resource, message: string, code: number) => void;
-  /** Called after a resource has been listed. */
-  onListed: (resource: Resource) => void;
+  /** Called with all objects of a resource, initially and after a reconnection. */
+  onList: (resource: Resource, items: KubeObject[]) => void;
+  onObject: (resource: Resource, object: KubeObject, deleted: boolean) => void;
 }
 
-/** Watches a namespace and updates the store. Returns a function that stops the watch. */
-export function watchNamespace(store: Store, namespace: string, handlers: WatchHandlers): () => void {
-  const resources = paths(namespace);
+/** Lists and watches resources. Returns a function that stops the watch. */
+export function watchResources(watched: Resource[], namespace: string | undefined, handlers: WatchHandlers): () => void {
+  const resources = new Map(watched.map((resource) => [pathOf(resource, namespace), resource]));
   const query = [...resources.keys()].map((path) => `path=${encodeURIComponent(path)}`).join("&");
   return follow(`/stead/watch?${query}`, {
     onState: (state) => handlers.onState(state),
@@ -46,10 +50,9 @@ export function watchNamespace(store: Store, namespace: string, handlers: WatchH
       const resource = resources.get(message.path);
       if (resource === undefined) return;
       if (message.list) {
-        store.replace(resource, (message.list.items ?? []) as Tables[Resource][]);
-        handlers.onListed(resource);
+        handlers.onList(resource, message.list.items ?? []);
       } else if (message.object) {
-        store.apply(resource, message.object, message.type === "DELETED");
+        handlers.onObject(resource, message.object, message.type === "DELETED");
       } else if (message.error) {
         handlers.onError(resource, message.error.message ?? "the resource cannot be listed", message.error.code ?? 500);
       }
@@ -92,9 +95,9 @@ export interface WhyReport {
   servers?: Servers;
 }
 
-/** Calls `onUpdate` with the namespace's full report whenever it changes. */
-export function watchExplanations(namespace: string, onUpdate: (reasons: WhyReport) => void): () => void {
-  return follow(`/stead/why?namespace=${encodeURIComponent(namespace)}`, {
+/** Calls `onUpdate` with the full report whenever it changes. */
+export function watchExplanations(namespace: string | undefined, onUpdate: (reasons: WhyReport) => void): () => void {
+  return follow(`/stead/why?namespace=${encodeURIComponent(namespace ?? "")}`, {
     onState: () => undefined,
     onLine: (text) => {
       const reasons = JSON.parse(text) as Partial<WhyReport>;

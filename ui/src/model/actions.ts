@@ -1,8 +1,9 @@
 /** User actions on workloads, pods and volumes. Each is one stead command with a description of its effects. */
 
-import type { Claim, Deployment, Pod, Revision, Snapshot, StatefulSet } from "../data/objects.ts";
+import type { Claim, CronJob, Deployment, Pod, ReplicaSet, Revision, Snapshot, StatefulSet } from "../data/objects.ts";
+import { controllerOf } from "../data/objects.ts";
 import { desiredOrdinals } from "./stateful-set.ts";
-import { plural } from "./text.ts";
+import { listed, plural } from "./text.ts";
 
 export type Values = Record<string, string>;
 
@@ -79,10 +80,6 @@ function condemnedOrdinals(set: StatefulSet, replicas: number): number[] {
   return Number.isFinite(replicas) ? desiredOrdinals(set).slice(Math.max(0, replicas)) : [];
 }
 
-function listed(names: string[]): string {
-  return names.length <= 6 ? names.join(", ") : `${names.slice(0, 5).join(", ")} and ${names.length - 5} more`;
-}
-
 export function restart(kind: string, set: StatefulSet | Deployment): Action {
   const { name, namespace = "default" } = set.metadata;
   const order = kind === "StatefulSet" ? "one at a time, highest ordinal first; each keeps its volumes"
@@ -124,6 +121,41 @@ export function earlierRevisions(set: StatefulSet, revisions: Iterable<Revision>
     && revision.metadata.name !== set.status?.updateRevision && revision.revision !== undefined);
   return owned.sort((a, b) => (b.revision ?? 0) - (a.revision ?? 0))
     .map(({ revision = 0, metadata }) => ({ revision, label: `${revision} (${metadata.name})` }));
+}
+
+export function deploymentRevision(set: ReplicaSet | undefined): number {
+  return Number(set?.metadata.annotations?.["deployment.kubernetes.io/revision"] ?? 0);
+}
+
+/** Returns the Deployment's revisions other than the latest, newest first. */
+export function earlierReplicaSets(deployment: Deployment, sets: Iterable<ReplicaSet>): { revision: number; label: string }[] {
+  return [...sets].filter((set) => controllerOf(set)?.uid === deployment.metadata.uid && deploymentRevision(set) > 0)
+    .map((set) => ({ revision: deploymentRevision(set), label: `${deploymentRevision(set)} (${set.metadata.name})` }))
+    .sort((a, b) => b.revision - a.revision).slice(1);
+}
+
+/** Creates a Job from a CronJob. */
+export function runNow(cronJob: CronJob, at: Date): Action {
+  const { name, namespace = "default" } = cronJob.metadata;
+  // A CronJob's name leaves 11 characters for the suffix.
+  const job = `${name}-${at.getTime().toString(36)}`;
+  return {
+    ...DEFAULTS, title: `Run ${name} now`, verb: "Run",
+    args: () => ["create", "job", job, `--from=cronjob/${name}`, "-n", namespace],
+    notes: () => ["The Job starts even if another one is running. The schedule is unchanged."],
+  };
+}
+
+/** Suspends a CronJob, or resumes a suspended one. */
+export function suspend(cronJob: CronJob): Action {
+  const { name, namespace = "default" } = cronJob.metadata;
+  const suspend = cronJob.spec?.suspend !== true;
+  const verb = suspend ? "Suspend" : "Resume";
+  return {
+    ...DEFAULTS, title: `${verb} ${name}`, verb,
+    args: () => ["patch", `cronjob/${name}`, "-p", JSON.stringify({ spec: { suspend } }), "-n", namespace],
+    notes: () => [suspend ? "No more Jobs are created. Running Jobs continue." : "A missed run may start immediately."],
+  };
 }
 
 export function deletePod(pod: Pod, replacement: "same" | "other" | "never"): Action {

@@ -1,18 +1,98 @@
-/** A StatefulSet's last complete backup. */
+/** The state of backups, and the restore of a StatefulSet's last complete one. */
 
-import type { KubeObject } from "../data/objects.ts";
+import { groupBy, newestFirst, type Backup, type BackupSchedule, type KubeObject, type Restore } from "../data/objects.ts";
+import { compareHealth, type Health } from "./health.ts";
+import { compareNames } from "./text.ts";
 
 export interface LastBackup {
   id: string;
   time: string;
+  repository: string;
 }
 
 /** Reads the annotation that a complete backup leaves. One that was copied from another set is ignored. */
 export function lastBackup({ metadata }: KubeObject): LastBackup | undefined {
   try {
-    const { uid, id, time } = JSON.parse(metadata.annotations?.["stead.dev/last-backup"] ?? "{}") as Record<string, unknown>;
-    return uid === metadata.uid && typeof id === "string" && typeof time === "string" ? { id, time } : undefined;
+    const annotation = metadata.annotations?.["stead.dev/last-backup"] ?? "{}";
+    const { uid, id, time, repository } = JSON.parse(annotation) as Record<string, unknown>;
+    const isValid = typeof id === "string" && typeof time === "string" && typeof repository === "string";
+    return uid === metadata.uid && isValid ? { id, time, repository } : undefined;
   } catch {
     return undefined;
   }
+}
+
+/** The backups of one scope to one repository. */
+export interface BackupSeries {
+  /** A namespace, or "All namespaces". */
+  scope: string;
+  repository: string;
+  schedules: string[];
+  health: Health;
+  lastComplete: Backup["status"];
+}
+
+/** Summarises Backups and their schedules, most urgent first. */
+export function backupSeries(backups: Backup[], schedules: BackupSchedule[]): BackupSeries[] {
+  const ordered = newestFirst(backups);
+  // A spec may name its repository by URL or not at all; a Backup's status has the resolved name.
+  const resolved = (reference = "") => ordered.find(({ spec, status }) =>
+    (spec?.repository ?? "") === reference && status?.repository)?.status?.repository ?? reference;
+  const keyOf = ({ metadata, spec }: Backup | BackupSchedule, repository?: string) =>
+    `${spec?.allNamespaces ? "All namespaces" : metadata.namespace}\n${repository || resolved(spec?.repository)}`;
+  const made = groupBy(ordered, (backup) => keyOf(backup, backup.status?.repository));
+  const planned = groupBy(schedules, (schedule) => keyOf(schedule));
+  return [...new Set([...made.keys(), ...planned.keys()])].sort(compareNames).map((key) => {
+    const [scope = "", repository = ""] = key.split("\n");
+    const [own, ownSchedules] = [made.get(key) ?? [], planned.get(key) ?? []];
+    const finished = own.flatMap(({ status }) => (status?.completionTime ? [status] : []))
+      .sort((a, b) => (b.completionTime ?? "").localeCompare(a.completionTime ?? ""));
+    return {
+      scope, repository, health: seriesHealth(finished[0], finished.length < own.length, ownSchedules),
+      schedules: ownSchedules.map(({ spec }) => `${spec?.schedule} ${spec?.timeZone ?? "UTC"}`),
+      lastComplete: finished.find(({ phase }) => phase === "Completed"),
+    };
+  }).sort((a, b) => compareHealth(a.health, b.health));
+}
+
+function seriesHealth(last: Backup["status"], isRunning: boolean, schedules: BackupSchedule[]): Health {
+  if (last?.phase === "Failed") return { state: "failed", label: "Failed", detail: last.message };
+  if (last?.phase === "Partial") return { state: "warning", label: "Partial", detail: last.message };
+  if (schedules.some(({ status }) => status?.overdue)) return { state: "warning", label: "Overdue" };
+  if (isRunning) return { state: "starting", label: "Running" };
+  if (schedules.length > 0 && schedules.every(({ spec }) => spec?.suspend)) return { state: "empty", label: "Suspended" };
+  return last ? { state: "ready", label: "Complete" } : { state: "empty", label: "Scheduled" };
+}
+
+/** Returns the spec of a Restore in place, and the arguments of the command that creates the same object. */
+export function restoreRequest({ metadata }: KubeObject, { id, repository }: LastBackup) {
+  const only = `sts/${metadata.name}`;
+  return {
+    spec: { repository, backup: id, only: [only] },
+    args: ["backup", "restore", repository, id, "--only", only, "-n", metadata.namespace ?? "default"],
+  };
+}
+
+/** Describes the changes that a dry run reports. */
+export function restorePlan({ status }: Restore): string[] {
+  const claims = (hadData: boolean) =>
+    (status?.volumes ?? []).filter((volume) => (volume.hadData ?? false) === hadData).map(({ claim }) => claim);
+  const line = (what: string, names: string[]) => (names.length === 0 ? [] : [`${what}: ${names.join(", ")}`]);
+  return [
+    ...line("Volumes to replace", claims(true)), ...line("Volumes to create", claims(false)),
+    ...line("Objects to revert", status?.reverted ?? []), ...(status?.warnings ?? []).map((text) => `Warning: ${text}`),
+  ];
+}
+
+/** Returns the newest restore in place that names a StatefulSet, unless it has been undone. */
+export function lastRestore(set: string, restores: Iterable<Restore>): Restore | undefined {
+  const inPlace = newestFirst(restores).filter(({ spec }) => !spec?.dryRun && !spec?.rehearsal && !spec?.toNamespace);
+  const last = inPlace.find(({ spec }) => spec?.only?.some((entry) => entry.replace(/^statefulsets?/i, "sts") === `sts/${set}`));
+  return inPlace.some(({ spec, status }) => spec?.undo === last?.metadata.name && status?.phase !== "Failed") ? undefined : last;
+}
+
+export function restoreHealth({ status }: Restore): Health {
+  if (status?.phase === "Completed") return { state: "ready", label: "Restored" };
+  if (status?.phase === "Failed") return { state: "failed", label: "Restore failed", detail: status.message };
+  return { state: "starting", label: "Restoring", detail: status?.message ?? status?.progress ?? status?.phase };
 }

@@ -3,7 +3,7 @@
 import type { ContainerStatus, Pod } from "../data/objects.ts";
 
 /** The state that a status icon shows. */
-export type State = "ready" | "starting" | "failed" | "terminating" | "done" | "empty";
+export type State = "ready" | "starting" | "warning" | "failed" | "terminating" | "done" | "empty";
 
 export interface PodSummary {
   state: State;
@@ -65,4 +65,31 @@ function startupStatus(pod: Pod, containers: ContainerStatus[]): string {
   if (done < inits.length && inits.some((container) => container.state?.running)) return `Init ${done}/${inits.length}`;
   if (containers.length > 0 && containers.every((container) => container.state?.running)) return "Running, not ready";
   return "Starting";
+}
+
+/** The labels in which operators publish a pod's role, most specific first. */
+const ROLE_LABELS = [
+  "cnpg.io/instanceRole", "spilo-role", "postgres-operator.crunchydata.com/role", "redis-role", "redisfailovers-role",
+  "kubeblocks.io/role", "kubedb.com/role", "role",
+];
+/** The boolean labels of Bitnami's Redis chart and of Vault, with the role for each value. */
+const ROLE_FLAGS = [
+  ["isMaster", "true", "master"], ["isMaster", "false", "replica"],
+  ["vault-active", "true", "active"], ["vault-active", "false", "standby"],
+] as const;
+const PRIMARY = /^(?:primary|master|leader|active)$/i;
+const SECONDARY = /^(?:replica|secondary|slave|standby|follower|arbiter)$/i;
+
+/** Returns a pod's replication role. Any label whose key ends in `role` counts if its value is a well-known role. */
+export function roleOf({ metadata: { labels = {} } }: Pod): { name: string; isPrimary: boolean } | undefined {
+  const keys = [...ROLE_LABELS, ...Object.keys(labels).filter((key) => /role$/i.test(key))];
+  const name = keys.flatMap((key) => labels[key] ?? []).find((value) => PRIMARY.test(value) || SECONDARY.test(value))
+    ?? ROLE_FLAGS.find(([key, value]) => labels[key] === value)?.[2]
+    ?? ROLE_LABELS.map((key) => labels[key]).find(Boolean);
+  return name === undefined ? undefined : { name: name.toLowerCase(), isPrimary: PRIMARY.test(name) };
+}
+
+/** Returns the names of the PVCs that a pod mounts. */
+export function claimsOf(pod: Pod): string[] {
+  return (pod.spec?.volumes ?? []).flatMap((volume) => volume.persistentVolumeClaim?.claimName ?? []);
 }

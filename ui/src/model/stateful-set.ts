@@ -122,7 +122,7 @@ function replicaPvcs(set: StatefulSet, ordinal: number, claims: Map<string, Clai
   });
 }
 
-function pvc(volume: string, name: string, claim: Claim | undefined): ReplicaPvc {
+export function pvc(volume: string, name: string, claim: Claim | undefined): ReplicaPvc {
   const terminating = claim?.metadata.deletionTimestamp !== undefined;
   const capacity = claim?.status?.capacity?.storage ?? claim?.spec?.resources?.requests?.storage;
   const phase = terminating ? "Terminating" : claim ? (claim.status?.phase ?? "Pending") : "none yet";

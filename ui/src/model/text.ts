@@ -34,7 +34,7 @@ export function bytes(value: number): string {
 
 /** Formats CPU usage in millicores (`120 m`) or cores (`1.5`). */
 export function cores(value: number): string {
-  return value < 1 ? `${Math.round(value * 1000)} m` : String(Number(value.toFixed(2)));
+  return value < 1 ? `${Number((value * 1000).toFixed(value < 0.01 ? 1 : 0))} m` : String(Number(value.toFixed(2)));
 }
 
 /** Joins arguments into a command line with shell quoting. */
@@ -44,11 +44,22 @@ export function commandLine(args: string[]): string {
 
 /** Strips ANSI escape sequences. */
 export function withoutEscapes(text: string): string {
-   
   return text.replace(/\u001b(?:\[[0-?]*[ -/]*[@-~]|\][^\u0007\u001b]*(?:\u0007|\u001b\\)|[@-Z\\-_])/g, "").replace(/\r$/gm, "");
 }
 
 /** Formats a count with its noun: `1 pod`, `3 pods`. */
 export function plural(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Joins names, and abbreviates a long list. */
+export function listed(names: string[]): string {
+  return names.length <= 6 ? names.join(", ") : `${names.slice(0, 5).join(", ")} and ${names.length - 5} more`;
+}
+
+const COLLATOR = new Intl.Collator(undefined, { numeric: true });
+
+/** Sorts `db-2` before `db-10`. */
+export function compareNames(a: string, b: string): number {
+  return COLLATOR.compare(a, b);
 }

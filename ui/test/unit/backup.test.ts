@@ -1,14 +1,47 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { lastBackup } from "../../src/model/backup.ts";
+import type { Backup } from "../../src/data/objects.ts";
+import { backupSeries, lastBackup, lastRestore, restorePlan } from "../../src/model/backup.ts";
 
 test("the last backup is shown only for the set that was backed up", () => {
   const read = (text: string) =>
     lastBackup({ metadata: { name: "db", uid: "a", annotations: { "stead.dev/last-backup": text } } });
-  const backup = { id: "5d0c1a2f", time: "2026-01-02T03:15:00Z" };
+  const backup = { id: "5d0c1a2f", time: "2026-01-02T03:15:00Z", repository: "disk" };
   assert.deepEqual(read(JSON.stringify({ ...backup, uid: "a" })), backup);
   for (const text of [JSON.stringify({ ...backup, uid: "b" }), `{"uid": "a", "id": 1}`, "null", "{"]) {
     assert.equal(read(text), undefined, text);
   }
+});
+
+function backup(namespace: string, day: number, phase: string): Backup {
+  const time = `2026-01-0${day}T00:00:00Z`;
+  return {
+    metadata: { name: `b${day}`, namespace, creationTimestamp: time }, spec: { allNamespaces: namespace === "kube-system" },
+    status: { phase, repository: "disk", id: `id${day}`, completionTime: phase === "Running" ? null : time },
+  };
+}
+
+test("a series of backups reports its latest result and its last complete backup", () => {
+  const backups = [
+    backup("kube-system", 1, "Completed"), backup("blog", 2, "Failed"), backup("blog", 3, "Completed"),
+    backup("shop", 4, "Completed"), backup("shop", 5, "Failed"), backup("shop", 6, "Running"),
+  ];
+  const metadata = { name: "nightly", namespace: "kube-system" };
+  const schedule = { metadata, spec: { allNamespaces: true, schedule: "@daily" }, status: { overdue: true } };
+  assert.deepEqual(backupSeries(backups, [schedule]).map((row) => [row.scope, row.health.label, row.lastComplete?.id]),
+    [["shop", "Failed", "id4"], ["All namespaces", "Overdue", "id1"], ["blog", "Complete", "id3"]]);
+});
+
+test("dry runs, copies and rehearsals are not restores of the set", () => {
+  const specs = [{}, { dryRun: true }, { toNamespace: "copy" }, { rehearsal: {} }, { only: ["sts/db2"] }];
+  const restores = specs.map((spec, index) => ({ metadata: { name: `r${index}` }, spec: { only: ["sts/db"], ...spec } }));
+  assert.equal(lastRestore("db", restores)?.metadata.name, "r0");
+  assert.equal(lastRestore("db", [...restores, { metadata: { name: "undo" }, spec: { undo: "r0" } }]), undefined);
+});
+
+test("the plan of a restore lists volumes, objects and warnings", () => {
+  const status = { volumes: [{ claim: "a", hadData: true }, { claim: "b" }], reverted: ["secret/db"], warnings: ["old"] };
+  assert.deepEqual(restorePlan({ metadata: { name: "r" }, status }),
+    ["Volumes to replace: a", "Volumes to create: b", "Objects to revert: secret/db", "Warning: old"]);
 });
