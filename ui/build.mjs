@@ -46,6 +46,7 @@ async function page() {
   const built = await Promise.all([
     build({ ...common, entryPoints: { app: "src/main.tsx" }, outdir: out }),
     build({ ...common, entryPoints: { terminal: "src/terminal.ts" }, outdir: out }),
+    build({ ...common, entryPoints: { login: "src/login.ts" }, outdir: out, format: "iife" }),
   ]);
   for (const name of ["index.html", "icon.svg"]) await writeFile(join(out, name), await readFile(at("src", name)));
   await writeFile(join(out, "licences.txt"), await licences(built.flatMap(({ metafile }) => Object.keys(metafile.inputs))));

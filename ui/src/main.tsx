@@ -2,7 +2,9 @@
 
 import { render } from "preact";
 
-import { requestJson, type Session } from "./data/server.ts";
+import { messageOf, requestJson, type Session } from "./data/server.ts";
+import { formatRoute } from "./route.ts";
+import { takeSavedLink } from "./saved-link.ts";
 import "./style/index.css";
 import { App } from "./view/app.tsx";
 
@@ -12,11 +14,12 @@ async function start(): Promise<void> {
   if (root === null) return;
   try {
     const session = await requestJson<Session>("/stead/session");
+    const landing = takeSavedLink() ?? formatRoute(session.isNamespaceExplicit ? { namespace: session.namespace } : {});
+    if (location.hash === "") history.replaceState(null, "", landing);
     root.replaceChildren();
     render(<App session={session} />, root);
   } catch (error) {
-    const message = error instanceof Error ? error.message : String(error);
-    render(<p class="error-banner" role="alert">{message}</p>, root);
+    render(<p class="error-banner" role="alert">{messageOf(error)}</p>, root);
   }
 }
 

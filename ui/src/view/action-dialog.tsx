@@ -3,7 +3,7 @@
 import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import { run } from "../data/server.ts";
+import { messageOf, run } from "../data/server.ts";
 import type { Action, Field, Values } from "../model/actions.ts";
 import { commandLine } from "../model/text.ts";
 import { Command } from "./common.tsx";
@@ -14,9 +14,14 @@ interface Props {
   program: string;
   /** Called with the command's output, or with no argument if the user cancelled. */
   onDone: (output?: string) => void;
+  /** Performs the action through the API, for a command that `/stead/run` does not have. */
+  execute?: () => Promise<unknown>;
+  isDisabled?: boolean;
+  /** The reason why the action is disabled. */
+  error?: string;
 }
 
-export function ActionDialog({ action, program, onDone }: Props): VNode {
+export function ActionDialog({ action, program, onDone, execute, isDisabled, error }: Props): VNode {
   const dialog = useRef<HTMLDialogElement>(null);
   const [values, setValues] = useState<Values>(() => Object.fromEntries(action.fields.map(({ name, value }) => [name, value])));
   const [isConfirmed, setConfirmed] = useState(false);
@@ -32,11 +37,12 @@ export function ActionDialog({ action, program, onDone }: Props): VNode {
     setRunning(true);
     setFailure("");
     try {
+      if (execute) return await execute().then(() => onDone());
       const { exitCode, stdout, stderr } = await run(args, input);
       if (exitCode === 0) onDone(stdout.trim());
       else setFailure((stderr || stdout).trim() || `the command failed with exit code ${exitCode}`);
     } catch (error) {
-      setFailure(error instanceof Error ? error.message : String(error));
+      setFailure(messageOf(error));
     }
     setRunning(false);
   };
@@ -56,11 +62,11 @@ export function ActionDialog({ action, program, onDone }: Props): VNode {
           </label>
         )}
         <Command line={line} />
-        {failure !== "" && <p class="failure" role="alert">{failure}</p>}
+        {(failure || error) && <p class="failure" role="alert">{failure || error}</p>}
         <div class="buttons">
           <button type="button" onClick={() => dialog.current?.close()}>Cancel</button>
           <button type="submit" class={dataLoss === undefined ? "primary" : "primary danger"}
-            disabled={isRunning || (dataLoss !== undefined && !isConfirmed)}>
+            disabled={isDisabled || isRunning || (dataLoss !== undefined && !isConfirmed)}>
             {isRunning ? "Running…" : action.verb}
           </button>
         </div>

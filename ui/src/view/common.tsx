@@ -1,9 +1,8 @@
 /** Shared components and hooks. */
 
 import { Component, type ComponentChildren, type ComponentType, type VNode } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import type { State } from "../model/pod.ts";
 import { age } from "../model/text.ts";
 
 /** Wraps a component so that it renders only when its props change. */
@@ -28,7 +27,7 @@ window.setInterval(() => {
 /** Shows the time since `at`. Ticks every second, and updates the DOM only when the text changes. */
 export function Age({ at }: { at: string | undefined }): VNode | null {
   const element = useRef<HTMLTimeElement>(null);
-  useEffect(() => {
+  useLayoutEffect(() => {
     const tick = () => {
       const [node, text] = [element.current, age(at, Date.now())];
       if (node && node.textContent !== text) node.textContent = text;
@@ -41,14 +40,17 @@ export function Age({ at }: { at: string | undefined }): VNode | null {
   return <time class="age" ref={element} dateTime={at} title={new Date(at).toLocaleString()} />;
 }
 
-/** A pod's status icon. It is hidden from screen readers, because the adjacent text gives the state. */
-export function StatusIcon({ state, isOld }: { state: State; isOld?: boolean }): VNode {
-  return <span class={`status-icon ${state}${isOld === true ? " old" : ""}`} aria-hidden="true"><i /><i /><i /><i /></span>;
+const TIME = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
+
+/** Formats a time, with the date unless it is today. */
+export function clock(at: number): string {
+  const isToday = new Date(at).toDateString() === new Date().toDateString();
+  return isToday ? TIME.format(at) : `${DAY.format(at)} ${TIME.format(at)}`;
 }
 
 const ICONS = {
   copy: "M5 5V2h9v9h-3M2 5h9v9H2z",
-  letter: "M1.5 3.5h13v9h-13zM1.5 4l6.5 5 6.5-5",
   done: "M2.5 8.5l3.5 3.5 7.5-8",
 };
 
@@ -60,23 +62,26 @@ interface CopyProps {
   text: string;
   /** Describes the copied text in the button's accessible name. */
   what: string;
-  icon?: "copy" | "letter";
   children?: ComponentChildren;
 }
 
 /** A button that copies text to the clipboard and briefly confirms it. */
-export function Copy({ text, what, icon = "copy", children }: CopyProps): VNode {
+export function Copy({ text, what, children }: CopyProps): VNode {
   const [copied, setCopied] = useState(false);
   useEffect(() => {
     if (!copied) return undefined;
     const timer = window.setTimeout(() => setCopied(false), 1500);
     return () => window.clearTimeout(timer);
   }, [copied]);
-  const copy = () => void navigator.clipboard.writeText(text).then(() => setCopied(true), () => undefined);
+  const copy = () => {
+    // The clipboard is unavailable over plain HTTP, except on localhost.
+    if (isSecureContext) navigator.clipboard.writeText(text).then(() => setCopied(true), () => undefined);
+    else window.prompt(`Copy ${what}:`, text);
+  };
   return (
     <button type="button" class={`copy${copied ? " copied" : ""}`} onClick={copy} title={`Copy ${what}: ${text}`}
       aria-label={copied ? `Copied ${what}` : `Copy ${what} ${text}`}>
-      <Icon of={copied ? "done" : icon} />
+      <Icon of={copied ? "done" : "copy"} />
       {children !== undefined && <span class="copy-text">{children}</span>}
     </button>
   );

@@ -4,7 +4,7 @@ import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { Pod } from "../data/objects.ts";
-import { request } from "../data/server.ts";
+import { messageOf, request } from "../data/server.ts";
 import { commandLine, withoutEscapes } from "../model/text.ts";
 import { Command } from "./common.tsx";
 
@@ -33,7 +33,7 @@ export function Log({ pod, program }: { pod: Pod; program: string }): VNode {
     else if (follows) query.set("follow", "true");
     const path = `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(name)}/log?${query}`;
     read(path, stop.signal, (text) => output.current && append(output.current, text)).catch((error: unknown) => {
-      if (!stop.signal.aborted) setFailure(error instanceof Error ? error.message : String(error));
+      if (!stop.signal.aborted) setFailure(messageOf(error));
     });
     return () => stop.abort();
   }, [name, namespace, uid, container, startedAt, previous, follows]);

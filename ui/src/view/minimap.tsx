@@ -94,11 +94,14 @@ class Painter {
     context.clearRect(0, 0, width, height);
     descending.forEach((replica, index) => {
       const [x, y] = [(index % this.columns) * step, Math.floor(index / this.columns) * step];
-      context.fillStyle = this.colour(`--status-${replica.display.state}`);
-      context.fillRect(x, y, cell, cell);
-      if (replica.pod === undefined || replica.isUpdated) return;
-      context.fillStyle = this.colour("--old");
-      context.fillRect(x, y + cell - 3, cell, 3);
+      const { state } = replica.display;
+      // A ready replica is filled, a failed one is crossed, and an outdated one has half the height.
+      const high = replica.pod === undefined || replica.isUpdated ? cell : cell / 2;
+      context.fillStyle = context.strokeStyle = this.colour(`--status-${state}`);
+      context.lineWidth = state === "failed" ? 2 : 1;
+      if (state === "ready") context.fillRect(x, y, cell, high);
+      else if (state === "failed") context.stroke(new Path2D(`M${x} ${y}l${cell} ${cell}m0 ${-cell}l${-cell} ${cell}`));
+      else context.strokeRect(x + 0.5, y + 0.5, cell - 1, high - 1);
     });
   }
 }

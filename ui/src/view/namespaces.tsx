@@ -33,14 +33,14 @@ export function Namespaces({ namespace, onNamespace }: { namespace: string; onNa
   }, []);
   if (names === undefined) {
     return (
-      <label class="namespace">Namespace <input value={namespace} size={12} spellcheck={false}
-        onChange={(event) => onNamespace(event.currentTarget.value.trim())} /></label>
+      <input class="namespace" aria-label="Namespace" placeholder="Namespace" key={namespace} defaultValue={namespace} size={14}
+        spellcheck={false} onChange={(event) => onNamespace(event.currentTarget.value.trim())} />
     );
   }
-  const all = names.includes(namespace) ? names : [namespace, ...names];
   return (
-    <label class="namespace">Namespace <select value={namespace} onChange={(event) => onNamespace(event.currentTarget.value)}>
-      {all.map((name) => <option key={name} value={name}>{name}</option>)}
-    </select></label>
+    <select class="namespace" aria-label="Namespace" value={namespace}
+      onChange={(event) => onNamespace(event.currentTarget.value)}>
+      {[...new Set(["", ...names, namespace])].map((name) => <option key={name} value={name}>{name || "All namespaces"}</option>)}
+    </select>
   );
 }

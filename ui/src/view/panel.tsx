@@ -8,17 +8,19 @@ import { controllerOf } from "../data/objects.ts";
 import { deletePod, restore, snapshot, snapshotsOf, type Action } from "../model/actions.ts";
 import { summarizePod } from "../model/pod.ts";
 import type { Page } from "../page.ts";
+import { setOptions, type Route } from "../route.ts";
 import { Causes } from "./causes.tsx";
-import { PvcUsage } from "./replicas.tsx";
+import { PvcUsage } from "./pods.tsx";
 import { Log } from "./log.tsx";
-import { Plots } from "./plots.tsx";
-import { Age, Copy, StatusIcon } from "./common.tsx";
+import { Age, Copy } from "./common.tsx";
 import { Shell } from "./shell.tsx";
+import { Role, StatusIcon } from "./status.tsx";
+import { UsageSection } from "./usage.tsx";
 
 interface Props {
   page: Page;
   name: string;
-  program: string;
+  route: Route;
   onAction: (action: Action) => void;
   onClose: () => void;
 }
@@ -27,9 +29,15 @@ const TABS = ["Overview", "Log", "Terminal"] as const;
 type Tab = (typeof TABS)[number];
 
 export function Panel(props: Props): VNode {
-  const { page, name, onClose } = props;
+  const { page, name, route, onClose } = props;
   const pod = page.store.all("pods").get(name);
-  const [tab, setTab] = useState<Tab>("Overview");
+  // The terminal is not part of the route, so that opening a link never starts a process.
+  const [terminalOf, setTerminalOf] = useState<string>();
+  const tab = terminalOf === name ? "Terminal" : route.tab === "log" && page.permissions.has("readLogs") ? "Log" : "Overview";
+  const setTab = (next: Tab) => {
+    setTerminalOf(next === "Terminal" ? name : undefined);
+    setOptions({ tab: next === "Log" ? "log" : "" });
+  };
   const title = useRef<HTMLHeadingElement>(null);
   useEffect(() => title.current?.focus(), [name]);
   const tabs = TABS.filter((each) => each === "Overview" || page.permissions.has(each === "Log" ? "readLogs" : "runCommands"));
@@ -38,10 +46,11 @@ export function Panel(props: Props): VNode {
     if (event.key === "Escape" && !(event.target as Element).closest(".xterm")) onClose();
   };
   return (
-    <aside class="panel" aria-labelledby="panel-title" onKeyDown={escape}>
+    <section class="panel" aria-labelledby="panel-title" onKeyDown={escape}>
       <header>
         <StatusIcon state={pod ? summarizePod(pod).state : "empty"} />
         <h2 id="panel-title" ref={title} tabIndex={-1}>{name}</h2>
+        <Role pod={pod} />
         <span class="state">{pod ? summarizePod(pod).text : "Not found"}</span>
         <button type="button" class="close" onClick={onClose} aria-label="Close">✕</button>
       </header>
@@ -54,11 +63,11 @@ export function Panel(props: Props): VNode {
       </div>
       <div class="tab-panel" role="tabpanel" id="tab-panel" aria-labelledby={`tab-${tab}`}>
         {tab === "Overview" && <Overview {...props} pod={pod} />}
-        {tab === "Log" && pod && <Log key={name} pod={pod} program={props.program} />}
-        {tab === "Terminal" && pod && <Shell key={pod.metadata.uid} pod={pod} program={props.program} />}
+        {tab === "Log" && pod && <Log key={name} pod={pod} program={page.program} />}
+        {tab === "Terminal" && pod && <Shell key={pod.metadata.uid} pod={pod} program={page.program} />}
         {tab !== "Overview" && !pod && <p class="placeholder">Pod {name} does not exist.</p>}
       </div>
-    </aside>
+    </section>
   );
 }
 
@@ -70,8 +79,7 @@ function change(event: KeyboardEvent, tabs: Tab[], tab: Tab, setTab: (tab: Tab) 
   document.getElementById(`tab-${next}`)?.focus();
 }
 
-function Overview({ page, name, pod, onAction }: Props & { pod: Pod | undefined }): VNode {
-  const history = page.usage.history(`pod ${name}`);
+function Overview({ page, name, pod, route, onAction }: Props & { pod: Pod | undefined }): VNode {
   const containers = [...(pod?.status?.initContainerStatuses ?? []), ...(pod?.status?.containerStatuses ?? [])];
   const owner = pod && controllerOf(pod);
   const replacement = owner === undefined ? "never" : owner.kind === "StatefulSet" ? "same" : "other";
@@ -100,7 +108,7 @@ function Overview({ page, name, pod, onAction }: Props & { pod: Pod | undefined 
         ))}
       </ul>
       <Volumes page={page} pod={pod} onAction={onAction} />
-      <Plots history={history} points={history?.at.length ?? 0} isLarge />
+      {pod && <UsageSection key={name} title="Pod usage" page={page} pods={[pod]} range={route.range} />}
       <Labels pod={pod} />
       {pod && page.permissions.has("deletePod") && (
         <div class="buttons">

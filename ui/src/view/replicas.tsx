@@ -4,11 +4,10 @@ import type { VNode } from "preact";
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 
 import type { Page } from "../page.ts";
-import { progressText, type Replica, type SetModel, type ReplicaPvc } from "../model/stateful-set.ts";
-import { bytes, quantity } from "../model/text.ts";
-import { Causes } from "./causes.tsx";
+import { progressText, type Replica, type SetModel } from "../model/stateful-set.ts";
 import { Minimap } from "./minimap.tsx";
-import { Age, Copy, StatusIcon } from "./common.tsx";
+import { Copy } from "./common.tsx";
+import { PodCells } from "./pods.tsx";
 
 /** Longer lists scroll, and only their visible rows are rendered. */
 const MAX_STATIC_ROWS = 16;
@@ -50,7 +49,7 @@ function VirtualList({ descending, ...props }: Props & { descending: Replica[] }
   const first = Math.max(0, Math.floor(view.top / view.row) - OVERSCAN_ROWS);
   const last = Math.min(descending.length, Math.ceil((view.top + view.height) / view.row) + OVERSCAN_ROWS);
   // Keep the focused row mounted when it scrolls out of view.
-  const focused = descending.findIndex((replica) => document.activeElement?.id === idOf(replica));
+  const focused = descending.findIndex((replica) => document.activeElement?.id === `replica-${replica.name}`);
   const drawn = descending.map((replica, index) => ({ replica, index })).slice(first, last);
   if (focused !== -1 && (focused < first || focused >= last)) {
     const replica = descending[focused];
@@ -72,10 +71,6 @@ function VirtualList({ descending, ...props }: Props & { descending: Replica[] }
   );
 }
 
-function idOf({ name }: Replica): string {
-  return `replica-${name}`;
-}
-
 interface RowProps extends Props {
   replica: Replica;
   top?: number;
@@ -83,55 +78,26 @@ interface RowProps extends Props {
 }
 
 function ReplicaRow({ page, model, replica, selected, onSelect, top, position }: RowProps): VNode {
-  const { ordinal, name, display, condemned, pvcs, progress } = replica;
-  const pending = progressText(replica);
-  const revision = model.isRolling && replica.pod !== undefined && (replica.isUpdated ? "updated" : "outdated");
-  const classes = ["row", display.state, progress.kind, revision, condemned && "condemned", selected === name && "selected"];
+  const { name, pod, display, condemned, pvcs, progress } = replica;
+  const classes = ["row", progress.kind, selected === name && "selected"];
   return (
     <li class={classes.filter(Boolean).join(" ")} data-replica={name} data-state={display.state} data-revision={replica.revision}
       {...(top !== undefined && { style: { top: `${top}px` } })}
       {...(position && { "aria-posinset": position.index, "aria-setsize": position.of })}>
-      <button type="button" class="replica-button" id={idOf(replica)} onClick={() => onSelect(name)}
-        aria-expanded={selected === name} onKeyDown={moveFocus}>
-        <span class="ordinal" aria-hidden="true">{ordinal}</span>
-        <StatusIcon state={display.state} isOld={!replica.isUpdated && replica.pod !== undefined} />
-        <span class="subject">
-          <span class="name">{name}</span>{" "}
-          {model.isRolling && <RevisionBadge model={model} replica={replica} />}
-          {condemned && <span class="badge">scaled down</span>}
-        </span>
-        <span class="progress">
-          <span class="state">{display.text}</span>{" "}
-          {pending === "" && display.since !== undefined && <span class="since">for <Age at={display.since} /></span>}
-          {display.restarts > 0 && <span class="restarts"> · {display.restarts}× restarted</span>}
-          {pending !== "" && <span class="step">{pending}</span>}
-        </span>
-      </button>
-      <div class="replica-details">
-        {pvcs.map((pvc) => <PvcUsage key={pvc.claim} page={page} pvc={pvc} />)}
-        <DnsName page={page} model={model} name={name} />
-      </div>
-      {top === undefined && <Causes causes={page.why("Pod", name)} isFailure={display.state === "failed"} />}
+      <PodCells page={page} name={name} pod={pod} display={display} pvcs={pvcs} pending={progressText(replica)}
+        selected={selected} onSelect={onSelect}>
+        {model.isRolling && <RevisionBadge model={model} replica={replica} />}
+        {condemned && <span class="tag">scaled down</span>}
+      </PodCells>
+      <DnsName page={page} model={model} name={name} />
     </li>
   );
-}
-
-/** Moves the focus between replicas with the arrow keys. */
-function moveFocus(event: KeyboardEvent): void {
-  const step = { ArrowUp: "previousElementSibling", ArrowDown: "nextElementSibling" }[event.key];
-  if (step === undefined) return;
-  const row = (event.currentTarget as HTMLElement).closest("li");
-  const neighbour = step === "nextElementSibling" ? row?.nextElementSibling : row?.previousElementSibling;
-  const button = neighbour?.querySelector<HTMLElement>(".replica-button");
-  if (!button) return;
-  event.preventDefault();
-  button.focus();
 }
 
 function RevisionBadge({ model, replica }: { model: SetModel; replica: Replica }): VNode | null {
   if (replica.revision === undefined) return null;
   const short = shortRevision(model, replica.revision);
-  const word = !model.isRolling ? "revision" : replica.isUpdated ? "new revision" : "old revision";
+  const word = replica.isUpdated ? "new revision" : "old revision";
   return (
     <span class={`revision ${replica.isUpdated ? "new" : "old"}`} title={`${word} ${replica.revision}`}>
       <span class="hidden">{word} </span>{short}
@@ -140,27 +106,8 @@ function RevisionBadge({ model, replica }: { model: SetModel; replica: Replica }
 }
 
 /** Returns the first six characters of a revision's hash. */
-export function shortRevision(model: SetModel, revision: string): string {
+function shortRevision(model: SetModel, revision: string): string {
   return revision.replace(`${model.set.metadata.name}-`, "").slice(0, 6);
-}
-
-export function PvcUsage({ page, pvc }: { page: Page; pvc: ReplicaPvc }): VNode {
-  const fill = page.usage.volumes.get(pvc.claim);
-  // Prefer the PVC's capacity: a directory volume reports the size of the whole file system.
-  const whole = quantity(pvc.capacity) || fill?.capacity || 0;
-  const percent = fill && whole > 0 ? Math.min(100, Math.round((fill.used / whole) * 100)) : undefined;
-  const size = quantity(pvc.capacity);
-  const text = fill ? `${percent ?? 0} % of ${bytes(whole)}` : size === undefined ? "" : bytes(size);
-  return (
-    <span class={`pvc ${pvc.phase === "Bound" ? "" : "unbound"}`}
-      title={`${pvc.claim}: ${fill ? `${bytes(fill.used)} used` : pvc.phase}`}>
-      <span class="pvc-box" aria-hidden="true">
-        <i class={percent !== undefined && percent >= 90 ? "full" : ""} style={{ height: `${percent ?? 0}%` }} />
-      </span>
-      <span class="pvc-name">{pvc.volume}</span>{" "}
-      <span class="pvc-size">{pvc.phase === "Bound" ? text : pvc.phase}</span>
-    </span>
-  );
 }
 
 function DnsName({ page, model, name }: { page: Page; model: SetModel; name: string }): VNode | null {
@@ -169,9 +116,6 @@ function DnsName({ page, model, name }: { page: Page; model: SetModel; name: str
   if (page.listed.has("services") && !page.store.all("services").has(service)) {
     return <span class="dns-name none">no DNS name: Service {service} does not exist</span>;
   }
-  return (
-    <span class="dns-name">
-      <Copy icon="letter" text={`${name}.${service}.${page.namespace}.svc`} what="the DNS name">{`${name}.${service}`}</Copy>
-    </span>
-  );
+  const host = `${name}.${service}.${page.namespace}.svc`;
+  return <span class="dns-name"><Copy text={host} what="the DNS name"><code>{host}</code></Copy></span>;
 }

@@ -3,23 +3,23 @@
 import type { VNode } from "preact";
 
 import type { Servers } from "../data/watch.ts";
-import { StatusIcon } from "./common.tsx";
+import { Section } from "./section.tsx";
+import { StatusIcon } from "./status.tsx";
 
 export function ServerList({ servers }: { servers: Servers }): VNode {
   return (
-    <section class="servers" aria-label="Servers">
-      <h2 class="kind">Servers <span>{servers.message}</span></h2>
-      <ul>
+    <Section title="Servers" note={servers.message}>
+      <ul class="servers padded">
         {Object.entries(servers.ready).map(([name, isReady]) => {
           const failure = isReady ? servers.behind?.includes(name) && "etcd is lagging" : "unreachable";
           return (
             <li key={name} data-server={name}>
               <StatusIcon state={failure ? "failed" : "ready"} /> {name}
-              <span>{[name === servers.leader && "leader", failure].filter(Boolean).join(", ")}</span>
+              <span class="muted">{[name === servers.leader && "leader", failure].filter(Boolean).join(", ")}</span>
             </li>
           );
         })}
       </ul>
-    </section>
+    </Section>
   );
 }

@@ -4,14 +4,15 @@ import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
 import type { Timeline } from "../model/timeline.ts";
-import { memo } from "./common.tsx";
+import { clock, memo } from "./common.tsx";
+import { StatusIcon } from "./status.tsx";
 
 const PAGE_SIZE = 60;
 
 interface Props {
   timeline: Timeline;
   version: number;
-  onSelect: (kind: string, name: string) => void;
+  onSelect: (pod: string) => void;
 }
 
 export const TimelineView = memo(function TimelineView({ timeline, onSelect }: Props): VNode {
@@ -35,13 +36,14 @@ export const TimelineView = memo(function TimelineView({ timeline, onSelect }: P
       </label>
       <ol class="timeline">
       {entries.slice(0, shown).map((entry) => (
-        <li key={entry.key} class={entry.tone}>
+        <li key={entry.key}>
           <time dateTime={new Date(entry.at).toISOString()}>{clock(entry.at)}</time>
           <div>
+            {entry.tone === "bad" && <><StatusIcon state="warning" /><span class="hidden">Warning:</span> </>}
             {entry.kind === "Pod"
-              ? <button type="button" class="subject" onClick={() => onSelect(entry.kind, entry.name)}>{entry.name}</button>
+              ? <button type="button" class="subject" onClick={() => onSelect(entry.name)}>{entry.name}</button>
               : <span class="subject">{entry.name}</span>}{" "}
-            <span class="what">{entry.text}</span>
+            <span class="muted">{entry.text}</span>
             {entry.count > 1 && <span class="times" title={`${entry.count} times`}> ×{entry.count}</span>}
           </div>
         </li>
@@ -52,15 +54,6 @@ export const TimelineView = memo(function TimelineView({ timeline, onSelect }: P
     </>
   );
 });
-
-const TIME = new Intl.DateTimeFormat(undefined, { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
-const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });
-
-/** Formats a time, with the date if it is before today. */
-function clock(at: number): string {
-  const midnight = new Date().setHours(0, 0, 0, 0);
-  return at >= midnight ? TIME.format(at) : `${DAY.format(at)} ${TIME.format(at)}`;
-}
 
 /** Throttles a value, so that a rapidly changing list stays readable. */
 export function useThrottled(value: number, interval = 250): number {

@@ -1,0 +1,90 @@
+/** The views of one namespace, with the pod panel and the dialog for actions. */
+
+import type { VNode } from "preact";
+import { useCallback, useRef, useState } from "preact/hooks";
+
+import type { Action } from "../model/actions.ts";
+import { firingAlerts } from "../model/alert.ts";
+import { cardOrder, filterAlerts, filterWorkloads } from "../model/filter.ts";
+import { workloadsOf, type Workload } from "../model/workload.ts";
+import type { Page } from "../page.ts";
+import { formatRoute, parseRoute, setOptions, type Route } from "../route.ts";
+import { ActionDialog } from "./action-dialog.tsx";
+import { Card, type Controls } from "./card.tsx";
+import { Columns } from "./columns.tsx";
+import { FilterBar, NoMatches } from "./filter-bar.tsx";
+import { Panel } from "./panel.tsx";
+import { Alerts, UnhealthyWorkloads } from "./problems.tsx";
+import { Choice, Section } from "./section.tsx";
+import { TimelineView, useThrottled } from "./timeline.tsx";
+import { WorkloadPage } from "./workload-page.tsx";
+import { WorkloadTable } from "./workload-table.tsx";
+
+/** With more workloads than this, the default layout is the list. */
+const MAX_CARDS = 8;
+const LAYOUTS = { cards: "Cards", list: "List" };
+
+export function NamespaceView({ page, route, toast }: { page: Page; route: Route; toast: (text: string) => void }): VNode {
+  const [action, onAction] = useState<Action>();
+  const opener = useRef<HTMLElement | null>(null);
+  const onSelect = useCallback((pod: string) => {
+    opener.current = document.activeElement as HTMLElement | null;
+    location.hash = formatRoute({ ...parseRoute(location.hash), pod });
+  }, []);
+  const close = () => {
+    location.hash = formatRoute({ ...route, pod: "", tab: "" });
+    opener.current?.focus();
+  };
+  const props = { page, route, workloads: workloadsOf(page.store, Date.now()), selected: route.pod, onSelect, onAction };
+  return (
+    <>
+      {route.workload === undefined ? <Workloads {...props} /> : <WorkloadPage key={route.workload} {...props} />}
+      {route.pod !== undefined && <Panel page={page} name={route.pod} route={route} onAction={onAction} onClose={close} />}
+      {action && (
+        <ActionDialog action={action} program={page.program} onDone={(output) => {
+          onAction(undefined);
+          if (output) toast(output);
+        }} />
+      )}
+    </>
+  );
+}
+
+function Workloads({ route, workloads: all, ...controls }: Controls & { route: Route; workloads: Workload[] }): VNode {
+  const { page, onSelect } = controls;
+  const workloads = filterWorkloads(all, route);
+  const alerts = filterAlerts(firingAlerts(page.store.all("alerts").values(), Date.now()), workloads, route);
+  const isList = route.layout === undefined ? all.length > MAX_CARDS : route.layout === "list";
+  const timelineVersion = useThrottled(page.timeline.version);
+  return (
+    <>
+      <div class="page-header">
+        <h1>{page.namespace}</h1>
+        <FilterBar filter={route} workloads={all}>
+          <Choice label="Layout" options={LAYOUTS} value={isList ? "list" : "cards"}
+            onChange={(layout) => setOptions({ layout })} />
+        </FilterBar>
+      </div>
+      <div class="with-events">
+        <div class="stack">
+          <Alerts state={page} alerts={alerts} workloads={all} expanded={isList ? undefined : 0} />
+          {isList && <UnhealthyWorkloads state={page} workloads={workloads} />}
+          {isList || workloads.length === 0 ? page.listed.has("pods") && (
+            <Section title="Workloads" note={String(workloads.length)}>
+              {workloads.length > 0 ? <WorkloadTable workloads={workloads} /> : all.length > 0 ? <NoMatches />
+                : <p class="placeholder">Namespace {page.namespace} has no workloads. New ones appear automatically.</p>}
+            </Section>
+          ) : (
+            <Columns minWidth={450}>
+              {cardOrder(workloads).map((workload) => <Card key={workload.uid} workload={workload} {...controls} />)}
+            </Columns>
+          )}
+        </div>
+        <section class="events" aria-label="Recent events">
+          <h2>Recent events</h2>
+          <TimelineView timeline={page.timeline} version={timelineVersion} onSelect={onSelect} />
+        </section>
+      </div>
+    </>
+  );
+}

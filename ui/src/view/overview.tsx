@@ -1,0 +1,50 @@
+/** The landing view: problems, nodes, backups and the workloads of all namespaces. */
+
+import type { VNode } from "preact";
+
+import type { Cluster } from "../cluster.ts";
+import { firingAlerts } from "../model/alert.ts";
+import { filterAlerts, filterWorkloads, isFiltering, type Filter } from "../model/filter.ts";
+import { isProblem } from "../model/health.ts";
+import { Backups } from "./backups.tsx";
+import { FilterBar, NoMatches } from "./filter-bar.tsx";
+import { Nodes } from "./nodes.tsx";
+import { Alerts, UnhealthyWorkloads } from "./problems.tsx";
+import { Section } from "./section.tsx";
+import { ServerList } from "./servers.tsx";
+import { StatusIcon } from "./status.tsx";
+import { WorkloadTable } from "./workload-table.tsx";
+
+export function Overview({ cluster, filter }: { cluster: Cluster; filter: Filter }): VNode {
+  const now = Date.now();
+  const all = cluster.workloads(now);
+  const workloads = filterWorkloads(all, filter);
+  const alerts = firingAlerts(cluster.all("alerts"), now);
+  const isFiltered = isFiltering(filter);
+  const isQuiet = cluster.listed.has("alerts") && alerts.length === 0 && !all.some(({ health }) => isProblem(health));
+  return (
+    <>
+      <div class="page-header">
+        <h1>Overview</h1>
+        <FilterBar filter={filter} workloads={all} />
+      </div>
+      {cluster.onlyNamespace !== undefined && (
+        <p class="muted">Showing namespace {cluster.onlyNamespace}: you have no access to all namespaces.</p>
+      )}
+      {isQuiet && !isFiltered && (
+        <Section title="Alerts"><p class="placeholder"><StatusIcon state="ready" />No alerts are firing.</p></Section>
+      )}
+      <Alerts state={cluster} alerts={filterAlerts(alerts, workloads, filter)} workloads={all} />
+      <UnhealthyWorkloads state={cluster} workloads={workloads} />
+      <Nodes cluster={cluster} filter={filter} />
+      {cluster.servers && !isFiltered && <ServerList servers={cluster.servers} />}
+      <Backups cluster={cluster} filter={filter} />
+      {cluster.listed.has("pods") && (
+        <Section title="Workloads" note={isFiltered ? `${workloads.length} of ${all.length}` : String(all.length)}>
+          {workloads.length > 0 ? <WorkloadTable workloads={workloads} withNamespace />
+            : isFiltered ? <NoMatches /> : <p class="placeholder">There are no workloads. New ones appear automatically.</p>}
+        </Section>
+      )}
+    </>
+  );
+}

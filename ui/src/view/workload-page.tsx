@@ -1,0 +1,63 @@
+/** The page of one workload. */
+
+import type { VNode } from "preact";
+
+import { idOf, type Workload } from "../model/workload.ts";
+import { formatRoute, type Route } from "../route.ts";
+import { WorkloadHeader, WorkloadPods, type Controls } from "./card.tsx";
+import { History } from "./history.tsx";
+import { Alerts } from "./problems.tsx";
+import { SetBackup } from "./restore.tsx";
+import { Section } from "./section.tsx";
+import { Services } from "./services.tsx";
+import { UsageSection } from "./usage.tsx";
+
+/** The kinds whose history can be shown after their deletion. */
+const KINDS = ["StatefulSet", "Deployment", "Job", "CronJob", "Pod"];
+
+export function WorkloadPage({ route, workloads, ...controls }: Controls & { route: Route; workloads: Workload[] }): VNode {
+  const { page } = controls;
+  const { namespace } = page;
+  const [type, name = ""] = route.workload?.split("/") ?? [];
+  const workload = workloads.find((each) => idOf(each) === route.workload);
+  const kind = workload?.kind ?? KINDS.find((each) => each.toLowerCase() === type);
+  return (
+    <>
+      <div>
+        <nav class="breadcrumbs" aria-label="Breadcrumbs">
+          <a href="#/">Overview</a> / <a href={formatRoute({ namespace })}>{namespace}</a>
+        </nav>
+        {workload ? <WorkloadHeader {...controls} workload={workload} title={<h1>{name}</h1>} /> : (
+          <header class="workload-header">
+            <h1>{name}</h1>
+            <p>{route.workload} {kind ? "was not found" : "has no pods"} in namespace {namespace}.</p>
+          </header>
+        )}
+      </div>
+      {workload && <Details {...controls} workload={workload} range={route.range} />}
+      {kind && <History page={page} kind={kind} name={name} pods={workload?.pods ?? []} />}
+    </>
+  );
+}
+
+function Details({ workload, range, ...controls }: Controls & { workload: Workload; range: string | undefined }): VNode {
+  const { page } = controls;
+  const set = workload.type === "statefulset" ? workload.object : undefined;
+  return (
+    <>
+      <Alerts state={page} alerts={workload.alerts} workloads={[]} expanded={page.explain(workload).length > 0 ? 0 : undefined} />
+      <Section title={set ? "Replicas" : workload.runs ? "Runs" : "Pods"}>
+        <WorkloadPods {...controls} workload={workload} />
+      </Section>
+      {!workload.runs && (
+        <>
+          <div class="side-by-side">
+            {page.listed.has("services") && <Services page={page} workload={workload} />}
+            {set && page.session.isStead && <SetBackup page={page} set={set} />}
+          </div>
+          <UsageSection title="Usage" page={page} set={set?.metadata.name} pods={workload.pods} range={range} />
+        </>
+      )}
+    </>
+  );
+}
