@@ -103,6 +103,8 @@ async fn token_url_works_once() {
         assert!(refused.contains("Run `stead ui` again"), "{refused}");
         assert_eq!(code(&stranger.get("/api/v1/namespaces").await), "401");
         assert_eq!(code(&stranger.get("/?token=guessed").await), "401");
+        assert_eq!(code(&stranger.get("/assets/app.js").await), "401");
+        assert_eq!(code(&stranger.get("/assets/login.js").await), "200");
 
         let owner = Browser::open(out).await;
         let page = owner.get("/").await;

@@ -33,6 +33,8 @@ const BROWSER_HEADERS: [HeaderName; 4] = [AUTHORIZATION, COOKIE, ORIGIN, REFERER
 const IMPERSONATION: &str = "impersonate-";
 /// The media type of HTML pages.
 const HTML: &str = "text/html; charset=utf-8";
+/// The only asset that needs no session. It saves the URL fragment, which browsers do not send, until after the login.
+const LOGIN_SCRIPT: &str = "/assets/login.js";
 /// The marker in stead's `gitVersion`.
 const STEAD_VERSION_MARKER: &str = "+stead";
 
@@ -54,6 +56,7 @@ impl Server {
             // An authenticated browser has reopened the token URL.
             Ok(()) if token_of(request.uri()).is_some() => redirect_to_index(&request, None),
             Ok(()) => self.serve(request).await,
+            Err(AccessDenied::NoSession) if request.uri().path() == LOGIN_SCRIPT => asset(&request),
             Err(AccessDenied::NoSession) => match self.authenticator.redeem(&request) {
                 Ok(cookie) => redirect_to_index(&request, Some(cookie)),
                 // The browser may have a SameSite cookie that it omits on cross-site navigation.
@@ -79,11 +82,7 @@ impl Server {
             (&Method::GET, "/stead/watch") => watches::handle(&self.session.api, request),
             (&Method::GET, "/stead/why") => reasons::handle(&self.session, request),
             (&Method::POST, "/stead/run") => self.run(request).await,
-            (&Method::GET | &Method::HEAD, _) => {
-                let name = if path == "/" { Some(files::INDEX) } else { path.strip_prefix("/assets/") };
-                let file = name.and_then(|name| files::serve(name, request.headers(), host(&request)));
-                file.unwrap_or_else(|| status_error(StatusCode::NOT_FOUND, &format!("there is no {path}")))
-            }
+            (&Method::GET | &Method::HEAD, _) => asset(&request),
             (method, _) => {
                 let message = format!(
                     "{method} {path} is not known: the page reads here, and writes to /api and /apis"
@@ -115,6 +114,7 @@ impl Server {
                 "context": self.session.context,
                 "server": api.server(),
                 "namespace": self.session.namespace,
+                "isNamespaceExplicit": self.session.namespace_is_explicit,
                 "user": user,
                 "serverVersion": version,
                 "isStead": version.contains(STEAD_VERSION_MARKER),
@@ -134,6 +134,26 @@ impl Server {
             ))),
         }
     }
+}
+
+/// Responds with the page or one of its assets.
+fn asset<B>(request: &Request<B>) -> Response<Content> {
+    let path = request.uri().path();
+    let name = if path == "/" { Some(files::INDEX) } else { path.strip_prefix("/assets/") };
+    let file = name.and_then(|name| files::serve(name, request.headers(), host(request)));
+    file.unwrap_or_else(|| status_error(StatusCode::NOT_FOUND, &format!("there is no {path}")))
+}
+
+/// Builds a page for a request without a session.
+fn login_page<B>(request: &Request<B>, code: StatusCode, html: &str) -> Response<Content> {
+    let page = format!(
+        "<!doctype html><html lang=en><meta charset=utf-8><title>stead ui</title>\
+         <script src=\"{LOGIN_SCRIPT}\"></script>{html}</html>"
+    );
+    let mut reply = buffered(code, HTML, page);
+    let policy = files::content_security_policy(host(request));
+    reply.headers_mut().extend(policy.map(|policy| (CONTENT_SECURITY_POLICY, policy)));
+    reply
 }
 
 fn strip_headers(headers: &mut HeaderMap) {
@@ -160,12 +180,7 @@ fn is_cross_site<B>(request: &Request<B>) -> bool {
 fn redirect_to_index<B>(request: &Request<B>, cookie: Option<HeaderValue>) -> Response<Content> {
     let mut reply = if is_cross_site(request) {
         // An HTTP redirect would still be cross-site and omit the cookie, so use a meta refresh.
-        let page = "<!doctype html><meta http-equiv=refresh content=\"0;url=/\">";
-        let mut reply = buffered(StatusCode::OK, HTML, page);
-        reply.headers_mut().extend(
-            files::content_security_policy(host(request)).map(|policy| (CONTENT_SECURITY_POLICY, policy)),
-        );
-        reply
+        login_page(request, StatusCode::OK, "<meta http-equiv=refresh content=\"0;url=/\">")
     } else {
         let mut reply = buffered(StatusCode::SEE_OTHER, "text/plain", "");
         reply.headers_mut().insert(LOCATION, HeaderValue::from_static("/"));
@@ -197,10 +212,7 @@ fn deny<B>(request: &Request<B>, denial: AccessDenied) -> Response<Content> {
     if !is_page(request) {
         return status_error(code, message);
     }
-    let page = format!(
-        "<!doctype html><html lang=en><meta charset=utf-8><title>stead ui</title><p>{message}</p></html>"
-    );
-    let mut reply = buffered(code, HTML, page);
+    let mut reply = login_page(request, code, &format!("<p>{message}</p>"));
     reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     reply
 }
