@@ -1,6 +1,9 @@
 /** Playwright utilities for the browser tests. */
 
+import assert from "node:assert/strict";
 import { existsSync } from "node:fs";
+import { readFile } from "node:fs/promises";
+import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
 
 import { chromium } from "playwright-core";
@@ -37,17 +40,17 @@ export async function open(address, options = {}) {
     // Chromium logs failed API requests, which the UI already handles.
     if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) errors.push(message.text());
   });
-  await page.goto(address);
+  if (address !== undefined) await page.goto(address);
   return { browser, context, page, errors };
 }
 
-/** Creates an API object from the page, using its session cookie. */
-export async function create(page, path, object) {
-  const output = await page.evaluate(async ([to, body]) => {
+/** Creates an API object from the page, using its session cookie, and returns it. */
+export function create(page, path, object) {
+  return page.evaluate(async ([to, body]) => {
     const response = await fetch(to, { method: "POST", headers: { "content-type": "application/json" }, body });
-    return response.ok ? "" : await response.text();
+    if (!response.ok) throw new Error(`${to} failed: ${await response.text()}`);
+    return response.json();
   }, [path, JSON.stringify(object)]);
-  if (output !== "") throw new Error(`${path} failed: ${output}`);
 }
 
 /** Locates a replica's row by pod name. */
@@ -58,4 +61,39 @@ export function replica(page, name) {
 /** Waits until a replica is in `state`. */
 export async function settled(page, name, state = "ready") {
   await page.locator(`[data-replica="${name}"][data-state="${state}"]`).waitFor();
+}
+
+/** Checks accessible names, roles and contrast with axe-core. */
+export async function isAccessible(page) {
+  await page.evaluate(await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8"));
+  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"] }));
+  const found = violations.flatMap(({ help, nodes }) => nodes.map(({ html }) => `${help}: ${html}`));
+  assert.deepEqual(found, []);
+}
+
+/** Runs steps with the URL on the command line. A failure prints the page and saves a screenshot. */
+export async function runScenario(steps, { logIn = true } = {}) {
+  const address = process.argv[2];
+  if (address === undefined) throw new Error("usage: node SCENARIO ADDRESS");
+  const { browser, page, errors } = await open(logIn ? address : undefined);
+  try {
+    for (const step of steps) {
+      const start = performance.now();
+      await step(page, address);
+      console.log(`${step.name}: ${((performance.now() - start) / 1000).toFixed(1)} s`);
+    }
+    assert.deepEqual(errors, []);
+  } catch (error) {
+    console.error(String(error));
+    await page.screenshot({ path: `${process.env.STEAD_TEST_ROOT ?? "."}/page.png` });
+    console.error(`page content:\n${await page.locator("body").innerText()}\n${errors.join("\n")}`);
+    throw error;
+  } finally {
+    await browser.close();
+  }
+}
+
+/** Locates a section by its title. */
+export function section(page, name) {
+  return page.getByRole("region", { name, exact: true });
 }

@@ -1,5 +1,4 @@
-# Workloads for the screenshot: a rollout in progress, a retained PVC, a missing Secret and a Deployment. Each state
-# is stable, so the screenshot is reproducible.
+# Workloads for the screenshot. The StatefulSet queue lacks its Secret, so an alert fires.
 apiVersion: v1
 kind: Service
 metadata: {name: postgres}
@@ -10,24 +9,19 @@ kind: StatefulSet
 metadata: {name: postgres}
 spec:
   serviceName: postgres
-  replicas: 4
+  replicas: 2
   selector: {matchLabels: {app: postgres}}
   template:
     metadata: {labels: {app: postgres}}
     spec:
-      # Blocks the rollout at the second updated replica.
-      initContainers:
-      - name: prepare
-        image: postgres:17
-        command: [sh, -c, 'test "$STEAD_IMAGE_TAG $HOSTNAME" != "17.10 postgres-2" || sleep 1000000']
       containers:
       - name: postgres
-        image: postgres:17
+        image: postgres:17.10
         env: [{name: POSTGRES_PASSWORD, value: swordfish}]
         volumeMounts: [{name: data, mountPath: /var/lib/postgresql/data}]
   volumeClaimTemplates:
   - metadata: {name: data}
-    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 100Mi}}}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ---
 apiVersion: v1
 kind: Service
@@ -39,17 +33,11 @@ kind: StatefulSet
 metadata: {name: cache}
 spec:
   serviceName: cache
-  replicas: 4
+  replicas: 3
   selector: {matchLabels: {app: cache}}
   template:
     metadata: {labels: {app: cache}}
     spec:
-      # Gives each volume a different usage.
-      initContainers:
-      - name: fill
-        image: busybox
-        command: [sh, -c, 'head -c "$((14 + 11 * ${HOSTNAME#cache-}))m" /dev/zero > /data/filled']
-        volumeMounts: [{name: data, mountPath: /data}]
       containers:
       - {name: redis, image: 'redis:7', volumeMounts: [{name: data, mountPath: /data}]}
   volumeClaimTemplates:
@@ -91,3 +79,13 @@ spec:
     metadata: {labels: {app: web}}
     spec:
       containers: [{name: web, image: busybox, command: [sleep, '1000000']}]
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: report}
+spec:
+  schedule: 30 2 * * *
+  jobTemplate:
+    spec:
+      template:
+        spec: {restartPolicy: Never, containers: [{name: report, image: busybox, command: [date]}]}

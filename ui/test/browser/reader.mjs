@@ -5,12 +5,21 @@
 
 import assert from "node:assert/strict";
 
-import { replica, open, settled } from "./browser.mjs";
+import { replica, open, section, settled } from "./browser.mjs";
 
 const address = process.argv[2];
 if (address === undefined) throw new Error("usage: node reader.mjs ADDRESS");
 const { browser, page, errors } = await open(address);
 try {
+  await page.getByText("Showing namespace default").waitFor();
+  // An unhealthy workload is explained before its alert fires.
+  await section(page, "Needs attention").getByText("Insufficient memory").first().waitFor();
+  assert.equal(await section(page, "Nodes").count(), 0);
+  assert.deepEqual(await page.getByRole("alert").allTextContents(), []);
+  await section(page, "Workloads").getByRole("link", { name: "web" }).click();
+  await section(page, "History").getByText("last 7 days").waitFor();
+  await page.getByRole("navigation").getByRole("link", { name: "default" }).click();
+  await section(page, "Recent events").waitFor();
   await settled(page, "web-0");
   await replica(page, "web-0").getByRole("button", { name: /web-0 / }).first().click();
   // Permissions load together, so all are known once the Log tab appears.

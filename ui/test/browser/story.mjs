@@ -4,11 +4,11 @@
  */
 
 import assert from "node:assert/strict";
-import { readFile } from "node:fs/promises";
-import { createRequire } from "node:module";
 
-import { replica, create, open, settled } from "./browser.mjs";
+import { replica, create, isAccessible, runScenario, settled } from "./browser.mjs";
 
+const namespace = "default";
+const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
 const HOSTILE = `<img src=x onerror="window.hacked = true"><script>window.hacked = true</script>`;
 
 /** Returns a StatefulSet whose first replica is Ready only when /data/go exists. */
@@ -33,7 +33,7 @@ function web() {
 /** Records every rendered state of the replicas, highest ordinal first. */
 async function recordStates(page) {
   await page.evaluate(() => {
-    const model = document.querySelector("[data-set=web]");
+    const model = document.querySelector("article[aria-label='StatefulSet web']");
     const capture = () => [...model.querySelectorAll("[data-replica]")].map(({ dataset }) => ({ ...dataset }));
     window.seen = [capture()];
     window.observer?.disconnect();
@@ -41,6 +41,11 @@ async function recordStates(page) {
     const attributeFilter = ["data-state", "data-revision"];
     window.observer.observe(model, { subtree: true, childList: true, attributes: true, attributeFilter });
   });
+}
+
+async function opensNamespace(page) {
+  await page.getByText("There are no workloads").waitFor();
+  await page.getByRole("combobox", { name: "Namespace" }).selectOption(namespace);
 }
 
 async function comesUpInOrder(page) {
@@ -94,7 +99,7 @@ async function recreatedPodKeepsVolume(page) {
 async function rollsFromTheTop(page) {
   const before = await replica(page, "web-0").getAttribute("data-revision");
   await recordStates(page);
-  const model = page.locator("[data-set=web]");
+  const model = page.locator("article[aria-label='StatefulSet web']");
   await model.getByRole("button", { name: "Restart" }).click();
   const dialog = page.getByRole("dialog");
   await dialog.getByText(`rollout restart sts/web -n ${namespace}`).waitFor();
@@ -119,7 +124,7 @@ async function namesTheMissingSecret(page) {
   // The container ignores SIGTERM.
   set.spec.template = { metadata: { labels: { app: "db" } }, spec: { containers, terminationGracePeriodSeconds: 0 } };
   await create(page, sets, set);
-  const model = page.locator("[data-set=db]");
+  const model = page.locator("article[aria-label='StatefulSet db']");
   await model.getByText("secret/db-password does not exist").first().waitFor();
   await model.locator("code", { hasText: "create secret generic db-password" }).first().waitFor();
   await create(page, `/api/v1/namespaces/${namespace}/secrets`, {
@@ -157,36 +162,7 @@ async function escapesHtml(page) {
   assert.equal(await page.evaluate(() => window.hacked), undefined);
 }
 
-/** Checks accessible names, roles and contrast with axe-core. */
-async function isAccessible(page) {
-  await page.evaluate(await readFile(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8"));
-  const { violations } = await page.evaluate(() => window.axe.run());
-  const found = violations.flatMap(({ help, nodes }) => nodes.map(({ html }) => `${help}: ${html}`));
-  assert.deepEqual(found, []);
-}
-
-const address = process.argv[2];
-if (address === undefined) throw new Error("usage: node story.mjs ADDRESS");
-const { browser, page, errors } = await open(address);
-const { namespace } = await page.evaluate(async () => (await fetch("/stead/session")).json());
-const sets = `/apis/apps/v1/namespaces/${namespace}/statefulsets`;
-try {
-  const steps = [
-    comesUpInOrder, terminalEchoes, recreatedPodKeepsVolume, rollsFromTheTop, copiesAVolume, namesTheMissingSecret, escapesHtml,
-    isAccessible,
-  ];
-  for (const step of steps) {
-    const start = performance.now();
-    await step(page);
-    console.log(`${step.name}: ${((performance.now() - start) / 1000).toFixed(1)} s`);
-  }
-  assert.deepEqual(errors, []);
-} catch (error) {
-  console.error(String(error));
-  const dir = process.env.STEAD_TEST_ROOT ?? ".";
-  await page.screenshot({ path: `${dir}/page.png` });
-  console.error(`page content:\n${await page.locator("body").innerText()}\n${errors.join("\n")}`);
-  throw error;
-} finally {
-  await browser.close();
-}
+await runScenario([
+  opensNamespace, comesUpInOrder, terminalEchoes, recreatedPodKeepsVolume, rollsFromTheTop, copiesAVolume, namesTheMissingSecret,
+  escapesHtml, isAccessible,
+]);

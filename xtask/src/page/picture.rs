@@ -32,7 +32,7 @@ pub(super) fn generate(program: Option<&Path>) -> Result<()> {
     for archive in images::ensure(&IMAGES, &root().join("target/images"))? {
         shell::run(stead.command(&["image", "import"]).arg(archive))?;
     }
-    let mut args = vec!["up".to_owned(), "--detach".to_owned(), "--node-name=house".to_owned()];
+    let mut args = vec!["up".to_owned(), "--detach".to_owned(), "--node-name=db1".to_owned()];
     args.extend(addresses::flags(&stead.data)?);
     shell::run(stead.command(&[]).args(args))?;
     shell::run(&mut stead.command(&["apply", "-f", SETS]))?;

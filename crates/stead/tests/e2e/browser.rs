@@ -31,9 +31,23 @@ fn stateful_set_lifecycle_in_browser() {
 }
 
 #[test]
+fn overview_leads_with_problems_and_a_backup_is_restored() {
+    let hosts = Hosts::new(2);
+    let stead = hosts.up(0, &["busybox"], &["--alert-delay", "2s"]);
+    stead.apply(include_str!("../../../../ui/test/browser/overview.yaml"));
+    stead.wait_for_pod_ready("db-0");
+    stead.shell("db-0", "echo saved > /data/row");
+    stead.run(&format!("backup create --init '{}'", stead.dir().with_extension("backups").display()));
+    stead.shell("db-0", "echo damaged > /data/row");
+    run_browser_scenario("overview.mjs", &hosts, &stead, "");
+    stead.wait_for_pod_ready("db-0");
+    assert_eq!(stead.shell("db-0", "cat /data/row").trim(), "saved");
+}
+
+#[test]
 fn read_only_user_sees_explanations_but_no_buttons() {
     let hosts = Hosts::new(2);
-    let stead = hosts.up(0, &["busybox"], &[]);
+    let stead = hosts.up(0, &["busybox"], &["--alert-delay", "1h"]);
     stead.run("create rolebinding reader --clusterrole=view --user=jane");
     for (name, memory) in [("web", "1Mi"), ("heavy", "1Ei")] {
         let set = json!({

@@ -1,0 +1,113 @@
+/**
+ * Tests the overview, shared links and the pages of workloads: `node overview.mjs ADDRESS`. Requires the objects in
+ * overview.yaml, and a backup.
+ */
+
+import assert from "node:assert/strict";
+
+import { create, isAccessible, replica, runScenario, section, settled } from "./browser.mjs";
+
+const SERVICE = "db-replicas-with-a-name-that-needs-much-space";
+
+function listed(page) {
+  return section(page, "Workloads").getByRole("rowheader").allTextContents();
+}
+
+async function openWorkload(page, name) {
+  await page.getByRole("link", { name: "stead", exact: true }).click();
+  await section(page, "Workloads").getByRole("link", { name, exact: true }).click();
+}
+
+async function linkSurvivesTheLogin(page, address) {
+  const link = new URL("/#/?q=app%3Ddb", address).href;
+  assert.equal((await page.goto(link)).status(), 401);
+  await page.goto(address);
+  await section(page, "Workloads").waitFor();
+  assert.equal(page.url(), link);
+  assert.deepEqual(await listed(page), ["db"]);
+}
+
+async function problemsComeFirst(page) {
+  await page.getByRole("searchbox").fill("");
+  await section(page, "Alerts").locator("code", { hasText: "create secret generic cookie" }).waitFor();
+  for (const column of ["CPU", "Memory", "Disks"]) await page.locator(`td[data-column=${column}] .meter`).waitFor();
+  await section(page, "Backups").getByText("Complete", { exact: true }).waitFor();
+  const titles = await page.getByRole("region").evaluateAll((regions) => regions.map((region) => region.ariaLabel));
+  assert.deepEqual(titles, ["Alerts", "Nodes", "Backups", "Workloads"]);
+  assert.deepEqual(await listed(page), ["zookeeper", "db", "report"]);
+  await isAccessible(page);
+  await page.getByRole("button", { name: "Problems" }).click();
+  assert.deepEqual(await listed(page), ["zookeeper"]);
+  assert.equal(new URL(page.url()).hash, "#/?status=problems");
+}
+
+async function groupsPodsUnderTheirCustomResource(page) {
+  const type = { apiVersion: "example.com/v1", kind: "Cluster" };
+  const { metadata } = await create(page, "/apis/example.com/v1/namespaces/shop/clusters", { ...type, metadata: { name: "pg" } });
+  const ownerReferences = [{ ...type, name: "pg", uid: metadata.uid, controller: true }];
+  await create(page, "/api/v1/namespaces/shop/pods", {
+    apiVersion: "v1", kind: "Pod", metadata: { name: "pg-1", labels: { "cnpg.io/instanceRole": "primary" }, ownerReferences },
+    spec: { terminationGracePeriodSeconds: 0, containers: [{ name: "pg", image: "busybox", command: ["sleep", "1000000"] }] },
+  });
+  await openWorkload(page, "pg");
+  await page.getByText("Cluster (example.com) · 1 of 1 ready").waitFor();
+  await replica(page, "pg-1").getByText("primary").waitFor();
+}
+
+async function runsACronJob(page) {
+  await openWorkload(page, "report");
+  await page.getByRole("button", { name: "Run now" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Run", exact: true }).click();
+  await section(page, "Runs").getByRole("button", { name: "Completed" }).click();
+  await page.getByRole("tab", { name: "Log" }).click();
+  await page.getByRole("log").getByText("42 rows").waitFor();
+}
+
+/** Follows a link from another site, with which the browser sends no session cookie. */
+async function linkWorksFromAnotherSite(page) {
+  const link = page.url();
+  await page.goto(`data:text/html,${encodeURIComponent(`<a href="${link}">log</a>`)}`);
+  await page.getByRole("link").click();
+  await page.getByRole("log").getByText("42 rows").waitFor();
+}
+
+async function describesASet(page) {
+  await openWorkload(page, "db");
+  await replica(page, "db-0").getByText("master").waitFor();
+  await replica(page, "db-0").getByText("on a", { exact: true }).waitFor();
+  await section(page, "Services").getByText(`${SERVICE}.default.svc:5432`).waitFor();
+  await section(page, "Services").getByText(`port-forward svc/${SERVICE} 5432 -n default`).waitFor();
+  await page.getByRole("button", { name: "Week", pressed: true }).waitFor();
+  // Only the recorded usage names PVCs.
+  await page.getByRole("figure", { name: "Volumes" }).getByText("data-db-0").waitFor();
+  await section(page, "History").getByText("last 7 days").waitFor();
+  await section(page, "History").getByText("pod/db-0").first().waitFor();
+}
+
+async function fitsANarrowDarkScreen(page) {
+  await page.setViewportSize({ width: 380, height: 800 });
+  await page.emulateMedia({ colorScheme: "dark" });
+  const name = await page.getByText(`db-0.${SERVICE}.default.svc`).boundingBox();
+  const row = await replica(page, "db-0").boundingBox();
+  assert.ok(name.x + name.width <= row.x + row.width, "the DNS name is not cut off");
+  assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 380);
+  await isAccessible(page);
+}
+
+async function restoresTheLastBackup(page) {
+  await section(page, "Last backup").getByRole("button", { name: "Restore" }).click();
+  const dialog = page.getByRole("dialog");
+  await dialog.getByText("Volumes to replace: data-db-0").waitFor();
+  await dialog.getByText(/backup restore \S+ [0-9a-f]+ --only sts\/db -n default/).waitFor();
+  const submit = dialog.getByRole("button", { name: "Restore", exact: true });
+  assert.ok(await submit.isDisabled(), "a restore needs confirmation");
+  await dialog.getByRole("checkbox").check();
+  await submit.click();
+  await section(page, "Last backup").getByText("backup restore --undo restore-").waitFor();
+  await settled(page, "db-0");
+}
+
+await runScenario([
+  linkSurvivesTheLogin, problemsComeFirst, groupsPodsUnderTheirCustomResource, runsACronJob, linkWorksFromAnotherSite,
+  describesASet, fitsANarrowDarkScreen, restoresTheLastBackup,
+], { logIn: false });
