@@ -8,10 +8,12 @@ mod freeze;
 mod huge_pages;
 mod kill;
 mod limits;
+mod metrics;
 mod usage;
 
 pub use huge_pages::huge_page_pools;
 pub use limits::host_pid_limit;
+pub(crate) use metrics::MetricsReader;
 
 use std::fs;
 use std::io;

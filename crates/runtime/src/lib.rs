@@ -17,6 +17,7 @@ mod binary_pages;
 mod cgroup;
 pub mod fake;
 pub mod fence;
+pub mod metrics;
 mod mountpoints;
 pub mod native;
 mod record;
@@ -443,6 +444,10 @@ pub trait Runtime: Send + Sync + 'static {
     }
     /// Returns the current usage of a pod and its containers (CRI's `PodSandboxStats`).
     async fn pod_sandbox_stats(&self, sandbox: &str) -> Result<PodUsage, Error>;
+    /// Returns the counters of all running sandboxes, by ID. Empty for backends without cgroups.
+    async fn list_pod_sandbox_metrics(&self) -> Result<BTreeMap<String, metrics::SandboxMetrics>, Error> {
+        Ok(BTreeMap::new())
+    }
 
     /// Freezes all processes of a sandbox. Returns once they are frozen.
     async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error>;

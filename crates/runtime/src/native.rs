@@ -26,6 +26,7 @@ use tokio::sync::{Mutex, OnceCell, OwnedMutexGuard, RwLock, broadcast};
 
 use crate::cgroup::{Hierarchies, host_pid_limit};
 use crate::fence;
+use crate::metrics::SandboxMetrics;
 use crate::mountpoints;
 use crate::record::{self, SandboxRecord, is_safe_id, sandbox_file};
 use crate::shim::protocol::PROTOCOL;
@@ -515,6 +516,12 @@ impl Runtime for NativeRuntime {
 
     async fn pod_sandbox_stats(&self, sandbox: &str) -> Result<PodUsage, Error> {
         self.inner.connected(sandbox).await?.usage().await
+    }
+
+    async fn list_pod_sandbox_metrics(&self) -> Result<BTreeMap<String, SandboxMetrics>, Error> {
+        self.inner.ensure_loaded().await?;
+        let sandboxes: Vec<_> = self.inner.sandboxes.lock().await.values().cloned().collect();
+        blocking(move || Ok(Sandbox::read_metrics(&sandboxes))).await
     }
 
     async fn freeze_pod_sandbox(&self, sandbox: &str) -> Result<FreezeGuard, Error> {

@@ -58,8 +58,12 @@ fn read_u64(file: &Path) -> io::Result<u64> {
 
 /// Returns the value of `name` in a stat file, or 0 if it is absent.
 fn stat_value(list: &str, name: &str) -> u64 {
-    let line = list.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    line.and_then(|value| value.trim().parse().ok()).unwrap_or(0)
+    find_stat(list, name).unwrap_or(0)
+}
+
+/// Returns the value of `name` in a stat file.
+pub(super) fn find_stat(list: &str, name: &str) -> Option<u64> {
+    list.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?.trim().parse().ok()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod freeze;
 mod health;
+mod metrics;
 mod streams;
 
 use std::collections::BTreeMap;
