@@ -35,6 +35,9 @@
 # An additional listen address for cluster DNS, for programs on the host. An example:
 #dns-listen: 127.0.0.1:5353
 
+# The port at the node's address for Prometheus and other clients of the kubelet API. 0 disables it.
+#kubelet-port: 10250
+
 # Mirrors to try before the registry, one per line. `stead image pull` also uses them. Examples:
 #registry-mirror:
 #- docker.io=http://10.0.0.5:5000

@@ -216,7 +216,7 @@ fn paths(kinds: &Catalogue, aggregated_apis: &AggregatedApis<'_>) -> Value {
 
 /// Returns `/version`: the Kubernetes release, with stead's version as build metadata. The minimum compatibility
 /// version is the previous release (KEP-4330).
-fn version() -> Value {
+pub(crate) fn version() -> Value {
     let release = Schema::builtin().release();
     let (major, minor) = release.split_once('.').unwrap_or((release, "0"));
     let previous_minor = minor.parse::<u32>().map_or(0, |minor| minor.saturating_sub(1));

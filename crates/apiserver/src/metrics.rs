@@ -1,28 +1,37 @@
-//! Metrics of the API server and registered sources: `/metrics` in OpenMetrics text, and node and pod usage for
+//! Metrics of the API server and registered sources: `/metrics` for Prometheus, and node and pod usage for
 //! metrics.k8s.io. Names match upstream (`apiserver/pkg/endpoints/metrics`).
+
+pub(crate) mod exposition;
+pub mod process;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use prometheus_client::encoding::text::{encode_eof, encode_registry};
+use jiff::SignedDuration;
+use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use registry::Scope;
 pub use tunnel::metrics::{MetricsSource, Usage, UsageSample};
 
+use self::exposition::Format;
+use crate::api::ApiServer;
 use crate::endpoints::query::Query;
-use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::request::Request;
+use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::{Route, Target, path_segment};
-
-/// The content type of `/metrics`.
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// The bucket bounds of the duration histogram, in seconds.
 const BUCKETS: [f64; 12] = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0];
+/// The bounds for upstream's latency objectives, which are 1, 5 and 30 seconds.
+const SLI_BUCKETS: [f64; 8] = [0.005, 0.05, 0.2, 1.0, 5.0, 10.0, 30.0, 60.0];
+/// The bounds for the remaining validity of client certificates, in hours.
+const VALIDITY_BUCKETS: [f64; 10] = [0.0, 1.0, 6.0, 24.0, 48.0, 96.0, 168.0, 720.0, 2160.0, 8640.0];
 
 /// The metric labels of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -60,6 +69,9 @@ pub(crate) struct Metrics {
     registry: Registry,
     requests: Family<ResponseLabels, Counter>,
     durations: Family<RequestLabels, Histogram>,
+    sli_durations: Family<RequestLabels, Histogram>,
+    terminations: Family<ResponseLabels, Counter>,
+    client_certificates: Histogram,
     source: OnceLock<Arc<dyn MetricsSource>>,
 }
 
@@ -79,7 +91,34 @@ impl Metrics {
             Unit::Seconds,
             durations.clone(),
         );
-        Self { registry, requests, durations, source: OnceLock::new() }
+        let sli_durations =
+            Family::<RequestLabels, Histogram>::new_with_constructor(|| Histogram::new(SLI_BUCKETS));
+        registry.register(
+            "apiserver_request_sli_duration_seconds",
+            "Latency of resource requests, excluding watches",
+            sli_durations.clone(),
+        );
+        let terminations = Family::<ResponseLabels, Counter>::default();
+        registry.register(
+            "apiserver_request_terminations",
+            "Requests that were rejected under load or timed out",
+            terminations.clone(),
+        );
+        let client_certificates = Histogram::new(VALIDITY_BUCKETS.map(|hours| hours * 3600.0));
+        registry.register(
+            "apiserver_client_certificate_expiration_seconds",
+            "Remaining validity of the client certificates of requests",
+            client_certificates.clone(),
+        );
+        Self {
+            registry,
+            requests,
+            durations,
+            sli_durations,
+            terminations,
+            client_certificates,
+            source: OnceLock::new(),
+        }
     }
 
     /// Registers an additional metrics source. Only the first call has an effect.
@@ -97,25 +136,53 @@ impl Metrics {
         self.requests.get_or_create(&labels).inc();
         if class.0.verb != "WATCH" {
             self.durations.get_or_create(&class.0).observe(elapsed.as_secs_f64());
+            if !class.0.resource.is_empty() {
+                self.sli_durations.get_or_create(&class.0).observe(elapsed.as_secs_f64());
+            }
+        }
+        // A disruption budget or a proxy's backend can cause the same codes.
+        if matches!(code.as_u16(), 429 | 504) && !matches!(class.0.subresource, "eviction" | "proxy") {
+            self.terminations.get_or_create(&labels).inc();
         }
     }
 
-    /// Returns the `/metrics` response, including the additional source.
-    pub(crate) async fn render(&self) -> ApiResponse {
-        let mut text = String::new();
-        // Writing to a string does not fail.
-        let _ = encode_registry(&mut text, &self.registry);
-        if let Some(source) = self.source.get() {
-            text += &source.text().await;
-        }
-        open_metrics(text)
+    /// Records the remaining validity of a request's client certificate.
+    pub(crate) fn record_client_certificate(&self, remaining: SignedDuration) {
+        self.client_certificates.observe(remaining.as_secs_f64().max(0.0));
     }
 }
 
-/// Builds an OpenMetrics response from encoded metrics.
-pub(crate) fn open_metrics(mut text: String) -> ApiResponse {
-    let _ = encode_eof(&mut text);
-    respond::typed(StatusCode::OK, OPEN_METRICS, text)
+/// Handles `/metrics`, which includes the additional source, and `/metrics/slis`.
+pub(crate) async fn handle(api: &ApiServer, request: &Request) -> ApiResponse {
+    let format = Format::negotiate(&request.headers, Format::OpenMetrics);
+    if request.path.trim_end_matches('/').ends_with("/slis") {
+        return format.respond(process::HEALTH_CHECKS.to_owned());
+    }
+    let mut text = String::new();
+    for registry in [&aggregator_metrics(api).await, &api.metrics().registry] {
+        // Writing to a string does not fail.
+        let _ = encode_registry(&mut text, registry);
+    }
+    if let Some(source) = api.metrics().source() {
+        text += &source.text().await;
+    }
+    format.respond(text)
+}
+
+async fn aggregator_metrics(api: &ApiServer) -> Registry {
+    let servers = api.aggregator().aggregated_servers().await;
+    let unavailable = Family::<[(&str, String); 1], Gauge>::default();
+    for server in servers.iter().flat_map(|servers| servers.all()) {
+        let name = server.name.escape_default().to_string();
+        unavailable.get_or_create(&[("name", name)]).set(server.unavailable_reason.is_some().into());
+    }
+    let mut registry = Registry::default();
+    registry.register(
+        "aggregator_unavailable_apiservice",
+        "Whether an APIService is unavailable",
+        unavailable,
+    );
+    registry
 }
 
 /// The classification of a request for metrics.

@@ -218,6 +218,12 @@ impl Pki {
         Ok(())
     }
 
+    /// Returns the names and addresses in the serving certificate.
+    pub(crate) fn serving_names(&self) -> BTreeSet<String> {
+        let names = self.names();
+        &names.server | &names.cluster
+    }
+
     /// Returns the signing key for service account tokens.
     pub fn tokens(&self) -> Arc<TokenKey> {
         Arc::clone(&self.tokens)
@@ -330,25 +336,43 @@ fn server_config(
     authority: &Authority,
     server: &CertKeyPair,
 ) -> Result<(rustls::ServerConfig, Arc<dyn ClientCertVerifier>), PkiError> {
-    let tls = |error: &dyn std::fmt::Display| PkiError::Tls(error.to_string());
-    let mut roots = RootCertStore::empty();
-    let parse = |pem: &str| CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-    for ca in parse(&authority.bundle()).map_err(|e| tls(&e))? {
-        roots.add(ca).map_err(|e| tls(&e))?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-        .allow_unauthenticated()
-        .build()
-        .map_err(|e| tls(&e))?;
-    let chain = parse(&format!("{}\n{}", server.certificate_pem, authority.chain())).map_err(|e| tls(&e))?;
-    let key = PrivateKeyDer::from_pem_slice(server.key_pem.as_bytes()).map_err(|e| tls(&e))?;
-    let mut config = rustls::ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|e| tls(&e))?
-        .with_client_cert_verifier(Arc::new(DeferredCertVerifier(Arc::clone(&verifier))))
-        .with_single_cert(chain, key)
-        .map_err(|e| tls(&e))?;
+    let verifier = client_verifier(&authority.bundle())?;
+    let chain = format!("{}\n{}", server.certificate_pem, authority.chain());
+    let mut config = tls_config(Arc::clone(&verifier), &chain, &server.key_pem)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok((config, verifier))
+}
+
+/// Builds a verifier for client certificates from CAs in PEM.
+pub(crate) fn client_verifier(ca_bundle: &str) -> Result<Arc<dyn ClientCertVerifier>, PkiError> {
+    let mut roots = RootCertStore::empty();
+    for ca in CertificateDer::pem_slice_iter(ca_bundle.as_bytes()) {
+        roots.add(ca.map_err(tls_error)?).map_err(tls_error)?;
+    }
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
+        .allow_unauthenticated()
+        .build()
+        .map_err(tls_error)
+}
+
+/// Builds a configuration that requests a client certificate, which the caller must verify after the handshake.
+pub(crate) fn tls_config(
+    verifier: Arc<dyn ClientCertVerifier>,
+    chain: &str,
+    key: &str,
+) -> Result<rustls::ServerConfig, PkiError> {
+    let chain =
+        CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<_, _>>().map_err(tls_error)?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(tls_error)?;
+    rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(tls_error)?
+        .with_client_cert_verifier(Arc::new(DeferredCertVerifier(verifier)))
+        .with_single_cert(chain, key)
+        .map_err(tls_error)
+}
+
+fn tls_error(error: impl std::fmt::Display) -> PkiError {
+    PkiError::Tls(error.to_string())
 }

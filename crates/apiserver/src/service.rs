@@ -185,6 +185,9 @@ async fn authorize_and_route(
     parts: &http::request::Parts,
 ) -> Result<(Arc<UserInfo>, Route), Status> {
     let user = api.authenticator().authenticate(client, &parts.headers).await?;
+    if let Some(expires_at) = client.certificate_expiry() {
+        api.metrics().record_client_certificate(expires_at.duration_since(api.clock().now()));
+    }
     let path = parts.uri.path();
     if !user.is_master() {
         let info = RequestInfo::new(&parts.method, path, parts.uri.query().unwrap_or_default());

@@ -7,10 +7,10 @@
 
 mod bootstrap;
 mod ca_discovery;
-mod certificate;
+pub(crate) mod certificate;
 mod connector;
 mod join_config;
-mod membership;
+pub(crate) mod membership;
 mod relocated;
 mod responses;
 mod server;

@@ -16,6 +16,7 @@ mod clock;
 pub mod join;
 pub mod keys;
 pub mod kubeconfig;
+pub mod kubelet;
 pub mod listener;
 pub mod lost_keys;
 pub mod settings;

@@ -80,6 +80,9 @@ pub struct Settings {
     /// Additional address and port to serve DNS on, for use by the host
     #[arg(long, value_name = "ADDR:PORT", value_parser = parse_address)]
     pub dns_listen: Option<SocketAddr>,
+    /// Port at the node's address for Prometheus and other clients of the kubelet API; 0 disables it
+    #[arg(long, value_name = "PORT", default_value = "10250", value_parser = parse_port)]
+    pub kubelet_port: u16,
     /// Mirror to try first for a registry's images
     #[arg(long, value_name = "HOST=URL")]
     pub registry_mirror: Vec<Mirror>,
@@ -138,6 +141,10 @@ fn parse_time(text: &str) -> Option<Duration> {
 
 fn parse_address(text: &str) -> Result<SocketAddr, &'static str> {
     text.parse().map_err(|_| "write an IP address and a port, like 127.0.0.1:6443")
+}
+
+fn parse_port(text: &str) -> Result<u16, &'static str> {
+    text.parse().map_err(|_| "write a port from 1 to 65535, or 0 to disable it")
 }
 
 fn parse_bool(text: &str) -> Result<bool, &'static str> {

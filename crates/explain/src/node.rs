@@ -83,6 +83,7 @@ impl Explainer<'_> {
             );
         }
         causes.extend(super::network_policy::unprogrammed_on(node));
+        causes.extend(unavailable_kubelet_port(conditions));
         causes.extend(self.lagging_server(name));
         causes.extend(self.peer_connectivity_problems(name));
         causes.extend(clock_skew(node));
@@ -218,6 +219,12 @@ fn connectivity_cause(line: &str) -> Cause {
         Some((detail, fix)) => Cause::new(detail).fix(fix),
         None => Cause::new(line),
     }
+}
+
+fn unavailable_kubelet_port(conditions: &[NodeCondition]) -> Option<Cause> {
+    let active =
+        conditions.iter().find(|c| c.type_ == nodes::KUBELET_PORT_CONDITION && c.status == "True")?;
+    active.message.as_deref().map(connectivity_cause)
 }
 
 /// Returns whether the node runs stead. A node without `nodeInfo` is assumed to.

@@ -27,6 +27,7 @@ use crate::csi::Csi;
 use crate::env::DownwardContext;
 use crate::fence::Fence;
 use crate::host_network::HostNetwork;
+use crate::kubelet_port::KubeletPort;
 use crate::metrics::Operations;
 use crate::overlay::OverlayHandle;
 use crate::policies::Policies;
@@ -48,6 +49,8 @@ pub struct Config {
     pub volumes_dir: PathBuf,
     /// The node's address at startup.
     pub host_ip: Ipv4Addr,
+    /// The port of the kubelet API, or 0 if it is disabled.
+    pub kubelet_port: u16,
     /// Whether this node writes the load balancer status of Services. One node does so for the cluster, and that role
     /// can move.
     pub is_service_status_writer: watch::Receiver<bool>,
@@ -126,7 +129,7 @@ pub(crate) struct Host {
     /// The writer for the load balancer status of Services.
     pub(crate) service_controller: ApiWriter,
     pub(crate) runtime: Arc<dyn Runtime>,
-    /// Latency metrics of runtime operations.
+    /// Metrics of runtime operations, pod syncs and probes.
     pub(crate) operations: Operations,
     pub(crate) network: Arc<Network>,
     pub(crate) volumes: Arc<Volumes>,
@@ -166,6 +169,7 @@ pub(crate) struct Host {
     pub(crate) status_changed: Arc<Notify>,
     /// The host's current addresses, and what blocks pod traffic.
     pub(crate) host_network: HostNetwork,
+    pub(crate) kubelet_port: KubeletPort,
     /// The host's memory in bytes.
     pub(crate) memory: i64,
     /// The host's CPU capacity in millicores.
@@ -184,6 +188,7 @@ impl Host {
             provisioner: writer_for(PROVISIONER, "volume-provisioner"),
             service_controller: writer_for(SERVICE_CONTROLLER, "service-controller"),
             host_network: HostNetwork::new(config.host_ip),
+            kubelet_port: KubeletPort::default(),
             memory: crate::registration::total_memory(),
             cpu_millis: crate::registration::cpu_count() * 1000,
             fence: Fence::new(

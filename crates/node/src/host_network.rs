@@ -113,6 +113,7 @@ fn follow_addresses(host: &Host, manager: &Manager) {
     let current = host.host_network.node_address();
     if current != previous {
         tracing::info!("the node's address changed from {previous} to {current}");
+        host.kubelet_port.scope_changed.notify_one();
         host.status_changed.notify_one();
         manager.all().iter().for_each(|pod| pod.wake());
     }

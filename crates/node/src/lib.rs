@@ -33,6 +33,7 @@ mod host;
 mod host_network;
 mod image_sharing;
 mod inotify;
+mod kubelet_port;
 mod lease;
 mod logs;
 mod manager;
@@ -83,6 +84,7 @@ use tokio::task::JoinSet;
 
 pub use exec::{Exec, Input, Output, Streams};
 pub use host::{Config, Dependencies};
+pub use kubelet_port::KubeletListener;
 pub use logs::{LogQuery, LogStream};
 pub use metrics::UsageMetrics;
 pub use pressure::PressureConfig;
@@ -354,6 +356,22 @@ impl Node {
         &self.host.config.name
     }
 
+    /// Returns the node's current `InternalIP`.
+    pub fn address(&self) -> std::net::Ipv4Addr {
+        self.host.host_network.node_address()
+    }
+
+    /// Returns the API client with the node's identity.
+    pub fn client(&self) -> &kube::Client {
+        &self.host.client
+    }
+
+    /// Returns an annotation of the cached Node.
+    pub fn annotation(&self, key: &str) -> Option<String> {
+        let world = self.host.informers.world();
+        planner::objects::annotation(&world.nodes.get("", self.name())?.metadata, key).map(str::to_owned)
+    }
+
     /// Returns the node's current resource usage. Takes a second if there is no recent sample.
     pub async fn usage(&self) -> UsageMetrics {
         metrics::node(&self.samples, &self.host, &self.manager).await
@@ -371,9 +389,9 @@ impl Node {
         metrics::summary(&self.samples, &self.sizes, &self.host, &self.manager, with_disk).await
     }
 
-    /// Returns all metrics as OpenMetrics text, without the EOF marker.
+    /// Returns the resource and kubelet metrics as OpenMetrics text, without the EOF marker.
     pub async fn metrics(&self) -> String {
-        metrics::encode_text(&self.host, &self.manager).await
+        self.resource_metrics().await + &self.kubelet_metrics().await
     }
 
     fn find(&self, name: &ContainerName) -> Result<Arc<worker::Handle>, Error> {

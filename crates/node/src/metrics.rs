@@ -1,8 +1,14 @@
-//! Node and pod resource usage from cgroups and /proc, for metrics.k8s.io and the kubelet's `/metrics/resource`.
+//! Node and pod resource usage from cgroups and /proc, for metrics.k8s.io and the kubelet's endpoints.
 
+mod cadvisor;
+mod endpoints;
 mod operations;
+mod probes;
+mod resource;
+mod scrape;
 mod sizes;
 mod summary;
+mod text;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -12,12 +18,6 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use planner::Key;
-use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode_registry;
-use prometheus_client::metrics::counter::{ConstCounter, Counter};
-use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::{Registry, Unit};
 use runtime::{PodUsage, Usage};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -27,6 +27,7 @@ use crate::host::{Host, now};
 use crate::manager::Manager;
 
 pub(crate) use operations::Operations;
+pub(crate) use probes::ProbeRecorder;
 pub(crate) use sizes::DiskUsageCache;
 pub(crate) use summary::summary;
 
@@ -175,68 +176,6 @@ pub(crate) async fn pods(
         (!usage.is_empty()).then_some((key, UsageMetrics { timestamp: after.timestamp, window, usage }))
     });
     measured.collect()
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct PodLabels {
-    namespace: String,
-    pod: String,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct ContainerLabels {
-    container: String,
-    namespace: String,
-    pod: String,
-}
-
-/// Returns all current metrics as OpenMetrics text, without the EOF marker.
-pub(crate) async fn encode_text(host: &Arc<Host>, manager: &Manager) -> String {
-    let sample = sample(host, manager).await;
-    let mut registry = Registry::default();
-    let seconds = |nanoseconds: u64| Duration::from_nanos(nanoseconds).as_secs_f64();
-    let gauge = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
-    registry.register_with_unit(
-        "node_cpu_usage",
-        "Cumulative CPU time consumed by the node",
-        Unit::Seconds,
-        ConstCounter::new(seconds(sample.node.cpu_nanoseconds)),
-    );
-    let node_memory: Gauge = Gauge::default();
-    node_memory.set(gauge(sample.node.memory_working_set));
-    registry.register_with_unit(
-        "node_memory_working_set",
-        "Current working set of the node",
-        Unit::Bytes,
-        node_memory,
-    );
-    let pod_cpu = Family::<PodLabels, Counter<f64, std::sync::atomic::AtomicU64>>::default();
-    let pod_memory = Family::<PodLabels, Gauge>::default();
-    let cpu = Family::<ContainerLabels, Counter<f64, std::sync::atomic::AtomicU64>>::default();
-    let memory = Family::<ContainerLabels, Gauge>::default();
-    let help = "Cumulative CPU time consumed";
-    registry.register_with_unit("pod_cpu_usage", help, Unit::Seconds, pod_cpu.clone());
-    registry.register_with_unit("container_cpu_usage", help, Unit::Seconds, cpu.clone());
-    let help = "Current memory working set";
-    registry.register_with_unit("pod_memory_working_set", help, Unit::Bytes, pod_memory.clone());
-    registry.register_with_unit("container_memory_working_set", help, Unit::Bytes, memory.clone());
-    for (key, usage) in sample.pods.into_values() {
-        let labels = PodLabels { namespace: key.namespace.clone(), pod: key.name.clone() };
-        pod_cpu.get_or_create(&labels).inc_by(seconds(usage.pod.cpu_nanoseconds));
-        pod_memory.get_or_create(&labels).set(gauge(usage.pod.memory_working_set));
-        for (container, usage) in usage.containers {
-            let labels =
-                ContainerLabels { container, namespace: key.namespace.clone(), pod: key.name.clone() };
-            cpu.get_or_create(&labels).inc_by(seconds(usage.cpu_nanoseconds));
-            memory.get_or_create(&labels).set(gauge(usage.memory_working_set));
-        }
-    }
-    host.operations.register(&mut registry);
-    volumes::register(&mut registry, host, manager).await;
-    let mut text = String::new();
-    // Writing to a string does not fail.
-    let _ = encode_registry(&mut text, &registry);
-    text
 }
 
 #[cfg(test)]

@@ -154,6 +154,7 @@ impl EvictionManager {
             let used = measure::pod_use(&self.host, &pod, Resource::EphemeralStorage).await;
             if let Some(eviction) = over_limit(&pod, &used) {
                 self.evict(&handle, &pod, eviction);
+                self.host.operations.record_eviction(None);
                 evicted.push(handle);
             }
         }
@@ -186,6 +187,7 @@ impl EvictionManager {
         };
         let (handle, pod) = &active[index];
         self.evict(handle, pod, eviction);
+        self.host.operations.record_eviction(Some(threshold.resource));
         Some(Arc::clone(handle))
     }
 

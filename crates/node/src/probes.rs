@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::env::{Budget, CONTAINER_LIMIT, TooLarge};
 use crate::hooks::ExecInContainer;
 use crate::host::lock;
+use crate::metrics::ProbeRecorder;
 
 /// The first retry delay of a probe that has not succeeded yet. It doubles up to the period.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
@@ -55,14 +56,14 @@ impl Drop for Prober {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ProbeType {
+pub(crate) enum ProbeType {
     Startup,
     Readiness,
     Liveness,
 }
 
 impl ProbeType {
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Startup => "Startup",
             Self::Readiness => "Readiness",
@@ -81,6 +82,7 @@ impl Prober {
         recovered: Option<ProbeState>,
         changed: &Arc<Notify>,
         warn: &WarningRecorder,
+        metrics: &Arc<ProbeRecorder>,
     ) -> Self {
         let initial = ProbeState {
             started: container.startup_probe.is_none(),
@@ -111,6 +113,7 @@ impl Prober {
                     started: Arc::clone(&started),
                     changed: Arc::clone(changed),
                     warn: Arc::clone(warn),
+                    metrics: Arc::clone(metrics),
                 };
                 Some((probe_type, tokio::spawn(worker.run(started_at))))
             })
@@ -161,6 +164,7 @@ struct Worker {
     started: Arc<Notify>,
     changed: Arc<Notify>,
     warn: WarningRecorder,
+    metrics: Arc<ProbeRecorder>,
 }
 
 impl Worker {
@@ -209,10 +213,7 @@ impl Worker {
                     if counted_at.is_none_or(|at| at.elapsed() >= period.mul_f32(0.9)) {
                         counted_at = Some(Instant::now());
                         failures += 1;
-                        (self.warn)(
-                            "Unhealthy",
-                            format!("{} probe failed: {reason}", self.probe_type.name()),
-                        );
+                        self.report_failure(&reason);
                     }
                     self.record_failure_reason(&reason);
                     if failures >= failures_allowed {
@@ -240,6 +241,9 @@ impl Worker {
         loop {
             let started_at = Instant::now();
             let outcome = attempt::attempt(&self.probe, &self.ports, &self.target, timeout).await;
+            if outcome.is_ok() {
+                self.metrics.record_success(self.probe_type, started_at.elapsed());
+            }
             if outcome.is_ok() || !self.target.exec.was_frozen_since(started_at.into_std()).await {
                 return outcome;
             }
@@ -284,6 +288,11 @@ impl Worker {
         if self.probe_type == ProbeType::Startup {
             self.started.notify_waiters();
         }
+    }
+
+    fn report_failure(&self, reason: &str) {
+        self.metrics.record_failure(self.probe_type);
+        (self.warn)("Unhealthy", format!("{} probe failed: {reason}", self.probe_type.name()));
     }
 
     fn record_failure_reason(&self, reason: &str) {
@@ -361,7 +370,8 @@ mod tests {
             let (changed, warnings) = (Arc::new(Notify::new()), Arc::new(Mutex::new(Vec::new())));
             let recorded = Arc::clone(&warnings);
             let warn: WarningRecorder = Arc::new(move |_, message| recorded.lock().unwrap().push(message));
-            let prober = Prober::start(&container, &target, Duration::ZERO, None, &changed, &warn);
+            let prober =
+                Prober::start(&container, &target, Duration::ZERO, None, &changed, &warn, &Arc::default());
             Self { container: timed, prober, changed, warnings }
         }
 

@@ -17,14 +17,16 @@ use network::Ipv4Cidr;
 use node_plan::network_policy::failures;
 use node_plan::node_pressure::Condition;
 use planner::Object;
-use planner::nodes::{FIREWALL_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER};
+use planner::nodes::{
+    FIREWALL_CONDITION, KUBELET_PORT_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER,
+};
 use planner::overlay::{POD_CIDR, TRANSPORT, pod_cidr_of};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::host::{Host, now};
 use crate::host_network::{firewall_message, routing_message};
-use crate::{Error, lease};
+use crate::{Error, kubelet_port, lease};
 
 /// The interval between checks for changes that have no notification.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -158,7 +160,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
         "conditions": conditions,
         "images": images(host),
         "runtimeHandlers": [{"name": ""}, {"name": RUNTIME_HANDLER}],
-        "daemonEndpoints": {"kubeletEndpoint": {"Port": 0}},
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": kubelet_port::published(host)}},
         "nodeInfo": {
             "architecture": architecture(), "operatingSystem": "linux", "osImage": os,
             "kernelVersion": read("/proc/sys/kernel/osrelease"), "machineID": read("/etc/machine-id"),
@@ -170,7 +172,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
     })
 }
 
-/// Returns the pod network conditions. A condition is omitted until it has been true once.
+/// Returns the network conditions. A condition is omitted until it has been true once.
 fn network_conditions(
     host: &Host,
     current: Option<&Value>,
@@ -197,6 +199,12 @@ fn network_conditions(
             host.overlay.problems(),
             ["NoWay", "AllReached"],
             "pods on all nodes are reachable",
+        ),
+        (
+            KUBELET_PORT_CONDITION,
+            host.kubelet_port.error(),
+            ["ListenFailed", "NoConflict"],
+            "the kubelet port is open or disabled",
         ),
     ];
     let reported =

@@ -40,6 +40,7 @@ use tokio::time::Instant;
 
 use crate::admission::Verdict;
 use crate::host::{Host, lock, now};
+use crate::metrics::ProbeRecorder;
 use crate::pod_volumes::{self, PodMounts};
 use crate::probes::Prober;
 use crate::required_images::ImageConsumer;
@@ -102,6 +103,8 @@ struct State {
     /// The nodes that offered each image when its pull last failed.
     tried_image_sources: BTreeMap<String, Vec<planner::image_sharing::ImageSource>>,
     probers: HashMap<ContainerId, Prober>,
+    /// The probe counters, by container name.
+    probe_metrics: HashMap<String, Arc<ProbeRecorder>>,
     /// The reason why a requested resize was not admitted.
     resize_rejection: Option<ResizeRejection>,
     /// Containers whose resources could not be changed, by name.
@@ -135,6 +138,7 @@ impl Default for State {
             failed_pulls: BTreeMap::new(),
             tried_image_sources: BTreeMap::new(),
             probers: HashMap::new(),
+            probe_metrics: HashMap::new(),
             resize_rejection: None,
             resize_errors: BTreeMap::new(),
             admission: None,
@@ -196,8 +200,14 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<
     }
     let mut backoff = BACKOFF;
     let mut clock_steps = worker.host.informers.clock_steps();
+    let mut pending_since = (recovered.is_none() && worker.has_phase("Pending")).then(Instant::now);
     loop {
+        let step_started = Instant::now();
         let outcome = worker.step().await;
+        worker.host.operations.record_pod_sync(pending_since.is_some(), step_started.elapsed());
+        if let Some(since) = pending_since.take_if(|_| worker.has_phase("Running")) {
+            worker.host.operations.record_pod_start(since.elapsed());
+        }
         if !matches!(outcome, Err(StepError::Stale)) {
             worker.handle.mark_synced();
         }
@@ -238,6 +248,10 @@ fn footprint(snapshot: &Snapshot<'_>) -> Footprint {
 }
 
 impl Worker {
+    fn has_phase(&self, phase: &str) -> bool {
+        self.handle.pod().status.as_ref().is_some_and(|status| status.phase.as_deref() == Some(phase))
+    }
+
     async fn wait(&self, delay: Option<Duration>) {
         let woken = self.handle.woken();
         match delay {

@@ -18,6 +18,10 @@ pub const FIREWALL_CONDITION: &str = "FirewallBlocksPods";
 /// [`FIREWALL_CONDITION`].
 pub const ROUTING_CONDITION: &str = "RoutingBlocksPods";
 
+/// The condition of a node that cannot listen on its kubelet port. Its message has the format of
+/// [`FIREWALL_CONDITION`].
+pub const KUBELET_PORT_CONDITION: &str = "KubeletPortUnavailable";
+
 /// The condition of a node that cannot reach the pods of some other nodes. Its message has one line per peer: `node`
 /// and its name, the cause, `: `, and the fix.
 pub const OVERLAY_CONDITION: &str = "MachinesUnreachable";

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 
 use apiserver::metrics::{MetricsSource, Usage, UsageSample};
 use client::Informers;
+use cluster::kubelet::process_metrics;
 use futures::future::BoxFuture;
 use serde_json::Value;
 
@@ -35,10 +36,10 @@ impl MetricsSource for Metrics {
                     + &backup_controller::encode_metrics(&world, jiff::Timestamp::now())
             });
             text.extend(self.dns.iter().map(|dns| dns.encode()));
-            if let Some(node) = &self.node {
-                text += &node.text().await;
+            match &self.node {
+                Some(node) => text + &node.text().await,
+                None => text + &process_metrics(None),
             }
-            text
         })
     }
 
@@ -69,7 +70,7 @@ impl MetricsSource for NodeMetrics {
     fn text(&self) -> BoxFuture<'_, String> {
         Box::pin(async move {
             match self.0.get() {
-                Some(node) => node.metrics().await,
+                Some(node) => node.metrics().await + &process_metrics(Some(&node)),
                 None => String::new(),
             }
         })

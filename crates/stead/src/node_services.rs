@@ -19,6 +19,7 @@ fn handler(
     stream: ServiceStream,
 ) -> Option<BoxFuture<'static, io::Result<()>>> {
     Some(match service {
+        apiserver::kubelet::SERVICE => cluster::kubelet::serve_proxy(node, stream),
         backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
         planner::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
         backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),

@@ -250,6 +250,8 @@ struct Components {
     network: OnceLock<Arc<Network>>,
     /// The reason why this node could not connect its pods to other nodes at startup.
     overlay_error: OnceLock<String>,
+    /// The reason why the kubelet port could not be opened at startup.
+    kubelet_port_error: OnceLock<String>,
     /// The state that several servers share.
     shared_store: OnceLock<Arc<SharedStore>>,
     /// Whether the node runs only to stop its pods.
@@ -377,6 +379,9 @@ fn announce_ready(in_background: bool, components: &Components, url: &str, messa
     notify::ready(url);
     if in_background {
         warn_of_firewalls(components);
+        if let Some(error) = components.kubelet_port_error.get() {
+            warn(error);
+        }
     }
     if let Some(error) = components.overlay_error.get() {
         warn_user(in_background, &format!("pods on this node cannot reach other nodes: {error}"));

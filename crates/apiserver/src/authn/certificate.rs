@@ -65,9 +65,14 @@ impl Client {
         self.expires_at.is_some_and(|not_after| not_after < now)
     }
 
+    /// Returns the expiry time of the client's certificate, if our CA signed it.
+    pub(crate) fn certificate_expiry(&self) -> Option<Timestamp> {
+        self.expires_at.filter(|_| !self.user.is_anonymous())
+    }
+
     /// Returns the error for a refused certificate. Only the holder of one that our CA signed learns the cause.
     pub(crate) fn rejection_status(&self, now: Timestamp) -> Status {
-        let Some(not_after) = self.expires_at.filter(|_| !self.user.is_anonymous()) else {
+        let Some(not_after) = self.certificate_expiry() else {
             return Status::unauthorized();
         };
         let (not_after, now) = (format_seconds(not_after), format_seconds(now));

@@ -91,7 +91,7 @@ impl Authenticator {
 
 /// Extracts the token from `Authorization: Bearer …`, ignoring other schemes, or from the WebSocket subprotocols, which
 /// are a browser's only option (upstream: `request/websocket/protocol.go`).
-fn token(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, Status> {
+pub(crate) fn token(headers: &HeaderMap) -> Result<Option<Cow<'_, str>>, Status> {
     let bearer = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.trim().split_once(' '));
     if let Some((scheme, token)) = bearer
         && scheme.eq_ignore_ascii_case("bearer")

@@ -59,6 +59,8 @@ impl RequestInfo {
         info.node_subresource = match rest {
             ["nodes", _, "proxy", "stats", ..] if group.is_empty() => "stats",
             ["nodes", _, "proxy", "metrics", ..] if group.is_empty() => "metrics",
+            ["nodes", _, "proxy", "pods", ..] if group.is_empty() => "pods",
+            ["nodes", _, "proxy", "healthz", ..] if group.is_empty() => "healthz",
             _ => "",
         };
         let query = Query::parse(query);

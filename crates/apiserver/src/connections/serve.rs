@@ -43,12 +43,12 @@ const MAX_HANDSHAKES: usize = 1024;
 /// The maximum number of concurrent streams per HTTP/2 connection (upstream's default is 250).
 const MAX_STREAMS: u32 = 1000;
 /// The maximum combined size of the request line and headers.
-const MAX_HEADER_BYTES: usize = 64 << 10;
+pub(crate) const MAX_HEADER_BYTES: usize = 64 << 10;
 /// The timeout for the TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for the next request's headers on an HTTP/1.1 connection. It exceeds the idle timeout of Go clients (90
 /// s), so that the client closes first.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
 /// The ping interval for idle HTTP/2 connections.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(30);
 /// The timeout for flushing the last responses at shutdown.

@@ -16,6 +16,7 @@ use crate::endpoints::body::Body;
 use crate::endpoints::negotiate::{self, MediaType, ResponseShape};
 use crate::endpoints::query::Query;
 use crate::endpoints::respond::ApiResponse;
+use crate::metrics::exposition;
 
 /// Smaller responses are not compressed (upstream: `defaultGzipThresholdBytes`) and are encoded inline.
 const GZIP_THRESHOLD_BYTES: usize = 128 << 10;
@@ -55,8 +56,11 @@ impl ResponseFormat {
         let content_type =
             response.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes).unwrap_or_default();
         let is_json = content_type == b"application/json";
+        let is_metrics = exposition::is_metrics(content_type);
+        // Like Prometheus' client libraries, compress metrics of any size.
+        let gzip_threshold = if is_metrics { 0 } else { GZIP_THRESHOLD_BYTES };
         // Non-JSON bodies are only compressed.
-        let is_compressed = self.gzip && content_type.ends_with(b"+protobuf");
+        let is_compressed = self.gzip && (is_metrics || content_type.ends_with(b"+protobuf"));
         if !is_json && !is_compressed {
             return response;
         }
@@ -64,10 +68,11 @@ impl ResponseFormat {
         let encoded = if body.len() > GZIP_THRESHOLD_BYTES {
             // Encoding takes milliseconds per megabyte, so keep it off the async workers.
             let plain = body.clone();
-            let encoded = tokio::task::spawn_blocking(move || self.encode(plain, is_json)).await;
+            let encoded =
+                tokio::task::spawn_blocking(move || self.encode(plain, is_json, gzip_threshold)).await;
             encoded.unwrap_or(EncodedBody { bytes: body, media_type: None, is_compressed: false })
         } else {
-            self.encode(body, is_json)
+            self.encode(body, is_json, gzip_threshold)
         };
         let headers = response.headers_mut();
         if let Some(media_type) = encoded.media_type {
@@ -82,13 +87,13 @@ impl ResponseFormat {
         response
     }
 
-    fn encode(self, body: Bytes, is_json: bool) -> EncodedBody {
+    fn encode(self, body: Bytes, is_json: bool, gzip_threshold: usize) -> EncodedBody {
         let transcoded = if is_json { self.transcode(&body) } else { None };
         let (mut bytes, media_type) = match transcoded {
             Some((bytes, media_type)) => (bytes, Some(media_type)),
             None => (body, None),
         };
-        let compressed = if self.gzip && bytes.len() > GZIP_THRESHOLD_BYTES { gzip(&bytes) } else { None };
+        let compressed = if self.gzip && bytes.len() > gzip_threshold { gzip(&bytes) } else { None };
         let is_compressed = compressed.is_some();
         if let Some(compressed) = compressed {
             bytes = compressed;

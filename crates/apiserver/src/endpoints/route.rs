@@ -97,7 +97,7 @@ pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
     match segments.as_slice() {
         [] => Ok(Route::Root),
         ["healthz" | "livez" | "readyz"] | ["healthz" | "livez" | "readyz", "ping"] => Ok(Route::Health),
-        ["metrics"] => Ok(Route::Metrics),
+        ["metrics"] | ["metrics", "slis"] => Ok(Route::Metrics),
         ["images"] => Ok(Route::Images),
         ["tunnel"] => Ok(Route::Tunnel),
         ["servers"] => Ok(Route::Servers(None)),

@@ -11,16 +11,11 @@ use serde_json::{Value, json};
 use crate::api::ApiServer;
 use crate::endpoints::body::Body;
 use crate::endpoints::request::Request;
-use crate::endpoints::respond::{self, ApiResponse};
+use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
-use crate::metrics;
+use crate::kubelet;
 use crate::objects::codec;
 use crate::proxy::{self, ProxyTarget, SchemeNamePort};
-
-/// The kubelet path for node and pod resource usage.
-const SUMMARY: &str = "/stats/summary";
-/// The kubelet path for Prometheus metrics.
-const METRICS: &str = "/metrics";
 
 pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) -> Result<ApiResponse, Status> {
     let Some((prefix, path)) = split(&request.path, target) else { return Err(Status::no_such_path()) };
@@ -37,7 +32,7 @@ pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) ->
     let (address, node) = match kind {
         "pod" => (proxy::pod_address(&object, &name)?, node_of(&object)),
         "service" => pick_service_endpoint(api, &target.namespace, &object, &name).await?,
-        _ => return serve_kubelet_path(api, &request, name.name, path).await,
+        _ => return kubelet::proxy::handle(api, &request, name.name, path).await,
     };
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
     if path.is_empty() && is_read && !request.headers.contains_key(UPGRADE) {
@@ -52,33 +47,6 @@ pub(crate) async fn proxy(api: &ApiServer, request: Request, target: &Target) ->
         .map_err(|e| proxy::unreachable(&format!("dial tcp {address}: {e}")))?;
     let shutdown = api.shutdown_token().clone();
     proxy::forward(connection, request.into_http(), &backend, shutdown).await
-}
-
-/// Serves the supported subset of the kubelet API for a node.
-async fn serve_kubelet_path(
-    api: &ApiServer,
-    request: &Request,
-    node: &str,
-    path: &str,
-) -> Result<ApiResponse, Status> {
-    if matches!(path, SUMMARY | METRICS) && request.method == Method::GET {
-        // Fails with the reason if the node is unreachable.
-        api.nodes().node(node)?;
-        if let Some(source) = api.nodes().node_metrics_source(node) {
-            if path == METRICS {
-                return Ok(metrics::open_metrics(source.text().await));
-            }
-            let with_disk = !request.query.flag("only_cpu_and_memory");
-            if let Some(summary) = source.summary(node, with_disk).await {
-                return Ok(respond::json_value(StatusCode::OK, &summary));
-            }
-        }
-    }
-    let message = format!(
-        "node {node} serves only {SUMMARY} and {METRICS} of the kubelet API: use the pod subresources for \
-         logs, exec, attach and port-forward"
-    );
-    Err(Status::new(501, "NotImplemented", message))
 }
 
 fn node_of(pod: &Value) -> String {

@@ -14,6 +14,7 @@ use registry::rbac::Attributes;
 use registry::{Kind, Subresource};
 use serde_json::{Value, json};
 
+use super::serving::{Addresses, KUBELET_CERTIFICATE_LIFETIME};
 use super::signers::{ParsedCsr, Signer};
 use crate::api::ApiServer;
 use crate::endpoints::route::Target;
@@ -104,7 +105,7 @@ impl ApiServer {
         let Some(signer) = Signer::from_csr(request) else { return Ok(()) };
         let parsed = ParsedCsr::parse(request).and_then(|parsed| parsed.check(signer).map(|()| parsed));
         let is_approved = has_condition(request, "Approved");
-        let parsed = match parsed {
+        let mut parsed = match parsed {
             Ok(parsed) => parsed,
             Err(message) if is_approved => {
                 return self.add_csr_condition(target, "Failed", "SignerValidationFailure", &message).await;
@@ -112,6 +113,12 @@ impl ApiServer {
             // Leave the CSR pending for manual review.
             Err(_) => return Ok(()),
         };
+        if signer == Signer::Serving {
+            if !is_approved {
+                return self.review_serving_csr(target, request, &parsed, pki).await;
+            }
+            parsed.reset_node_subject();
+        }
         let node = parsed.node().filter(|_| signer == Signer::Node);
         let uid = match node {
             None if !is_approved => return Ok(()),
@@ -147,6 +154,38 @@ impl ApiServer {
             request["status"]["certificate"] = certificate.as_str().into();
         })
         .await
+    }
+
+    /// Approves or denies a node's own request for a short-lived serving certificate, which the next pass signs. Other
+    /// requests stay pending.
+    async fn review_serving_csr(
+        &self,
+        target: &Target,
+        request: &Value,
+        parsed: &ParsedCsr,
+        pki: &Pki,
+    ) -> Result<(), Status> {
+        let is_short = parsed
+            .expiration_seconds
+            .is_some_and(|seconds| seconds <= KUBELET_CERTIFICATE_LIFETIME.as_secs());
+        let Some(node) =
+            parsed.node().filter(|_| is_short && parsed.has_subject(spec_str(request, "username")))
+        else {
+            return Ok(());
+        };
+        if !self.can_auto_approve(request, parsed).await? {
+            return Ok(());
+        }
+        let nodes = self.reader().list_objects(&registry::storage_prefix(&registry::NODE)).await?;
+        let addresses =
+            Addresses { api_names: pki.serving_names(), service_cidr: self.service_cidr(), nodes: &nodes };
+        match addresses.check(node, &parsed.params.params.subject_alt_names) {
+            Ok(()) => {
+                self.add_csr_condition(target, "Approved", "AutoApproved", "the address is the node's own")
+                    .await
+            }
+            Err(message) => self.add_csr_condition(target, "Denied", "AddressNotAllowed", &message).await,
+        }
     }
 
     /// Returns whether the requester may get a node certificate without manual approval.

@@ -88,6 +88,14 @@ impl ParsedCsr {
         self.common_name == user
     }
 
+    /// Reduces a node's subject to the attributes that were validated. Some clients take a common name for a host name.
+    pub(super) fn reset_node_subject(&mut self) {
+        let mut subject = rcgen::DistinguishedName::new();
+        subject.push(rcgen::DnType::OrganizationName, NODES);
+        subject.push(rcgen::DnType::CommonName, self.common_name.as_str());
+        self.params.params.distinguished_name = subject;
+    }
+
     /// Validates the request against the signer's rules.
     ///
     /// # Errors

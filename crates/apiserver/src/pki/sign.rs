@@ -1,5 +1,6 @@
 //! Signs certificates for externally generated keys.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rcgen::{DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
@@ -65,6 +66,17 @@ impl Pki {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         let pair = issue::sign(params, &self.issuer()?)?;
         Ok((pair.certificate_pem, pair.key_pem))
+    }
+
+    /// Returns a new certificate chain and key (PEM) for another port of this server. They are not stored.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the CA cannot be read or a name is invalid.
+    pub fn issue_serving(&self, names: &BTreeSet<String>) -> Result<(String, String), PkiError> {
+        let authority = self.authority();
+        let pair = issue::create_server(self.clock.now(), &authority.issuer()?, names)?;
+        Ok((format!("{}\n{}", pair.certificate_pem, authority.chain()), pair.key_pem))
     }
 
     fn issuer(&self) -> Result<Issuer<'static, KeyPair>, PkiError> {

@@ -73,9 +73,9 @@ async fn new_hpa_has_no_current_metrics() {
 }
 
 #[tokio::test]
-async fn metrics_are_always_openmetrics() {
+async fn metrics_default_to_openmetrics() {
     let api = Harness::start().await;
-    let response = api.raw("GET", "/metrics", &[("accept", "text/plain;version=0.0.4")], "").await;
+    let response = api.raw("GET", "/metrics", &[("accept", "*/*")], "").await;
     let content_type = response.headers()["content-type"].to_str().expect("text");
     assert!(content_type.starts_with("application/openmetrics-text"), "{content_type}");
 }

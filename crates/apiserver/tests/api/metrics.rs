@@ -150,8 +150,8 @@ async fn stats_summary_requires_node_stats_permission() {
     assert_eq!(api.get(path).await.expect(200), json!({"node": {"nodeName": "node-1"}, "withDisk": true}));
     let without_disk = api.get(&format!("{path}?only_cpu_and_memory=true")).await.expect(200);
     assert_eq!(without_disk["withDisk"], false);
-    let error = api.get("/api/v1/nodes/node-1/proxy/pods").await.expect_error(501);
-    assert!(error.contains("serves only /stats/summary"), "{error}");
+    let error = api.get("/api/v1/nodes/node-1/proxy/configz").await.expect_error(501);
+    assert!(error.contains("serves only /metrics, "), "{error}");
 
     let get_as_ada = async |path: &str| api.call_as("ada", &[], "GET", path, &[], "").await;
     let error = get_as_ada(path).await.expect_error(403);

@@ -83,6 +83,8 @@ async fn metrics_go_through_tunnel() {
     let proxy = format!("/api/v1/nodes/{REMOTE_NODE}/proxy");
     assert_eq!(get(&format!("{proxy}/stats/summary")).await["node"]["nodeName"], REMOTE_NODE);
     assert_eq!(get(&format!("{proxy}/metrics")).await, "# TYPE others gauge\nothers 1\n# EOF\n");
+    let error = server.harness.get(&format!("{proxy}/metrics/cadvisor")).await.expect_error(501);
+    assert!(error.contains("node far runs an older release"), "{error}");
     tunnel_task.abort();
     server.stop().await;
 }

@@ -274,8 +274,8 @@ async fn proxy_reports_unreachable_targets() {
     let error = api.get(&format!("{PODS}/p:9/proxy/")).await.expect_error(503);
     assert_eq!(error, "error trying to reach service: dial tcp 10.42.0.7:9: connection refused");
     api.post("/api/v1/nodes", &json!({"metadata": {"name": "n1"}})).await.expect(201);
-    let error = api.get("/api/v1/nodes/n1/proxy/pods").await.expect_error(501);
-    assert!(error.contains("node n1 serves only /stats/summary and /metrics of the kubelet API"), "{error}");
+    let error = api.get("/api/v1/nodes/n1/proxy/configz").await.expect_error(501);
+    assert!(error.contains("node n1 serves only /metrics, "), "{error}");
     bound_pod(&api, "nowhere").await;
     assert_eq!(api.get(&format!("{PODS}/nowhere/proxy/")).await.expect_error(400), "address not allowed");
     assert_eq!(

@@ -1,5 +1,6 @@
 //! Requests a node certificate from the API server. The private key never leaves this host.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -8,15 +9,15 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Client;
 use kube::api::{Api, PostParams, WatchEvent, WatchParams};
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// The timeout for a CSR to be signed.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A certificate and its key, both PEM.
-pub(super) struct Certificate {
-    pub(super) certificate: String,
-    pub(super) key: String,
+pub(crate) struct Certificate {
+    pub(crate) certificate: String,
+    pub(crate) key: String,
 }
 
 /// Submits a CSR for this node and waits for the certificate.
@@ -25,15 +26,27 @@ pub(super) struct Certificate {
 ///
 /// Fails with the API server's message if the CSR is rejected, or on timeout.
 pub(super) async fn obtain(client: &Client, node: &str) -> Result<Certificate> {
+    let spec = json!({"signerName": "kubernetes.io/kube-apiserver-client-kubelet",
+        "usages": ["digital signature", "client auth"]});
+    submit(client, node, Vec::new(), spec).await
+}
+
+/// Like [`obtain`], for the certificate of the kubelet port at `address`.
+pub(crate) async fn obtain_serving(client: &Client, node: &str, address: Ipv4Addr) -> Result<Certificate> {
+    let spec = json!({"signerName": "kubernetes.io/kubelet-serving", "usages": ["digital signature", "server auth"],
+        "expirationSeconds": apiserver::KUBELET_CERTIFICATE_LIFETIME.as_secs()});
+    submit(client, node, vec![address.to_string()], spec).await
+}
+
+async fn submit(client: &Client, node: &str, names: Vec<String>, mut spec: Value) -> Result<Certificate> {
     let key = KeyPair::generate().context("cannot generate a key")?;
-    let mut params = CertificateParams::new(Vec::new())?;
+    let mut params = CertificateParams::new(names)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
     params.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
     let request = params.serialize_request(&key)?.pem()?;
-    let request = json!({"metadata": {"generateName": "node-csr-"}, "spec": {
-        "request": k8s_openapi::ByteString(request.into_bytes()), "usages": ["digital signature", "client auth"],
-        "signerName": "kubernetes.io/kube-apiserver-client-kubelet"}});
+    spec["request"] = json!(k8s_openapi::ByteString(request.into_bytes()));
+    let request = json!({"metadata": {"generateName": "node-csr-"}, "spec": spec});
     let requests: Api<CertificateSigningRequest> = Api::all(client.clone());
     let csr = requests.create(&PostParams::default(), &serde_json::from_value(request)?).await?;
     let result = tokio::time::timeout(SIGNING_TIMEOUT, wait_for_certificate(&requests, csr)).await;

@@ -260,6 +260,11 @@ fn client_certificate(config: &Kubeconfig) -> Certificate {
     Certificate { certificate: text(info.client_certificate_data), key: String::new() }
 }
 
+/// Returns the CA certificates in a node's kubeconfig, in PEM.
+pub(crate) fn read_ca_bundle(kubeconfig: &std::path::Path) -> Result<String> {
+    Ok(String::from_utf8(ca_data(&read(kubeconfig)?))?)
+}
+
 fn ca_data(config: &Kubeconfig) -> Vec<u8> {
     let cluster = config.clusters.first().and_then(|named| named.cluster.clone()).unwrap_or_default();
     BASE64_STANDARD.decode(cluster.certificate_authority_data.unwrap_or_default()).unwrap_or_default()

@@ -266,7 +266,12 @@ impl Worker {
             });
             let recovered = recovered_probe_state(pod, &container, &container_id);
             let changed = Arc::clone(&self.handle.wake);
-            let prober = Prober::start(&container, &target, age, recovered, &changed, &(warn as _));
+            let (key, probes) = (&self.handle.key, &self.host.operations.probes);
+            let recorder =
+                || Arc::new(probes.recorder(&key.namespace, &key.name, &self.handle.uid, &id.name));
+            let metrics =
+                Arc::clone(lock(&self.state).probe_metrics.entry(id.name.clone()).or_insert_with(recorder));
+            let prober = Prober::start(&container, &target, age, recovered, &changed, &(warn as _), &metrics);
             lock(&self.state).probers.insert(id, prober);
         }
     }

@@ -111,6 +111,7 @@ impl TestNode {
             pods_dir: self.dir.path().join("pods"),
             volumes_dir: self.dir.path().join("volumes"),
             host_ip: self.network.gateway(),
+            kubelet_port: 0,
             is_service_status_writer: tokio::sync::watch::Sender::new(true).subscribe(),
             cluster_dns: self.network.gateway(),
             cluster_domain: "cluster.local".to_owned(),

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::inject::Clock;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
+use cluster::kubelet::Issuer;
 use cluster::settings::{EffectiveSettings, Settings};
 use cluster::tasks::TaskGroup;
 use cluster::{advertise, join, silent_nodes};
@@ -213,7 +214,9 @@ fn open_network(
         );
     }
     let dns_ports = [(Protocol::Udp, DNS_PORT), (Protocol::Tcp, DNS_PORT)];
-    let host_ports = dns_ports.into_iter().chain(api_port.map(|port| (Protocol::Tcp, port))).collect();
+    let kubelet_port = Some(effective.settings.kubelet_port).filter(|port| *port != 0);
+    let tcp_ports = api_port.into_iter().chain(kubelet_port);
+    let host_ports = dns_ports.into_iter().chain(tcp_ports.map(|port| (Protocol::Tcp, port))).collect();
     let config = instance.network(pod_cidr, effective.is_service_cidr_chosen(), host_ports)?;
     let network = Network::open(&config)?;
     instance.save_pod_cidr(pod_cidr)?;
@@ -247,6 +250,7 @@ async fn start_node(
         pods_dir: instance.dir.join("pods"),
         volumes_dir: volumes_dir.clone(),
         host_ip: identity.host_ip,
+        kubelet_port: settings.kubelet_port,
         is_service_status_writer: identity.publishes_service_status,
         cluster_dns: gateway,
         cluster_domain: CLUSTER_DOMAIN.to_owned(),
@@ -283,6 +287,14 @@ async fn start_node(
     let requests = shutdown::listen(instance)?;
     group.spawn_until_stop(shutdown::serve(requests, node.clone(), components.pods_stopped.clone()));
     Ok(node)
+}
+
+/// Opens the kubelet port. Call it after binding the API's sockets, which take precedence if the ports are equal.
+pub(super) fn start_kubelet_port(node: Node, issuer: Issuer, components: &Components) {
+    if let Some(warning) = cluster::kubelet::start(node, issuer, &components.clients) {
+        // Set only once per start.
+        let _ = components.kubelet_port_error.set(warning);
+    }
 }
 
 /// Opens the DNS sockets, unless `listen` is empty. `gateway` is the only one of these addresses that the user did not

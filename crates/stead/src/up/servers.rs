@@ -109,8 +109,8 @@ pub(super) async fn run(
         if membership.check().await.is_err() && membership.removed.is_cancelled() {
             return Ok(ExitAction::Removed { at_start: true });
         }
-        let local_api =
-            LocalApi { address, clients: admin.clients(&membership).await?, serving: router.serving() };
+        let (serving, pki) = (router.serving(), Arc::clone(&admin.pki));
+        let local_api = LocalApi { address, clients: admin.clients(&membership).await?, serving, pki };
         worker::start(effective, instance, components, &membership, Some(local_api)).await?;
         let client = join::reloading_client(&admin.file, &membership.servers).await?;
         Arc::clone(&addresses).connect(client.clone(), clients, up.in_background).await;

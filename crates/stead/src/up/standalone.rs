@@ -10,6 +10,7 @@ use cluster::addresses::{self, ClusterAddresses};
 use cluster::admission::StandaloneAdmission;
 use cluster::certificates::CertificateCoordinator;
 use cluster::kubeconfig::AdminKubeconfig;
+use cluster::kubelet::Issuer;
 use cluster::settings::EffectiveSettings;
 use cluster::state::State;
 use datadir::Instance;
@@ -67,6 +68,9 @@ async fn start(
     components::start(effective, instance, (&api, address), components, link).await?;
     // Accept clients only once statuses are accurate: pods that stopped with stead are no longer Ready.
     let (api_ip, gateway_listener) = listen_for_pods(components.network.get(), address).await?;
+    if let Some(node) = link.get() {
+        components::start_kubelet_port(node, Issuer::Local(Arc::clone(&pki)), components);
+    }
     let dns = components.network.get().map(|network| network.gateway());
     let endpoints = ClusterEndpoints { api: api_ip.into_iter().collect(), port: address.port(), dns };
     let published = api::publish(&api, &pki, &endpoints).await;

@@ -4,10 +4,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use apiserver::pki::Pki;
 use cli::console::warn_user;
 use client::{Clients, Informers};
 use cluster::advertise;
 use cluster::join::{self, JoinConfig, Membership, Servers};
+use cluster::kubelet::Issuer;
 use cluster::settings::EffectiveSettings;
 use datadir::Instance;
 use network::Ipv4Cidr;
@@ -80,6 +82,8 @@ pub(super) struct LocalApi {
     pub(super) clients: Clients,
     /// Whether this server is the serving leader.
     pub(super) serving: watch::Receiver<bool>,
+    /// The server's certificates.
+    pub(super) pki: Arc<Pki>,
 }
 
 /// Starts the node with DNS.
@@ -113,6 +117,10 @@ pub(super) async fn start(
     let api_port = local_api.as_ref().map(|local_api| local_api.address.port());
     // A server always connects to its own API, so its client needs no updates.
     let servers = local_api.is_none().then(|| membership.servers.clone());
+    let issuer = match &local_api {
+        Some(local_api) => Issuer::Local(Arc::clone(&local_api.pki)),
+        None => Issuer::Api { kubeconfig: instance.kubeconfig() },
+    };
     let (clients, publishes_service_status) = match local_api {
         Some(local_api) => (local_api.clients, local_api.serving),
         None => (Clients::shared(client.clone()), watch::Sender::new(false).subscribe()),
@@ -128,6 +136,7 @@ pub(super) async fn start(
         identity,
     )
     .await?;
+    components::start_kubelet_port(node.clone(), issuer, components);
     let history = instance.is_ha_server().then(|| history::History::new(instance.history()));
     components.clients.spawn_until_stop(node_link::serve_tunnel(client, node, history));
     membership.set_informers(&informers);

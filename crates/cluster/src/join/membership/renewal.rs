@@ -19,9 +19,10 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use tokio::sync::Notify;
 
-use super::{Membership, ca_data, client_certificate, pem, read};
+use super::{Membership, client_certificate, pem, read, read_ca_bundle};
 use crate::certificates::{COMPLETED_ROTATION, NODE_CERTIFICATE, REQUESTED_ROTATION, confirmation};
 use crate::join::certificate::{self, Certificate};
+use crate::kubelet::metrics::CLIENT_RENEWAL_ERRORS;
 
 /// A certificate is renewed when less than this remains: four months of its one-year lifetime.
 const RENEWAL_PERIOD: SignedDuration = SignedDuration::from_hours(120 * 24);
@@ -44,7 +45,7 @@ impl Membership {
 
     /// Returns the CA certificates that the node trusts, in PEM.
     pub fn ca_bundle(&self) -> Result<String> {
-        Ok(String::from_utf8(ca_data(&read(&self.path)?))?)
+        read_ca_bundle(&self.path)
     }
 
     /// Renews the certificate whenever that is due or requested. Never returns.
@@ -61,6 +62,7 @@ impl Membership {
         let (mut handled, mut not_before) = (self.node_annotation(COMPLETED_ROTATION), Instant::now());
         loop {
             if let Err(error) = self.renew_if_needed(&mut handled, &mut not_before).await {
+                CLIENT_RENEWAL_ERRORS.inc();
                 tracing::warn!(
                     "cannot renew the certificate of node {}: {}",
                     self.node,

@@ -1,0 +1,88 @@
+//! Connects the node agent to the kubelet API of [`apiserver::kubelet`], with the node's credentials.
+
+mod certificate;
+pub(crate) mod metrics;
+
+use std::io;
+use std::sync::Arc;
+
+use apiserver::kubelet::{Endpoint, Kubelet, KubeletServer};
+use apiserver::metrics::process::HEALTH_CHECKS;
+use futures::future::BoxFuture;
+use http::Method;
+use node::{KubeletListener, Node};
+use serde_json::Value;
+use tunnel::service::ServiceStream;
+
+pub use self::certificate::Issuer;
+use self::certificate::ServingCertificate;
+pub use self::metrics::process_metrics;
+use crate::tasks::TaskGroup;
+
+/// Serves the node's kubelet port until `tasks` stop. Returns a warning if the port is not available yet.
+pub fn start(node: Node, issuer: Issuer, tasks: &TaskGroup) -> Option<String> {
+    let mut listener = KubeletListener::open(&node)?;
+    let warning = listener.error();
+    let mut server =
+        KubeletServer::new(Arc::new(LocalKubelet { node, issuer, certificate: Default::default() }));
+    tasks.spawn_until_stop(async move {
+        loop {
+            let (stream, peer) = listener.accept().await;
+            server.serve(stream, peer);
+        }
+    });
+    warning
+}
+
+/// Serves one request of the API's node proxy.
+pub fn serve_proxy(node: Node, stream: ServiceStream) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(apiserver::kubelet::serve_proxy(stream, move |endpoint| content(node, endpoint)))
+}
+
+async fn content(node: Node, endpoint: Endpoint) -> String {
+    match endpoint {
+        Endpoint::Metrics => node.kubelet_metrics().await + &process_metrics(Some(&node)),
+        Endpoint::Cadvisor => node.cadvisor_metrics().await,
+        Endpoint::Resource => node.resource_metrics().await,
+        Endpoint::Probes => node.probe_metrics(),
+        Endpoint::HealthChecks => HEALTH_CHECKS.to_owned(),
+        Endpoint::Summary { with_disk } => node.summary(with_disk).await.to_string(),
+        Endpoint::Pods => node.pod_list(),
+        Endpoint::Health => "ok".to_owned(),
+    }
+}
+
+struct LocalKubelet {
+    node: Node,
+    issuer: Issuer,
+    certificate: tokio::sync::Mutex<ServingCertificate>,
+}
+
+impl Kubelet for LocalKubelet {
+    fn name(&self) -> &str {
+        self.node.name()
+    }
+
+    fn ca_bundle(&self) -> String {
+        self.issuer.ca_bundle()
+    }
+
+    fn tls(&self) -> BoxFuture<'_, Option<Arc<rustls::ServerConfig>>> {
+        Box::pin(async move {
+            let config = self.certificate.lock().await.get(&self.issuer, &self.node).await;
+            config.inspect_err(|error| tracing::warn!("cannot serve the kubelet port: {error:#}")).ok()
+        })
+    }
+
+    fn review<'a>(&'a self, path: &'a str, review: &'a Value) -> BoxFuture<'a, Result<Value, String>> {
+        Box::pin(async move {
+            client::send_json(self.node.client(), Method::POST, path, review)
+                .await
+                .map_err(|error| error.to_string())
+        })
+    }
+
+    fn content(&self, endpoint: Endpoint) -> BoxFuture<'_, String> {
+        Box::pin(content(self.node.clone(), endpoint))
+    }
+}

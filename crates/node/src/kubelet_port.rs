@@ -1,0 +1,161 @@
+//! The socket of the kubelet API. It follows the node's address, and waits for a busy port to become free.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use planner::Object;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::Node;
+use crate::host::{Host, lock};
+
+/// The delay before another attempt to bind the port.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay after a failed `accept`, for example when file descriptors are exhausted.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+/// The maximum number of connections that wait to be accepted.
+const BACKLOG: u32 = 256;
+
+/// The state of the port, for the node's status.
+#[derive(Default)]
+pub(crate) struct KubeletPort {
+    error: Mutex<Option<String>>,
+    /// Notified when the node's address or the number of nodes has changed.
+    pub(crate) scope_changed: Arc<Notify>,
+}
+
+impl KubeletPort {
+    /// Returns the message of [`planner::nodes::KUBELET_PORT_CONDITION`], if it is true.
+    pub(crate) fn error(&self) -> Option<String> {
+        lock(&self.error).clone()
+    }
+}
+
+/// Returns the port for `daemonEndpoints`. A busy port is not published: scrapers would send their tokens to its owner.
+pub(crate) fn published(host: &Host) -> u16 {
+    if host.kubelet_port.error().is_some() { 0 } else { host.config.kubelet_port }
+}
+
+fn is_single_node(host: &Host) -> bool {
+    host.informers.world().nodes.iter().nth(1).is_none()
+}
+
+/// The place at which the socket listens.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Scope {
+    address: Ipv4Addr,
+    /// Whether the socket is tied to the pods' bridge. Otherwise Linux accepts connections to the bridge's address from
+    /// any interface. With another address, this would also lock out the host and its `hostNetwork` pods.
+    is_bridge_only: bool,
+}
+
+impl Scope {
+    fn current(host: &Host) -> Self {
+        let address = host.host_network.node_address();
+        Self { address, is_bridge_only: address == host.network.gateway() && is_single_node(host) }
+    }
+
+    fn listen(self, host: &Host) -> io::Result<TcpListener> {
+        let (socket, port) = (TcpSocket::new_v4()?, host.config.kubelet_port);
+        socket.set_reuseaddr(true)?;
+        if self.is_bridge_only {
+            socket.bind_device(Some(host.network.bridge().as_bytes()))?;
+        }
+        match socket.bind((self.address, port).into()) {
+            // The address is a --node-ip behind NAT.
+            Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                socket.bind((Ipv4Addr::UNSPECIFIED, port).into())?
+            }
+            bound => bound?,
+        }
+        socket.listen(BACKLOG)
+    }
+}
+
+/// Accepts connections to the kubelet API at the node's `InternalIP`.
+pub struct KubeletListener {
+    host: Arc<Host>,
+    socket: Option<(TcpListener, Scope)>,
+}
+
+impl KubeletListener {
+    /// Makes the first attempt to bind the port. Returns `None` if the port is disabled.
+    pub fn open(node: &Node) -> Option<Self> {
+        if node.host.config.kubelet_port == 0 {
+            return None;
+        }
+        let changed = Arc::clone(&node.host.kubelet_port.scope_changed);
+        node.host.informers.on_change(move |_, change| {
+            if let (Some(Object::Node(_)), None) | (None, Some(Object::Node(_))) = (&change.old, &change.new)
+            {
+                changed.notify_one();
+            }
+        });
+        let mut listener = Self { host: Arc::clone(&node.host), socket: None };
+        listener.bind();
+        Some(listener)
+    }
+
+    /// Returns the reason why the port is not bound, with the fix.
+    pub fn error(&self) -> Option<String> {
+        self.host.kubelet_port.error()
+    }
+
+    /// Returns the next connection and the address of its client.
+    pub async fn accept(&mut self) -> (TcpStream, IpAddr) {
+        loop {
+            let Some((socket, scope)) = &self.socket else {
+                sleep(BIND_RETRY_INTERVAL).await;
+                self.bind();
+                continue;
+            };
+            let accepted = tokio::select! {
+                biased;
+                () = self.host.kubelet_port.scope_changed.notified() => None,
+                accepted = socket.accept() => Some(accepted),
+            };
+            match accepted {
+                None if *scope == Scope::current(&self.host) => {}
+                None => self.bind(),
+                Some(Ok((stream, peer))) if self.admits(&stream, peer.ip()) => return (stream, peer.ip()),
+                Some(Ok((_, peer))) => {
+                    tracing::debug!(%peer, "the kubelet port of a single node is only for its pods")
+                }
+                Some(Err(_)) => sleep(ACCEPT_BACKOFF).await,
+            }
+        }
+    }
+
+    /// A single node serves only its pods and its host, also at an address that other machines reach.
+    fn admits(&self, stream: &TcpStream, peer: IpAddr) -> bool {
+        let is_pod = matches!(peer, IpAddr::V4(peer) if self.host.network.pod_cidr().contains(peer));
+        let is_host = stream.local_addr().is_ok_and(|local| local.ip() == peer);
+        is_pod || is_host || !is_single_node(&self.host)
+    }
+
+    fn bind(&mut self) {
+        self.socket = None;
+        let scope = Scope::current(&self.host);
+        let address = SocketAddr::from((scope.address, self.host.config.kubelet_port));
+        let bound = scope.listen(&self.host).map(|socket| (socket, scope));
+        let error = bound.as_ref().err().map(|error| {
+            format!(
+                "metrics are not served at {address} ({}): stop the program that uses this port, or restart stead \
+                 with another --kubelet-port (0 disables it)",
+                error.kind()
+            )
+        });
+        self.socket = bound.ok();
+        if error != self.error() {
+            if let Some(error) = &error {
+                tracing::warn!("{error}");
+            }
+            *lock(&self.host.kubelet_port.error) = error;
+            self.host.status_changed.notify_one();
+        }
+    }
+}
