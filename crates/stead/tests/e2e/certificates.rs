@@ -145,6 +145,7 @@ fn cluster_survives_a_wrong_clock_and_a_leader_change_during_a_ca_rotation() {
     for name in ["server", "admin", "node/a", "node/b", "node/c", "node/d"] {
         assert_eq!(issuers[name], issuers["ca"], "{name}");
     }
+    crate::kubelet::wait_for_ports(&hosts[0], &a, &[1, 2, 3, 4].map(|host| format!("10.0.0.{host}:10250")));
     let ca = BASE64_STANDARD.encode(read(&a, "pki/ca.crt"));
     for machine in [&a, &b, &c, &worker] {
         assert!(read(machine, "kubeconfig").contains(&format!(" {ca}\n")), "only the new CA is trusted");

@@ -33,6 +33,7 @@ mod jobs;
 mod joining;
 mod kubeconfigs;
 mod kubectl;
+mod kubelet;
 mod leaks;
 mod lifecycle;
 mod metrics;

@@ -73,6 +73,16 @@ fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
         stead.run(&format!("create {}", object.replace('/', " ")));
     }
     let synced = number_after(&log, "synced");
+    let node = stead.field("pod ledger-0", ".spec.nodeName");
+    let metrics = stead.run(&format!("get --raw /api/v1/nodes/{node}/proxy/metrics/cadvisor"));
+    for name in [
+        "container_cpu_usage_seconds_total",
+        "container_memory_working_set_bytes",
+        "container_fs_writes_bytes_total",
+    ] {
+        let mut samples = metrics.lines().filter_map(|line| crate::kubelet::sample(line, name, "\"ledger\""));
+        assert!(samples.any(|value| value > 0.0), "{name} in {metrics}");
+    }
     drop((console, log));
 
     let (_console, _) = vm.boot();

@@ -70,6 +70,9 @@ fn address_changes(hosts: &Hosts, stead: &Stead) {
         until(path, || stead.field(object, path) == "10.0.0.101");
     }
     until("the load balancer at the new address", || responds(&hosts[1], "10.0.0.101"));
+    until("the kubelet port at the new address", || {
+        succeeds(&hosts[0], "ss -ltn | grep -q 10.0.0.101:10250")
+    });
     let kubeconfig = std::fs::read_to_string(stead.kubeconfig()).expect("a kubeconfig");
     let file = stead.dir().join("moved-kubeconfig");
     std::fs::write(&file, kubeconfig.replace("127.0.0.1", "10.0.0.101")).expect("a file");
