@@ -83,6 +83,8 @@ impl Conda {
         self.install(packages, &prefix).with_context(|| {
             format!("installation failed (set {DISABLE}=1 to use only Debian's packages)")
         })?;
+        // A package with static programs installs no libraries.
+        fs::create_dir_all(prefix.join("lib"))?;
         run(Command::new("sh").args(["-ec", PRUNE]).current_dir(&prefix))?;
         link_programs(&self.programs, &root)?;
         run(Command::new("tar")

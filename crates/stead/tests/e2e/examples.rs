@@ -15,6 +15,7 @@ mod patterns;
 mod postgres;
 mod postgres_failover;
 mod postgres_replicated;
+mod prometheus;
 mod rabbitmq;
 mod readmes;
 mod redis;
