@@ -6,13 +6,28 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::SETTLE_DELAY;
-use crate::daemon::Daemon;
+use crate::daemon::{BenchPaths, Daemon};
 use crate::report::{Goal, Report, Unit};
+use crate::stateful_sets::StatefulSetRun;
 use crate::usage::{Usage, pss_megabytes, smaps_rollup};
+use crate::workloads::Workload;
+use crate::{SETTLE_DELAY, receiver};
 
-/// The period over which CPU time is sampled.
-const SAMPLE_PERIOD: Duration = Duration::from_secs(20);
+/// The period over which CPU time is sampled. It includes the tasks that run once a minute.
+const SAMPLE_PERIOD: Duration = Duration::from_secs(60);
+
+/// Measures a new instance with three pods that have volumes, an alert receiver and a heartbeat.
+pub(crate) async fn measure_fresh(paths: &BenchPaths, report: &mut Report) -> Result<()> {
+    let mut daemon = Daemon::prepare(paths, "idle")?;
+    daemon.start(&[]).await?;
+    StatefulSetRun::create(&daemon.client().await?, "default", &Workload::minimal(3, false).with_volumes())
+        .await?;
+    let url = receiver::start()?;
+    daemon.run_cli(&["alerts", "add", &format!("{url}/alerts")])?;
+    daemon.run_cli(&["alerts", "add", &format!("{url}/heartbeat"), "--heartbeat"])?;
+    measure(&daemon, ["3 pods with volumes, alerts on", "fresh"], true, report).await?;
+    daemon.shut_down()
+}
 
 /// Measures the combined memory and CPU of stead and its shims after they settle. `has_goals` is whether the goals
 /// apply.
@@ -40,7 +55,7 @@ pub(crate) async fn measure(
         report.add(row, value);
     };
     let total = pids.iter().map(|pid| pss_megabytes(*pid)).sum::<Result<f64>>()?;
-    record(format!("memory (PSS) of all, {pods}, {phase}"), Unit::Megabytes, goal(30.0), total);
+    record(format!("memory (PSS) of all, {pods}, {phase}"), Unit::Megabytes, goal(40.0), total);
     let stead_pss = pss_megabytes(stead)?;
     record(format!("  stead itself, {phase}"), Unit::Megabytes, Goal::NONE, stead_pss);
     record(
@@ -56,7 +71,7 @@ pub(crate) async fn measure(
         smaps_rollup(stead, "Rss:")?,
     );
     let cpu = (used.cpu - before.cpu).as_secs_f64() / seconds * 100.0;
-    record(format!("CPU over {} s, {pods}", SAMPLE_PERIOD.as_secs()), Unit::PercentOfCore, goal(0.1), cpu);
+    record(format!("CPU over {} s, {pods}", SAMPLE_PERIOD.as_secs()), Unit::PercentOfCore, goal(0.2), cpu);
     let wakes = used.sleeps_since(&before) as f64 / seconds;
     record(format!("  wake-ups, {pods}"), Unit::PerSecond, Goal::NONE, wakes);
     Ok(())

@@ -20,9 +20,11 @@ mod network;
 mod node;
 mod operations;
 mod partial_pod;
+mod receiver;
 mod report;
 mod request;
 mod scale;
+mod scrape;
 mod services;
 mod snapshots;
 mod stateful_sets;
@@ -85,8 +87,12 @@ struct Args {
 /// A group of benchmarks that can run on its own.
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum Part {
-    /// Cold start to three Ready pods, and idle resource usage
+    /// Cold start to three Ready pods
     Start,
+    /// Resource usage at rest, with three pods, their volumes, an alert receiver and a heartbeat
+    Idle,
+    /// Scrapes of a node with a hundred pods
+    Scrape,
     /// Sequential API requests from one client
     Api,
     /// StatefulSets with real containers
@@ -159,6 +165,12 @@ async fn run(args: &Args) -> Result<()> {
     if args.is_selected(Part::Start) {
         cold_starts(&paths, args.runs, &mut report).await?;
     }
+    if args.is_selected(Part::Idle) {
+        idle::measure_fresh(&paths, &mut report).await?;
+    }
+    if args.is_selected(Part::Scrape) {
+        scrape::measure(&paths, args.runs, &mut report).await?;
+    }
     if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.is_selected(part)) {
         warm_benchmarks(&paths, args, &mut report).await?;
     }
@@ -218,7 +230,7 @@ async fn warm_benchmarks(paths: &daemon::BenchPaths, args: &Args, report: &mut R
     daemon.shut_down()
 }
 
-/// Measures cold starts to three Ready pods, then the idle usage of the last, still fresh instance.
+/// Measures cold starts to three Ready pods.
 async fn cold_starts(paths: &daemon::BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
     let ready = report.row("stead up → it says ready, new data directory", Unit::Seconds, Goal::NONE);
     let replicas_ready =
@@ -231,10 +243,6 @@ async fn cold_starts(paths: &daemon::BenchPaths, runs: u32, report: &mut Report)
         let set =
             StatefulSetRun::create(&daemon.client().await?, "default", &Workload::minimal(3, false)).await?;
         report.add(replicas_ready, start.elapsed().as_secs_f64());
-        if run == runs {
-            let names = ["3 pods without probes", "fresh"];
-            idle::measure(&daemon, names, true, report).await?;
-        }
         set.remove().await?;
         daemon.shut_down()?;
     }

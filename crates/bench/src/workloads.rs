@@ -56,6 +56,14 @@ impl Workload {
         Self { set: typed(set), ..self }
     }
 
+    /// Adds a TCP readiness probe with the default period.
+    pub(crate) fn with_probe(self) -> Self {
+        let mut set = serde_json::to_value(self.set).unwrap_or_default();
+        set["spec"]["template"]["spec"]["containers"][0]["readinessProbe"] =
+            json!({"tcpSocket": {"port": 80}});
+        Self { set: typed(set), ..self }
+    }
+
     /// Adds a small PVC per replica.
     pub(crate) fn with_volumes(self) -> Self {
         self.with_volumes_of("64Mi", None)
