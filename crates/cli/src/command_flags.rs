@@ -71,6 +71,15 @@ impl CommandFlags {
         format!("stead{}", self.client)
     }
 
+    /// Inserts the flags into the advice of a rendered explanation. A command for a specific node has its own flags.
+    pub(crate) fn add_to_advice(&self, explanation: &str) -> String {
+        let with_flags = |line: &str| {
+            let is_advice = line.trim_start().starts_with("→ ") && !line.contains("(run on node ");
+            if is_advice { self.add_to(line) } else { line.to_owned() }
+        };
+        explanation.split('\n').map(with_flags).collect::<Vec<_>>().join("\n")
+    }
+
     /// Inserts the flags into every `stead` and `kubectl` command in `text`.
     pub(crate) fn add_to(&self, text: &str) -> String {
         // What follows `--` runs in a container, and may itself contain `-n` or `kubectl`.
@@ -106,6 +115,11 @@ impl CommandFlags {
         };
         (0..words.len()).map(with_flags).collect::<Vec<_>>().join(" ")
     }
+}
+
+/// Points the advice of a rendered explanation at the instance in `data_dir`.
+pub fn advice_for_data_dir(explanation: &str, data_dir: &Path) -> String {
+    CommandFlags::for_data_dir(data_dir, true).add_to_advice(explanation)
 }
 
 fn flag_unless_default(dir: &Path) -> String {

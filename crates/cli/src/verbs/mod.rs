@@ -1,5 +1,6 @@
 //! One file per verb.
 
+mod alerts;
 mod api_resources;
 mod api_versions;
 pub(crate) mod apply;
@@ -97,6 +98,8 @@ pub enum Command {
     Node(node::Node),
     /// Explain why an object is not ready, and what to do about it
     Why(why::Why),
+    /// Show firing alerts, and manage their receivers and silences
+    Alerts(alerts::Alerts),
     /// Show what happened to an object or a namespace in the last week
     Timeline(timeline::Timeline),
     /// Show the CPU and memory usage of nodes and pods
@@ -159,6 +162,7 @@ async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
         Command::Wait(verb) => verb.run(session).await,
         Command::Move(verb) => verb.run(session).await,
         Command::Node(verb) => verb.run(session).await,
+        Command::Alerts(verb) => verb.run(session).await,
         Command::Why(verb) => verb.run(session).await,
         Command::Timeline(verb) => verb.run(session).await,
         Command::Top(verb) => verb.run(session).await,

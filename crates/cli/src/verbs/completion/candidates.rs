@@ -78,6 +78,7 @@ fn value(line: &Line, arg: &Arg) -> Candidates {
         "name" if command == "node" => names("nodes", String::new()),
         "namespace" => names("namespaces", String::new()),
         "claim" | "from" => names("persistentvolumeclaims", String::new()),
+        "receiver" => names(crate::verbs::alerts::RECEIVERS, String::new()),
         "snapshot" => names("volumesnapshots", String::new()),
         "data_dir" => Candidates::Directories,
         id if ARGS_WITH_VALUES_IN_HELP.contains(&id) => {

@@ -9,6 +9,7 @@ use crate::connection::Connection;
 use crate::error::Error;
 use crate::pods;
 use crate::session::{Out, Session};
+use crate::verbs::alerts::{RECEIVERS, receiver_namespace};
 
 /// The timeout for a lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -18,7 +19,9 @@ const AS_METADATA: &str = "application/json;as=PartialObjectMetadataList;v=v1;g=
 /// Returns the names of all objects of a kind in the namespace, or none on an error.
 pub(super) fn names(connection: Connection, kind: String) -> Vec<String> {
     with_timeout(connection, async move |session| {
-        let url = session.resource(&kind).await?.collection(Some(&session.namespace));
+        let namespace =
+            if kind == RECEIVERS { receiver_namespace(&session).await? } else { session.namespace.clone() };
+        let url = session.resource(&kind).await?.collection(Some(&namespace));
         let list = session.api.get_as(&url, AS_METADATA).await?;
         let items = list["items"].as_array().map(Vec::as_slice).unwrap_or_default();
         Ok(items.iter().map(|object| object.name().to_owned()).collect())
