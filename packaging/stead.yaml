@@ -59,6 +59,9 @@
 # Time without heartbeats after which another server replaces the leader.
 #election-timeout: 2s
 
+# Time for which a problem must persist before its alert fires.
+#alert-delay: 1m
+
 # Evict pods when free memory or disk space falls below these thresholds. "" disables eviction.
 #eviction-hard: memory.available<100Mi,nodefs.available<500Mi,nodefs.inodesFree<5%
 

@@ -33,6 +33,7 @@ impl MetricsSource for Metrics {
             let mut text = informers.map_or_else(String::new, |informers| {
                 let world = informers.world();
                 self.controllers.encode(&world)
+                    + &alerts::encode_metrics(&world)
                     + &backup_controller::encode_metrics(&world, jiff::Timestamp::now())
             });
             text.extend(self.dns.iter().map(|dns| dns.encode()));

@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::inject::Clock;
@@ -70,7 +71,7 @@ pub(super) async fn start(
         context.register_metrics(api, None, node_metrics);
     }
     // Start after the node, so that controllers do not act on pod statuses from before the restart.
-    context.start(api, instance, node_name, group);
+    context.start(api, instance, node_name, settings.alert_delay, group);
     Ok(())
 }
 
@@ -79,6 +80,7 @@ pub(super) fn start_controllers_for(
     api: &ApiServer,
     instance: &Instance,
     host: String,
+    alert_delay: Duration,
     components: &Components,
 ) {
     let mut context = ControllerContext::for_api(api, instance, &components.clients);
@@ -92,7 +94,7 @@ pub(super) fn start_controllers_for(
     ));
     context.clients = context.clients.with_witnesses(join::witnesses(instance.kubeconfig()));
     context.register_metrics(api, None, None);
-    context.start(api, instance, host, &components.clients);
+    context.start(api, instance, host, alert_delay, &components.clients);
 }
 
 /// The dependencies of the controllers.
@@ -135,7 +137,20 @@ impl ControllerContext {
         }));
     }
 
-    fn start(self, api: &ApiServer, instance: &Instance, host: String, group: &TaskGroup) {
+    fn start(
+        self,
+        api: &ApiServer,
+        instance: &Instance,
+        host: String,
+        alert_delay: Duration,
+        group: &TaskGroup,
+    ) {
+        let measurements = watch::channel(Arc::default()).1;
+        let dir = instance.dir.clone();
+        let add_flags = Box::new(move |text: &str| cli::advice_for_data_dir(text, &dir));
+        let config = alerts::Config { delay: alert_delay, host: host.clone(), add_flags };
+        let (informers, stop) = (Arc::clone(&self.informers), group.stop.clone());
+        group.spawn(alerts::run(config, &self.clients, informers, measurements, stop));
         let exported = instance.clone();
         let backups = backup_controller::Context::new(
             self.clients.clone(),

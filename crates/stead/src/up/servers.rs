@@ -94,8 +94,10 @@ pub(super) async fn run(
         effective.save(instance)?;
     }
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
-    let candidacy =
-        Candidacy { instance: instance.clone(), server, services, names, admin, router, role_tx, fatal_tx };
+    let candidacy = {
+        let (instance, alert_delay) = (instance.clone(), settings.alert_delay);
+        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, alert_delay }
+    };
     let (router, admin) = (candidacy.router.clone(), Arc::clone(&candidacy.admin));
     candidacy.spawn(Arc::clone(&shared_store), &components.server);
 
@@ -202,6 +204,7 @@ struct Candidacy {
     role_tx: mpsc::Sender<RoleChange>,
     /// Reports why this server can never lead, if there is no other leader.
     fatal_tx: mpsc::Sender<anyhow::Error>,
+    alert_delay: Duration,
 }
 
 /// The reason that a leadership term ended.
@@ -298,7 +301,13 @@ impl Candidacy {
         }));
         let (server, pki, stop) = (api.clone(), Arc::clone(&self.admin.pki), components.server.stop.clone());
         // Start these first, so that the timeline has the first writes of clients.
-        components::start_controllers_for(&api, &self.instance, self.server.name.clone(), components);
+        components::start_controllers_for(
+            &api,
+            &self.instance,
+            self.server.name.clone(),
+            self.alert_delay,
+            components,
+        );
         let accepted = self.router.start_serving();
         components.server.spawn(async move { server.serve(accepted, &pki, stop.cancelled()).await });
         components.server.spawn_until_stop(async move { keys.run().await });

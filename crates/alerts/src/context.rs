@@ -1,0 +1,94 @@
+//! The state that the tasks of one leader's term share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use client::{Clients, Informers};
+use explain::measurements::Measurements;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use planner::Object;
+use planner::alert::{Alert, AlertReceiverStatus, USER};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::evaluation::EvaluationLoop;
+use crate::tracker::{Now, Tracker};
+use crate::{delivery, persistence};
+
+/// The time for which a stop waits for running deliveries, and then for their records.
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The settings of the alert tasks.
+pub struct Config {
+    /// The time for which a problem must persist. The other periods are multiples of it.
+    pub delay: Duration,
+    /// The leader's node name.
+    pub host: String,
+    /// Adds the flags that select this instance to the commands of an explanation.
+    pub add_flags: Box<dyn Fn(&str) -> String + Send + Sync>,
+}
+
+pub(crate) struct Context {
+    pub(crate) config: Config,
+    pub(crate) client: kube::Client,
+    pub(crate) informers: Arc<Informers>,
+    /// Locked after the world.
+    pub(crate) tracker: Mutex<Tracker>,
+    /// The status of each receiver, by uid. Locked after the world.
+    pub(crate) statuses: Mutex<BTreeMap<String, AlertReceiverStatus>>,
+    /// Notified when there may be something to deliver or to write.
+    pub(crate) changed: watch::Sender<()>,
+    started: Instant,
+}
+
+impl Context {
+    pub(crate) fn now(&self) -> Now {
+        // The API stores whole seconds.
+        let wall = Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default();
+        Now { wall, uptime: self.started.elapsed() }
+    }
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the task that evaluates and delivers alerts until `stop` is cancelled. Call it before the controllers start,
+/// so that it observes the Jobs that they delete.
+pub fn run(
+    config: Config,
+    clients: &Clients,
+    informers: Arc<Informers>,
+    measurements: watch::Receiver<Arc<Measurements>>,
+    stop: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    let (client, changed) = (clients.for_user(USER), watch::Sender::new(()));
+    let sender = changed.clone();
+    informers.on_change(move |_, change| {
+        let object = change.new.as_ref().or(change.old.as_ref());
+        if matches!(object, Some(Object::AlertReceiver(_) | Object::AlertSilence(_) | Object::Namespace(_))) {
+            sender.send_replace(());
+        }
+    });
+    let evaluation = EvaluationLoop::new(&informers, measurements);
+    Box::pin(async move {
+        if stop.run_until_cancelled(informers.synced()).await.is_none() {
+            return;
+        }
+        let stored = informers.world().alerts.iter().map(|alert| Alert::clone(alert)).collect();
+        let tracker = Mutex::new(Tracker::new(config.delay, stored));
+        let (statuses, started) = (Mutex::default(), Instant::now());
+        let cx = Arc::new(Context { config, client, informers, tracker, statuses, changed, started });
+        tokio::select! {
+            biased;
+            () = delivery::run(&cx, &stop) => {}
+            () = persistence::run(&cx) => {}
+            () = evaluation.run(&cx) => {}
+        }
+        // This fails if another server already leads.
+        let _ = timeout(STOP_TIMEOUT, persistence::flush(&cx)).await;
+    })
+}

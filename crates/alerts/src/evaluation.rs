@@ -1,0 +1,191 @@
+//! Evaluates the warnings after changes, and fetches the events and logs that complete their explanations.
+
+use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use client::{Informers, send_json};
+use explain::measurements::Measurements;
+use explain::warnings::{AlertName, Evaluation, Evaluator, Inputs, LogRequest, Warning};
+use futures::future::join_all;
+use futures::{AsyncReadExt, FutureExt};
+use http::{Method, Request};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Event;
+use planner::alert::{AlertSpec, AlertState, AlertSubject};
+use planner::backup::SYSTEM_NAMESPACE;
+use planner::{Object, World};
+use serde_json::Value;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+use crate::context::{Context, lock};
+use crate::message::printable;
+use crate::tracker::Problem;
+
+/// The shortest and the longest time for which changes are collected before an evaluation.
+const MIN_DEBOUNCE: Duration = Duration::from_millis(250);
+const MAX_DEBOUNCE: Duration = Duration::from_secs(5);
+/// The longest time between evaluations. Some problems begin without a change to an object.
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// The pause after an evaluation is at least this multiple of its duration.
+const IDLE_FACTOR: u32 = 50;
+/// The maximum number of alerts that are explained in one round.
+const MAX_EXPLAINED: usize = 16;
+/// The maximum number of logs that are read for one alert.
+const MAX_LOGS: usize = 3;
+const MAX_LOG_BYTES: usize = 512 << 10;
+const LOG_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum number of events that are read from one list.
+const MAX_EVENTS: usize = 5000;
+const MAX_SUMMARY_BYTES: usize = 500;
+const MAX_DESCRIPTION_BYTES: usize = 8 << 10;
+
+pub(crate) struct EvaluationLoop {
+    /// Locked after the world and the tracker.
+    evaluator: Arc<Mutex<Evaluator>>,
+    world_changed: Arc<Notify>,
+    measurements: watch::Receiver<Arc<Measurements>>,
+}
+
+impl EvaluationLoop {
+    pub(crate) fn new(informers: &Informers, measurements: watch::Receiver<Arc<Measurements>>) -> Self {
+        let this = Self { evaluator: Arc::default(), world_changed: Arc::default(), measurements };
+        let (evaluator, changed) = (Arc::clone(&this.evaluator), Arc::clone(&this.world_changed));
+        informers.on_change(move |world, change| {
+            if !matches!(change.new, Some(Object::Lease(_) | Object::Alert(_) | Object::Partial(_))) {
+                lock(&evaluator).observe(world, change);
+                changed.notify_one();
+            }
+        });
+        this
+    }
+
+    pub(crate) async fn run(mut self, cx: &Context) {
+        let debounce = (cx.config.delay / 12).clamp(MIN_DEBOUNCE, MAX_DEBOUNCE);
+        sleep(debounce).await;
+        // Only events remain of the Jobs that failed and were deleted before this term.
+        let mut events = list_events(cx, "events?fieldSelector=involvedObject.kind%3DJob&").await;
+        loop {
+            let round = AssertUnwindSafe(self.round(cx, &std::mem::take(&mut events))).catch_unwind().await;
+            let cost = round
+                .inspect_err(|_| tracing::error!("the evaluation of alerts panicked"))
+                .unwrap_or_default();
+            let mut pause = debounce;
+            let is_in_transition = lock(&cx.tracker).is_in_transition();
+            if !is_in_transition {
+                tokio::select! {
+                    biased;
+                    () = self.world_changed.notified() => {}
+                    Ok(()) = self.measurements.changed() => pause = Duration::ZERO,
+                    () = sleep(MAX_INTERVAL.min(cx.config.delay / 2)) => pause = Duration::ZERO,
+                }
+            }
+            sleep(pause.max(cost * IDLE_FACTOR).min(cx.config.delay / 2)).await;
+        }
+    }
+
+    /// Updates the tracker, and returns the duration of one evaluation.
+    async fn round(&self, cx: &Context, events: &[Event]) -> Duration {
+        let started = Instant::now();
+        let Evaluation { warnings, unchanged } = self.evaluate(cx, events);
+        let problems: Vec<Problem> =
+            warnings.iter().map(|warning| problem(&cx.informers.world(), warning)).collect();
+        let keys = lock(&cx.tracker).observe(&problems, &unchanged, cx.now());
+        let cost = started.elapsed();
+        let due = warnings.iter().zip(&problems).filter(|(warning, _)| keys.contains(&warning.key));
+        let (due, problems): (Vec<&Warning>, Vec<&Problem>) = due.take(MAX_EXPLAINED).unzip();
+        if !due.is_empty() {
+            let explained = self.explain(cx, &due).await;
+            let (world, mut tracker) = (cx.informers.world(), lock(&cx.tracker));
+            for (warning, observed) in due.into_iter().zip(problems) {
+                if let Some(warning) = explained.iter().find(|other| other.key == warning.key) {
+                    tracker.fire(observed, problem(&world, warning), cx.now());
+                }
+            }
+            tracker.route(&world, cx.now());
+        }
+        cx.changed.send_replace(());
+        cost
+    }
+
+    fn evaluate(&self, cx: &Context, events: &[Event]) -> Evaluation {
+        let measurements = Arc::clone(&self.measurements.borrow());
+        let (world, tracker) = (cx.informers.world(), lock(&cx.tracker));
+        let firing: Vec<_> =
+            tracker.published().filter(|alert| alert.status.state == AlertState::Firing).collect();
+        let (delay, now) = (cx.config.delay.try_into().unwrap_or_default(), Timestamp::now());
+        let inputs =
+            Inputs { world: &world, events, measurements: &measurements, firing: &firing, delay, now };
+        lock(&self.evaluator).evaluate(&inputs)
+    }
+
+    /// Evaluates again, with the events and logs that concern `warnings`.
+    async fn explain(&self, cx: &Context, warnings: &[&Warning]) -> Vec<Warning> {
+        let mut namespaces = BTreeSet::new();
+        let mut logs = Vec::new();
+        for warning in warnings {
+            let namespace = warning.subject.namespace.as_str();
+            namespaces.insert(if namespace.is_empty() { "default" } else { namespace });
+            for request in warning.logs.iter().take(MAX_LOGS) {
+                logs.push(self.read_log(cx, request));
+            }
+        }
+        let mut events = Vec::new();
+        for namespace in namespaces {
+            events.extend(list_events(cx, &format!("namespaces/{namespace}/events?")).await);
+        }
+        join_all(logs).await;
+        self.evaluate(cx, &events).warnings
+    }
+
+    /// Passes a log to the evaluator. An unreadable log only shortens the explanation.
+    async fn read_log(&self, cx: &Context, request: &LogRequest) {
+        let path = format!("{}&limitBytes={MAX_LOG_BYTES}", request.path);
+        let read = async {
+            let stream = cx.client.request_stream(Request::get(path).body(Vec::new()).ok()?).await.ok()?;
+            let mut log = Vec::new();
+            Box::pin(stream).take(MAX_LOG_BYTES as u64).read_to_end(&mut log).await.ok()?;
+            Some(log)
+        };
+        if let Ok(Some(log)) = timeout(LOG_TIMEOUT, read).await {
+            lock(&self.evaluator).add_log(request, &String::from_utf8_lossy(&log));
+        }
+    }
+}
+
+/// Returns the events at `path`, which ends in `?` or `&`; none after an error.
+async fn list_events(cx: &Context, path: &str) -> Vec<Event> {
+    let list =
+        send_json(&cx.client, Method::GET, &format!("/api/v1/{path}limit={MAX_EVENTS}"), &Value::Null).await;
+    list.ok().and_then(|mut list| serde_json::from_value(list["items"].take()).ok()).unwrap_or_default()
+}
+
+fn problem(world: &World, warning: &Warning) -> Problem {
+    use AlertName::{CertificateExpiring, ClockWrong, DiskFilling, VolumeFilling};
+    let namespace = warning.key.namespace.clone();
+    Problem {
+        spec: spec(warning),
+        is_immediate: warning.is_immediate,
+        is_measured: matches!(warning.name, CertificateExpiring | ClockWrong | DiskFilling | VolumeFilling),
+        covered_by: warning.covered_by.as_ref().map(|cause| cause.name.clone()),
+        has_own_receivers: namespace != SYSTEM_NAMESPACE
+            && warning.covered_by.as_ref().is_some_and(|cause| cause.namespace != namespace)
+            && world.alert_receivers.in_namespace(&namespace).next().is_some(),
+        namespace,
+    }
+}
+
+fn spec(warning: &Warning) -> AlertSpec {
+    let is_intact = |command: &&str| printable(command, MAX_DESCRIPTION_BYTES) == *command;
+    AlertSpec {
+        alert_name: warning.name.to_string(),
+        key: warning.key.name.clone(),
+        severity: warning.severity,
+        subject: AlertSubject { kind: warning.subject.kind.clone(), name: warning.subject.name.clone() },
+        summary: printable(&warning.summary, MAX_SUMMARY_BYTES).replace('\n', " "),
+        description: printable(warning.chain.to_string().trim_end(), MAX_DESCRIPTION_BYTES),
+        command: warning.command().filter(is_intact).unwrap_or_default().to_owned(),
+    }
+}
