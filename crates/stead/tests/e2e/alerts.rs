@@ -1,6 +1,9 @@
 //! Alerts: their causes, and the delivery of notifications to local receivers.
 
 mod causes;
+mod delivery;
+mod formats;
+mod mail_server;
 mod receiver;
 
 pub(crate) use receiver::Receiver;
