@@ -25,7 +25,7 @@ impl Unmatched {
     }
 }
 
-/// Returns all steps in order, and the entries that are not among the `live` steps. Both inputs are in order.
+/// Returns all steps in order, and the entries that are newer than the `live` steps. Both inputs are in order.
 pub(crate) fn merge(live: Vec<Step>, recorded: Vec<Entry>) -> (Vec<Step>, Unmatched) {
     let mut unmatched = Unmatched::default();
     if recorded.is_empty() {
@@ -36,7 +36,7 @@ pub(crate) fn merge(live: Vec<Step>, recorded: Vec<Entry>) -> (Vec<Step>, Unmatc
         all.push((entry.position, entry.step.clone()));
         unmatched.0.entry(entry.step.subject.clone()).or_default().push((index, entry));
     }
-    let mut previous = Timestamp::MIN;
+    let (mut previous, mut last_match) = (Timestamp::MIN, None);
     for step in live {
         let time = step.time;
         if let Some(index) = unmatched.take(&step) {
@@ -45,12 +45,15 @@ pub(crate) fn merge(live: Vec<Step>, recorded: Vec<Entry>) -> (Vec<Step>, Unmatc
             if time.is_exact && time.at < *position {
                 (*position, known.time) = (time.at, time);
             }
-            previous = *position;
+            (previous, last_match) = (*position, last_match.max(Some(index)));
         } else {
             // A step with second precision stays after its predecessor.
             previous = if time.is_exact { time.at } else { time.at.max(previous) };
             all.push((previous, step));
         }
+    }
+    for entries in unmatched.0.values_mut() {
+        entries.retain(|(index, _)| Some(*index) > last_match);
     }
     all.sort_by_key(|(position, _)| *position);
     (all.into_iter().map(|(_, step)| step).collect(), unmatched)

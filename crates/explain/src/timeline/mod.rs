@@ -133,6 +133,8 @@ impl Step {
             Rank::Condition | Rank::Scheduled => {
                 self.description.split(':').next() == other.description.split(':').next()
             }
+            // A rollback renumbers a ControllerRevision.
+            Rank::Created => other.description.starts_with("created"),
             _ => self.description == other.description,
         };
         is_same_text && self.count == other.count

@@ -1,10 +1,12 @@
 //! Derives the entries of one write. This is a pure function of the two versions of the object.
 
 use apimachinery::meta::ObjectExt;
-use explain::timeline::{Rank, display_name, event_steps, object_steps, observed_changes, text};
+use explain::timeline::{
+    Rank, Step, container_status, display_name, event_steps, object_steps, observed_changes, text,
+};
 use jiff::Timestamp;
 use registry::Kind;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::entry::{Category, Entry, MAX_NAME_BYTES, reference, single_line};
 use super::relations::Relations;
@@ -159,7 +161,9 @@ fn spec_changes(write: &Write, base: &Entry) -> Vec<Entry> {
         }
         let [from, to] = specs.each_mut().map(|spec| spec["template"].take());
         if let Some(changes) = fields::describe("", &from, &to) {
-            let changes = changes.replace(&format!("annotations.{RESTARTED_AT}"), "restart");
+            let is_restart = to.annotation(RESTARTED_AT) > from.annotation(RESTARTED_AT);
+            let restart = if is_restart { "restart" } else { "restart undone" };
+            let changes = changes.replace(&format!("annotations.{RESTARTED_AT}"), restart);
             entries.push(base.with(Category::Rollout, &format!("rollout started: {changes}")));
         }
     }
@@ -173,32 +177,28 @@ fn spec_changes(write: &Write, base: &Entry) -> Vec<Entry> {
 
 /// Records the steps that the new version of the object shows, and the old one does not.
 fn steps(write: &Write, base: &Entry) -> Vec<Entry> {
-    let mut known = object_steps(&write.old);
+    let mut known = status_steps(&write.old, &write.new);
+    let current =
+        if write.old.is_null() { object_steps(&write.new) } else { status_steps(&write.new, &write.new) };
+    // A condition that starts as False has made no transition.
+    let is_initial = |what: &str| {
+        let name = what.strip_prefix("not ").and_then(|rest| rest.split([' ', ':']).next());
+        name.is_some_and(|name| transitions::condition(&write.old, name).is_null())
+    };
     let mut entries = Vec::new();
-    for step in object_steps(&write.new).into_iter().take(MAX_STEPS) {
+    for step in current.into_iter().take(MAX_STEPS) {
         if let Some(index) = known.iter().position(|other| other.time == step.time && step.matches(other)) {
             known.remove(index);
             continue;
         }
         let what = step.description.as_str();
         entries.push(match step.rank {
-            // A rollback renumbers a ControllerRevision.
-            Rank::Created if !write.old.is_null() => {
-                Entry { time: base.time, approximate: false, ..base.with_step(Category::Lifecycle, &step) }
-            }
             Rank::Created if !is_component(&write.user) => {
                 base.with_step(Category::Lifecycle, &step).by(&write.user)
             }
             // The phase of an operation has its own entry.
             Rank::Condition if write.kind.group == registry::STEAD_GROUP => continue,
-            // A new node lists the problems that it does not have.
-            Rank::Condition
-                if base.kind == "Node"
-                    && write.old["status"]["conditions"].is_null()
-                    && what.starts_with("not ") =>
-            {
-                continue;
-            }
+            Rank::Condition if is_initial(what) => continue,
             Rank::Condition => {
                 let is_bad = ["not Ready", "not Available", "Stalled", "Failed"]
                     .iter()
@@ -217,6 +217,30 @@ fn steps(write: &Write, base: &Entry) -> Vec<Entry> {
         );
     }
     entries
+}
+
+/// Returns the steps of an object after its creation. Container runs that `latest` no longer lists are omitted, because
+/// a later run in the same second has identical steps.
+fn status_steps(object: &Value, latest: &Value) -> Vec<Step> {
+    let mut status = object["status"].clone();
+    for field in ["initContainerStatuses", "containerStatuses"] {
+        for container in status.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten() {
+            let current = container_status(latest, text(&container["name"]));
+            if let Some(run) = container.get_mut("lastState")
+                && *run != current["lastState"]
+                && *run != current["state"]
+            {
+                *run = Value::Null;
+            }
+        }
+    }
+    let meta = &object["metadata"];
+    let mut reduced = json!({"kind": object["kind"], "spec": {"nodeName": object["spec"]["nodeName"]}});
+    for field in ["deletionTimestamp", "deletionGracePeriodSeconds"] {
+        reduced["metadata"][field] = meta[field].clone();
+    }
+    reduced["status"] = status;
+    object_steps(&reduced)
 }
 
 /// Records an event when it first occurs, when its count has doubled, and once in each hour in which it repeats.

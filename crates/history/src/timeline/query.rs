@@ -51,6 +51,7 @@ type Ordered = BTreeMap<(Timestamp, u64, u32), Entry>;
 pub(super) fn select(stream: &Stream, query: &HistoryQuery) -> io::Result<(Vec<Entry>, bool)> {
     let limit = query.limit.filter(|limit| *limit > 0).unwrap_or(DEFAULT_LIMIT).min(MAX_LIMIT);
     let root = reference(&query.kind, &query.name);
+    let is_root = |entry: &Entry| entry.kind == query.kind && entry.name == query.name;
     let (mut selected, mut terms, mut is_truncated) = (Ordered::new(), Ordered::new(), false);
     stream.scan(query.since, query.until, |record| {
         let Some(StoredEntry { term, sequence, entry, .. }) = decode(&record, query) else { return };
@@ -59,8 +60,7 @@ pub(super) fn select(stream: &Stream, query: &HistoryQuery) -> io::Result<(Vec<E
         let is_match = if query.name.is_empty() {
             is_in_scope || matches!(entry.category, Category::Leader | Category::Node)
         } else {
-            is_in_scope
-                && ((entry.kind == query.kind && entry.name == query.name) || entry.related.contains(&root))
+            is_in_scope && (is_root(&entry) || entry.related.contains(&root))
         };
         if is_match {
             selected.extend(redact(entry, query).map(|entry| (key, entry)));
@@ -71,8 +71,12 @@ pub(super) fn select(stream: &Stream, query: &HistoryQuery) -> io::Result<(Vec<E
         }
     })?;
     // The timeline of an object includes the starts and leader changes during its life.
-    if let Some(((first, _), (last, entry))) = selected.first_key_value().zip(selected.last_key_value()) {
-        terms.retain(|key, _| key > first && (key < last || entry.what != GONE));
+    if !selected.is_empty() {
+        let own =
+            selected.iter().filter(|(_, entry)| entry.category == Category::Lifecycle && is_root(entry));
+        let created = own.clone().next().filter(|(_, entry)| entry.what == "created");
+        let gone = own.clone().next_back().filter(|(_, entry)| entry.what == GONE);
+        terms.retain(|key, _| created.is_none_or(|(at, _)| key > at) && gone.is_none_or(|(at, _)| key < at));
         selected.append(&mut terms);
         is_truncated |= keep_newest(&mut selected, limit);
     }

@@ -193,6 +193,30 @@ fn status_that_a_crash_undid_is_shown_once_at_its_own_time() {
 }
 
 #[test]
+fn identical_runs_within_one_second_are_each_recorded_once() {
+    let mut cluster = Cluster::new();
+    let at = "1970-01-01T00:00:05Z";
+    let exit =
+        |id| json!({"terminated": {"containerID": id, "exitCode": 3, "startedAt": at, "finishedAt": at}});
+    let running = json!({"running": {"startedAt": at}});
+    for (last, state, ready) in [
+        (Value::Null, running.clone(), "False"),
+        (exit("a"), running, "True"),
+        (exit("b"), Value::Null, "False"),
+        (Value::Null, exit("b"), "False"),
+    ] {
+        let status = json!({"containerStatuses": [{"name": "db", "lastState": last, "state": state}],
+            "conditions": [{"type": "Ready", "status": ready, "lastTransitionTime": at}]});
+        cluster.set("shop/pod/db-0", "status", status);
+    }
+    let (start, end) = ("db-0: container db started", "db-0: container db ended with exit code 3");
+    assert_eq!(
+        cluster.read(&query("Pod", "db-0")),
+        [start, end, start, "db-0: Ready", end, "db-0: not Ready"]
+    );
+}
+
+#[test]
 fn repeated_event_is_recorded_when_its_count_doubles_and_hourly() {
     let mut cluster = Cluster::new();
     for count in 1..=30 {

@@ -41,7 +41,8 @@ fn roles(write: &Write, base: &Entry) -> Vec<Entry> {
     keys.into_iter().filter(is_role).take(MAX_ROLE_LABELS).filter_map(changed).collect()
 }
 
-fn condition<'a>(object: &'a Value, name: &str) -> &'a Value {
+/// Returns an object's condition of a type, or null.
+pub(super) fn condition<'a>(object: &'a Value, name: &str) -> &'a Value {
     list(&object["status"]["conditions"])
         .iter()
         .find(|condition| condition["type"] == name)

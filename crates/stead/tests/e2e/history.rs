@@ -1,6 +1,6 @@
 //! Tests the recorded timeline across deletions, restarts, a full disk and the loss of the leader.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::harness::{Disk, Hosts, Stead, kill_daemon_and_pods, poll, until};
 use crate::servers::{healthy_leader, start_three};
@@ -60,7 +60,9 @@ fn timeline_outlives_objects_events_and_restarts() {
     let watches = ["sts/db", ""].map(|object| stead.follow(&format!("-n shop timeline -w {object}")));
     watches.iter().for_each(|watch| drop(watch.line()));
     stead.run("-n shop scale sts/db --replicas=9 --dry-run=server");
-    stead.run("-n shop set env sts/db PASSWORD=swordfish --as=ann");
+    let container = json!({"name": "db", "env": [{"name": "PASSWORD", "value": "swordfish"}]});
+    let patch = json!({"spec": {"template": {"spec": {"containers": [container]}}}});
+    stead.run(&format!("-n shop patch sts/db --as=ann -p '{patch}'"));
     stead.run("-n shop rollout status sts/db");
     stead.run("-n shop label pod db-0 role=primary --overwrite --as=ann");
     for watch in watches {
