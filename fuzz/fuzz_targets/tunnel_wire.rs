@@ -5,6 +5,8 @@
 
 #[path = "../../crates/tunnel/src/frames.rs"]
 mod frames;
+#[path = "../../crates/pod-logs/src/entry.rs"]
+mod log_entry;
 #[path = "../../crates/tunnel/src/protocol.rs"]
 mod protocol;
 
@@ -22,6 +24,7 @@ fn check(input: &[u8]) -> Option<()> {
             Kind::Started => _ = frame.parse_json::<protocol::SessionStarted>().ok()?,
             Kind::Resize => _ = frame.parse_json::<node_streams::TerminalSize>().ok()?,
             Kind::Failed => _ = Status::from(frame.parse_json::<protocol::RemoteError>().ok()?),
+            Kind::Output => _ = log_entry::parse(&frame.bytes)?,
             _ => {}
         }
     }
@@ -36,6 +39,7 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
     let messages = [
         (Kind::Request, logs),
         (Kind::Request, r#"{"Dial":{"address":"127.0.0.1:80","with_tls":true}}"#),
+        (Kind::Output, "2026-01-02T03:04:05.000000006Z stdout P text\n"),
         (Kind::Started, r#"{"stdout":true}"#),
         (Kind::Resize, r#"{"width":80,"height":24}"#),
         (Kind::Failed, r#"{"code":404,"message":"no such pod"}"#),
