@@ -178,6 +178,7 @@ impl Instance {
         {
             volumes::tear_down(&path)?;
         }
+        volumes::tear_down(&self.dir.join(pod_logs::Archive::DIR))?;
         volumes::tear_down(&self.lock_path())?;
         data_disk::remove_record(&self.dir);
         let others = std::fs::read_dir(&self.dir)

@@ -22,6 +22,8 @@ pub(crate) const DEFAULT_GRACE_SECONDS: u64 = 30;
 pub(crate) mod annotation_keys {
     pub(crate) const NAME: &str = "name";
     pub(crate) const ATTEMPT: &str = "attempt";
+    /// The `containerID` in the pod's status.
+    pub(crate) const STATUS_ID: &str = "status-id";
     pub(crate) const BACKOFF_STEP: &str = "backoff-step";
     pub(crate) const IMAGE: &str = "image";
     pub(crate) const IMAGE_ID: &str = "image-id";
@@ -89,6 +91,12 @@ pub(crate) fn runtime_id(id: &ContainerId) -> String {
     format!("{}.{}", id.name, id.attempt)
 }
 
+/// Returns the `containerID` of a new run. Log collectors match it with the names in `/var/log/containers`.
+pub(crate) fn status_id(pod: &Pod, id: &ContainerId) -> String {
+    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+    format!("stead://{}", pod_logs::container_id(uid, &id.name, id.attempt))
+}
+
 /// Builds the runtime configuration, or returns an error message.
 pub(crate) fn container_config(inputs: ContainerInputs<'_>) -> Result<ContainerConfig, String> {
     let ContainerInputs { pod, container, id, image, .. } = inputs;
@@ -115,6 +123,7 @@ pub(crate) fn container_config(inputs: ContainerInputs<'_>) -> Result<ContainerC
     let annotations = [
         (annotation_keys::NAME, id.name.clone()),
         (annotation_keys::ATTEMPT, id.attempt.to_string()),
+        (annotation_keys::STATUS_ID, status_id(pod, id)),
         (annotation_keys::BACKOFF_STEP, inputs.backoff_step.to_string()),
         (annotation_keys::IMAGE, image.name.clone()),
         (annotation_keys::IMAGE_ID, image.id.clone()),

@@ -28,6 +28,7 @@ use crate::env::DownwardContext;
 use crate::fence::Fence;
 use crate::host_network::HostNetwork;
 use crate::kubelet_port::KubeletPort;
+use crate::log_history::LogHistory;
 use crate::metrics::Operations;
 use crate::overlay::OverlayHandle;
 use crate::policies::Policies;
@@ -35,6 +36,7 @@ use crate::pressure::{PressureConfig, PressureMonitor};
 use crate::provisioning::GroupCopies;
 use crate::services::ProxySyncState;
 use crate::tokens::Tokens;
+use crate::var_log::VarLogQueue;
 use crate::volume_plugin::NfsMounts;
 use crate::work::PodTasks;
 
@@ -45,6 +47,8 @@ pub struct Config {
     pub name: String,
     /// The directory for pods' files: `DIR/pods`.
     pub pods_dir: PathBuf,
+    /// The directory in which log collectors expect `pods/` and `containers/`: `/var/log`.
+    pub var_log: PathBuf,
     /// The directory for stead's own volumes: `DIR/volumes`.
     pub volumes_dir: PathBuf,
     /// The node's address at startup.
@@ -161,6 +165,8 @@ pub(crate) struct Host {
     pub(crate) pressure: PressureMonitor,
     /// The CSI drivers and their volumes.
     pub(crate) csi: Csi,
+    pub(crate) log_history: LogHistory,
+    pub(crate) var_log: VarLogQueue,
     /// The pods' service account tokens.
     pub(crate) tokens: Tokens,
     /// The pod workers and their background tasks.
@@ -198,6 +204,8 @@ impl Host {
             ),
             admission: Admission::new(config.allowed_unsafe_sysctls.clone()),
             csi: Csi::new(config.pods_dir.parent().unwrap_or(&config.pods_dir)),
+            log_history: LogHistory::new(config.pods_dir.parent().unwrap_or(&config.pods_dir)),
+            var_log: VarLogQueue::default(),
             policies: Policies::new(&config.name),
             config,
             client,

@@ -14,7 +14,7 @@ use tokio::sync::broadcast::error::RecvError;
 use crate::host::{Host, lock};
 use crate::inotify::{Watch, WatchFlags};
 use crate::worker::{self, Handle, WorkerExit};
-use crate::{Error, fence, pod_volumes, references};
+use crate::{Error, fence, log_history, pod_volumes, references};
 
 /// The timeout for the first sync of all pods.
 const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,6 +58,7 @@ impl Manager {
         let recovered = sandboxes.into_iter().map(|sandbox| (sandbox.config.id.clone(), sandbox));
         *lock(&self.recovered) = recovered.collect();
         self.clean_up_orphans().await?;
+        log_history::complete_records(&self.host, self.assigned_pods()).await;
         // Handle orphaned pods first, so that a replacement with the same name waits for them.
         let assigned: HashSet<String> =
             self.assigned_pods().iter().map(|pod| uid_of(pod).to_owned()).collect();

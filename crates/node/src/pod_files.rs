@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_plan::pod_actions::ContainerId;
+use pod_logs::PodState;
 use runtime::Mount;
 
-use crate::etc_files;
 use crate::host::{Host, host_name};
 use crate::resolver::Resolver;
 use crate::work::blocking;
+use crate::{etc_files, log_history};
 
 /// The host's resolver configuration, and systemd-resolved's list of upstream servers.
 const HOST_RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -18,8 +19,9 @@ const RESOLVED_RESOLV_CONF: &str = "/run/systemd/resolve/resolv.conf";
 /// The host's static hostname table.
 const HOST_HOSTS: &str = "/etc/hosts";
 
-/// Removes the log and termination message of a run that is no longer needed.
-pub(crate) async fn remove_run_files(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
+/// Archives the log and removes the termination message of a run that is no longer needed.
+pub(crate) async fn remove_run_files(host: &Arc<Host>, uid: &str, id: &ContainerId) -> std::io::Result<()> {
+    log_history::archive(host, uid, Some(id.clone())).await;
     let log = log_path(host, uid, id);
     let rotated = runtime::shim::rotated_paths(&log);
     for path in [log, message_path(host, uid, id)].into_iter().chain(rotated) {
@@ -28,11 +30,12 @@ pub(crate) async fn remove_run_files(host: &Host, uid: &str, id: &ContainerId) -
             _ => {}
         }
     }
+    host.var_log.push(uid, PodState::Active);
     Ok(())
 }
 
-/// Removes the logs of all runs but `id`, which is about to begin, and the one before it.
-pub(crate) async fn remove_older_logs(host: &Host, uid: &str, id: &ContainerId) -> std::io::Result<()> {
+/// Archives the logs of all runs but `id`, which is about to begin, and the one before it.
+pub(crate) async fn remove_older_logs(host: &Arc<Host>, uid: &str, id: &ContainerId) -> std::io::Result<()> {
     for attempt in logged_attempts(host, uid, &id.name) {
         if attempt + 1 < id.attempt {
             remove_run_files(host, uid, &ContainerId { name: id.name.clone(), attempt }).await?;
@@ -107,7 +110,7 @@ pub(crate) fn etc_mounts(host: &Host, pod: &Pod, container: &Container) -> Vec<M
 
 /// Returns the log directory of a container.
 pub(crate) fn log_dir(host: &Host, uid: &str, container: &str) -> PathBuf {
-    host.pod_dir(uid).join("logs").join(container)
+    pod_logs::live_dir(host.data_dir(), uid).join(container)
 }
 
 /// Returns the log file of one run.

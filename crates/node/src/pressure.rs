@@ -23,8 +23,8 @@ use tokio::time::{Instant, timeout};
 use self::images::ImageCollector;
 use crate::host::{Host, now};
 use crate::manager::Manager;
-use crate::registration;
 use crate::worker::{Footprint, Handle};
+use crate::{log_history, registration};
 
 /// The interval between pressure checks (`evictionMonitoringPeriod`).
 const MONITORING_INTERVAL: Duration = Duration::from_secs(10);
@@ -60,7 +60,23 @@ pub(crate) struct PressureMonitor(Mutex<Pressure>);
 impl PressureMonitor {
     /// Measures the host, and returns the observations and the thresholds that are met.
     pub(crate) fn observe(&self, host: &Host) -> (Observations, Vec<ThresholdMet>) {
-        let observed = measure::observe(host);
+        self.record(host, measure::observe(host))
+    }
+
+    /// Like [`Self::observe`], but first halves the log archive for as long as the disk is short of space or inodes.
+    async fn free_logs_and_observe(&self, host: &Arc<Host>) -> (Observations, Vec<ThresholdMet>) {
+        let mut limit = u64::MAX;
+        loop {
+            let observed = measure::observe(host);
+            let thresholds_met = host.config.pressure.thresholds.met(&observed);
+            if limit == 0 || thresholds_met.iter().all(|threshold| threshold.resource == Resource::Memory) {
+                return self.record(host, observed);
+            }
+            limit = log_history::prune(host, limit).await / 2;
+        }
+    }
+
+    fn record(&self, host: &Host, observed: Observations) -> (Observations, Vec<ThresholdMet>) {
         let thresholds_met = host.config.pressure.thresholds.met(&observed);
         self.0.lock().unwrap_or_else(PoisonError::into_inner).observe(&thresholds_met, now());
         (observed, thresholds_met)
@@ -109,7 +125,7 @@ pub(crate) async fn run(host: Arc<Host>, manager: Arc<Manager>) {
 impl EvictionManager {
     /// Runs one check and acts on it. Returns whether any pod was evicted.
     async fn synchronize(&mut self) -> bool {
-        let (observed, thresholds_met) = self.host.pressure.observe(&self.host);
+        let (observed, thresholds_met) = self.host.pressure.free_logs_and_observe(&self.host).await;
         self.report_conditions().await;
         let mut evicted = self.evict_over_limits().await;
         if evicted.is_empty() {

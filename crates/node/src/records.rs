@@ -27,7 +27,9 @@ pub(crate) fn record(pod: &Pod, status: &ContainerStatus) -> Option<Record> {
     Some(Record {
         state: state(pod, &id, status),
         backoff_step: annotation(annotation_keys::BACKOFF_STEP).and_then(|s| s.parse().ok()).unwrap_or(0),
-        container_id: format!("stead://{uid}/{}", status.config.id),
+        // A container that an earlier release created keeps its ID.
+        container_id: annotation(annotation_keys::STATUS_ID)
+            .unwrap_or_else(|| format!("stead://{uid}/{}", status.config.id)),
         image: annotation(annotation_keys::IMAGE).unwrap_or_default(),
         image_id: annotation(annotation_keys::IMAGE_ID).unwrap_or_default(),
         spec_image: annotation(annotation_keys::SPEC_IMAGE).unwrap_or_default(),

@@ -380,6 +380,7 @@ impl Worker {
             lock(&self.state).sandbox = SandboxPhase::Dead;
             return Err("the pod's sandbox still exists".to_owned());
         }
+        crate::log_history::complete_records(&self.host, vec![self.handle.pod()]).await;
         pod_volumes::remove_pod_dir(&self.host, &self.handle.uid)
             .await
             .inspect_err(|error| self.report_unmount_failure(error))?;

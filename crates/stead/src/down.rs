@@ -15,6 +15,7 @@ use cluster::state;
 use datadir::Instance;
 use network::Network;
 use node::shutdown::Order;
+use pod_logs::{VAR_LOG, VarLog};
 use runtime::Runtime;
 use runtime::native::NativeRuntime;
 use volumes::Volumes;
@@ -180,6 +181,9 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     volumes::nfs::detach_below(&instance.dir.join("pods"))?;
     volumes::unmount_below(&instance.dir.join("pods"))?;
     Volumes::open(&instance.dir.join("volumes"))?.close_all()?;
+    if let Err(error) = VarLog::new(Path::new(VAR_LOG), &instance.dir).remove_all() {
+        eprintln!("warning: cannot remove the pods' logs from {VAR_LOG}: {error}");
+    }
     let run_dir = instance.run_dir();
     if run_dir.exists() {
         std::fs::remove_dir_all(&run_dir).with_context(|| format!("cannot remove {}", run_dir.display()))?;

@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use futures::future::join_all;
+use pod_logs::PodState;
 use tokio::sync::oneshot;
 
 use super::volumes_dir;
 use crate::host::Host;
-use crate::volume_plugin;
 use crate::work::blocking;
+use crate::{log_history, var_log, volume_plugin};
 
 /// The longest time by which orphaned directories delay the node's start.
 const ORPHAN_WAIT: Duration = Duration::from_secs(2);
@@ -31,18 +32,25 @@ pub(crate) async fn teardown(host: &Arc<Host>, uid: &str) -> Result<(), String> 
 /// Removes the remaining files of a finished pod without a sandbox, including volumes that a crash left behind.
 pub(crate) async fn keep_only_logs(host: &Arc<Host>, uid: &str) -> Result<(), String> {
     teardown(host, uid).await?;
+    host.var_log.push(uid, PodState::Finished);
     remove(host.pod_dir(uid).join("messages")).await
 }
 
 /// Removes the logs of a finished pod.
 pub(crate) async fn remove_logs(host: &Host, uid: &str) -> Result<(), String> {
-    remove(host.pod_dir(uid).join("logs")).await
+    var_log::remove_now(host, uid).await;
+    remove(pod_logs::live_dir(host.data_dir(), uid)).await?;
+    host.var_log.push(uid, PodState::Finished);
+    Ok(())
 }
 
-/// Removes the pod's volumes, and then its directory, which has the plugins' records and the logs.
+/// Removes the pod's volumes, archives its logs, and then removes its directory, which has the plugins' records.
 pub(crate) async fn remove_pod_dir(host: &Arc<Host>, uid: &str) -> Result<(), String> {
     teardown(host, uid).await?;
-    remove(host.pod_dir(uid)).await
+    log_history::archive(host, uid, None).await;
+    remove(host.pod_dir(uid)).await?;
+    host.var_log.push(uid, PodState::Finished);
+    Ok(())
 }
 
 async fn remove(path: PathBuf) -> Result<(), String> {

@@ -59,10 +59,10 @@ async fn memory(host: &Host, uid: &str, names: &BTreeMap<String, String>) -> Pod
 async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String>) -> PodUsage {
     let layers = host.runtime.writable_layers(uid).await.unwrap_or_default();
     let layers = layers.into_iter().filter_map(|(id, layer)| Some((names.get(&id)?.clone(), layer)));
-    let mut container_dirs: Vec<(String, PathBuf)> = layers.collect();
+    let layers: Vec<(String, PathBuf)> = layers.collect();
     let container_names: BTreeSet<&String> = names.values().collect();
-    container_dirs
-        .extend(container_names.into_iter().map(|name| (name.clone(), pod_files::log_dir(host, uid, name))));
+    let logs: Vec<(String, PathBuf)> =
+        container_names.into_iter().map(|name| (name.clone(), pod_files::log_dir(host, uid, name))).collect();
     let volumes = pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default();
     let folder = pod_volumes::volumes_dir(host, uid);
     let volumes = volumes.iter().filter(|volume| is_local(volume));
@@ -71,8 +71,14 @@ async fn disk(host: &Host, pod: &Pod, uid: &str, names: &BTreeMap<String, String
     let managed = ["etc", "messages"].map(|name| host.pod_dir(uid).join(name));
     let scan = tokio::task::spawn_blocking(move || {
         let mut used = PodUsage::default();
-        for (container, folder) in container_dirs {
-            let (dir_usage, disk) = (size(&folder), &mut used.containers.entry(container).or_default().disk);
+        let logs = logs.into_iter().map(|(container, dir)| {
+            let (bytes, inodes) = pod_logs::disk_usage(&dir);
+            (container, DiskUsage { bytes, inodes })
+        });
+        for (container, dir_usage) in
+            layers.into_iter().map(|(container, dir)| (container, size(&dir))).chain(logs)
+        {
+            let disk = &mut used.containers.entry(container).or_default().disk;
             disk.bytes += dir_usage.bytes;
             disk.inodes += dir_usage.inodes;
         }

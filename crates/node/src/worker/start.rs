@@ -13,13 +13,15 @@ use tokio::sync::SemaphorePermit;
 
 use super::actions::{RETRY_INTERVAL, ignore_missing, time_after};
 use super::{RetryableError, SandboxPhase, Worker, lock, post_start};
-use crate::container_config::{ContainerInputs, ImageInfo, annotation_keys, container_config, runtime_id};
+use crate::container_config::{
+    ContainerInputs, ImageInfo, annotation_keys, container_config, runtime_id, status_id,
+};
 use crate::env::environment;
 use crate::host::{host_name, now};
 use crate::probes::Prober;
 use crate::records::find;
 use crate::work::blocking;
-use crate::{env_file, etc_files, pod_files, pod_volumes, resources, security};
+use crate::{env_file, etc_files, log_history, pod_files, pod_volumes, resources, security};
 
 /// The exit code of a container that could not be started (upstream's `ContainerCannotRun`).
 const CANNOT_RUN: i32 = 128;
@@ -40,6 +42,7 @@ impl Worker {
             let (this, pod, container, id) =
                 (Arc::clone(self), Arc::clone(&pod), Container::clone(&container), id.clone());
             move || {
+                log_history::record_pod(&this.host, &pod);
                 this.recheck_images(&pod, &container)
                     .and_then(|()| this.configure(&pod, &container, &id, backoff_step))
             }
@@ -121,6 +124,7 @@ impl Worker {
         record_event("Created", "Container created");
         let start = operations.time("start_container", runtime.start_container(sandbox, &name));
         start.await.map_err(|e| e.to_string())?;
+        self.host.var_log.push(sandbox, pod_logs::PodState::Active);
         record_event("Started", "Container started");
         Ok(())
     }
@@ -140,7 +144,7 @@ impl Worker {
                 message: error.to_owned(),
             },
             backoff_step,
-            container_id: format!("stead://{}/{}", self.handle.uid, runtime_id(id)),
+            container_id: status_id(pod, id),
             image: image.clone().unwrap_or_default(),
             image_id: String::new(),
             spec_image: image.unwrap_or_default(),

@@ -109,6 +109,7 @@ impl TestNode {
         let config = node::Config {
             name: "n".to_owned(),
             pods_dir: self.dir.path().join("pods"),
+            var_log: self.dir.path().join("var-log"),
             volumes_dir: self.dir.path().join("volumes"),
             host_ip: self.network.gateway(),
             kubelet_port: 0,

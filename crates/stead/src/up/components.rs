@@ -263,6 +263,7 @@ async fn start_node(
     let config = node::Config {
         name: identity.name.to_owned(),
         pods_dir: instance.dir.join("pods"),
+        var_log: pod_logs::VAR_LOG.into(),
         volumes_dir: volumes_dir.clone(),
         host_ip: identity.host_ip,
         kubelet_port: settings.kubelet_port,
