@@ -1,5 +1,7 @@
 //! GET of a pod's `/log`.
 
+mod history;
+
 use apimachinery::field::{FieldError, Path};
 use apimachinery::status::Status;
 use apimachinery::time;
@@ -7,6 +9,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
 
 use super::socket::{Handshake, MessageEncoding};
 use crate::api::ApiServer;
@@ -16,14 +19,23 @@ use crate::endpoints::query::Query;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
-use crate::node_streams::{LogOptions, LogSource};
+use crate::node_streams::{LogOptions, LogSource, LogStream};
 use crate::objects::codec;
 
 const TEXT: &str = "text/plain";
+/// The header that lists the containers in a log history, which clients cannot read from a deleted pod.
+const CONTAINERS_HEADER: &str = "stead-containers";
 
 /// The WebSocket subprotocols for logs, and their encodings (upstream: `wsstream.NewDefaultReaderProtocols`).
 const PROTOCOLS: [(&str, MessageEncoding); 2] =
     [("binary.k8s.io", MessageEncoding::Bytes), ("base64.binary.k8s.io", MessageEncoding::Base64)];
+
+/// A log and the headers of its response.
+struct Log {
+    body: LogStream,
+    warnings: Vec<String>,
+    containers: Vec<String>,
+}
 
 pub(crate) async fn log(
     api: &ApiServer,
@@ -31,18 +43,17 @@ pub(crate) async fn log(
     target: &Target,
 ) -> Result<ApiResponse, Status> {
     let options = log_options(&request.query, &target.name, request.clock.now())?;
-    let pod = codec::decode(&api.storage().read(target).await?)?;
-    let container = container::choose(&pod, request.query.get("container"))?;
     let socket = match Handshake::from_request(&mut request)? {
         Some(handshake) => Some((negotiate_protocol(&handshake.offered)?, handshake)),
         None => None,
     };
-    // Like upstream, return an empty log for an unscheduled pod.
-    let log = match container.node.is_empty() {
-        true => stream::empty().boxed(),
-        false => api.nodes().node(&container.node)?.logs(&container, options).await?.boxed(),
+    let container = request.query.get("container");
+    let Log { body, warnings, containers } = if request.query.flag("history") {
+        history::read(api, target, container, options).await?
+    } else {
+        current_log(api, &codec::decode(&api.storage().read(target).await?)?, container, options).await?
     };
-    let log = log.take_until(api.shutdown_token().clone().cancelled_owned()).boxed();
+    let log = body.take_until(api.shutdown_token().clone().cancelled_owned()).boxed();
     if let Some(((protocol, encoding), handshake)) = socket {
         // An empty first message signals that the connection is established.
         let first_message = stream::once(async { Ok(Bytes::new()) });
@@ -50,7 +61,28 @@ pub(crate) async fn log(
     }
     let mut response = respond::typed(StatusCode::OK, TEXT, Bytes::new());
     *response.body_mut() = Body::stream(log);
-    Ok(response)
+    if !containers.is_empty()
+        && let Ok(names) = containers.join(",").parse()
+    {
+        response.headers_mut().insert(CONTAINERS_HEADER, names);
+    }
+    Ok(respond::with_warnings(response, &warnings))
+}
+
+/// Opens the log of an existing pod.
+async fn current_log(
+    api: &ApiServer,
+    pod: &Value,
+    container: Option<&str>,
+    options: LogOptions,
+) -> Result<Log, Status> {
+    let container = container::choose(pod, container)?;
+    // Like upstream, return an empty log for an unscheduled pod.
+    let body = match container.node.is_empty() {
+        true => stream::empty().boxed(),
+        false => api.nodes().node(&container.node)?.logs(&container, options).await?.boxed(),
+    };
+    Ok(Log { body, warnings: Vec::new(), containers: Vec::new() })
 }
 
 /// Selects the client's most preferred supported subprotocol, or none if it offered none.
