@@ -1,6 +1,7 @@
 //! `logs`: prints container logs.
 
 mod follower;
+mod history;
 
 use apimachinery::meta::ObjectExt;
 use futures::StreamExt;
@@ -41,10 +42,10 @@ pub struct Logs {
     /// Number of last lines to print; -1 prints all. 10 by default with a selector
     #[arg(long, value_name = "LINES", allow_negative_numbers = true)]
     tail: Option<i64>,
-    /// Only lines newer than this: 5s, 2m, 3h
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    /// Only lines newer than this, including those of restarted, replaced and deleted pods: 5s, 3h, 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
     since: Option<SignedDuration>,
-    /// Only lines after this time, in RFC 3339
+    /// Like --since, with a time in RFC 3339
     #[arg(long, value_name = "MOMENT", conflicts_with = "since")]
     since_time: Option<String>,
     /// Print the time before each line
@@ -141,7 +142,7 @@ impl Logs {
         let Some(word) = &self.pod else {
             return Err(Error::plain("name a pod: logs POD, logs TYPE/NAME or logs -l SELECTOR"));
         };
-        let mut pods = pods::resolve_pods(session, word).await?;
+        let mut pods = self.resolve_pods(session, word).await?;
         if pods.len() > 1 && !self.all_pods {
             session.eprintln(format!("Found {} pods, using pod/{}", pods.len(), pods[0].name()))?;
             pods.truncate(1);
@@ -149,11 +150,45 @@ impl Logs {
         Ok(pods)
     }
 
+    async fn resolve_pods(&self, session: &Session, reference: &str) -> Result<Vec<Value>, Error> {
+        if self.includes_history() {
+            let since =
+                self.since_seconds().map(|seconds| format!("{seconds}s")).or_else(|| self.since_time.clone());
+            return history::resolve_pods(session, reference, &since.unwrap_or_default(), self.all_pods)
+                .await;
+        }
+        let found = pods::resolve_pods(session, reference).await;
+        if found.as_ref().is_err_and(Error::is_not_found)
+            && let Ok(Some(name)) = history::pod_name(session, reference).await
+            && let Ok(Some(_)) = history::deleted_pod(session, name).await
+        {
+            let flags = if self.previous { "--since 7d without --previous" } else { "--since 7d" };
+            session.eprintln(format!("Pod {name} was deleted; use {flags} to read its retained log"))?;
+        }
+        found
+    }
+
+    /// Returns whether earlier runs and pods are included. Other servers ignore the request for them.
+    fn includes_history(&self) -> bool {
+        (self.since.is_some() || self.since_time.is_some())
+            && !self.previous
+            && (!self.follow || self.should_reconnect())
+    }
+
+    /// Rounds `--since` up, because the API accepts only whole seconds.
+    fn since_seconds(&self) -> Option<i64> {
+        self.since.map(|span| span.as_secs() + i64::from(span.subsec_nanos() > 0))
+    }
+
     fn containers(&self, session: &Session, pod: &Value) -> Result<Vec<String>, Error> {
         if self.all_containers {
             return Ok(pods::all_containers(pod));
         }
         let requested = self.container.as_deref().or(self.container_word.as_deref());
+        if let Some(name) = requested.filter(|_| self.includes_history()) {
+            // An earlier pod may have had other containers, so the server checks the name.
+            return Ok(vec![name.to_owned()]);
+        }
         let (name, notice) = pods::container(pod, requested)?;
         if let Some(notice) = notice {
             session.eprintln(notice)?;
@@ -164,18 +199,17 @@ impl Logs {
     async fn source(&self, session: &Session, pod: &Value, container: &str) -> Result<Source, Error> {
         let number = |value: Option<i64>| value.map(|n| n.to_string()).unwrap_or_default();
         let tail = self.tail.or(self.selector.is_some().then_some(SELECTED_TAIL)).filter(|lines| *lines >= 0);
-        // Round up, because the API accepts only whole seconds.
-        let since = self.since.map(|span| span.as_secs() + i64::from(span.subsec_nanos() > 0));
         let base_url = session.resource("pods").await?.subresource_url(pod.namespace(), pod.name(), "log");
         let base_url = base_url
             .with("container", container)
             .flag("timestamps", self.timestamps || self.should_reconnect());
         let url = base_url
             .clone()
-            .flag("follow", self.follow)
+            .flag("history", self.includes_history())
+            .flag("follow", self.follow && !self.includes_history())
             .flag("previous", self.previous)
             .with("tailLines", number(tail))
-            .with("sinceSeconds", number(since))
+            .with("sinceSeconds", number(self.since_seconds()))
             .with("sinceTime", self.since_time.as_deref().unwrap_or_default())
             .with("limitBytes", self.limit_bytes.map(|n| n.to_string()).unwrap_or_default());
         let prefix = if self.prefix { format!("[pod/{}/{container}] ", pod.name()) } else { String::new() };
@@ -192,7 +226,6 @@ impl Logs {
             return copy(session, source).await;
         }
         let pod = &source.pod;
-        let only_new = self.tail.is_some() || self.since.is_some() || self.selector.is_some();
         let follower = Follower {
             session,
             pod: ObjectQuery::named(session.resource("pods").await?, pod.namespace(), pod.name()),
@@ -202,10 +235,30 @@ impl Logs {
             initial_url: source.url.clone(),
             prefix: source.prefix.clone(),
             timestamps: self.timestamps,
-            start_time: only_new.then(Timestamp::now),
+            start_time: self.start_time(),
         };
-        follower.run(pod).await
+        if self.includes_history() {
+            follower.run_with_history(self.tail.is_some() || self.selector.is_some()).await
+        } else {
+            follower.run(pod).await
+        }
     }
+
+    /// Returns the time from which a followed log resumes until a line has been printed.
+    fn start_time(&self) -> Option<Timestamp> {
+        let now = Timestamp::now();
+        match (self.since, &self.since_time) {
+            _ if self.tail == Some(0) => Some(now),
+            (Some(age), _) => now.checked_sub(age).ok(),
+            (_, Some(time)) => time.parse().ok(),
+            _ => (self.tail.is_some() || self.selector.is_some()).then_some(now),
+        }
+    }
+}
+
+/// Parses a duration that may include days.
+fn parse_age(text: &str) -> Result<SignedDuration, String> {
+    apimachinery::duration::parse_with_days(text).map_or_else(|| duration::parse(text), Ok)
 }
 
 /// Writes a log to stdout, whole lines at a time, so that several can be followed at once.

@@ -2,6 +2,8 @@
 //!
 //! The log is requested with timestamps, and resumed from the last one.
 
+mod replacements;
+
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
