@@ -48,6 +48,7 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
         // The process may have exited already.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
+    remove_logs(Path::new("/var/log"), &run).context("cannot remove the logs of test pods")?;
     let mountinfo = fs::read_to_string("/proc/self/mountinfo").context("cannot read mountinfo")?;
     stuck.extend(mounts_below(&mountinfo, &run).map(|mount| format!("mount {mount}")));
     if !stuck.is_empty() {
@@ -57,6 +58,26 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
     if !leftovers.is_empty() {
         bail!("tests left this behind (it is removed now):\n  {}", leftovers.join("\n  "));
     }
+    Ok(())
+}
+
+/// Removes the pod logs that a run's instances have published, even if their data directories are gone.
+fn remove_logs(var_log: &Path, run: &Path) -> std::io::Result<()> {
+    let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
+    let [pods, containers] = ["pods", "containers"].map(|name| var_log.join(name));
+    let is_marker = |file: fs::DirEntry| {
+        file.file_name().to_string_lossy().starts_with(".stead-")
+            && fs::read_to_string(file.path()).is_ok_and(|data_dir| Path::new(&data_dir).starts_with(run))
+    };
+    for pod in entries(&pods).map(|pod| pod.path()).filter(|pod| entries(pod).any(is_marker)) {
+        let links = entries(&containers).map(|link| link.path());
+        links
+            .filter(|link| link.read_link().is_ok_and(|log| log.starts_with(&pod)))
+            .try_for_each(fs::remove_file)?;
+        fs::remove_dir_all(pod)?;
+    }
+    // This fails if anything else uses the directories.
+    let _ = fs::remove_dir(pods).and_then(|()| fs::remove_dir(containers));
     Ok(())
 }
 
@@ -160,6 +181,22 @@ mod tests {
         );
         assert!(!child.wait().unwrap().success());
         assert!(!run.exists());
+    }
+
+    #[test]
+    fn only_the_logs_of_the_run_are_removed() {
+        let root = tempfile::tempdir().unwrap();
+        let [pods, containers] = ["pods", "containers"].map(|name| root.path().join(name));
+        fs::create_dir(&containers).unwrap();
+        for run in ["run-1", "run-10"] {
+            fs::create_dir_all(pods.join(run)).unwrap();
+            fs::write(pods.join(run).join(".stead-0"), format!("/{run}/data")).unwrap();
+            std::os::unix::fs::symlink(pods.join(run), containers.join(run)).unwrap();
+        }
+        remove_logs(root.path(), Path::new("/run-1")).unwrap();
+        assert!(containers.join("run-10").exists() && !pods.join("run-1").exists());
+        remove_logs(root.path(), Path::new("/run-10")).unwrap();
+        assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
     }
 
     #[test]

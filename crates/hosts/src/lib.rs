@@ -1,7 +1,7 @@
 //! Simulates several hosts on one machine, as network namespaces on a bridge, for tests and benchmarks.
 //!
-//! Each host has its own address, hostname and `/run/stead`, and runs the real binary. **Invariant: nothing touches the
-//! machine's own network, and nothing outlives the creating process**, however it exits.
+//! Each host has its own address, hostname, `/run/stead` and `/var/log`, and runs the real binary. **Invariant: nothing
+//! touches the machine's own network, and nothing outlives the creating process**, however it exits.
 
 mod delay;
 
@@ -22,6 +22,7 @@ awk -v below="$2/" '{ at = $5; gsub(/\\040/, " ", at) } index(at, below) == 1 { 
     tac | xargs -r -d '\n' umount -l || :
 mkdir -p /run/stead
 mount -t tmpfs run /run/stead
+mount -t tmpfs -o mode=755 log /var/log
 "#;
 /// Creates the bridge. It is also the hosts' default gateway, with no route beyond.
 const BRIDGE_SETUP: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && ip link add hosts type bridge && ip addr add 10.0.0.254/24 dev hosts && ip link set hosts up";

@@ -36,6 +36,7 @@ mod kubectl;
 mod kubelet;
 mod leaks;
 mod lifecycle;
+mod logs;
 mod metrics;
 mod moves;
 mod network_and_dns;

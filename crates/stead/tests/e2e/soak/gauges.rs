@@ -87,13 +87,17 @@ fn mounts(node: &Node) -> usize {
     read(format!("/proc/{}/mountinfo", node.stead.pid())).lines().filter(|line| line.contains(&own)).count()
 }
 
-/// Counts the entries of the data directory and the runtime directory.
+/// Counts the entries of the data directory, the runtime directory and `/var/log`.
 fn files(node: &Node) -> usize {
     let id = node.cgroup.trim_start_matches("stead-");
     let run = entries(format!("/proc/{}/root/run/stead", node.stead.pid()));
     let run =
         run.filter(|entry| entry.file_name().to_string_lossy().starts_with(id)).map(|entry| entry.path());
-    run.chain([node.stead.dir().to_owned()]).flat_map(directories).flat_map(entries).count()
+    let var_log = PathBuf::from(format!("/proc/{}/root/var/log", node.stead.pid()));
+    // The log archive takes a week to reach its limit.
+    let archive = node.stead.dir().join("pod-logs");
+    let dirs = run.chain([node.stead.dir().to_owned(), var_log]).flat_map(directories);
+    dirs.filter(|dir| !dir.starts_with(&archive)).flat_map(entries).count()
 }
 
 fn memory(node: &Node) -> usize {
