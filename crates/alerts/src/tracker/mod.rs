@@ -7,6 +7,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+pub(crate) use explain::warnings::COVERED_BY;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::Key;
@@ -15,8 +16,6 @@ use planner::objects::{annotation, namespace};
 
 pub(crate) use routing::{MAX_RECEIVERS, is_within_limit};
 
-/// The annotation with the key of the alert that reports the underlying cause to the cluster's receivers.
-pub(crate) const COVERED_BY: &str = "stead.dev/covered-by";
 /// The maximum number of alerts in one namespace.
 const MAX_PER_NAMESPACE: usize = 200;
 /// The maximum number of alerts outside kube-system.

@@ -3,14 +3,14 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
-use planner::World;
 use planner::alert::{Alert, AlertState, Severity};
-use planner::objects::namespace;
+use planner::objects::{annotation, namespace};
 use planner::pods::claim_names;
 use planner::stateful_set::ordinal_of_claim;
+use planner::{Key, World};
 use serde::Serialize;
 
-use super::{AlertName, Evaluator, Inputs, Subject, Warning, key_of};
+use super::{AlertName, COVERED_BY, Evaluator, Inputs, Subject, Warning, key_of};
 use crate::measurements::Measurements;
 use crate::{Cause, Chain, Explainer, Fix, Survey};
 
@@ -52,8 +52,8 @@ pub fn list(
     let mut warnings = evaluator.evaluate(&inputs).warnings;
     let stored: Vec<Warning> =
         stored(world).filter(|s| warnings.iter().all(|warning| warning.key != s.key)).collect();
-    warnings.retain(|warning| warning.covered_by.is_none());
     warnings.extend(stored);
+    warnings.retain(|warning| warning.covered_by.is_none());
     warnings.sort_by_key(|warning| (warning.severity, warning.name));
     let listed =
         warnings.into_iter().filter_map(|Warning { name, severity, subject, summary, chain, .. }| {
@@ -93,10 +93,17 @@ fn stored(world: &World) -> impl Iterator<Item = Warning> {
         let subject = Subject::new(&about.kind, ns, &about.name);
         (is_measured(name) || subject.key(AlertName::JobFailed, "") == key_of(alert)).then(|| Warning {
             key: key_of(alert),
+            covered_by: visible_cover(world, alert),
             summary: spec.summary.clone(),
             ..Warning::new(name, spec.severity, subject, described(alert))
         })
     })
+}
+
+/// Returns the alert that covers this one, if the client may read it.
+fn visible_cover(world: &World, alert: &Alert) -> Option<Key> {
+    let cover = annotation(&alert.metadata, COVERED_BY)?;
+    world.alerts.iter().find(|other| other.spec.key == cover).map(|other| key_of(other))
 }
 
 /// Converts an alert's description to a cause, whose commands can then be given the client's flags.

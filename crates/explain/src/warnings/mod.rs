@@ -33,6 +33,9 @@ pub use logs::LogRequest;
 pub(crate) use logs::Logs;
 pub use warning::{AlertName, Subject, Warning};
 
+/// The annotation of an Alert that has the `spec.key` of the alert that covers it.
+pub const COVERED_BY: &str = "stead.dev/covered-by";
+
 /// The state that warnings are derived from.
 pub struct Inputs<'a> {
     /// The cluster's objects.
