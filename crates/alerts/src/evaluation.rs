@@ -66,7 +66,8 @@ impl EvaluationLoop {
         let debounce = (cx.config.delay / 12).clamp(MIN_DEBOUNCE, MAX_DEBOUNCE);
         sleep(debounce).await;
         // Only events remain of the Jobs that failed and were deleted before this term.
-        let mut events = list_events(cx, "events?fieldSelector=involvedObject.kind%3DJob&").await;
+        let mut events =
+            list_events(cx, "events?fieldSelector=involvedObject.apiVersion%3Dbatch%2Fv1&").await;
         loop {
             let round = AssertUnwindSafe(self.round(cx, &std::mem::take(&mut events))).catch_unwind().await;
             let cost = round

@@ -198,22 +198,14 @@ fn from_event(inputs: &Inputs<'_>, event: &Event) -> Option<(Subject, Timestamp,
     let (ns, job, reason) = (namespace(&event.metadata), object.name.as_deref()?, event.reason.as_deref()?);
     let time = last_observed(event)
         .filter(|_| object.kind.as_deref() == Some("Job") && world.jobs.get(ns, job).is_none())?;
-    // A scheduled Job is named after its CronJob and its minute.
-    let cron = job
-        .rsplit_once('-')
-        .filter(|(cron, minute)| minute.parse::<u64>().is_ok() && world.cron_jobs.get(ns, cron).is_some());
-    let subject =
-        cron.map_or_else(|| Subject::new("Job", ns, job), |(cron, _)| Subject::new("CronJob", ns, cron));
+    let subject = former_cron_job(inputs, ns, job)
+        .map_or_else(|| Subject::new("Job", ns, job), |cron| Subject::new("CronJob", ns, cron));
     if reason == "Completed" {
         return Some((subject, time, Evidence::Success));
     }
-    // The event does not name the owner, so any CronJob's alert may have reported the Job.
     let is_reported = world.alerts.in_namespace(ns).any(|alert| {
-        let about = &alert.spec.subject;
-        let is_of_owner = about.kind == "CronJob"
-            && (job.rsplit_once('-').is_some_and(|(cron, _)| cron == about.name)
-                || alert.spec.description.contains(&format!("job/{job} ")));
-        (is_of_owner || key_of(alert) == key(&subject))
+        // A Job that was started by hand and deleted by its TTL leaves no other trace of its CronJob.
+        (key_of(alert) == key(&subject) || alert.spec.description.starts_with(&format!("job/{job} ")))
             && alert.status.resolved_at.as_ref().is_none_or(|end| end.0 >= time)
     });
     (FAILURE_REASONS.contains(&reason) && !is_reported).then(|| {
@@ -224,6 +216,21 @@ fn from_event(inputs: &Inputs<'_>, event: &Event) -> Option<(Subject, Timestamp,
         );
         let cause = Cause::new(format!("job/{job} failed ({reason}) and was deleted")).output(message(event));
         (subject, time, Evidence::Event(cause.fix(Fix::run(Remedy::Inspect, "read its history", command))))
+    })
+}
+
+/// Returns the CronJob whose events report that it created or deleted the Job, or after which the Job is named.
+fn former_cron_job<'a>(inputs: &Inputs<'a>, ns: &str, job: &'a str) -> Option<&'a str> {
+    let named = job.rsplit_once('-').filter(|(cron, minute)| {
+        minute.parse::<u64>().is_ok() && inputs.world.cron_jobs.get(ns, cron).is_some()
+    });
+    named.map(|(cron, _)| cron).or_else(|| {
+        let event = inputs.events.iter().find(|event| {
+            event.involved_object.kind.as_deref() == Some("CronJob")
+                && namespace(&event.metadata) == ns
+                && message(event).rsplit(' ').next() == Some(job)
+        });
+        event?.involved_object.name.as_deref()
     })
 }
 

@@ -40,7 +40,7 @@ pub const COVERED_BY: &str = "stead.dev/covered-by";
 pub struct Inputs<'a> {
     /// The cluster's objects.
     pub world: &'a World,
-    /// The events, in any order. The first evaluation needs those of Jobs.
+    /// The events, in any order. The first evaluation needs those of Jobs and CronJobs.
     pub events: &'a [Event],
     /// The latest measurements.
     pub measurements: &'a Measurements,

@@ -119,6 +119,7 @@ fn deleted_jobs_are_reported_across_a_restart() {
     }
     stead.run("create job second --from=cronjob/dump");
     until("the jobs are deleted", || stead.run("get jobs,pods -o name").is_empty());
+    until("the deletion is recorded", || stead.run("get events").contains("Deleted job second"));
     stead.stop();
     stead.up();
     let why = stead.run("why");
