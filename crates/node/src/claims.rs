@@ -4,18 +4,11 @@
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::pod_actions::is_terminal;
 use planner::claimed_volumes;
-use planner::volume_binder::volume_of;
 use runtime::{Error, Runtime, SandboxConfig};
 
 use crate::container_config::annotation_keys;
 use crate::host::Host;
 use crate::volume_plan::VolumeNotReady;
-
-/// Returns the name of the PersistentVolume that a PVC is bound to.
-pub(crate) fn volume(host: &Host, namespace: &str, claim: &str) -> Option<String> {
-    let world = host.informers.world();
-    volume_of(&world, world.claims.get(namespace, claim)?)?.metadata.name.clone()
-}
 
 /// Returns the pod's PVC names as stored in the sandbox annotation, separated by commas. Names cannot contain commas.
 pub(crate) fn names(pod: &Pod) -> String {

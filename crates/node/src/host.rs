@@ -157,6 +157,7 @@ pub(crate) struct Host {
     /// NetworkPolicy enforcement.
     pub(crate) policies: Policies,
     pub(crate) nfs_mounts: NfsMounts,
+    pub(crate) volume_usage: crate::metrics::VolumeUsageCache,
     /// The overlay to pods on other nodes.
     pub(crate) overlay: OverlayHandle,
     /// The self-fencing state.
@@ -225,6 +226,7 @@ impl Host {
             shared_images_changed: Arc::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
             services: ProxySyncState::default(),
+            volume_usage: Default::default(),
             nfs_mounts: NfsMounts::default(),
             overlay: OverlayHandle::default(),
             pressure: PressureMonitor::default(),

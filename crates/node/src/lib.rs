@@ -87,7 +87,9 @@ pub use exec::{Exec, Input, Output, Streams};
 pub use host::{Config, Dependencies};
 pub use kubelet_port::KubeletListener;
 pub use logs::{LogQuery, LogStream};
-pub use metrics::UsageMetrics;
+pub use metrics::{
+    ClaimReport, DiskReport, PodReport, ResourceCounters, SpaceReport, UsageMetrics, UsageReport,
+};
 pub use pressure::PressureConfig;
 pub use provisioning::TRASH_TTL;
 pub use references::referenced_config_objects;

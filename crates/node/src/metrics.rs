@@ -1,6 +1,7 @@
 //! Node and pod resource usage from cgroups and /proc, for metrics.k8s.io and the kubelet's endpoints.
 
 mod cadvisor;
+mod disk_cache;
 mod endpoints;
 mod operations;
 mod probes;
@@ -9,6 +10,8 @@ mod scrape;
 mod sizes;
 mod summary;
 mod text;
+mod usage_report;
+mod volume_usage;
 mod volumes;
 
 use std::collections::BTreeMap;
@@ -30,6 +33,8 @@ pub(crate) use operations::Operations;
 pub(crate) use probes::ProbeRecorder;
 pub(crate) use sizes::DiskUsageCache;
 pub(crate) use summary::summary;
+pub use usage_report::{ClaimReport, DiskReport, PodReport, ResourceCounters, SpaceReport, UsageReport};
+pub(crate) use volume_usage::VolumeUsageCache;
 
 /// The shortest window over which CPU usage is measured.
 const MIN_WINDOW: Duration = Duration::from_secs(1);

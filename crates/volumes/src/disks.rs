@@ -168,6 +168,12 @@ impl Volumes {
         Ok(volumes)
     }
 
+    /// Returns a handle for measuring a disk, if it is available. Unlike [`Volumes::on_disk`], it never writes.
+    pub fn inspect_disk(&self, disk: Option<&Path>) -> Option<Volumes> {
+        let Some(path) = disk else { return Some(self.on_default_disk()) };
+        self.open_entry(&self.entry(path).ok()?).ok()
+    }
+
     /// Returns a handle on each mounted disk that may have volumes, the data directory's first.
     pub fn available_disks(&self) -> Vec<Volumes> {
         let used = self.table.entries().into_iter().filter(|entry| entry.is_initialized);

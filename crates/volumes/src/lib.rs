@@ -75,5 +75,4 @@ pub use replace::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep};
 pub use replica::Replica;
 pub use teardown::{tear_down, unmount_below};
 pub use trash::TrashedVolume;
-pub use usage::FsStats;
-pub use usage::{TreeSize, tree_size};
+pub use usage::{FsStats, TreeSize, VolumeUsage, tree_size};

@@ -13,7 +13,7 @@ use std::sync::{Mutex, PoisonError};
 use apimachinery::hash::fnv1a_64;
 
 use crate::persistent::DATA;
-use crate::{VolumeError, VolumeSpec, Volumes};
+use crate::{TreeSize, VolumeError, VolumeSpec, Volumes};
 
 /// The lowest project ID, far above those of `/etc/projid` and the kubelet.
 const FIRST_PROJECT: u32 = 1 << 30;
@@ -23,6 +23,12 @@ static ALLOCATION: Mutex<()> = Mutex::new(());
 /// Returns whether the directory's file system enforces project quotas.
 pub(crate) fn is_enforced(dir: &Path) -> bool {
     File::open(dir).and_then(|dir| sys::is_enforced(&dir)).unwrap_or(false)
+}
+
+/// Returns the usage that the file system has counted for the project of a volume's `data`.
+pub(crate) fn usage(data: &Path) -> Option<TreeSize> {
+    let data = File::open(data).ok()?;
+    sys::usage(&data, sys::project(&data).ok().filter(|project| *project >= FIRST_PROJECT)?).ok()
 }
 
 impl Volumes {
@@ -62,7 +68,7 @@ impl Volumes {
     fn free_project(&self, file: &File) -> io::Result<u32> {
         let hash = fnv1a_64(self.dir.as_os_str().as_encoded_bytes().iter().copied());
         let mut project = FIRST_PROJECT + (hash >> 35) as u32;
-        while sys::has_files(file, project)? {
+        while sys::usage(file, project)?.files > 0 {
             project += 1;
         }
         Ok(project)

@@ -3,14 +3,14 @@
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FileType, StatxFlags, statx};
 
 use crate::image::MOUNT;
 use crate::persistent::DATA;
 use crate::record::{self, Backing};
-use crate::{Volumes, tree};
+use crate::{Volumes, quota, tree};
 
 /// The disk usage of a directory tree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub fn tree_size(dir: &Path) -> TreeSize {
     let mut size = TreeSize::default();
     let Ok(root) = File::open(dir) else { return size };
     // Queue paths, not descriptors: there may be more directories than the open file limit.
-    let mut pending = vec![std::path::PathBuf::from(".")];
+    let mut pending = vec![PathBuf::from(".")];
     while let Some(path) = pending.pop() {
         let Ok(dir_fd) = tree::open_dir(root.as_fd(), &path) else { continue };
         let Ok(names) = tree::names(dir_fd.as_fd(), usize::MAX) else { continue };
@@ -84,20 +84,52 @@ impl FsStats {
             inodes_free: stat.f_ffree,
         })
     }
+
+    /// Returns the statistics of the file system that is mounted at `path`, if any.
+    pub fn for_mount(path: &Path) -> Option<Self> {
+        let is_mounted = path.metadata().ok()?.dev() != path.parent()?.metadata().ok()?.dev();
+        Self::for_path(path).filter(|_| is_mounted)
+    }
+
+    /// Returns the statistics of a directory volume of `size` bytes on this file system. Its capacity is what it can
+    /// reach, so an empty volume that is larger than its disk does not appear full.
+    #[must_use]
+    pub fn of_directory(&self, size: u64, used: TreeSize) -> Self {
+        let capacity = size.min(used.bytes.saturating_add(self.available));
+        // btrfs has no inode limit, and reports 0 of 0.
+        let inodes_free = if self.inodes == 0 { u32::MAX.into() } else { self.inodes_free };
+        Self {
+            capacity,
+            available: capacity.saturating_sub(used.bytes),
+            used: used.bytes,
+            inodes: used.files.saturating_add(inodes_free),
+            inodes_free,
+        }
+    }
+}
+
+/// What is known about a volume's usage without visiting its files.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum VolumeUsage {
+    /// The volume has its own file system.
+    FileSystem(FsStats),
+    /// The volume is a directory with a project quota.
+    Quota(TreeSize),
+    /// The volume is this directory, which [`tree_size`] can measure.
+    Directory(PathBuf),
 }
 
 impl Volumes {
-    /// Returns the statistics of a volume's file system, which for a directory is the disk's or its quota's. Returns
-    /// `None` if the volume is missing or its image is not mounted.
-    pub fn stats(&self, name: &str) -> Option<FsStats> {
-        let dir = self.find_dir(name).ok()?;
-        let data_path = match record::read(&dir)?.backing {
-            Backing::Directory => dir.join(DATA),
-            Backing::Image => dir.join(MOUNT),
-        };
-        let device = |path: &Path| std::fs::metadata(path).map(|meta| meta.dev()).ok();
-        let is_mounted = device(&data_path)? != device(&dir)?;
-        if is_mounted || data_path.ends_with(DATA) { FsStats::for_path(&data_path) } else { None }
+    /// Returns the usage of a volume on this handle's disk, and accesses no other disk. Returns `None` if the volume is
+    /// missing or its image is not mounted.
+    pub fn usage(&self, name: &str) -> Option<VolumeUsage> {
+        let dir = self.volume_dir(name).ok()?;
+        let (spec, data) = (record::read(&dir)?, dir.join(DATA));
+        if spec.backing == Backing::Image {
+            return FsStats::for_mount(&dir.join(MOUNT)).map(VolumeUsage::FileSystem);
+        }
+        let counted = if spec.enforce_size { quota::usage(&data) } else { None };
+        Some(counted.map_or(VolumeUsage::Directory(data), VolumeUsage::Quota))
     }
 }
 
@@ -106,6 +138,16 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
+
+    #[test]
+    fn directory_is_limited_by_its_size_and_by_its_disk() {
+        let disk = FsStats { capacity: 1000, available: 300, used: 700, inodes: 90, inodes_free: 50 };
+        for (size, bytes, expected) in [(100, 40, (100, 60)), (100, 140, (100, 0)), (9000, 40, (340, 300))] {
+            let stats = disk.of_directory(size, TreeSize { bytes, files: 3 });
+            assert_eq!((stats.capacity, stats.available), expected);
+            assert_eq!((stats.used, stats.inodes - stats.inodes_free), (bytes, 3));
+        }
+    }
 
     #[test]
     fn hard_links_count_once_and_symlinks_are_not_followed() {

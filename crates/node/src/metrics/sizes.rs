@@ -7,28 +7,17 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::node_pressure::PodUsage;
-use planner::claimed_volumes;
 use tokio::time::{Instant, timeout};
 
 use super::CACHE_TTL;
-use crate::claims;
 use crate::host::Host;
 use crate::pressure::{disk_use, scan_interval};
 
 /// The time that a caller waits for a running scan.
-const SCAN_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The disk usage of one pod.
-#[derive(Clone, Debug, Default)]
-pub(super) struct PodDiskUsage {
-    /// The pod's ephemeral storage.
-    pub(super) pod: PodUsage,
-    /// The bytes used in the pod's PVCs, by volume name in the pod spec.
-    pub(super) claims: BTreeMap<String, u64>,
-}
+pub(super) const SCAN_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct CachedUsage {
-    usage: PodDiskUsage,
+    usage: PodUsage,
     expires_at: Instant,
 }
 
@@ -46,7 +35,7 @@ impl DiskUsageCache {
         self: &Arc<Self>,
         host: &Arc<Host>,
         pods: &[Arc<Pod>],
-    ) -> BTreeMap<String, PodDiskUsage> {
+    ) -> BTreeMap<String, PodUsage> {
         match Arc::clone(&self.scan_lock).try_lock_owned() {
             Ok(guard) => {
                 let (this, host, pods) = (Arc::clone(self), Arc::clone(host), pods.to_vec());
@@ -72,19 +61,9 @@ impl DiskUsageCache {
             if entries().get(&uid(pod)).is_some_and(|cached| started < cached.expires_at) {
                 continue;
             }
-            let usage = PodDiskUsage { pod: disk_use(host, pod).await, claims: pvc_usage(host, pod).await };
+            let usage = disk_use(host, pod).await;
             let expires_at = Instant::now() + scan_interval(started.elapsed()).max(CACHE_TTL);
             entries().insert(uid(pod), CachedUsage { usage, expires_at });
         }
     }
-}
-
-async fn pvc_usage(host: &Arc<Host>, pod: &Pod) -> BTreeMap<String, u64> {
-    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
-    let mounted = claimed_volumes(pod)
-        .filter_map(|(volume, claim)| Some((volume.name.clone(), claims::volume(host, namespace, &claim)?)));
-    let (volumes, mounted) = (Arc::clone(&host.volumes), mounted.collect::<Vec<_>>());
-    let used = move |(name, volume): (String, String)| Some((name, volumes.used(&volume).ok()??));
-    let scan_task = tokio::task::spawn_blocking(move || mounted.into_iter().filter_map(used).collect());
-    scan_task.await.unwrap_or_default()
 }

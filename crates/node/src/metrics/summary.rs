@@ -5,20 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::time::format_seconds;
-use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use node_plan::node_pressure::DiskUsage;
+use node_plan::node_pressure::{DiskUsage, PodUsage as PodDiskUsage};
 use planner::{Key, claimed_volumes};
 use runtime::{PodUsage, Usage};
 use serde_json::{Value, json};
 use volumes::FsStats;
 
-use super::sizes::{DiskUsageCache, PodDiskUsage};
+use super::sizes::{DiskUsageCache, SCAN_WAIT_TIMEOUT};
+use super::volume_usage::{self, Storage};
 use super::{Sample, Samples, rate};
 use crate::host::Host;
 use crate::manager::Manager;
-use crate::{claims, volume_plugin};
 
 /// Builds the summary. Includes disk usage if `with_disk` is set.
 pub(crate) async fn summary(
@@ -30,20 +29,24 @@ pub(crate) async fn summary(
 ) -> Value {
     let (before, after) = samples.latest_pair(host, manager).await;
     let pods: Vec<Arc<Pod>> = manager.all().iter().map(|handle| handle.pod()).collect();
-    let disk_usage = if with_disk { sizes.get(host, &pods).await } else { BTreeMap::new() };
+    let (disk_usage, storage) = if with_disk {
+        tokio::join!(sizes.get(host, &pods), volume_usage::measure(host, manager, SCAN_WAIT_TIMEOUT))
+    } else {
+        (BTreeMap::new(), Storage::default())
+    };
     let window =
         Window { timestamp: after.timestamp, length: after.taken_at.duration_since(before.taken_at) };
     let disk = disk(host).filter(|_| with_disk);
     let (window, before, after, disk_usage) = (&window, &before, &after, &disk_usage);
-    let stats = pods.iter().map(|pod| async move {
+    let stats = pods.iter().map(|pod| {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
         let mut stats = pod_stats(window, pod, &usage(before, uid), &usage(after, uid));
         if let Some(disk) = &disk {
-            add_disk(&mut stats, window, host, pod, disk, disk_usage.get(uid)).await;
+            add_disk(&mut stats, window, &storage, pod, disk, disk_usage.get(uid));
         }
         stats
     });
-    let stats = join_all(stats).await;
+    let stats: Vec<Value> = stats.collect();
     let capacity = u64::try_from(host.memory).unwrap_or_default();
     let mut memory = window.memory(&after.node);
     memory["availableBytes"] = capacity.saturating_sub(after.node.memory_working_set).into();
@@ -111,31 +114,24 @@ fn pod_stats(window: &Window, pod: &Pod, before: &PodUsage, after: &PodUsage) ->
 }
 
 /// Adds the volume and ephemeral storage stats.
-async fn add_disk(
+fn add_disk(
     stats: &mut Value,
     window: &Window,
-    host: &Arc<Host>,
+    storage: &Storage,
     pod: &Pod,
     disk: &FsStats,
     disk_usage: Option<&PodDiskUsage>,
 ) {
-    let by_claim = BTreeMap::from_iter(volume_plugin::stats(host, pod).await);
-    let local = disk_usage.into_iter().flat_map(|disk_usage| &disk_usage.pod.volumes).map(|(name, used)| {
+    let local = disk_usage.into_iter().flat_map(|disk_usage| &disk_usage.volumes).map(|(name, used)| {
         let mut volume = window.shared_fs_stats(disk, *used);
         volume["name"] = name.as_str().into();
         volume
     });
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let claims = claimed_volumes(pod).filter_map(|(mounted, claim)| {
-        let provisioned = host.volumes.stats(&claims::volume(host, namespace, &claim)?);
-        let mut volume = window.fs_stats(provisioned.as_ref().or(by_claim.get(&*claim))?);
+        let mut volume = window.fs_stats(&storage.claims.get(&Key::new(namespace, &claim))?.stats);
         volume["name"] = mounted.name.as_str().into();
         volume["pvcRef"] = json!({"name": claim, "namespace": namespace});
-        // A directory volume reports the host's file system, so use the scanned size once it is available.
-        if provisioned.is_some() {
-            volume["usedBytes"] =
-                disk_usage.and_then(|disk_usage| disk_usage.claims.get(&mounted.name)).copied().into();
-        }
         Some(volume)
     });
     let volumes: Vec<Value> = local.chain(claims).collect();
@@ -143,7 +139,7 @@ async fn add_disk(
         stats["volume"] = volumes.into();
     }
     if let Some(disk_usage) = disk_usage {
-        stats["ephemeral-storage"] = window.shared_fs_stats(disk, disk_usage.pod.disk());
+        stats["ephemeral-storage"] = window.shared_fs_stats(disk, disk_usage.disk());
     }
 }
 

@@ -1,6 +1,5 @@
 //! The plugin for the node's own disks: volumes that stead provisioned, and `local` PersistentVolumes.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,13 +54,12 @@ impl VolumePlugin for LocalPlugin {
 
     async fn stats(&self, host: &Arc<Host>, pod_uid: &str, name: &str, spec: &Spec) -> Option<FsStats> {
         let Spec::Persistent(volume) = spec else { return None };
+        // Only devices are measured here: `metrics::volume_usage` measures the others by disk.
         if is_provisioned_by_stead(volume) {
-            let (volumes, name) = (Arc::clone(&host.volumes), volume.metadata.name.clone()?);
-            return blocking(move || volumes.stats(&name)).await;
+            return None;
         }
-        // A user's directory is not measured, because it may be on a network file system.
         let path = device::mounts_dir(host, pod_uid).join(name);
-        blocking(move || mount_stats(&path)).await
+        blocking(move || FsStats::for_mount(&path)).await
     }
 }
 
@@ -80,12 +78,6 @@ pub(crate) fn check_disk_is_mounted(path: &Path) -> Result<(), String> {
     volumes::fstab::missing_mount(&[path.to_owned()]).map_or(Ok(()), |mount| {
         Err(format!("{} is listed in /etc/fstab and is not mounted; mount it on the node", mount.display()))
     })
-}
-
-/// Returns the usage of the file system that is mounted at `path`, if any.
-fn mount_stats(path: &Path) -> Option<FsStats> {
-    let is_mounted = path.metadata().ok()?.dev() != path.parent()?.metadata().ok()?.dev();
-    FsStats::for_path(path).filter(|_| is_mounted)
 }
 
 /// Returns the directory or device of a volume that stead provisioned.

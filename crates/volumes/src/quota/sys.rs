@@ -7,6 +7,8 @@ use std::os::fd::AsRawFd;
 
 use rustix::ioctl::{Getter, Opcode, Setter, ioctl, opcode};
 
+use crate::TreeSize;
+
 // include/uapi/linux/fs.h
 const GET_ATTRIBUTES: Opcode = opcode::read::<Attributes>(b'X', 31);
 const SET_ATTRIBUTES: Opcode = opcode::write::<Attributes>(b'X', 32);
@@ -73,13 +75,13 @@ pub(super) fn is_enforced(file: &File) -> io::Result<bool> {
     Ok(state.flags & FS_QUOTA_PDQ_ENFD != 0)
 }
 
-pub(super) fn has_files(file: &File, project: u32) -> io::Result<bool> {
+pub(super) fn usage(file: &File, project: u32) -> io::Result<TreeSize> {
     let mut quota = Quota::default();
     // SAFETY: the command takes a `struct if_dqblk`.
     match unsafe { quotactl(file, Q_GETQUOTA, project, &mut quota) } {
         // XFS has no entry for a project that was never used.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        result => result.map(|()| quota.used_inodes > 0),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(TreeSize::default()),
+        result => result.map(|()| TreeSize { bytes: quota.used_bytes, files: quota.used_inodes }),
     }
 }
 
