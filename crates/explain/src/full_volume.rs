@@ -94,14 +94,17 @@ impl Explainer<'_> {
 
     /// Doubles a PVC through the API: `volume resize` needs the data directory, which remote users do not have.
     fn expand(&self, claim: &PersistentVolumeClaim) -> Fix {
+        self.expand_to(claim, Quantity::from_bytes(requested_storage(claim).value().saturating_mul(2)))
+    }
+
+    pub(super) fn expand_to(&self, claim: &PersistentVolumeClaim, size: Quantity) -> Fix {
         let class = class_name(claim).and_then(|class| self.world.storage_classes.get("", class));
         let allow = class.filter(|class| class.allow_volume_expansion != Some(true)).map(|class| {
             let class = name(&class.metadata);
             let command = format!(r#"stead patch storageclass {class} -p '{{"allowVolumeExpansion":true}}'"#);
             Fix::run(Remedy::AllowExpansion, "first allow expansion in its StorageClass", command)
         });
-        let size = Quantity::from_bytes(requested_storage(claim).value().saturating_mul(2)).to_string();
-        let patch = json!({"spec": {"resources": {"requests": {"storage": size}}}});
+        let patch = json!({"spec": {"resources": {"requests": {"storage": size.to_string()}}}});
         let (claim, flag) = (name(&claim.metadata), namespace_flag(namespace(&claim.metadata)));
         let command = format!("stead patch pvc {claim}{flag} -p '{patch}'");
         allow.unwrap_or_default().then(Fix::run(

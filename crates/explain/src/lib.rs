@@ -23,6 +23,7 @@ mod fix;
 mod full_volume;
 mod governing_service;
 mod grouping;
+pub mod growth;
 mod image;
 mod inter_pod_affinity;
 mod job;

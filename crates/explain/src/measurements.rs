@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use planner::Key;
+use planner::objects::uid;
+use planner::volume_binder::provisioner::{disk, is_provisioned_by_stead};
 use serde::{Deserialize, Serialize};
 
 /// The latest measurements of a cluster. The default has none.
@@ -18,6 +21,19 @@ pub struct Measurements {
     pub nodes: BTreeMap<String, NodeMeasurement>,
     /// The certificate of each TLS Secret, or `None` if it cannot be parsed.
     pub secrets: BTreeMap<Key, Option<Certificate>>,
+}
+
+impl Measurements {
+    /// Returns the usage of a PVC, and never that of an earlier one with its name.
+    pub fn of_claim(&self, claim: &PersistentVolumeClaim) -> Option<&VolumeMeasurement> {
+        self.volumes.get(&Key::from_meta(&claim.metadata)).filter(|volume| volume.uid == uid(&claim.metadata))
+    }
+
+    /// Returns the disk of `node` that stores a volume, if stead provisioned it.
+    pub fn disk_of(&self, node: &str, volume: &PersistentVolume) -> Option<&DiskMeasurement> {
+        let mut disks = self.nodes.get(node).filter(|_| is_provisioned_by_stead(volume))?.disks.iter();
+        disks.find(|measured| measured.volume_paths.iter().any(|path| path.as_deref() == disk(volume)))
+    }
 }
 
 /// The sustained change of a [`Level`].
@@ -92,10 +108,12 @@ pub struct VolumeMeasurement {
 pub struct NodeMeasurement {
     /// One entry for each file system that responded, the data directory's first.
     pub disks: Vec<DiskMeasurement>,
+    /// Whether `disks` lacks one that has not responded yet.
+    pub is_partial: bool,
     /// The clock, unless the node did not respond to the last request.
     pub clock: Option<ClockMeasurement>,
-    /// stead's certificates, by their names in `stead certificate ls`.
-    pub certificates: BTreeMap<String, Certificate>,
+    /// stead's certificates, by their names in `stead certificate ls`, and those of an external etcd, by path.
+    pub certificates: Option<BTreeMap<String, Certificate>>,
 }
 
 /// The usage of a file system with the data directory or with volumes.
@@ -118,10 +136,15 @@ pub struct ClockMeasurement {
     pub is_leader: bool,
     /// How far the clock is ahead of the leader's.
     pub offset: SignedDuration,
-    /// The sum of the clock's steps since the leader first read it. A suspend is not a step.
+    /// The sum of the clock's latest steps. A suspend is not a step.
     pub stepped_by: SignedDuration,
     /// The time since the last step.
     pub since_step: Duration,
+}
+
+impl ClockMeasurement {
+    /// A step may have been a correction, so it counts as evidence of a wrong clock only for this long.
+    pub const STEP_REPORTED_FOR: Duration = Duration::from_hours(1);
 }
 
 /// The subject and validity of a certificate.

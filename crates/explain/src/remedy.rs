@@ -66,7 +66,7 @@ pub enum Remedy {
     CreateStorageClass,
     /// Enables volume expansion in a StorageClass.
     AllowExpansion,
-    /// Raises the request of a full PVC.
+    /// Raises the request or the growth limit of a full PVC.
     ExpandClaim,
     /// Deletes the pod that holds a terminating PVC.
     ReleaseClaim,
@@ -104,6 +104,12 @@ pub enum Remedy {
     StartNode,
     /// Restarts stead with unsafe sysctls allowed.
     AllowSysctls,
+    /// Starts the host's time synchronization.
+    EnableNtp,
+    /// Replaces stead's own certificates.
+    RotateCertificates,
+    /// Updates a TLS Secret from files.
+    ReplaceCertificate,
     /// Deletes unused images.
     PruneImages,
     /// Declares a node powered off.

@@ -10,6 +10,7 @@ mod coverage;
 mod jobs;
 mod listing;
 mod logs;
+mod measured;
 mod nodes;
 mod replicas;
 mod standby;
@@ -111,6 +112,7 @@ impl Evaluator {
         let mut found = Evaluation::default();
         // Causes come before the warnings that they cover.
         nodes::evaluate(inputs, &mut found);
+        measured::evaluate(inputs, &mut found);
         self.jobs.evaluate(inputs, &self.logs, &mut found);
         workloads::evaluate(inputs, &self.logs, &mut found);
         backups::evaluate(inputs, &mut found);

@@ -2,6 +2,8 @@
 
 mod backups;
 mod case;
+mod certificates;
+mod clocks;
 mod diagnoses;
 mod moves;
 mod nodes;
@@ -17,6 +19,8 @@ use explain::Remedy;
 
 use crate::harness::Stead;
 use case::{concurrently, in_order};
+use certificates::with_fast_alerts;
+use clocks::with_wrong_clock;
 use moves::after_node_loss;
 
 /// Declares tests, the cases that share each test's stead, and the remedies that each case must paste. Fails to compile
@@ -70,6 +74,12 @@ cases! {
         diagnoses::webhook_blocks_finalizer => [],
         diagnoses::webhook_blocks_dependent => [],
         diagnoses::postgres_version => [RestoreImage],
+    }
+    advice_about_certificates_works: with_fast_alerts {
+        certificates::expiring => [ReplaceCertificate, RotateCertificates],
+    }
+    wrong_clock_of_a_single_machine_alerts_once: with_wrong_clock {
+        clocks::stepped_back => [EnableNtp],
     }
     advice_about_standby_copies_works: after_node_loss {
         moves::lost_volume => [PromoteStandby],

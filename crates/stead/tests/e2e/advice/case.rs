@@ -119,6 +119,12 @@ impl Case<'_> {
         Advice { command, remedy, pasted: &self.pasted }
     }
 
+    /// Returns the command that ends an alert's description.
+    pub(super) fn alert_advice(&self, description: &str, remedy: Remedy) -> Advice<'_> {
+        let (_, command) = description.rsplit_once(": ").expect("a command");
+        Advice { command: command.to_owned(), remedy, pasted: &self.pasted }
+    }
+
     /// Pastes the advised command, and returns its output.
     pub(super) fn paste(&self, object: &str, remedy: Remedy) -> String {
         self.advice(object, remedy).paste()

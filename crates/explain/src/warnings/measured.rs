@@ -1,0 +1,49 @@
+//! The warnings that come from measurements.
+
+mod certificates;
+mod clocks;
+mod space;
+mod storage;
+
+use super::{AlertName, Evaluation, Inputs, key_of};
+
+/// Adds the warnings about volumes, disks, clocks and certificates.
+pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
+    storage::evaluate(inputs, found);
+    let wrong_leader_clock = clocks::evaluate(inputs, found);
+    for mut warning in certificates::warnings(inputs) {
+        warning.covered_by = wrong_leader_clock.clone().or(warning.covered_by);
+        found.warnings.push(warning);
+    }
+    keep_unmeasured(inputs, found);
+}
+
+/// Keeps the alerts firing whose subject exists and has not been measured.
+fn keep_unmeasured(inputs: &Inputs<'_>, found: &mut Evaluation) {
+    let (world, measurements) = (inputs.world, inputs.measurements);
+    for alert in inputs.firing {
+        let (namespace, subject) = (planner::objects::namespace(&alert.metadata), &alert.spec.subject);
+        let node = measurements.nodes.get(&subject.name);
+        // A server that runs no node has no Node object.
+        let is_node = measurements.nodes.is_empty() || world.nodes.get("", &subject.name).is_some();
+        let is_unknown = match AlertName::parse(&alert.spec.alert_name) {
+            Some(AlertName::VolumeFilling) => world
+                .claims
+                .get(namespace, &subject.name)
+                .is_some_and(|claim| measurements.of_claim(claim).is_none()),
+            Some(AlertName::CertificateExpiring) if subject.kind == "Secret" => {
+                measurements.nodes.is_empty() && measurements.secrets.is_empty()
+            }
+            Some(AlertName::CertificateExpiring) => {
+                is_node && node.is_none_or(|node| node.certificates.is_none())
+            }
+            Some(AlertName::DiskFilling) => is_node && node.is_none_or(|node| node.is_partial),
+            Some(AlertName::ClockWrong) => is_node && node.is_none_or(|node| node.clock.is_none()),
+            _ => false,
+        };
+        found.unchanged.extend(is_unknown.then(|| key_of(alert)));
+    }
+}
+
+#[cfg(test)]
+mod tests;

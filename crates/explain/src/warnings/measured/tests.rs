@@ -1,0 +1,192 @@
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use planner::alert::Alert;
+use planner::{Key, KindName, World};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::growth::next_size;
+use crate::measurements::*;
+
+const MI: u64 = 1 << 20;
+const NOW: Timestamp = Timestamp::constant(1_800_000_000, 0);
+
+/// A directory volume of 100Mi on a disk of 1000Mi on node a.
+#[derive(Default)]
+struct Cluster {
+    world: World,
+    measured: Measurements,
+    firing: Vec<Alert>,
+    revision: u64,
+}
+
+impl Cluster {
+    fn new(limit: Option<&str>) -> Self {
+        let mut this = Self::default();
+        let annotations = limit.map(|limit| json!({"stead.dev/grow-up-to": limit}));
+        let meta = json!({"name": "data", "namespace": "shop", "uid": "1", "annotations": annotations});
+        this.add(("v1", "Node"), json!({"metadata": {"name": "a"}}));
+        this.allow_expansion(true);
+        let claim = json!({"metadata": meta, "status": {"phase": "Bound", "capacity": {"storage": "100Mi"}},
+            "spec": {"volumeName": "pv", "storageClassName": "c", "resources": {"requests": {"storage": "100Mi"}}}});
+        this.add(("v1", "PersistentVolumeClaim"), claim);
+        let volume = json!({"spec": {"claimRef": meta},
+            "metadata": {"name": "pv", "annotations": {"pv.kubernetes.io/provisioned-by": "stead.dev/local"}}});
+        this.add(("v1", "PersistentVolume"), volume);
+        let level = |size| Level { used: 0, capacity: size * MI, trend: Trend::Stable };
+        let (bytes, inodes) = (level(100), level(0));
+        *this.volume() = VolumeMeasurement {
+            uid: "1".into(),
+            node: "a".into(),
+            size: 100 * MI,
+            bytes,
+            inodes,
+            ..Default::default()
+        };
+        this.node("a").disks =
+            vec![DiskMeasurement { path: "/d".into(), volume_paths: vec![None], bytes: level(1000), inodes }];
+        this
+    }
+
+    fn add(&mut self, kind: KindName, mut object: Value) {
+        self.revision += 1;
+        object["metadata"]["resourceVersion"] = self.revision.to_string().into();
+        self.world.apply(kind, object).unwrap();
+    }
+
+    fn allow_expansion(&mut self, is_allowed: bool) {
+        let class =
+            json!({"metadata": {"name": "c"}, "provisioner": "p", "allowVolumeExpansion": is_allowed});
+        self.add(("storage.k8s.io/v1", "StorageClass"), class);
+    }
+
+    fn volume(&mut self) -> &mut VolumeMeasurement {
+        self.measured.volumes.entry(Key::new("shop", "data")).or_default()
+    }
+
+    fn node(&mut self, name: &str) -> &mut NodeMeasurement {
+        self.measured.nodes.entry(name.to_owned()).or_default()
+    }
+
+    fn next_mi(&self) -> Option<i64> {
+        next_size(&self.world, &self.measured, self.world.claims.get("shop", "data")?)
+            .map(|size| size.value() >> 20)
+    }
+
+    /// Evaluates, and checks that exactly one alert fires for each expected text.
+    #[track_caller]
+    fn check(&mut self, expected: &[&str]) {
+        let (firing, mut found) = (self.firing.iter().collect::<Vec<_>>(), Evaluation::default());
+        let (world, measurements, delay) = (&self.world, &self.measured, SignedDuration::ZERO);
+        evaluate(&Inputs { world, events: &[], measurements, firing: &firing, delay, now: NOW }, &mut found);
+        self.firing.retain(|alert| found.unchanged.contains(&key_of(alert)));
+        for warning in found.warnings.iter().filter(|warning| warning.covered_by.is_none()) {
+            let alert = json!({"metadata": {"namespace": warning.key.namespace}, "spec": {"key": warning.key.name,
+                "alertName": warning.name, "subject": warning.subject, "description": warning.chain.to_string()}});
+            self.firing.push(serde_json::from_value(alert).unwrap());
+        }
+        let texts: Vec<_> = self.firing.iter().map(|alert| &alert.spec.description).collect();
+        let matches = texts.iter().zip(expected).all(|(text, expected)| text.contains(expected));
+        assert!(matches && texts.len() == expected.len(), "{texts:#?}");
+    }
+}
+
+#[test]
+fn volume_alert_has_hysteresis_and_outlasts_missing_data() {
+    let mut cluster = Cluster::new(None);
+    for (used, expected) in
+        [(85, None), (86, Some("86%")), (81, Some("81%")), (80, None), (300, Some("to 600Mi"))]
+    {
+        cluster.volume().bytes.used = used * MI;
+        cluster.check(expected.as_slice());
+    }
+    cluster.volume().bytes = Level::default();
+    cluster.check(&["300%"]);
+    cluster.measured = Measurements::default();
+    cluster.check(&["300%"]);
+    cluster.world = World::default();
+    cluster.check(&[]);
+}
+
+#[test]
+fn one_writer_causes_one_alert() {
+    let mut cluster = Cluster::new(None);
+    cluster.volume().bytes.trend = Trend::Rising(2400 * MI);
+    cluster.node("a").disks[0].bytes.trend = Trend::Rising(2400 * MI);
+    cluster.check(&["will be full in about 60m at 100Mi per hour"]);
+    cluster.node("a").disks[0].bytes.used = 950 * MI;
+    cluster.check(&["the disk of /d on node/a is 95% full"]);
+}
+
+#[test]
+fn volume_grows_before_it_alerts_and_only_once_per_measurement() {
+    let mut cluster = Cluster::new(Some("500Mi"));
+    cluster.volume().bytes.trend = Trend::Rising(200 * MI);
+    for (used, rate, expected) in [(79, 0, None), (40, 9, None), (60, 9, Some(200)), (80, 0, Some(150))] {
+        (cluster.volume().bytes.used, cluster.volume().write_rate) = (used * MI, rate * MI);
+        assert_eq!(cluster.next_mi(), expected);
+        cluster.check(&[]);
+    }
+    cluster.volume().size = 90 * MI;
+    assert_eq!(cluster.next_mi(), None);
+}
+
+#[test]
+fn growth_stops_at_each_obstacle_and_the_alert_names_it() {
+    let mut cluster = Cluster::new(Some("140Mi"));
+    cluster.volume().bytes.used = 90 * MI;
+    assert_eq!(cluster.next_mi(), Some(140));
+    let quota = json!({"metadata": {"name": "q", "namespace": "shop"},
+        "spec": {"hard": {"requests.storage": "330Mi"}}, "status": {"used": {"requests.storage": "300Mi"}}});
+    cluster.add(("v1", "ResourceQuota"), quota);
+    assert_eq!(cluster.next_mi(), Some(130));
+    cluster.check(&["beyond 130Mi: resourcequota/q"]);
+    cluster.node("a").disks[0].bytes.used = 870 * MI;
+    assert_eq!(cluster.next_mi(), Some(120));
+    cluster.check(&["the disk of", "too little free space"]);
+    cluster.allow_expansion(false);
+    assert_eq!(cluster.next_mi(), None);
+    cluster.check(&["the disk of", "StorageClass does not allow"]);
+}
+
+#[test]
+fn wrong_clock_is_the_stepped_one_or_in_the_minority() {
+    let mut cluster = Cluster::new(None);
+    let leader = ClockMeasurement { is_leader: true, ..Default::default() };
+    let stepped = ClockMeasurement { stepped_by: SignedDuration::from_mins(5), ..leader };
+    cluster.node("a").clock = Some(stepped);
+    cluster.check(&["jumped forward by 5m"]);
+    cluster.node("a").clock = Some(ClockMeasurement { since_step: Duration::from_hours(1), ..stepped });
+    cluster.check(&[]);
+    let created = json!({"metadata": {"name": "kube-system", "creationTimestamp": "2030-01-01T00:00:00Z"}});
+    cluster.add(("v1", "Namespace"), created);
+    cluster.check(&["before the cluster's creation"]);
+    (cluster.node("a").clock, cluster.node("b").clock) = (Some(leader), Some(ClockMeasurement::default()));
+    cluster.check(&[]);
+    let behind = Some(ClockMeasurement { offset: SignedDuration::from_mins(-5), ..Default::default() });
+    cluster.node("b").clock = behind;
+    cluster.check(&["node/b is 5m behind"]);
+    cluster.node("c").clock = behind;
+    cluster.check(&["node/a is 5m ahead of"]);
+}
+
+#[test]
+fn certificate_that_renews_alerts_only_when_it_is_overdue() {
+    let at = |hours| NOW + SignedDuration::from_hours(hours);
+    for (created, issued, expires, expected) in [
+        (0, -1, 47, Some("expires in 47h")),
+        (0, -1, 2000, None),
+        (-99, -32, 16, None),
+        (-99, -47, 1, Some("expires in 60m")),
+        (-99, -49, -1, Some("expired at")),
+    ] {
+        let mut cluster = Cluster::default();
+        let meta = json!({"name": "web", "namespace": "shop", "creationTimestamp": at(created)});
+        cluster.add(("v1", "Secret"), json!({"metadata": meta}));
+        let certificate =
+            Certificate { subject: "web".into(), not_before: at(issued), not_after: at(expires) };
+        cluster.measured.secrets.insert(Key::new("shop", "web"), Some(certificate));
+        cluster.check(expected.as_slice());
+    }
+}
