@@ -174,6 +174,13 @@ pub(crate) fn is_shared(instance: &Instance) -> Result<bool> {
     Ok(StoreRecord::read(instance)?.is_some_and(|record| record.state.location.backend != Backend::Embedded))
 }
 
+/// Returns the files with the CA and the client certificate of an external etcd.
+pub fn external_certificates(instance: &Instance) -> Vec<std::path::PathBuf> {
+    let location = StoreRecord::read(instance).ok().flatten().map(|record| record.state.location);
+    let external = location.into_iter().filter(|location| location.backend.is_external());
+    external.flat_map(|location| [location.tls.ca, location.tls.certificate]).flatten().collect()
+}
+
 /// Removes this server's local part of a state that other servers keep using. Its etcd must be stopped.
 pub fn remove_local(instance: &Instance) -> Result<()> {
     managed_etcd::remove(instance)?;

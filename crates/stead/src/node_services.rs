@@ -25,6 +25,7 @@ fn handler(
         backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
         history::replication::SERVICE => history::replication::serve(history?, stream).boxed(),
         pod_logs::protocol::SERVICE => node.serve_log_history(stream).boxed(),
+        usage::SERVICE => usage::serve(node, stream).boxed(),
         transfer::SERVICE => node.serve_transfer(stream).boxed(),
         volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),
         tunnel::group_copy::SERVICE => node.serve_group_copy(stream).boxed(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::inject::Clock;
+use apiserver::history::HistoryResource;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
 use cluster::kubelet::Issuer;
@@ -145,7 +146,18 @@ impl ControllerContext {
         alert_delay: Duration,
         group: &TaskGroup,
     ) {
-        let measurements = watch::channel(Arc::default()).1;
+        let sampler = usage::Sampler::new(usage::Context {
+            clients: self.clients.clone(),
+            informers: Arc::clone(&self.informers),
+            nodes: api.node_services(),
+            stream: Arc::clone(&self.history.usage),
+            host: host.clone(),
+            dir: instance.dir.clone(),
+            alert_delay,
+        });
+        api.set_history_source(HistoryResource::Usage, sampler.history_source());
+        let measurements = sampler.measurements();
+        group.spawn_until_stop(sampler.run());
         let dir = instance.dir.clone();
         let add_flags = Box::new(move |text: &str| cli::advice_for_data_dir(text, &dir));
         let config = alerts::Config { delay: alert_delay, host: host.clone(), add_flags };
