@@ -5,6 +5,7 @@ mod delivery;
 mod formats;
 mod mail_server;
 mod receiver;
+mod usage;
 
 pub(crate) use receiver::Receiver;
 

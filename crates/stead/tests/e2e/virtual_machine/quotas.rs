@@ -1,6 +1,6 @@
 //! Project quotas, which need a kernel with quota support.
 
-use crate::harness::Stead;
+use crate::harness::{Stead, until};
 
 /// The flags of `stead up` for the disks.
 pub(super) const FLAGS: &str = "--volume-path=/disks/xfs --volume-path=/disks/ext4";
@@ -61,6 +61,14 @@ pub(super) fn limit_each_volume_and_grow(stead: &Stead) {
         stead.shell("quota", &format!("cd /v; for v in *; do {write}; done"))
     };
     assert_eq!(write("first"), "ext4\next4-clone\nxfs\nxfs-clone\n");
+    until("each volume reports its own 3 MiB", || {
+        let metrics = stead.run("get --raw /metrics");
+        let used = metrics.lines().filter(|line| line.starts_with("kubelet_volume_stats_used_bytes"));
+        used.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok())
+            .filter(|bytes| bytes >> 20 == 3)
+            .count()
+            == 4
+    });
     assert_eq!(write("second"), "");
     for claim in ["xfs", "ext4"] {
         let patch = r#"{"spec":{"resources":{"requests":{"storage":"8Mi"}}}}"#;
