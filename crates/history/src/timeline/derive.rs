@@ -47,6 +47,8 @@ const ROUTINE_EVENTS: &[&str] = &[
     "ProvisioningSucceeded",
     "SawCompletedJob",
 ];
+/// The annotation of a pod that a node has created, under any name that it chose.
+const MIRROR_POD: &str = "kubernetes.io/config.mirror";
 /// The annotation that `rollout restart` sets.
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
@@ -102,7 +104,11 @@ pub(super) fn entries(write: &Write, relations: &mut Relations) -> Vec<Entry> {
         kind: write.kind.kind.to_owned(),
         name: object.name().to_owned(),
         uid: object.uid().to_owned(),
-        node: if kind == "Pod" { text(&object["spec"]["nodeName"]).to_owned() } else { String::new() },
+        node: if kind == "Pod" && object.annotation(MIRROR_POD).is_none() {
+            text(&object["spec"]["nodeName"]).to_owned()
+        } else {
+            String::new()
+        },
         related: transitions::subjects(write),
         requires: (!is_public(write.kind))
             .then(|| (write.kind.group.to_owned(), write.kind.plural.to_owned())),

@@ -46,7 +46,7 @@ pub(super) struct Entry {
     pub(super) name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) uid: String,
-    /// A pod's `spec.nodeName`. It never comes from an event, which any node can write.
+    /// A pod's `spec.nodeName`. It never comes from an event or a mirror pod, which any node can write.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) node: String,
     pub(super) what: String,

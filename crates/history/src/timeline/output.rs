@@ -1,13 +1,17 @@
 //! Fetches the last output of a container that has exited.
 
+use std::io;
 use std::time::Duration;
 
 use apimachinery::time;
 use explain::timeline::{container_status, text};
 use futures::StreamExt;
+use jiff::Timestamp;
+use pod_logs::protocol::{Request, Response, SERVICE};
 use serde_json::Value;
+use tokio::io::AsyncReadExt;
 use tunnel::node_streams::{ContainerRef, LogOptions};
-use tunnel::service::NodeServices;
+use tunnel::service::{NodeServices, receive, send};
 
 use super::entry::{Category, Entry, single_line};
 
@@ -56,7 +60,7 @@ impl Run {
     }
 
     /// Returns the last lines of the run, or an empty string if they are not available in time.
-    pub(super) async fn last_output(&self, nodes: &dyn NodeServices) -> String {
+    pub(super) async fn last_output(&self, nodes: &dyn NodeServices, namespace_uid: &str) -> String {
         // The container may restart at any moment, so the times of the lines determine which log is the right one.
         let attempts = [
             (true, self.started + i64::from(self.may_be_current)),
@@ -70,9 +74,30 @@ impl Run {
                     return lines;
                 }
             }
-            String::new()
+            let log = self.read_retained(nodes, namespace_uid).await.unwrap_or_default();
+            last_lines(&String::from_utf8_lossy(&log), self.started, self.finished).unwrap_or_default()
         };
         tokio::time::timeout(TIMEOUT, search).await.unwrap_or_default()
+    }
+
+    /// Reads the log that the node retains for a pod that has already been deleted.
+    async fn read_retained(&self, nodes: &dyn NodeServices, namespace_uid: &str) -> io::Result<Vec<u8>> {
+        let ContainerRef { node, namespace, pod, uid, container } = self.container.clone();
+        let request = Request {
+            namespace,
+            namespace_uid: namespace_uid.to_owned(),
+            pod,
+            uid: Some(uid),
+            container: Some(container),
+            since: Timestamp::from_second(self.started).ok(),
+            tail_lines: Some(MAX_LINES as u64),
+        };
+        let mut stream = nodes.open(&node, SERVICE).await?;
+        send(&mut stream, &request).await?;
+        receive::<Result<Response, String>>(&mut stream).await?.map_err(io::Error::other)?;
+        let mut log = Vec::new();
+        stream.take(MAX_LOG_BYTES as u64).read_to_end(&mut log).await?;
+        Ok(log)
     }
 
     async fn read(&self, nodes: &dyn NodeServices, previous: bool) -> Vec<u8> {

@@ -155,8 +155,10 @@ impl Recorder {
             };
             let (nodes, stop) = (Arc::clone(&self.nodes), stop.clone());
             self.fetches.spawn(async move {
-                stored.entry.output =
-                    stop.run_until_cancelled(run.last_output(&*nodes)).await.unwrap_or_default();
+                stored.entry.output = stop
+                    .run_until_cancelled(run.last_output(&*nodes, &stored.namespace_uid))
+                    .await
+                    .unwrap_or_default();
                 stored
             });
         }
