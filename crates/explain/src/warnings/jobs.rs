@@ -13,9 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use planner::Planner;
 use planner::alert::Severity;
 use planner::job::{JobPlanner, condition, finished};
-use planner::objects::{controller_of, name, namespace};
+use planner::objects::{controller_of, is_terminating, name, namespace};
 use planner::pods::{container_statuses, phase};
-use planner::world::{Key, World};
+use planner::world::{Key, Object, World};
 
 use super::{AlertName, Evaluation, Inputs, LogRequest, Logs, Subject, Warning, key_of};
 use crate::{Cause, Explainer, Fix, Remedy, container, last_observed, message, namespace_flag};
@@ -74,13 +74,28 @@ fn key(subject: &Subject) -> Key {
 }
 
 impl Outcomes {
-    /// Returns outcomes that ignore the Jobs that were deleted earlier.
-    pub(super) fn without_recovery() -> Self {
-        Self { has_recovered: true, ..Self::default() }
+    /// Returns the outcomes of only the Jobs that exist.
+    pub(super) fn existing(world: &World) -> Self {
+        let mut outcomes = Self { has_recovered: true, ..Self::default() };
+        world.jobs.iter().for_each(|job| outcomes.record(world, job));
+        outcomes
+    }
+
+    /// Records a changed Job. One that has just finished is the latest, even if the clock was set back.
+    pub(super) fn observe(&mut self, world: &World, old: Option<&Object>, job: &Arc<Job>) {
+        if let Some(Object::Job(old)) = old
+            && old.metadata.uid == job.metadata.uid
+        {
+            if finished(old) == finished(job) {
+                return;
+            }
+            self.latest.remove(&subject_of(job));
+        }
+        self.record(world, job);
     }
 
     /// Records the outcome of a Job, if it has finished.
-    pub(super) fn record(&mut self, world: &World, job: &Arc<Job>) {
+    fn record(&mut self, world: &World, job: &Arc<Job>) {
         let Some(end) = finished(job).and_then(|kind| condition(job, kind)) else { return };
         let Some(time) = end.last_transition_time.as_ref().map(|time| time.0) else { return };
         let subject = subject_of(job);
@@ -126,7 +141,6 @@ impl Outcomes {
 
     pub(super) fn evaluate(&mut self, inputs: &Inputs<'_>, logs: &Logs, found: &mut Evaluation) {
         for job in inputs.world.jobs.iter() {
-            self.record(inputs.world, job);
             // A retry is no recovery until it has succeeded.
             let is_retry = finished(job).is_none() && cron_job_of(job).is_none();
             found
@@ -134,6 +148,7 @@ impl Outcomes {
                 .extend(is_retry.then(|| key(&subject_of(job))).filter(|key| inputs.is_firing(key)));
         }
         if !std::mem::replace(&mut self.has_recovered, true) {
+            inputs.world.jobs.iter().for_each(|job| self.record(inputs.world, job));
             self.recover(inputs);
         }
         let mut deleted = 0;
@@ -170,7 +185,10 @@ impl Outcome {
         if kind == "CronJob" {
             return world.cron_jobs.get(namespace, name).is_some_and(|cron| {
                 let success = cron.status.as_ref().and_then(|status| status.last_successful_time.as_ref());
-                success.into_iter().chain(&cron.metadata.creation_timestamp).all(|time| time.0 <= self.time)
+                success
+                    .into_iter()
+                    .chain(&cron.metadata.creation_timestamp)
+                    .all(|time| time.0 <= self.time || time.0 > inputs.now)
             });
         }
         let delays = match &self.evidence {
@@ -244,11 +262,14 @@ fn explain(
     let (ns, job_name) = (namespace(&job.metadata), name(&job.metadata));
     let exists =
         inputs.world.jobs.get(ns, job_name).is_some_and(|live| live.metadata.uid == job.metadata.uid);
-    let has_pod = pod.is_none_or(|pod| inputs.world.pods.get(ns, name(&pod.metadata)).is_some());
+    let has_pod = pod.is_none_or(|pod| {
+        inputs.world.pods.get(ns, name(&pod.metadata)).is_some_and(|pod| !is_terminating(&pod.metadata))
+    });
     let past = (!exists || !has_pod).then(|| {
         let mut past = World::default();
         past.apply_object(Arc::clone(job).into());
-        if let Some(pod) = pod {
+        // The Job itself records a pod that it deletes.
+        if let Some(pod) = pod.filter(|pod| !is_terminating(&pod.metadata)) {
             past.apply_object(Arc::clone(pod).into());
         }
         past

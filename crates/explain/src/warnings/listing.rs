@@ -48,7 +48,7 @@ pub fn list(
 ) -> Vec<ListedWarning> {
     let inputs =
         Inputs { world, events, measurements: &Measurements::default(), firing: &[], delay: DELAY, now };
-    let mut evaluator = Evaluator { jobs: super::jobs::Outcomes::without_recovery(), ..Evaluator::default() };
+    let mut evaluator = Evaluator { jobs: super::jobs::Outcomes::existing(world), ..Evaluator::default() };
     let mut warnings = evaluator.evaluate(&inputs).warnings;
     let stored: Vec<Warning> =
         stored(world).filter(|s| warnings.iter().all(|warning| warning.key != s.key)).collect();

@@ -98,7 +98,7 @@ impl Evaluator {
     /// Records a finished Job, which may be deleted before the next evaluation.
     pub fn observe(&mut self, world: &World, change: &Change) {
         if let Some(Object::Job(job)) = &change.new {
-            self.jobs.record(world, job);
+            self.jobs.observe(world, change.old.as_ref(), job);
         }
     }
 

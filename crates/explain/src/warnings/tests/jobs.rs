@@ -53,3 +53,36 @@ fn events_reveal_the_failures_that_no_alert_has_reported() {
     );
     assert_eq!(cluster.step(10), "+JobFailed cronjob/dump, +JobFailed job/missed");
 }
+
+#[test]
+fn a_failure_after_a_clock_step_supersedes_a_success_in_the_future() {
+    let mut cluster = Cluster::new();
+    let status = json!({"lastSuccessfulTime": at(9000)});
+    cluster.put(
+        "CronJob",
+        "dump",
+        json!({"spec": {"schedule": "@daily", "jobTemplate": {}}, "status": status}),
+    );
+    let changes = [("a", "Complete", 9000), ("b", "FailureTarget", 5), ("b", "Failed", 5)].map(
+        |(name, outcome, second)| {
+            let mut job = job(outcome, second, None);
+            job["metadata"] = owned_by("CronJob", "dump");
+            cluster.put("Job", name, job);
+            cluster.step(second)
+        },
+    );
+    assert_eq!(changes, ["", "", "+JobFailed cronjob/dump"]);
+}
+
+#[test]
+fn the_terminating_pod_of_a_deleted_job_is_not_its_cause() {
+    let mut cluster = Cluster::new();
+    let mut pod =
+        json!({"metadata": owned_by("Job", "a"), "spec": {"nodeName": "a"}, "status": {"phase": "Failed"}});
+    pod["metadata"]["deletionTimestamp"] = json!(at(30));
+    cluster.put("Pod", "a-x", pod);
+    cluster.put("Job", "a", job("Failed", 0, Some(0)));
+    cluster.delete("Job", "a");
+    assert_eq!(cluster.step(1), "+JobFailed job/a");
+    assert!(!cluster.text.contains("terminating"), "{}", cluster.text);
+}
