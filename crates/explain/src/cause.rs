@@ -122,6 +122,11 @@ impl Chain {
         self.causes.iter_mut().for_each(|cause| cause.map_commands(rewrite));
     }
 
+    /// Returns the first advised command.
+    pub fn command(&self) -> Option<&str> {
+        self.steps().into_iter().find_map(|step| step.command.as_deref())
+    }
+
     /// Returns the steps of all fixes, in the order in which they are printed.
     pub(super) fn steps(&self) -> Vec<&Step> {
         self.causes.iter().flat_map(Cause::steps).collect()

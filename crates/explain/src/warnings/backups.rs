@@ -7,7 +7,9 @@ use planner::Planner;
 use planner::alert::Severity;
 use planner::backup::maintenance::reasons::DAMAGED;
 use planner::backup::{BackupSchedulePlanner, Phase, reasons};
+use planner::group::{self, SnapshotSchedulePlanner};
 use planner::objects::{controller_of, name, namespace};
+use planner::restore::{self, RestorePlanner};
 use planner::world::Key;
 
 use super::{AlertName, Evaluation, Inputs, Subject, Warning};
@@ -58,6 +60,39 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         let key = Subject::new(kind, namespace(&run.metadata), &run.spec.repository).key(alert, "");
         found.warnings.push(Warning { key, ..warning(inputs, alert, kind, &run.metadata, predicate) });
     }
+    found.warnings.extend(failed_rehearsals(inputs).chain(failed_snapshots(inputs)));
+}
+
+fn failed_rehearsals(inputs: &Inputs<'_>) -> impl Iterator<Item = Warning> {
+    let rehearsals = inputs.world.restores.iter().filter(|run| run.spec.rehearsal.is_some());
+    let failed = rehearsals
+        .filter(|run| has_wait(inputs, &RestorePlanner, &run.metadata, &[restore::reasons::FAILED]));
+    failed.map(|run| {
+        let schedule = controller_of(&run.metadata).map_or("", |owner| &owner.name);
+        let key =
+            Subject::new("Restore", namespace(&run.metadata), schedule).key(AlertName::BackupFailed, "");
+        Warning {
+            key,
+            ..warning(inputs, AlertName::BackupFailed, "Restore", &run.metadata, "is a failed rehearsal")
+        }
+    })
+}
+
+fn failed_snapshots(inputs: &Inputs<'_>) -> impl Iterator<Item = Warning> {
+    let reasons = [group::reasons::FAILED, group::reasons::SOURCE_UNAVAILABLE];
+    let schedules = inputs.world.snapshot_schedules.iter().map(|schedule| &schedule.metadata);
+    schedules.filter(move |meta| has_wait(inputs, &SnapshotSchedulePlanner, meta, &reasons)).map(|meta| {
+        Warning {
+            // The volumes of a new set are unavailable at first.
+            is_immediate: false,
+            ..warning(inputs, AlertName::BackupFailed, "SnapshotSchedule", meta, "cannot take snapshots")
+        }
+    })
+}
+
+fn has_wait(inputs: &Inputs<'_>, planner: &dyn Planner, meta: &ObjectMeta, reasons: &[&str]) -> bool {
+    let waits = planner.plan(inputs.world, &Key::from_meta(meta), inputs.now).waiting_on;
+    waits.iter().any(|wait| reasons.contains(&wait.reason))
 }
 
 fn warning(inputs: &Inputs<'_>, alert: AlertName, kind: &str, meta: &ObjectMeta, predicate: &str) -> Warning {

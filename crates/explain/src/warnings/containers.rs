@@ -3,7 +3,7 @@
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use planner::objects::{is_terminating, name};
-use planner::pods::{container_statuses, is_terminal};
+use planner::pods::{condition, container_statuses, is_terminal};
 
 use super::Inputs;
 use crate::{Cause, Explainer, container, probe};
@@ -76,6 +76,11 @@ fn is_looping(
         return Some(restarts && status.restart_count > 0);
     };
     let (ended, started) = (end.finished_at.as_ref()?.0, running.started_at.as_ref()?.0);
+    // A run that ended with its sandbox, as in a reboot, did not crash.
+    let sandbox = condition(pod, "PodReadyToStartContainers").and_then(|c| c.last_transition_time.as_ref());
+    if sandbox.is_some_and(|created| created.0 >= ended) {
+        return Some(false);
+    }
     let last_run = ended.duration_since(end.started_at.as_ref()?.0);
     // Times are truncated to seconds.
     let proof = ((last_run + SignedDuration::from_secs(1)) * 2).min(STABLE_RUN);

@@ -62,7 +62,8 @@ pub fn list(
             let is_selected =
                 namespace.is_none_or(|namespace| ["", namespace].contains(&subject.namespace.as_str()));
             // The survey explains the pods of any owner, and their recent crashes.
-            let is_explained = is_surveyed || matches!(name, AlertName::CrashLoop | AlertName::OomKilled);
+            let is_explained = is_surveyed
+                || matches!(name, AlertName::CrashLoop | AlertName::OomKilled | AlertName::WorkloadDegraded);
             (is_selected || is_surveyed).then_some(ListedWarning {
                 alert_name: name,
                 severity,

@@ -1,17 +1,18 @@
-//! Distinguishes a StatefulSet's failed replicas from those that are starting or stopping.
+//! Distinguishes a workload's failed replicas from those that are starting or stopping.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use planner::objects::namespace;
 use planner::pods::{
-    claim_names, condition, container_statuses, is_running_and_ready, long_running_containers, phase,
-    stuck_reason,
+    claim_names, condition, container_statuses, is_running_and_ready, long_running_containers, node_name,
+    phase, stuck_reason,
 };
-use planner::{restore, volume_move};
+use planner::volume_binder::{provisioner, volume_of};
+use planner::{World, restore, volume_move};
 
 use super::{Inputs, coverage};
-use crate::references;
+use crate::{container, references};
 
 /// The time that a running container may take to become ready, beyond the time that its probes allow.
 const START_TIME: SignedDuration = SignedDuration::from_mins(2);
@@ -29,6 +30,9 @@ pub(super) fn has_failed(inputs: &Inputs<'_>, pod: &Pod) -> bool {
     if let Some(deadline) = &pod.metadata.deletion_timestamp {
         return now.duration_since(deadline.0) > inputs.delay;
     }
+    if disk_error(world, pod).is_some() {
+        return true;
+    }
     if is_running_and_ready(pod) {
         return false;
     }
@@ -39,8 +43,29 @@ pub(super) fn has_failed(inputs: &Inputs<'_>, pod: &Pod) -> bool {
     stuck_reason(pod, now).is_some()
         || coverage::lost_node(world, pod).is_some()
         || !references::missing(world, pod).is_empty()
-        || container_statuses(pod).any(|status| !status.ready && status.restart_count > 0)
+        || has_stopped(pod)
         || (phase(pod) == "Running" && should_be_ready(pod, now) == Some(true))
+}
+
+/// Returns whether a Job's pod cannot start. Waiting for a node with free capacity is normal for Jobs.
+pub(super) fn cannot_start(inputs: &Inputs<'_>, pod: &Pod) -> bool {
+    (node_name(pod).is_some() && stuck_reason(pod, inputs.now).is_some())
+        || !references::missing(inputs.world, pod).is_empty()
+}
+
+/// Returns the error of an unavailable disk with one of the pod's volumes. The pod may still be Ready.
+pub(super) fn disk_error(world: &World, pod: &Pod) -> Option<String> {
+    let claims = claim_names(pod).filter_map(|claim| world.claims.get(namespace(&pod.metadata), &claim));
+    claims
+        .filter_map(|claim| volume_of(world, claim))
+        .find_map(|volume| provisioner::disk_error(world, volume))
+}
+
+/// Returns whether a container is waiting for its restart, and none is running.
+fn has_stopped(pod: &Pod) -> bool {
+    container_statuses(pod).all(|status| status.state.as_ref().is_none_or(|state| state.running.is_none()))
+        && container_statuses(pod)
+            .any(|status| container::needs_start(pod, status) && container::has_run(status))
 }
 
 /// Returns whether a running pod has been Ready before, or has used up its time to start.

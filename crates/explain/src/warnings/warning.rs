@@ -31,7 +31,9 @@ pub enum AlertName {
     StatefulSetStalled,
     /// A StatefulSet lacks replicas, and not because they are starting.
     StatefulSetDegraded,
-    /// The latest backup, verification or prune failed.
+    /// A pod of any other owner has failed.
+    WorkloadDegraded,
+    /// The latest backup, scheduled snapshot, rehearsal, verification or prune failed.
     BackupFailed,
     /// The latest backup lacks volumes.
     BackupPartial,
@@ -60,9 +62,11 @@ impl AlertName {
             Self::QuorumAtRisk => "quorum",
             Self::DiskFilling => "disk",
             Self::VolumeFilling => "volume",
-            Self::OomKilled | Self::CrashLoop | Self::StatefulSetStalled | Self::StatefulSetDegraded => {
-                "workload"
-            }
+            Self::OomKilled
+            | Self::CrashLoop
+            | Self::StatefulSetStalled
+            | Self::StatefulSetDegraded
+            | Self::WorkloadDegraded => "workload",
             Self::BackupFailed | Self::BackupPartial | Self::BackupOverdue => "backup",
             Self::StandbyStale => "standby",
             Self::JobFailed => "job",
@@ -161,6 +165,6 @@ impl Warning {
 
     /// Returns the first command of the explanation.
     pub fn command(&self) -> Option<&str> {
-        self.chain.steps().into_iter().find_map(|step| step.command.as_deref())
+        self.chain.command()
     }
 }

@@ -1,4 +1,4 @@
-//! Crash loops, OOM kills, and stalled or degraded StatefulSets. A workload has one warning for all of them.
+//! Crash loops, OOM kills, and stalled or degraded workloads. A workload has one warning for all of them.
 
 use std::collections::BTreeMap;
 
@@ -14,12 +14,12 @@ use planner::stateful_set::replicas;
 use planner::world::Key;
 
 use super::containers::Crash;
-use super::replicas::{has_failed, true_reason};
+use super::replicas::{cannot_start, disk_error, has_failed, true_reason};
 use super::{AlertName, Evaluation, Inputs, LogRequest, Logs, Subject, Warning, coverage};
 use crate::{Cause, Explainer};
 
-/// The number of pods whose crashes a warning explains.
-const MAX_CRASHES: usize = 3;
+/// The number of pods that a warning explains.
+const MAX_PODS: usize = 3;
 
 struct Workload<'w> {
     subject: Subject,
@@ -87,6 +87,16 @@ impl Workload<'_> {
         self.set.map_or_else(|| self.pods.iter().all(is_settled), |set| true_reason(set, AVAILABLE).is_some())
     }
 
+    fn has_failed(&self, inputs: &Inputs<'_>, pod: &Pod) -> bool {
+        // Other owners replace a pod without waiting for it, and a pod without an owner is no service.
+        let is_ignored = is_terminal(pod) || is_terminating(&pod.metadata) || self.subject.kind == "Pod";
+        match self.set {
+            None if is_ignored => false,
+            None if self.is_job() => cannot_start(inputs, pod),
+            _ => has_failed(inputs, pod),
+        }
+    }
+
     fn ready_count(&self) -> usize {
         self.pods.iter().filter(|pod| is_running_and_ready(pod)).count()
     }
@@ -94,18 +104,23 @@ impl Workload<'_> {
     fn warning(&self, inputs: &Inputs<'_>, logs: &Logs, causes: &[Warning]) -> Option<Warning> {
         let pods = self.pods.iter().copied();
         let mut crashes: Vec<Crash<'_>> = pods.clone().filter_map(|pod| Crash::find(inputs, pod)).collect();
-        let mut failed: Vec<&Pod> =
-            pods.filter(|pod| self.set.is_some() && has_failed(inputs, pod)).collect();
+        let mut failed: Vec<&Pod> = pods.filter(|pod| self.has_failed(inputs, pod)).collect();
         crashes.sort_by_key(|crash| (!crash.is_looping, !crash.is_oom));
         let (alert, problem) = self.problem(&crashes, !failed.is_empty())?;
         failed.extend(crashes.iter().map(|crash| crash.pod));
-        let is_one_off = crashes.first().is_some_and(|crash| !crash.is_looping);
-        let is_down = self.ready_count() == 0 && !is_one_off && !self.is_job();
-        crashes.truncate(MAX_CRASHES);
+        // The severity must not change between two crashes, when a pod is briefly Ready.
+        let is_down =
+            self.ready_count() == crashes.iter().filter(|crash| is_running_and_ready(crash.pod)).count();
+        let is_critical = (is_down || alert == AlertName::OomKilled) && !self.is_job();
+        let disk = failed.iter().find_map(|pod| disk_error(inputs.world, pod));
+        crashes.truncate(MAX_PODS);
         let mut explainer = Explainer { logs: Some(logs), ..inputs.explainer(&self.subject.namespace) };
-        let cause =
-            Cause::new(format!("{} {problem}", self.subject)).because(self.explain(&mut explainer, &crashes));
-        let severity = if is_down { Severity::Critical } else { Severity::Warning };
+        let cause = Cause::new(format!("{} {problem}", self.subject)).because(self.explain(
+            &mut explainer,
+            &crashes,
+            &failed,
+        ));
+        let severity = if is_critical { Severity::Critical } else { Severity::Warning };
         // A full volume does not explain an OOM kill.
         let causes = if alert == AlertName::OomKilled { &[] } else { causes };
         let warning = Warning::new(alert, severity, self.subject.clone(), cause);
@@ -113,7 +128,7 @@ impl Workload<'_> {
             key: self.key(),
             is_immediate: alert == AlertName::OomKilled,
             covered_by: coverage::of_pods(inputs.world, &failed, causes),
-            shared_cause: coverage::shared_fix(&warning.chain),
+            shared_cause: disk.or_else(|| coverage::shared_fix(&warning.chain)),
             logs: crashes.iter().filter_map(|crash| LogRequest::new(crash.pod, crash.status)).collect(),
             ..warning
         })
@@ -130,7 +145,10 @@ impl Workload<'_> {
             let pods = if count == 1 { String::new() } else { format!(" in {count} pods") };
             return Some((alert, format!("{problem}{pods} (container {})", first.status.name)));
         }
-        let set = self.set?;
+        let Some(set) = self.set else {
+            let problem = if self.is_job() { "has a pod that cannot start" } else { "is degraded" };
+            return has_failed_pods.then(|| (AlertName::WorkloadDegraded, problem.to_owned()));
+        };
         let (alert, state) = if true_reason(set, STALLED).is_some() {
             (AlertName::StatefulSetStalled, "stalled")
         } else if has_failed_pods || true_reason(set, PROGRESSING) == Some(FAILED_CREATE) {
@@ -141,7 +159,7 @@ impl Workload<'_> {
         Some((alert, format!("is {state}: {} of {} pods are Ready", self.ready_count(), replicas(set))))
     }
 
-    fn explain(&self, explainer: &mut Explainer<'_>, crashes: &[Crash<'_>]) -> Vec<Cause> {
+    fn explain(&self, explainer: &mut Explainer<'_>, crashes: &[Crash<'_>], failed: &[&Pod]) -> Vec<Cause> {
         let Subject { kind, namespace, name: workload } = &self.subject;
         let mut causes = Vec::new();
         if self.set.is_some() && crashes.first().is_none_or(Crash::is_backing_off) {
@@ -154,6 +172,13 @@ impl Workload<'_> {
                 causes.push(crash.explain(explainer));
             } else if !explainer.has_visited("Pod", namespace, pod) {
                 causes.push(explainer.explain_object("Pod", namespace, pod));
+            }
+        }
+        for pod in failed.iter().filter(|_| crashes.is_empty()).take(MAX_PODS) {
+            if is_running_and_ready(pod) && !is_terminating(&pod.metadata) {
+                causes.extend(explainer.unavailable_disk(pod).into_iter().flat_map(|cause| cause.because));
+            } else if !explainer.has_visited("Pod", namespace, name(&pod.metadata)) {
+                causes.push(explainer.explain_object("Pod", namespace, name(&pod.metadata)));
             }
         }
         causes

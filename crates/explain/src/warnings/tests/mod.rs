@@ -90,3 +90,13 @@ impl Cluster {
         changes.join(", ")
     }
 }
+
+#[test]
+fn failed_rehearsals_and_snapshot_schedules_are_failed_backups() {
+    let mut cluster = Cluster::new();
+    cluster.put("Restore", "manual", json!({"status": {"phase": "Failed"}}));
+    cluster.put("Restore", "test", json!({"spec": {"rehearsal": {}}, "status": {"phase": "Failed"}}));
+    let spec = json!({"schedule": "@daily", "statefulSet": "missing"});
+    cluster.put("SnapshotSchedule", "daily", json!({"metadata": {"creationTimestamp": at(0)}, "spec": spec}));
+    assert_eq!(cluster.step(1), "+BackupFailed restore/test, +BackupFailed snapshotschedule/daily");
+}

@@ -156,3 +156,25 @@ fn why_lists_stored_warnings_by_urgency_and_under_their_objects() {
         assert_eq!(chain.to_string(), format!("alert {path}\n→ fix it: stead patch --flag\n"));
     }
 }
+
+#[test]
+fn a_slow_start_after_several_reboots_is_no_failure() {
+    let mut rebooted = restarted(3, "Error");
+    rebooted["status"]["containerStatuses"][0]["ready"] = false.into();
+    rebooted["status"]["conditions"] =
+        json!([{"type": "PodReadyToStartContainers", "lastTransitionTime": at(1000)}]);
+    let mut cluster = cluster_with(rebooted);
+    assert_eq!([cluster.step(1090), cluster.step(1130)], ["", DEGRADED]);
+}
+
+#[test]
+fn a_stuck_pod_of_any_owner_is_reported() {
+    for kind in ["Cluster", "Job"] {
+        let (mut cluster, mut stuck) = (Cluster::new(), pod(false, 1000));
+        stuck["metadata"] = owned_by(kind, "x");
+        stuck["status"]["containerStatuses"][0]["state"] = json!({"waiting": {"reason": "ImagePullBackOff"}});
+        cluster.put("Pod", "x-1", stuck);
+        assert_eq!(cluster.step(1000), format!("+WorkloadDegraded {}/x", kind.to_lowercase()));
+        assert!(cluster.text.contains("image"), "{}", cluster.text);
+    }
+}

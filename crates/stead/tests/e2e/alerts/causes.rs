@@ -64,6 +64,8 @@ fn each_failure_of_a_workload_is_one_alert() {
     stead.apply(&set("loop", &pod_spec("echo FATAL: no license; exit 3", ""), pair));
     stead.apply(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: taken-0}}, spec: {{{idle}}}}}"));
     stead.apply(&set("taken", &idle, ""));
+    let needs_map = pod_spec("sleep infinity", "envFrom: [{configMapRef: {name: site}}]");
+    stead.apply(&set("web", &needs_map, "").replace("StatefulSet", "Deployment"));
     let needs_secret = pod_spec("sleep infinity", "envFrom: [{secretRef: {name: login}}]");
     stead.apply(&set("first", &needs_secret, ""));
     assert_contains(&receiver.expect("firing StatefulSetDegraded first"), &["secret/login does not exist"]);
@@ -82,16 +84,24 @@ fn each_failure_of_a_workload_is_one_alert() {
         &["exit code 3", "FATAL: no license", "-c main --previous"],
     );
     assert_contains(&receiver.expect("firing StatefulSetStalled taken"), &["pod/taken-0 has no owner"]);
+    assert_contains(&receiver.expect("firing WorkloadDegraded web"), &["configmap/site does not exist"]);
     let why = stead.run("why");
     assert_contains(&why, &["critical: statefulset/taken is stalled"]);
     assert_eq!(why.matches("pod/taken-0 has no owner").count(), 1, "{why}");
 
     stead.run("delete sts/second pod/taken-0");
+    stead.run("create configmap site");
     stead.run("create secret generic login --from-literal=a=b");
     stead.apply(&set("loop", &idle, pair));
     expect_resolved(
         &receiver,
-        &["CrashLoop loop", "OOMKilled greedy", "StatefulSetDegraded first", "StatefulSetStalled taken"],
+        &[
+            "CrashLoop loop",
+            "OOMKilled greedy",
+            "StatefulSetDegraded first",
+            "StatefulSetStalled taken",
+            "WorkloadDegraded web",
+        ],
     );
 }
 
