@@ -53,7 +53,10 @@ pub fn list(
     let stored: Vec<Warning> =
         stored(world).filter(|s| warnings.iter().all(|warning| warning.key != s.key)).collect();
     warnings.extend(stored);
-    warnings.retain(|warning| warning.covered_by.is_none());
+    let open = world.alerts.iter().filter(|alert| alert.status.state != AlertState::Resolved);
+    let covered: Vec<Key> =
+        open.filter(|alert| has_visible_cover(world, alert)).map(|alert| key_of(alert)).collect();
+    warnings.retain(|warning| warning.covered_by.is_none() && !covered.contains(&warning.key));
     warnings.sort_by_key(|warning| (warning.severity, warning.name));
     let listed =
         warnings.into_iter().filter_map(|Warning { name, severity, subject, summary, chain, .. }| {
@@ -94,17 +97,16 @@ fn stored(world: &World) -> impl Iterator<Item = Warning> {
         let subject = Subject::new(&about.kind, ns, &about.name);
         (is_measured(name) || subject.key(AlertName::JobFailed, "") == key_of(alert)).then(|| Warning {
             key: key_of(alert),
-            covered_by: visible_cover(world, alert),
             summary: spec.summary.clone(),
             ..Warning::new(name, spec.severity, subject, described(alert))
         })
     })
 }
 
-/// Returns the alert that covers this one, if the client may read it.
-fn visible_cover(world: &World, alert: &Alert) -> Option<Key> {
-    let cover = annotation(&alert.metadata, COVERED_BY)?;
-    world.alerts.iter().find(|other| other.spec.key == cover).map(|other| key_of(other))
+/// Returns whether a current alert that the client may read covers this one.
+fn has_visible_cover(world: &World, alert: &Alert) -> bool {
+    annotation(&alert.metadata, COVERED_BY)
+        .is_some_and(|cover| stored(world).any(|other| other.key.name == cover))
 }
 
 /// Converts an alert's description to a cause, whose commands can then be given the client's flags.

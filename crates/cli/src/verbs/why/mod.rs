@@ -125,8 +125,11 @@ impl Why {
         let mut warnings = warnings::list(&world, &events, &found, namespace, Timestamp::now());
         warnings
             .retain(|warning| kind.is_none_or(|kind| kind == warning.subject.kind && !warning.is_explained));
+        let waiting =
+            format_survey(&found, resource_name, namespace, self.all_namespaces, !warnings.is_empty());
         for warning in &mut warnings {
             warning.chain.map_commands(&|fix| session.flags.add_to(fix));
+            warning.is_explained |= warning.chain.command().is_some_and(|command| waiting.contains(command));
         }
         let mut text: String = warnings.iter().map(|warning| format_warning(warning, namespace)).collect();
         let mut data = as_data(&world, &found);
@@ -134,7 +137,7 @@ impl Why {
             data["warnings"] = json!(warnings);
             text.push('\n');
         }
-        text += &format_survey(&found, resource_name, namespace, self.all_namespaces, !warnings.is_empty());
+        text += &waiting;
         for (namespace, last) in &found.backups {
             let prefix = if self.all_namespaces { format!("namespace {namespace}: ") } else { String::new() };
             text += &format!("{prefix}{}\n", last.text);

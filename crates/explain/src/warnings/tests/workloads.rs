@@ -144,7 +144,7 @@ fn why_lists_stored_warnings_by_urgency_and_under_their_objects() {
         ("kube-system/x", "ClockWrong", "critical", "Node", "a", "Firing"),
     ] {
         let spec = json!({"alertName": alert, "key": path, "severity": severity, "subject": {"kind": kind, "name": name},
-            "summary": path, "description": format!("alert {path}\n→ fix it: stead patch")});
+            "summary": path, "description": format!("alert {path}\n  → log: stead down\n→ fix it: stead patch")});
         cluster.put("Alert", path, json!({"spec": spec, "status": {"state": state}}));
     }
     let listed = list(&cluster.world, &[], &crate::Survey::default(), Some("default"), at(1000));
@@ -153,7 +153,10 @@ fn why_lists_stored_warnings_by_urgency_and_under_their_objects() {
         let mut chain = crate::explain(&cluster.world, &[], &Value::Null, kind, "default", name, at(1000));
         chain.map_commands(&|command| format!("{command} --flag"));
         chain.causes.retain(|cause| cause.text.starts_with("alert"));
-        assert_eq!(chain.to_string(), format!("alert {path}\n→ fix it: stead patch --flag\n"));
+        assert_eq!(
+            chain.to_string(),
+            format!("alert {path}\n    → log: stead down\n→ fix it: stead patch --flag\n")
+        );
     }
 }
 
