@@ -1,5 +1,6 @@
 //! Derives the entries of one write. This is a pure function of the two versions of the object.
 
+use apimachinery::annotations::RESTARTED_AT;
 use apimachinery::meta::ObjectExt;
 use explain::timeline::{
     Rank, Step, container_status, display_name, event_steps, object_steps, observed_changes, text,
@@ -49,8 +50,6 @@ const ROUTINE_EVENTS: &[&str] = &[
 ];
 /// The annotation of a pod that a node has created, under any name that it chose.
 const MIRROR_POD: &str = "kubernetes.io/config.mirror";
-/// The annotation that `rollout restart` sets.
-const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
 /// A decoded write. `old` is null for a creation, and `new` for a removal.
 pub(super) struct Write {
@@ -80,6 +79,15 @@ pub(super) fn is_relevant(kind: &Kind, user: &str, is_removal: bool) -> bool {
         _ if is_removal => !kind.ephemeral,
         name => is_public(kind) || !(is_component(user) || IGNORED_KINDS.contains(&name)),
     }
+}
+
+/// Returns whether a write must be recorded at once: a crash would lose its user, or a restart its container's output.
+pub(super) fn is_urgent(kind: &Kind, user: &str, new: Option<&[u8]>) -> bool {
+    let pod = new
+        .filter(|_| built_in(kind) == "Pod")
+        .and_then(|json| str::from_utf8(json).ok())
+        .unwrap_or_default();
+    !is_component(user) || (pod.contains(r#""terminated":"#) && !pod.contains(r#""deletionTimestamp":"#))
 }
 
 fn is_public(kind: &Kind) -> bool {

@@ -111,20 +111,18 @@ impl Entry {
         Self { warning, ..self }
     }
 
-    /// Returns the path by which a full stream shares its space: namespace, workload, category and replica.
+    /// Returns the path by which a full stream shares its space: from the namespace down to the replica.
     pub(super) fn group(&self) -> String {
         let own = reference(&self.kind, &self.name);
         let workload = self.related.last().unwrap_or(&own);
         // Other pods have random names, and old ones must not keep a share.
         let replica =
             if self.kind == "Pod" && workload.starts_with("StatefulSet/") { self.name.as_str() } else { "" };
-        format!(
-            "{}/{}/{:?}/{}",
-            self.namespace,
-            workload.replace('/', ":"),
-            self.category,
-            replica.replace('/', ":")
-        )
+        // Many short-lived Jobs, or events about invented objects, must not reduce the share of a StatefulSet.
+        let source = if self.category == Category::Event { "events" } else { "objects" };
+        let (kind, name) = workload.split_once('/').unwrap_or_default();
+        let [name, replica] = [name, replica].map(|part| part.replace('/', ":"));
+        format!("{}/{source}/{kind}/{name}/{:?}/{replica}", self.namespace, self.category)
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use apiserver::history::ObservedWrite;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// The maximum number of queued messages.
 const MAX_MESSAGES: usize = 16_384;
@@ -25,13 +25,20 @@ pub(super) struct Queue {
     sender: mpsc::Sender<Message>,
     bytes: Arc<Semaphore>,
     dropped: AtomicU64,
+    /// Notified when a queued message must not wait for further ones.
+    pub(super) urgent: Notify,
 }
 
 impl Queue {
     pub(super) fn new() -> (Arc<Self>, mpsc::Receiver<Message>) {
         let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
         (
-            Arc::new(Self { sender, bytes: Arc::new(Semaphore::new(MAX_BYTES)), dropped: AtomicU64::new(0) }),
+            Arc::new(Self {
+                sender,
+                bytes: Arc::new(Semaphore::new(MAX_BYTES)),
+                dropped: AtomicU64::new(0),
+                urgent: Notify::new(),
+            }),
             receiver,
         )
     }
@@ -54,6 +61,7 @@ impl Queue {
     pub(super) fn flush(&self) {
         let (sender, done) = std::sync::mpsc::channel();
         if self.sender.try_send(Message::Flush(sender)).is_ok() {
+            self.urgent.notify_one();
             let _ = done.recv_timeout(FLUSH_TIMEOUT);
         }
     }

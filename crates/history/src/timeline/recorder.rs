@@ -1,5 +1,6 @@
 //! The leader's task that turns writes into entries and stores them.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ use crate::{History, Record, Stream, blocking};
 
 /// The maximum number of writes whose entries are appended together.
 const MAX_BATCH: usize = 64;
+/// The time for which writes accumulate, so that recording them does not compete with the start of a pod.
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// The maximum number of exits that wait for their output. Further ones are recorded without it.
 const MAX_FETCHES: usize = 64;
 /// The maximum size of the entries that wait for the disk, in bytes.
@@ -70,7 +73,11 @@ impl Recorder {
         api.set_history_source(HistoryResource::Timeline, Arc::new(source));
         api.set_write_observer(Box::new(move |write| {
             if derive::is_relevant(write.kind, &write.user, write.new.is_none()) {
+                let is_urgent = derive::is_urgent(write.kind, &write.user, write.new.as_deref());
                 observer.push(write);
+                if is_urgent {
+                    observer.urgent.notify_one();
+                }
             }
         }));
         let mut recorder = Self {
@@ -101,6 +108,7 @@ impl Recorder {
     pub async fn run(mut self, stop: CancellationToken) {
         stop.run_until_cancelled(self.informers.synced()).await;
         self.load_relations();
+        let mut is_behind = false;
         loop {
             self.report_losses();
             self.append().await;
@@ -116,6 +124,13 @@ impl Recorder {
                 count = self.messages.recv_many(&mut batch, MAX_BATCH) => if count == 0 { break },
                 () = tokio::time::sleep(RETRY_INTERVAL), if self.is_failing || self.lost > 0 => {}
             }
+            if !is_behind && !batch.is_empty() {
+                stop.run_until_cancelled(tokio::time::timeout(BATCH_DELAY, self.queue.urgent.notified()))
+                    .await;
+                let room = MAX_BATCH - batch.len();
+                batch.extend(std::iter::from_fn(|| self.messages.try_recv().ok()).take(room));
+            }
+            is_behind = !self.messages.is_empty();
             for message in batch {
                 // Controllers and the node react to a write first.
                 tokio::task::yield_now().await;
@@ -146,7 +161,9 @@ impl Recorder {
             [old, new].map(|bytes| bytes.map_or(Ok(Value::Null), |bytes| serde_json::from_slice(&bytes)));
         let [Ok(old), Ok(new)] = decoded else { return };
         let write = Write { kind, user, time, old, new };
-        for entry in derive::entries(&write, &mut self.relations) {
+        // A panic over one object must not end the recording of all others.
+        let entries = catch_unwind(AssertUnwindSafe(|| derive::entries(&write, &mut self.relations)));
+        for entry in entries.unwrap_or_default() {
             let mut stored = self.stored(entry);
             let Some(run) = Run::of(&stored.entry, &write.new).filter(|_| self.fetches.len() < MAX_FETCHES)
             else {

@@ -10,7 +10,7 @@ use super::derive::{self, Write};
 use super::entry::StoredEntry;
 use super::query::select;
 use super::relations::Relations;
-use crate::{History, Record};
+use crate::{History, Record, Stream};
 
 const CONTROLLER: &str = "system:serviceaccount:kube-system:controller";
 
@@ -20,7 +20,7 @@ struct Cluster {
     objects: HashMap<String, Value>,
     term: u32,
     sequence: u64,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl Cluster {
@@ -28,8 +28,7 @@ impl Cluster {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (history, relations) = (History::new(dir.path()), Relations::default());
-        let mut cluster =
-            Self { history, relations, objects: HashMap::new(), term: 0, sequence: 0, _dir: dir };
+        let mut cluster = Self { history, relations, objects: HashMap::new(), term: 0, sequence: 0, dir };
         cluster.set(
             "shop/sts/db",
             "spec",
@@ -214,6 +213,23 @@ fn identical_runs_within_one_second_are_each_recorded_once() {
         cluster.read(&query("Pod", "db-0")),
         [start, end, start, "db-0: Ready", end, "db-0: not Ready"]
     );
+}
+
+#[test]
+fn many_small_workloads_and_forged_events_do_not_displace_a_set() {
+    let mut cluster = Cluster::new();
+    let stream = Stream::new(cluster.dir.path().join("small"), 32 << 10, tokio::sync::watch::Sender::new(()));
+    cluster.history.timeline = stream.into();
+    (2..12).for_each(|replicas| cluster.set("shop/sts/db", "spec/replicas", json!(replicas)));
+    let at = "1970-01-01T00:00:05Z";
+    for number in 0..100 {
+        cluster.set(&format!("shop/job/j{number}"), "metadata/creationTimestamp", json!(at));
+        let event = json!({"metadata": {"namespace": "shop"}, "firstTimestamp": at, "count": -1,
+            "involvedObject": {"kind": format!("Fake{number}"), "name": "x"}});
+        cluster.set(&format!("shop/event/e{number}"), "", event);
+    }
+    assert_eq!(cluster.read(&query("StatefulSet", "db")).len(), 10);
+    assert_eq!(["j0", "j99"].map(|job| cluster.read(&query("Job", job)).len()), [0, 1]);
 }
 
 #[test]
