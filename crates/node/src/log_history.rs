@@ -6,13 +6,14 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::pod_actions::ContainerId;
 use planner::{Key, Object};
 use pod_logs::protocol::{END, Request};
-use pod_logs::{Archive, PodRecord};
+use pod_logs::{Archive, ExpiryClock, PodRecord};
 use tokio::sync::Notify;
 use tunnel::chunks::write_and_flush;
 use tunnel::service::{self, ServiceStream};
@@ -91,7 +92,7 @@ pub(crate) async fn archive(host: &Arc<Host>, uid: &str, run: Option<ContainerId
 }
 
 /// Reduces the archive to its limits and to at most `max_bytes`. Returns its size, or 0 if it cannot be reduced.
-pub(crate) async fn prune(host: &Arc<Host>, max_bytes: u64) -> u64 {
+pub(crate) async fn prune(host: &Arc<Host>, max_bytes: u64, now: Option<Timestamp>) -> u64 {
     let host = Arc::clone(host);
     let pruned = blocking(move || {
         let disk = rustix::fs::statvfs(host.data_dir())?;
@@ -101,7 +102,7 @@ pub(crate) async fn prune(host: &Arc<Host>, max_bytes: u64) -> u64 {
             world.namespaces.get("", name).is_some_and(|found| found.metadata.uid.as_deref() == Some(uid))
         };
         host.log_history.added.store(0, Ordering::Relaxed);
-        host.log_history.archive.prune(now(), limit, &namespace_exists)
+        host.log_history.archive.prune(now, limit, &namespace_exists)
     });
     pruned.await.inspect_err(|error| tracing::warn!("cannot delete old pod logs: {error}")).unwrap_or(0)
 }
@@ -114,9 +115,10 @@ pub(crate) async fn run(host: Arc<Host>) {
             wake.notify_one();
         }
     });
+    let (started, mut clock) = (Instant::now(), ExpiryClock::default());
     loop {
         tokio::time::sleep(MIN_PRUNE_INTERVAL).await;
-        prune(&host, u64::MAX).await;
+        prune(&host, u64::MAX, clock.check(now(), started.elapsed())).await;
         let _ = tokio::time::timeout(MAX_PRUNE_INTERVAL, host.log_history.prune.notified()).await;
     }
 }
@@ -129,7 +131,7 @@ impl Node {
     /// Fails if the stream is closed or a file cannot be read.
     pub async fn serve_log_history(self, mut stream: ServiceStream) -> io::Result<()> {
         let request: Request = service::receive(&mut stream).await?;
-        let opened = blocking(move || self.host.log_history.archive.read(&request)).await;
+        let opened = blocking(move || self.host.log_history.archive.read(&request, now())).await;
         let response = opened.as_ref().map(|(response, _)| response.clone()).map_err(ToString::to_string);
         service::send(&mut stream, &response).await?;
         let (_, mut reader) = opened?;

@@ -34,6 +34,8 @@ const POD_CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 const SCAN_INTERVAL_FACTOR: u32 = 1000;
 /// The maximum interval between disk usage scans.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(300);
+/// The part of the log archive that disk pressure leaves. It would free little, and may explain the evictions.
+const MIN_LOG_ARCHIVE_BYTES: u64 = 4 << 20;
 
 /// The eviction thresholds and the image garbage collection policy.
 #[derive(Clone, Debug)]
@@ -72,7 +74,8 @@ impl PressureMonitor {
             if limit == 0 || thresholds_met.iter().all(|threshold| threshold.resource == Resource::Memory) {
                 return self.record(host, observed);
             }
-            limit = log_history::prune(host, limit).await / 2;
+            let size = log_history::prune(host, limit, None).await;
+            limit = if size > MIN_LOG_ARCHIVE_BYTES { MIN_LOG_ARCHIVE_BYTES.max(size / 2) } else { 0 };
         }
     }
 

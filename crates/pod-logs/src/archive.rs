@@ -15,7 +15,7 @@ use jiff::Timestamp;
 
 use crate::files::{self, MAX_ROTATED, if_exists, live_dir, names};
 use crate::record::PodRecord;
-use crate::retention::{self, Candidate, MAX_AGE_SECS, MIN_FILE_BYTES};
+use crate::retention::{self, Candidate, MIN_FILE_BYTES};
 
 /// Returns whether a namespace with this name and uid exists.
 type NamespaceExists<'a> = &'a dyn Fn(&str, &str) -> bool;
@@ -76,14 +76,14 @@ impl Archive {
     }
 
     /// Deletes expired files, the files of deleted namespaces, and files that exceed `limit`.
-    /// Returns the size of the rest.
+    /// Without `now`, no file expires. Returns the size of the rest.
     ///
     /// # Errors
     ///
     /// Fails if a file cannot be deleted, after trying the others.
     pub fn prune(
         &self,
-        now: Timestamp,
+        now: Option<Timestamp>,
         limit: u64,
         namespace_exists: NamespaceExists<'_>,
     ) -> io::Result<u64> {
@@ -108,7 +108,7 @@ impl Archive {
     fn expire(
         &self,
         dir: &Rc<str>,
-        now: Timestamp,
+        now: Option<Timestamp>,
         namespace_exists: NamespaceExists<'_>,
         candidates: &mut Vec<Candidate>,
     ) -> io::Result<()> {
@@ -123,8 +123,7 @@ impl Archive {
         for name in listed {
             let Some((container, ..)) = parse_name(&name) else { continue };
             let Some(file) = if_exists(fs::metadata(path.join(&name)))? else { continue };
-            // The move into the archive set the change time.
-            let is_recent = now.as_second() - file.ctime() <= MAX_AGE_SECS;
+            let is_recent = now.is_none_or(|now| !retention::is_expired(&file, now));
             let Some([namespace, group]) = owners.clone().filter(|_| is_recent) else {
                 if_exists(fs::remove_file(path.join(&name)))?;
                 continue;

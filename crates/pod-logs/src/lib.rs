@@ -25,7 +25,7 @@ pub use merge::Merge;
 pub use publisher::{PodState, Publisher};
 pub use reader::Reader;
 pub use record::PodRecord;
-pub use retention::node_limit;
+pub use retention::{ExpiryClock, node_limit};
 pub use var_log::{VAR_LOG, VarLog, container_id};
 
 #[cfg(test)]

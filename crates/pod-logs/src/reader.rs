@@ -8,11 +8,14 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use jiff::Timestamp;
+
 use crate::archive::{Archive, parse_name};
 use crate::entry;
 use crate::files::{self, if_exists, live_dir, names};
 use crate::protocol::{Request, Response};
 use crate::record::PodRecord;
+use crate::retention::is_expired;
 
 /// The read size in bytes, which exceeds the length of an entry.
 const CHUNK_SIZE: u64 = 64 << 10;
@@ -69,16 +72,16 @@ fn requested_container<'a>(request: &'a Request, record: &'a PodRecord) -> Optio
 }
 
 impl Archive {
-    /// Opens the log of a pod name: the archived files and those of existing pods.
+    /// Opens the log of a pod name: the archived files that have not expired, and those of existing pods.
     ///
     /// # Errors
     ///
     /// Fails if a file cannot be read.
-    pub fn read(&self, request: &Request) -> io::Result<(Response, Reader)> {
+    pub fn read(&self, request: &Request, now: Timestamp) -> io::Result<(Response, Reader)> {
         let mut pods = BTreeMap::new();
         // Files move in this direction, so none is missed.
         self.find_live(request, &mut pods)?;
-        self.find_archived(request, &mut pods)?;
+        self.find_archived(request, now, &mut pods)?;
         let mut pods: Vec<PodFiles> = pods.into_values().collect();
         // A node never runs two pods with one name at the same time.
         pods.sort_by_cached_key(|pod| pod.segments.iter().map(|segment| segment.modified).max());
@@ -125,7 +128,12 @@ impl Archive {
         Ok(())
     }
 
-    fn find_archived(&self, request: &Request, pods: &mut BTreeMap<String, PodFiles>) -> io::Result<()> {
+    fn find_archived(
+        &self,
+        request: &Request,
+        now: Timestamp,
+        pods: &mut BTreeMap<String, PodFiles>,
+    ) -> io::Result<()> {
         let prefix = format!("{}_", request.namespace);
         for dir in names(&self.dir).filter(|name| name.starts_with(&prefix)).map(|name| self.dir.join(name)) {
             let Some(record) = PodRecord::read(&dir) else { continue };
@@ -137,6 +145,7 @@ impl Archive {
                 if let Some((container, attempt, rotations)) = parse_name(&name)
                     && container == requested
                     && let Some(metadata) = if_exists(fs::metadata(&path))?
+                    && !is_expired(&metadata, now)
                 {
                     pod.segments.push(Segment::new(Source::Archived(path), attempt, rotations, &metadata));
                 }

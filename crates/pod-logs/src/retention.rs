@@ -1,11 +1,15 @@
 //! Decides which archived files to delete.
 
 use std::cmp::Reverse;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::rc::Rc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
+
+use jiff::Timestamp;
 
 /// The time for which a file stays in the archive, in seconds.
-pub(crate) const MAX_AGE_SECS: i64 = 7 * 24 * 60 * 60;
+const MAX_AGE_SECS: i64 = 7 * 24 * 60 * 60;
 /// The size limit for one pod name on one node.
 pub(crate) const MAX_NAME_BYTES: u64 = 128 << 20;
 /// The size limit for one node.
@@ -16,6 +20,35 @@ const MAX_DISK_PERCENT: u64 = 5;
 pub(crate) const MIN_FILE_BYTES: u64 = 64 << 10;
 /// The index of the pod name in [`Candidate::owners`].
 const NAME_LEVEL: usize = 1;
+/// The smallest change of the wall clock that counts as a step, in seconds.
+const MIN_STEP_SECS: u64 = 3600;
+/// The time in which a wrong clock can be corrected without losing files: after a start, and after a step.
+const START_DELAY: Duration = Duration::from_secs(1800);
+const STEP_DELAY: Duration = Duration::from_secs(24 * 3600);
+
+/// Returns whether an archived file is too old. The move into the archive set its change time.
+pub(crate) fn is_expired(file: &Metadata, now: Timestamp) -> bool {
+    now.as_second() - file.ctime() > MAX_AGE_SECS
+}
+
+/// Decides whether the wall clock is reliable enough to delete files by age.
+#[derive(Default)]
+pub struct ExpiryClock {
+    /// The difference between the wall clock and the uptime, in seconds.
+    offset: Option<i64>,
+    reliable_from: Duration,
+}
+
+impl ExpiryClock {
+    /// Returns `now` unless the process has just started or the clock has recently stepped.
+    pub fn check(&mut self, now: Timestamp, uptime: Duration) -> Option<Timestamp> {
+        let offset = now.as_second().saturating_sub_unsigned(uptime.as_secs());
+        if self.offset.replace(offset).is_some_and(|before| before.abs_diff(offset) >= MIN_STEP_SECS) {
+            self.reliable_from = uptime + STEP_DELAY;
+        }
+        (uptime >= self.reliable_from.max(START_DELAY)).then_some(now)
+    }
+}
 
 /// Returns the size limit of the archive on a disk of this size.
 pub fn node_limit(disk_bytes: u64) -> u64 {

@@ -12,14 +12,14 @@ use super::{Shim, list, time};
 use crate::entry::TIME_LENGTH;
 use crate::protocol::Request;
 use crate::retention::{MAX_NAME_BYTES, MIN_FILE_BYTES};
-use crate::{Archive, Merge, PodRecord, live_dir};
+use crate::{Archive, ExpiryClock, Merge, PodRecord, live_dir};
 
 fn request(pod: &str) -> Request {
     Request { namespace: "a".into(), namespace_uid: "a".into(), pod: pod.into(), ..Request::default() }
 }
 
 fn read(archive: &Archive, request: &Request) -> String {
-    let (response, mut reader) = archive.read(request).unwrap();
+    let (response, mut reader) = archive.read(request, Timestamp::now()).unwrap();
     let bytes: Vec<u8> = std::iter::from_fn(|| reader.next_chunk().unwrap()).flatten().collect();
     let text = String::from_utf8(bytes).unwrap();
     let lines: Vec<&str> = text.lines().map(|line| &line[TIME_LENGTH..]).collect();
@@ -85,7 +85,7 @@ fn request_reaches_neither_an_earlier_namespace_nor_another_pod() {
     assert_eq!(read(&archive, &request("db-0")), "line live");
     let recreated = Request { namespace_uid: "new".into(), ..request("db-0") };
     assert_eq!(read(&archive, &recreated), "");
-    assert!(archive.read(&recreated).unwrap().0.containers.is_empty());
+    assert!(archive.read(&recreated, Timestamp::now()).unwrap().0.containers.is_empty());
     let container = Some("../../foreign/logs/main".to_owned());
     assert_eq!(read(&archive, &Request { container, ..request("db-0") }), "");
 }
@@ -100,11 +100,32 @@ fn files_are_deleted_after_a_week_or_with_their_namespace_or_record() {
     fs::write(archive.dir.join("b_p1/pod.json"), "").unwrap();
     fs::create_dir(archive.dir.join("a_interrupted")).unwrap();
     for (hours, expected) in [(-1000, &["a_p1"][..]), (167, &["a_p1"]), (169, &[])] {
-        archive
-            .prune(Timestamp::now() + SignedDuration::from_hours(hours), u64::MAX, &namespace_exists)
-            .unwrap();
+        let now = Timestamp::now() + SignedDuration::from_hours(hours);
+        assert_eq!(archive.read(&request("p"), now).unwrap().0.has_log, !expected.is_empty());
+        archive.prune(Some(now), u64::MAX, &namespace_exists).unwrap();
         assert_eq!(list(&archive.dir), expected);
     }
+}
+
+#[test]
+fn expiry_pauses_after_a_start_and_after_a_clock_step() {
+    let mut clock = ExpiryClock::default();
+    for (uptime, step, expected) in
+        [(0, 0, false), (1, 0, true), (2, 999, false), (25, 999, false), (26, 999, true)]
+    {
+        let now =
+            clock.check(time((uptime + step) * 3600), SignedDuration::from_hours(uptime).unsigned_abs());
+        assert_eq!(now.is_some(), expected, "{uptime}");
+    }
+}
+
+#[test]
+fn record_that_a_power_cut_has_emptied_is_replaced() {
+    let dir = tempdir().unwrap();
+    Shim::new(dir.path(), "a", "db-0", "u").write(0, 1, "F before");
+    fs::write(live_dir(dir.path(), "u").join("pod.json"), "").unwrap();
+    Shim::new(dir.path(), "a", "db-0", "u");
+    assert_eq!(read(&Archive::new(dir.path()), &request("db-0")), "before");
 }
 
 #[test]
@@ -120,7 +141,7 @@ fn noisy_pod_loses_only_its_own_oldest_files() {
         (MAX_NAME_BYTES, &["a_noisy5", "a_quiet1"]),
         (0, &[]),
     ] {
-        assert!(archive.prune(Timestamp::now(), limit, &namespace_exists).unwrap() <= limit);
+        assert!(archive.prune(None, limit, &namespace_exists).unwrap() <= limit);
         assert_eq!(list(&archive.dir), expected);
     }
 }
@@ -133,7 +154,7 @@ fn many_small_pods_do_not_displace_another_namespace() {
     for second in 2..10 {
         add(&archive, "b", &format!("p{second}-"), second, 100);
     }
-    archive.prune(Timestamp::now(), 4 * MIN_FILE_BYTES, &namespace_exists).unwrap();
+    archive.prune(None, 4 * MIN_FILE_BYTES, &namespace_exists).unwrap();
     assert_eq!(list(&archive.dir), ["a_db1", "b_p8-8", "b_p9-9"]);
 }
 

@@ -26,7 +26,7 @@ fn pod_that_fills_disk_is_evicted_and_recreated_with_its_pvc() {
     stead.apply(&pod("over", "dd if=/dev/zero of=/cache/full bs=1M count=4;", small, CACHE));
     stead.wait("condition=Ready", "pod/modest");
     let script = format!(
-        "if ! [ -e /data/row ]; then echo kept > /data/row; dd if=/dev/zero of=/cache/full bs=1M count=200; fi; {IDLE_SCRIPT}"
+        "if ! [ -e /data/row ]; then echo filling; echo kept > /data/row; dd if=/dev/zero of=/cache/full bs=1M count=200; fi; {IDLE_SCRIPT}"
     );
     let evicted = stead.events("pod/db-0", "Evicted");
     stead.apply(&format!(
@@ -52,6 +52,7 @@ fn pod_that_fills_disk_is_evicted_and_recreated_with_its_pvc() {
     stead.wait("jsonpath={.status.readyReplicas}=1", "sts/db");
     assert_eq!(condition(&stead, "disk-pressure", "DiskPressure"), "False");
     assert_eq!(stead.shell("db-0", "cat /data/row; ls /cache"), "kept\n");
+    assert!(stead.run("logs db-0 --since 1h").contains("filling"), "the evicted pod's log is kept");
 
     stead.wait("jsonpath={.status.phase}=Failed", "pod/over");
     let status = stead.field("pod over", ".status.reason}: {.status.message");

@@ -158,8 +158,10 @@ async fn bindings(
         let binding = if api.nodes().is_local(node.name()) { Binding::Earlier } else { Binding::Never };
         nodes.insert(node.name().to_owned(), binding);
     }
+    // Older entries only serve to verify remote nodes.
+    let from = request.since.filter(|_| !nodes.values().any(|binding| *binding == Binding::Never));
     // The set is ordered, so the strongest binding of a node is inserted last.
-    nodes.extend(recorded_bindings(api, request).await?);
+    nodes.extend(recorded_bindings(api, request, from).await?);
     nodes.extend(
         current_node.filter(|node| !node.is_empty()).map(|node| (node.to_owned(), Binding::InPeriod)),
     );
@@ -169,6 +171,7 @@ async fn bindings(
 async fn recorded_bindings(
     api: &ApiServer,
     request: &Request,
+    from: Option<Timestamp>,
 ) -> Result<BTreeSet<(String, Binding)>, Status> {
     let Some(timeline) = api.history().get(HistoryResource::Timeline) else { return Ok(BTreeSet::new()) };
     let query = HistoryQuery {
@@ -176,7 +179,7 @@ async fn recorded_bindings(
         namespace_uid: Some(request.namespace_uid.clone()),
         kind: "Pod".to_owned(),
         name: request.pod.clone(),
-        since: None,
+        since: from,
         until: None,
         limit: Some(MAX_ENTRIES),
         now: api.clock().now(),
