@@ -95,6 +95,8 @@ fn history_crosses_replacements_and_nodes_and_reports_what_is_missing() {
     assert_eq!(stdout, "start a\nstop a\n");
     assert!(stderr.contains("Warning: the log history on node b is unavailable"), "{stderr}");
     assert_eq!(outputs(&server, "logs local --since 1h"), ["genuine\n", ""]);
+    server.run("delete node b");
+    assert!(outputs(&server, "logs db-0 --since 1h")[1].contains("node b is missing: the node was removed"));
 }
 
 /// Makes the worker attribute one of its logs to the pod `local`, which runs on the server.

@@ -42,6 +42,8 @@ enum Binding {
     /// The node may provide lines, but is not known to have any in the requested period.
     Earlier,
     InPeriod,
+    /// The node ran the pod in the requested period, and has left the cluster.
+    Removed,
 }
 
 /// The combined responses of the nodes.
@@ -78,6 +80,10 @@ impl Responses {
             Ok((response, _)) if response.has_log => self.warnings.push(format!(
                 "the log on node {node} is omitted: the timeline has no record that the pod ran there"
             )),
+            Err(_) if binding == Binding::Removed => {
+                self.warnings
+                    .push(format!("the log history on node {node} is missing: the node was removed"));
+            }
             Err(error) if binding == Binding::InPeriod => {
                 self.warnings.push(format!("the log history on node {node} is unavailable: {error}"));
             }
@@ -161,7 +167,13 @@ async fn bindings(
     // Older entries only serve to verify remote nodes.
     let from = request.since.filter(|_| !nodes.values().any(|binding| *binding == Binding::Never));
     // The set is ordered, so the strongest binding of a node is inserted last.
-    nodes.extend(recorded_bindings(api, request, from).await?);
+    for (node, binding) in recorded_bindings(api, request, from).await? {
+        if nodes.contains_key(&node) {
+            nodes.insert(node, binding);
+        } else if binding == Binding::InPeriod {
+            nodes.insert(node, Binding::Removed);
+        }
+    }
     nodes.extend(
         current_node.filter(|node| !node.is_empty()).map(|node| (node.to_owned(), Binding::InPeriod)),
     );
