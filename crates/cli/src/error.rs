@@ -62,6 +62,10 @@ impl Error {
             message: text("message"),
             details: status["details"].clone(),
         };
+        // kube-apiserver responds in plain text for an unknown API group.
+        if status_error.reason.is_empty() && status_error.code == 404 {
+            "NotFound".clone_into(&mut status_error.reason);
+        }
         if status_error.message.is_empty() {
             status_error.message = match String::from_utf8_lossy(body).trim() {
                 "" => format!("the server responded with HTTP status {code}"),
@@ -207,5 +211,6 @@ mod tests {
             Error::from_status(502, b"upstream is gone\n").to_string(),
             "Error from server (Unknown): upstream is gone"
         );
+        assert!(Error::from_status(404, b"404 page not found\n").is_not_found());
     }
 }
