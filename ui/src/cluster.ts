@@ -6,7 +6,7 @@ import { Store, type Resource, type Tables } from "./data/store.ts";
 import { LiveState } from "./live-state.ts";
 import { workloadsOf, WORKLOAD_RESOURCES, type Workload } from "./model/workload.ts";
 
-const RESOURCES: Resource[] = [...WORKLOAD_RESOURCES, "nodes", "backups", "backupschedules"];
+const RESOURCES: Resource[] = [...WORKLOAD_RESOURCES, "nodes", "backupschedules"];
 /** The minimum time between renderings in milliseconds, because each one reads every pod. */
 const FRAME_INTERVAL = 150;
 
@@ -28,7 +28,7 @@ export class Cluster extends LiveState {
   }
 
   workloads(now: number): Workload[] {
-    return [...this.stores.values()].flatMap((store) => workloadsOf(store, now));
+    return [...this.stores.values()].flatMap((store) => workloadsOf(store, now, this.stores.get("kube-system")));
   }
 
   protected replace(resource: Resource, items: KubeObject[]): void {

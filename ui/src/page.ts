@@ -5,14 +5,13 @@ import { fetchPermissions, type Permissions } from "./data/permissions.ts";
 import type { Session } from "./data/server.ts";
 import { Store, type Resource } from "./data/store.ts";
 import { Usage, type Sample } from "./data/usage.ts";
-import type { Cause } from "./data/watch.ts";
+import { watchResources, type Cause } from "./data/watch.ts";
 import { LiveState } from "./live-state.ts";
 import { Timeline, type Entry } from "./model/timeline.ts";
-import { workloadsOf, WORKLOAD_RESOURCES } from "./model/workload.ts";
+import { workloadsOf, WORKLOAD_RESOURCES, type Workload } from "./model/workload.ts";
 
 const RESOURCES: Resource[] = [
-  ...WORKLOAD_RESOURCES, "controllerrevisions", "persistentvolumeclaims", "services", "endpointslices", "events",
-  "volumesnapshots", "restores",
+  ...WORKLOAD_RESOURCES, "controllerrevisions", "services", "endpointslices", "events", "volumesnapshots", "restores",
 ];
 
 export class Page extends LiveState {
@@ -20,6 +19,14 @@ export class Page extends LiveState {
   readonly timeline = new Timeline();
   readonly usage: Usage;
   permissions: Permissions = new Set();
+  /** The Backups in kube-system, if the user can list them. */
+  private readonly system = new Store((flush) => flush());
+  private readonly stopSystemWatch = watchResources(["backups"], "kube-system", {
+    onState: () => undefined,
+    onError: () => undefined,
+    onList: (resource, items) => this.system.replace(resource, items),
+    onObject: (resource, object, deleted) => this.system.apply(resource, object, deleted),
+  });
 
   /** `announce` reports a change to screen readers. */
   constructor(session: Session, readonly namespace: string, announce: (entry: Entry) => void) {
@@ -28,6 +35,7 @@ export class Page extends LiveState {
       const entry = this.timeline.record(change, Date.now());
       if (entry) announce(entry);
     });
+    this.system.onFrame(() => this.store.changed());
     this.usage = new Usage(namespace, () => this.nodes(), (samples) => this.recordSamples(samples));
     this.watch(RESOURCES, namespace);
     void fetchPermissions(namespace).then((permissions) => {
@@ -38,7 +46,12 @@ export class Page extends LiveState {
 
   override close(): void {
     super.close();
+    this.stopSystemWatch();
     this.usage.stop();
+  }
+
+  workloads(): Workload[] {
+    return workloadsOf(this.store, Date.now(), this.system);
   }
 
   /** Returns the reasons that an object is waiting, if any. */
@@ -68,7 +81,7 @@ export class Page extends LiveState {
   private recordSamples(samples: Map<string, Sample>): void {
     const at = Date.now() / 1000;
     for (const [name, sample] of samples) this.usage.record(`pod ${name}`, sample, at);
-    for (const { uid, pods } of workloadsOf(this.store, Date.now())) {
+    for (const { uid, pods } of this.workloads()) {
       const measured = pods.flatMap((pod) => samples.get(pod.metadata.name) ?? []);
       if (measured.length > 0) this.usage.record(uid, measured.reduce(add), at);
     }

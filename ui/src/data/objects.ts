@@ -162,7 +162,17 @@ export interface Alert extends KubeObject {
 
 export interface Backup extends KubeObject {
   spec?: { repository?: string; allNamespaces?: boolean };
-  status?: { phase?: string; message?: string; repository?: string; id?: string; size?: number; completionTime?: string | null };
+  status?: {
+    phase?: string;
+    message?: string;
+    repository?: string;
+    id?: string;
+    size?: number;
+    startTime?: string | null;
+    completionTime?: string | null;
+    /** The PVCs whose data is not in the backup, as `NAMESPACE/NAME`. */
+    gaps?: { name: string }[];
+  };
 }
 
 export interface BackupSchedule extends KubeObject {

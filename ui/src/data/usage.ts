@@ -1,6 +1,6 @@
 /**
  * Pod resource usage over time. Metrics cannot be watched, so they are polled while the tab is visible: from the
- * kubelets (CPU, memory, volumes), or from the metrics API if kubelet access is denied.
+ * kubelets or, if that is denied, from stead's samples or the metrics API.
  */
 
 import { quantity } from "../model/text.ts";
@@ -58,8 +58,7 @@ export class Usage {
   sampledAt = 0;
   private readonly histories = new Map<string, History>();
   private timer: number | undefined;
-  private source: "kubelet" | "metrics" | "none" = "kubelet";
-  private hasVolumeSamples = true;
+  private source: "kubelet" | "history" | "metrics" | "none" = "kubelet";
   private polls = 0;
   private readonly disks = new Map<string, number>();
   private isPolling = false;
@@ -114,9 +113,9 @@ export class Usage {
     this.timer = undefined;
     this.isPolling = true;
     const samples = new Map<string, Sample>();
-    if (this.source === "kubelet" && !(await this.pollKubelets(samples))) this.source = "metrics";
+    if (this.source === "kubelet" && !(await this.pollKubelets(samples))) this.source = "history";
+    if (this.source === "history" && !(await this.pollHistoryApi(samples))) this.source = "metrics";
     if (this.source === "metrics" && !(await this.pollMetricsApi(samples))) this.source = "none";
-    if (this.source === "metrics") await this.pollVolumes();
     this.isPolling = false;
     if (this.stopped) return;
     if (samples.size > 0) this.onUpdate(samples);
@@ -152,16 +151,19 @@ export class Usage {
     }
   }
 
-  /** Reads the volume usage that stead has sampled, which needs no access to nodes. */
-  private async pollVolumes(): Promise<void> {
-    if (!this.hasVolumeSamples) return;
+  /** Reads the latest samples that stead has taken, which needs no access to nodes. */
+  private async pollHistoryApi(samples: Map<string, Sample>): Promise<boolean> {
+    const latest = async (kind: string) => (await fetchUsage(this.namespace, { kind, limit: "0" })).items;
     try {
-      const { items } = await fetchUsage(this.namespace, { kind: "PersistentVolumeClaim", limit: "0" });
-      for (const { metadata, current } of items) {
+      for (const { metadata, current } of await latest("PersistentVolumeClaim")) {
         if (current) this.volumes.set(metadata.name, { used: current.used ?? 0, capacity: current.capacity ?? 0 });
       }
+      for (const { metadata, current } of await latest("Pod")) {
+        if (current) samples.set(metadata.name, { cpu: current.cpu ?? undefined, memory: current.memory ?? undefined });
+      }
+      return true;
     } catch (error) {
-      this.hasVolumeSamples = !isPermanent(error);
+      return !isPermanent(error);
     }
   }
 

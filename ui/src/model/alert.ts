@@ -20,13 +20,19 @@ export function firingAlerts(alerts: Iterable<Alert>, now: number): Alert[] {
     || (b.status?.since ?? "").localeCompare(a.status?.since ?? ""));
 }
 
-/** Adds the session's connection flags to an alert's command. `stead up` does not take them. */
-export function withProgram(command: string, program: string): string {
-  return command.replace(/(?<=^|&& |\| |\$\()stead (?!up\b)/g, () => `${program} `);
+/**
+ * Adds the session's connection flags to an alert's command; `stead up` does not take them. Commands omit the namespace
+ * `default`, which may not be the session's.
+ */
+export function withProgram(command: string, program: string, sessionNamespace: string): string {
+  const namespace = sessionNamespace === "default" || command.includes(" -n ") ? "" : " -n default";
+  return command.replace(/(?<=^|&& |\| |\$\()stead (?!up\b)/g, () => `${program}${namespace} `);
 }
 
-/** Returns the description without the summary and the command, which are shown separately. */
-export function alertDetails({ spec: { summary, description = "", command } = {} }: Alert): string {
-  const text = description.trimEnd().split("\n").filter((line, index) => index > 0 || line !== summary).join("\n");
-  return command && text.endsWith(`: ${command}`) ? text.slice(0, -command.length - 1) : text;
+/** Returns the description before and after the command, without the summary. A command may have preconditions. */
+export function alertDetails({ spec: { summary, description = "", command } = {} }: Alert): [string, string] {
+  const lines = description.trimEnd().split("\n").filter((line, index) => index > 0 || line !== summary);
+  const end = lines.findIndex((line) => line.endsWith(`: ${command}`)) + 1;
+  if (!command || end === 0) return [lines.join("\n"), ""];
+  return [lines.slice(0, end).join("\n").slice(0, -command.length - 1), lines.slice(end).join("\n")];
 }

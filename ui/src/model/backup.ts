@@ -22,6 +22,16 @@ export function lastBackup({ metadata }: KubeObject): LastBackup | undefined {
   }
 }
 
+/** Returns the newest complete backup with the data of all `claims`. `backups` are ordered newest first. */
+export function coveringBackup(claims: KubeObject[], backups: Backup[]): LastBackup | undefined {
+  if (claims.length === 0) return undefined;
+  const found = backups.find(({ metadata, spec, status }) => status?.phase === "Completed"
+    && claims.every(({ metadata: { namespace, name, creationTimestamp = "" } }) =>
+      (spec?.allNamespaces || metadata.namespace === namespace) && creationTimestamp < (status.startTime ?? "")
+      && !status.gaps?.some((gap) => gap.name === `${namespace}/${name}`)))?.status;
+  return found && { id: found.id ?? "", time: found.startTime ?? "", repository: found.repository ?? "" };
+}
+
 /** The backups of one scope to one repository. */
 export interface BackupSeries {
   /** A namespace, or "All namespaces". */

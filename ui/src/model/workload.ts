@@ -6,13 +6,14 @@ import {
 } from "../data/objects.ts";
 import type { Resource, Store } from "../data/store.ts";
 import { alertHealth, firingAlerts } from "./alert.ts";
+import { coveringBackup, lastBackup, type LastBackup } from "./backup.ts";
 import { compareHealth, cronJobHealth, isProblem, jobHealth, replicatedHealth, type Health, type Run } from "./health.ts";
 import { claimsOf, isReady } from "./pod.ts";
 import { REVISION_LABEL } from "./stateful-set.ts";
 
 /** The resources that `workloadsOf` reads. */
 export const WORKLOAD_RESOURCES: Resource[] = [
-  "statefulsets", "deployments", "replicasets", "jobs", "cronjobs", "pods", "alerts",
+  "statefulsets", "deployments", "replicasets", "jobs", "cronjobs", "pods", "persistentvolumeclaims", "alerts", "backups",
 ];
 
 export interface Workload {
@@ -33,12 +34,14 @@ export interface Workload {
   summary: string;
   /** The firing alerts about the workload, its Jobs, pods and PVCs. */
   alerts: Alert[];
+  backup?: LastBackup;
 }
 
 /** Removes an owner's pods from those that are not yet assigned to a workload, and returns them. */
 type TakePods = (owner: KubeObject) => Pod[];
 
-export function workloadsOf(store: Store, now: number): Workload[] {
+/** Returns the workloads in `store`. `system` has the Backups in kube-system, which may cover all namespaces. */
+export function workloadsOf(store: Store, now: number, system?: Store): Workload[] {
   const unassigned = groupBy(store.all("pods").values(), (pod) => ownerOf(pod).uid);
   const take: TakePods = ({ metadata: { uid = "" } }) => {
     const pods = unassigned.get(uid) ?? [];
@@ -53,8 +56,11 @@ export function workloadsOf(store: Store, now: number): Workload[] {
     ...fromJobs(store, take, now),
   ];
   const alerts = firingAlerts(store.all("alerts").values(), now);
+  const backups = newestFirst([...store.all("backups").values(), ...(system?.all("backups").values() ?? [])]);
+  const backupOf = ({ type, object, pods }: Workload) => (type === "statefulset" && object ? lastBackup(object)
+    : coveringBackup(pods.flatMap(claimsOf).flatMap((name) => store.all("persistentvolumeclaims").get(name) ?? []), backups));
   return [...builtIn, ...[...unassigned.values()].flatMap((pods) => fromOwner(pods, now))]
-    .map((workload) => withAlerts(workload, alerts));
+    .map((workload) => ({ ...withAlerts(workload, alerts), backup: backupOf(workload) }));
 }
 
 /** Returns the `TYPE/NAME` that identifies a workload in its namespace. */

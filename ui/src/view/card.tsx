@@ -4,7 +4,6 @@ import type { VNode } from "preact";
 import { useRef } from "preact/hooks";
 
 import type { Action } from "../model/actions.ts";
-import { lastBackup } from "../model/backup.ts";
 import { isProblem } from "../model/health.ts";
 import { imagesOf, type Workload } from "../model/workload.ts";
 import type { Page } from "../page.ts";
@@ -34,7 +33,7 @@ export function Card(props: WorkloadProps): VNode {
   const content = useRef<VNode | undefined>(undefined);
   // Off-screen cards reuse their last rendering.
   if (visible || content.current === undefined) {
-    const backup = workload.object && lastBackup(workload.object);
+    const { backup } = workload;
     content.current = (
       <>
         <WorkloadHeader {...props} title={<h2><a href={linkTo(workload)}>{workload.name}</a></h2>} />

@@ -11,7 +11,7 @@ import { clock } from "./common.tsx";
 /** Lines differ in their dashes as well as their colours. */
 const DASHES = [[], [6, 3], [2, 2], [8, 3, 2, 3], [12, 4]];
 /** The shortest time axis in seconds, so that the first samples are not stretched across it. */
-const MIN_SPAN = 300;
+const MIN_SPAN = 120;
 const BYTE_STEPS = Array.from({ length: 51 }, (_, power) => 2 ** power);
 const TIME = new Intl.DateTimeFormat(undefined, { timeStyle: "short", hourCycle: "h23" });
 const DAY = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric" });

@@ -6,7 +6,7 @@ import { useCallback, useRef, useState } from "preact/hooks";
 import type { Action } from "../model/actions.ts";
 import { firingAlerts } from "../model/alert.ts";
 import { cardOrder, filterAlerts, filterWorkloads } from "../model/filter.ts";
-import { workloadsOf, type Workload } from "../model/workload.ts";
+import type { Workload } from "../model/workload.ts";
 import type { Page } from "../page.ts";
 import { formatRoute, parseRoute, setOptions, type Route } from "../route.ts";
 import { ActionDialog } from "./action-dialog.tsx";
@@ -35,7 +35,7 @@ export function NamespaceView({ page, route, toast }: { page: Page; route: Route
     location.hash = formatRoute({ ...route, pod: "", tab: "" });
     opener.current?.focus();
   };
-  const props = { page, route, workloads: workloadsOf(page.store, Date.now()), selected: route.pod, onSelect, onAction };
+  const props = { page, route, workloads: page.workloads(), selected: route.pod, onSelect, onAction };
   return (
     <>
       {route.workload === undefined ? <Workloads {...props} /> : <WorkloadPage key={route.workload} {...props} />}
@@ -67,7 +67,7 @@ function Workloads({ route, workloads: all, ...controls }: Controls & { route: R
       </div>
       <div class="with-events">
         <div class="stack">
-          <Alerts state={page} alerts={alerts} workloads={all} expanded={isList ? undefined : 0} />
+          <Alerts state={page} alerts={alerts} workloads={all} isCollapsed={!isList} />
           {isList && <UnhealthyWorkloads state={page} workloads={workloads} />}
           {isList || workloads.length === 0 ? page.listed.has("pods") && (
             <Section title="Workloads" note={String(workloads.length)}>

@@ -29,7 +29,7 @@ export function Overview({ cluster, filter }: { cluster: Cluster; filter: Filter
         <FilterBar filter={filter} workloads={all} />
       </div>
       {cluster.onlyNamespace !== undefined && (
-        <p class="muted">Showing namespace {cluster.onlyNamespace}: you have no access to all namespaces.</p>
+        <p class="muted">Showing namespace {cluster.onlyNamespace}: you cannot list pods across namespaces.</p>
       )}
       {isQuiet && !isFiltered && (
         <Section title="Alerts"><p class="placeholder"><StatusIcon state="ready" />No alerts are firing.</p></Section>

@@ -22,18 +22,18 @@ interface Props {
 
 interface AlertsProps extends Props {
   alerts: Alert[];
-  /** The number of alerts whose explanation is shown initially. */
-  expanded?: number;
+  /** Whether to show only summaries, because the view has the explanations elsewhere. */
+  isCollapsed?: boolean;
 }
 
-export function Alerts({ state, alerts, workloads, expanded = 3 }: AlertsProps): VNode | null {
+export function Alerts({ state, alerts, workloads, isCollapsed }: AlertsProps): VNode | null {
   const [shown, more] = useLimit(alerts, INITIAL_PROBLEMS);
   if (alerts.length === 0) return null;
   return (
     <Section title="Alerts" note={`${alerts.length} firing`}>
       <ul class="problems">
-        {shown.map((alert, index) => (
-          <AlertItem key={alert.metadata.uid} alert={alert} program={state.program} isOpen={index < expanded}
+        {shown.map((alert) => (
+          <AlertItem key={alert.metadata.uid} alert={alert} state={state} isOpen={!isCollapsed && !isSilenced(alert, Date.now())}
             workload={workloads.find((each) => each.alerts.includes(alert))} />
         ))}
       </ul>
@@ -45,13 +45,14 @@ export function Alerts({ state, alerts, workloads, expanded = 3 }: AlertsProps):
 interface AlertProps {
   alert: Alert;
   workload: Workload | undefined;
-  program: string;
+  state: LiveState;
   isOpen: boolean;
 }
 
-function AlertItem({ alert, workload, program, isOpen }: AlertProps): VNode {
+function AlertItem({ alert, workload, state, isOpen }: AlertProps): VNode {
   const { metadata, spec = {}, status } = alert;
   const health = alertHealth(alert);
+  const [before, after] = alertDetails(alert);
   // Alerts about cluster-scoped objects are in kube-system.
   const subject = `${metadata.namespace === "kube-system" ? "" : `${metadata.namespace}/`}${spec.subject?.name}`;
   return (
@@ -68,9 +69,10 @@ function AlertItem({ alert, workload, program, isOpen }: AlertProps): VNode {
       </div>
       <details open={isOpen}>
         <summary>{spec.summary}</summary>
-        <p class="description">{alertDetails(alert)}</p>
+        <p class="description">{before}</p>
+        {spec.command && <Command line={withProgram(spec.command, state.program, state.session.namespace)} />}
+        {after && <p class="description">{after}</p>}
       </details>
-      {spec.command && <Command line={withProgram(spec.command, program)} />}
     </li>
   );
 }

@@ -1,4 +1,4 @@
-/** A StatefulSet's last backup, and the dialog that restores it. */
+/** A workload's last backup, and the dialog that restores a StatefulSet. */
 
 import type { VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
@@ -7,7 +7,7 @@ import type { Restore, StatefulSet } from "../data/objects.ts";
 import { createRestore, deleteRestore } from "../data/restores.ts";
 import { messageOf } from "../data/server.ts";
 import type { Action } from "../model/actions.ts";
-import { lastBackup, lastRestore, restoreHealth, restorePlan, restoreRequest, type LastBackup } from "../model/backup.ts";
+import { lastRestore, restoreHealth, restorePlan, restoreRequest, type LastBackup } from "../model/backup.ts";
 import type { Page } from "../page.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { Age, Command, clock } from "./common.tsx";
@@ -16,16 +16,17 @@ import { Status } from "./status.tsx";
 
 interface Props {
   page: Page;
-  set: StatefulSet;
+  /** The workload, if it is a StatefulSet. */
+  set?: StatefulSet;
+  backup?: LastBackup;
 }
 
-export function SetBackup({ page, set }: Props): VNode {
+export function BackupSection({ page, set, backup }: Props): VNode {
   // The dialog keeps the backup that it was opened with, even if a newer one completes.
   const [chosen, choose] = useState<LastBackup>();
-  const backup = lastBackup(set);
-  const restore = lastRestore(set.metadata.name, page.store.all("restores").values());
+  const restore = set && lastRestore(set.metadata.name, page.store.all("restores").values());
   const isRestoring = restore !== undefined && restoreHealth(restore).state === "starting";
-  const mayRestore = backup && page.permissions.has("restoreBackups") && page.listed.has("restores");
+  const mayRestore = set && backup && page.permissions.has("restoreBackups") && page.listed.has("restores");
   const button = mayRestore && <button type="button" disabled={isRestoring} onClick={() => choose(backup)}>Restore…</button>;
   return (
     <Section title="Last backup" tools={button}>
@@ -37,7 +38,7 @@ export function SetBackup({ page, set }: Props): VNode {
         </dl>
       ) : <p class="placeholder">This StatefulSet has no complete backup.</p>}
       {restore && <RestoreProgress page={page} restore={restore} />}
-      {chosen && <RestoreDialog page={page} set={set} backup={chosen} onDone={() => choose(undefined)} />}
+      {set && chosen && <RestoreDialog page={page} set={set} backup={chosen} onDone={() => choose(undefined)} />}
     </Section>
   );
 }
@@ -61,7 +62,7 @@ function RestoreProgress({ page, restore }: { page: Page; restore: Restore }): V
 }
 
 /** Shows the result of a dry run, and creates the Restore after confirmation. */
-function RestoreDialog({ page, set, backup, onDone }: Props & { backup: LastBackup; onDone: () => void }): VNode {
+function RestoreDialog({ page, set, backup, onDone }: Required<Props> & { onDone: () => void }): VNode {
   const { spec, args } = restoreRequest(set, backup);
   const { plan, failure } = useDryRun(page, spec);
   const action: Action = {

@@ -25,8 +25,7 @@ export function Services({ page, workload }: { page: Page; workload: Workload })
           </div>
           <dl class="facts">
             <Addresses label="From a pod" addresses={internal} />
-            <Addresses label="From the network" addresses={external} />
-            {nodePorts.length > 0 && <><dt>Through a node</dt><dd>port {nodePorts.join(", ")} of any node</dd></>}
+            <Addresses label="From the network" addresses={[...external, ...nodePorts.map((port) => `NODE-ADDRESS:${port}`)]} />
             {portForward && (
               <><dt>From your machine</dt><dd><Command line={`${page.program} ${commandLine(portForward)}`} /></dd></>
             )}

@@ -7,7 +7,7 @@ import { formatRoute, type Route } from "../route.ts";
 import { WorkloadHeader, WorkloadPods, type Controls } from "./card.tsx";
 import { History } from "./history.tsx";
 import { Alerts } from "./problems.tsx";
-import { SetBackup } from "./restore.tsx";
+import { BackupSection } from "./restore.tsx";
 import { Section } from "./section.tsx";
 import { Services } from "./services.tsx";
 import { UsageSection } from "./usage.tsx";
@@ -45,7 +45,7 @@ function Details({ workload, range, ...controls }: Controls & { workload: Worklo
   const set = workload.type === "statefulset" ? workload.object : undefined;
   return (
     <>
-      <Alerts state={page} alerts={workload.alerts} workloads={[]} expanded={page.explain(workload).length > 0 ? 0 : undefined} />
+      <Alerts state={page} alerts={workload.alerts} workloads={[]} isCollapsed={page.explain(workload).length > 0} />
       <Section title={set ? "Replicas" : workload.runs ? "Runs" : "Pods"}>
         <WorkloadPods {...controls} workload={workload} />
       </Section>
@@ -53,7 +53,7 @@ function Details({ workload, range, ...controls }: Controls & { workload: Worklo
         <>
           <div class="side-by-side">
             {page.listed.has("services") && <Services page={page} workload={workload} />}
-            {set && page.session.isStead && <SetBackup page={page} set={set} />}
+            {(set ?? workload.backup) && page.session.isStead && <BackupSection page={page} set={set} backup={workload.backup} />}
           </div>
           <UsageSection title="Usage" page={page} set={set?.metadata.name} pods={workload.pods} range={range} />
         </>

@@ -2,7 +2,6 @@
 
 import type { VNode } from "preact";
 
-import { lastBackup } from "../model/backup.ts";
 import { plural } from "../model/text.ts";
 import { idOf, imagesOf, nodesOf, type Workload } from "../model/workload.ts";
 import { formatRoute } from "../route.ts";
@@ -15,10 +14,6 @@ const MAX_NAMED_NODES = 3;
 
 export function linkTo(workload: Workload): string {
   return formatRoute({ namespace: workload.namespace, workload: idOf(workload) });
-}
-
-function backupTime({ object }: Workload): string | undefined {
-  return object && lastBackup(object)?.time;
 }
 
 export function WorkloadTable({ workloads, withNamespace }: { workloads: Workload[]; withNamespace?: boolean }): VNode {
@@ -34,9 +29,8 @@ export function WorkloadTable({ workloads, withNamespace }: { workloads: Workloa
         const nodes = nodesOf(workload);
         return nodes.length > MAX_NAMED_NODES ? plural(nodes.length, "node") : nodes.join(", ");
       },
-      ...(workloads.some(backupTime) && {
-        "Last backup": (workload) => (backupTime(workload) ? <><Age at={backupTime(workload)} /> ago</>
-          : workload.type === "statefulset" && "never"),
+      ...(workloads.some(({ backup }) => backup) && {
+        "Last backup": ({ backup, type }) => (backup ? <><Age at={backup.time} /> ago</> : type === "statefulset" && "never"),
       }),
     }} />
   );

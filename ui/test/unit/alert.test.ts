@@ -15,11 +15,14 @@ test("critical alerts are first, and silenced ones last", () => {
 });
 
 test("commands select the session's cluster", () => {
-  assert.equal(withProgram("stead down && stead up", "stead --context '$&'"), "stead --context '$&' down && stead up");
-  assert.equal(withProgram("systemctl restart stead --now", "other"), "systemctl restart stead --now");
+  assert.equal(withProgram("stead down && stead up", "stead --context '$&'", "default"),
+    "stead --context '$&' down && stead up");
+  assert.equal(withProgram("systemctl restart stead --now", "other", "default"), "systemctl restart stead --now");
+  assert.equal(withProgram("stead delete pod db-0", "stead", "shop"), "stead -n default delete pod db-0");
+  assert.equal(withProgram("stead delete pod db-0 -n blog", "stead", "shop"), "stead delete pod db-0 -n blog");
 });
 
 test("details repeat neither the summary nor the command", () => {
-  const spec = { summary: "db is down", command: "stead fix", description: "db is down\n└ cause\n→ run: stead fix\n" };
-  assert.equal(alertDetails({ metadata: { name: "a" }, spec }), "└ cause\n→ run:");
+  const spec = { summary: "db is down", command: "stead fix", description: "db is down\n└ cause\n→ run: stead fix\n→ wait\n" };
+  assert.deepEqual(alertDetails({ metadata: { name: "a" }, spec }), ["└ cause\n→ run:", "→ wait"]);
 });

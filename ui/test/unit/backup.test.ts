@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import type { Backup } from "../../src/data/objects.ts";
-import { backupSeries, lastBackup, lastRestore, restorePlan } from "../../src/model/backup.ts";
+import { backupSeries, coveringBackup, lastBackup, lastRestore, restorePlan } from "../../src/model/backup.ts";
 
 test("the last backup is shown only for the set that was backed up", () => {
   const read = (text: string) =>
@@ -18,7 +18,7 @@ function backup(namespace: string, day: number, phase: string): Backup {
   const time = `2026-01-0${day}T00:00:00Z`;
   return {
     metadata: { name: `b${day}`, namespace, creationTimestamp: time }, spec: { allNamespaces: namespace === "kube-system" },
-    status: { phase, repository: "disk", id: `id${day}`, completionTime: phase === "Running" ? null : time },
+    status: { phase, repository: "disk", id: `id${day}`, startTime: time, completionTime: phase === "Running" ? null : time },
   };
 }
 
@@ -44,4 +44,14 @@ test("the plan of a restore lists volumes, objects and warnings", () => {
   const status = { volumes: [{ claim: "a", hadData: true }, { claim: "b" }], reverted: ["secret/db"], warnings: ["old"] };
   assert.deepEqual(restorePlan({ metadata: { name: "r" }, status }),
     ["Volumes to replace: a", "Volumes to create: b", "Objects to revert: secret/db", "Warning: old"]);
+});
+
+test("a backup covers a PVC only if it is complete, in scope, later and has the data", () => {
+  const claims = [{ metadata: { name: "pg-1", namespace: "shop", creationTimestamp: "2026-01-02T00:00:00Z" } }];
+  const skipped = backup("shop", 4, "Completed");
+  skipped.status = { ...skipped.status, gaps: [{ name: "shop/pg-1" }] };
+  const others = [backup("shop", 6, "Failed"), backup("blog", 5, "Completed"), skipped, backup("shop", 1, "Completed")];
+  assert.equal(coveringBackup(claims, others), undefined);
+  assert.equal(coveringBackup(claims, [...others, backup("kube-system", 3, "Completed")])?.id, "id3");
+  assert.equal(coveringBackup([], others), undefined);
 });

@@ -68,7 +68,10 @@ impl Stead {
 
     /// Starts the UI server and returns it with its URL.
     fn page(&self) -> Result<(Page, String)> {
-        let mut command = self.command(&["ui", "--no-browser", "--listen", "127.0.0.1:0"]);
+        // With a flag instead of the variable, the commands in the picture would contain a local path.
+        let mut command = Command::new(&self.program);
+        command.env("KUBECONFIG", self.data.join("kubeconfig"));
+        command.args(["ui", "--no-browser", "--listen", "127.0.0.1:0"]);
         let mut child = command.stdout(Stdio::piped()).spawn().context("stead ui does not start")?;
         let output = child.stdout.take().context("stead ui has no output")?;
         let page = Page(child);
