@@ -21,11 +21,11 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use planner::Key;
+use runtime::metrics::CgroupMetrics;
 use runtime::{PodUsage, Usage};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::container_config::annotation_keys;
 use crate::host::{Host, now};
 use crate::manager::Manager;
 
@@ -89,25 +89,17 @@ impl Samples {
 }
 
 async fn sample(host: &Arc<Host>, manager: &Manager) -> Sample {
-    let mut pods = BTreeMap::new();
-    for handle in manager.all() {
-        // A pod without a sandbox has no usage.
-        if let Ok(usage) = host.runtime.pod_sandbox_stats(&handle.uid).await {
-            pods.insert(handle.uid.clone(), (handle.key.clone(), by_name(host, &handle.uid, usage).await));
-        }
-    }
-    Sample { taken_at: Instant::now(), timestamp: now(), node: host_usage(), pods }
-}
-
-/// Rekeys container usage from runtime IDs to the names in the pod spec.
-async fn by_name(host: &Arc<Host>, uid: &str, usage: PodUsage) -> PodUsage {
-    let statuses = host.runtime.containers(uid).await.unwrap_or_default();
-    let name = |id: &str| {
-        let found = statuses.iter().find(|container| container.config.id == id);
-        found.and_then(|container| container.config.annotations.get(annotation_keys::NAME).cloned())
+    let usage = |cgroup: &CgroupMetrics| Usage {
+        cpu_nanoseconds: cgroup.cpu_nanoseconds.unwrap_or(0),
+        memory: cgroup.memory.unwrap_or(0),
+        memory_working_set: cgroup.working_set.unwrap_or(0),
+        pids: cgroup.threads.unwrap_or(0),
     };
-    let containers = usage.containers.iter().filter_map(|(id, used)| Some((name(id)?, *used)));
-    PodUsage { pod: usage.pod, containers: containers.collect() }
+    let pods = scrape::read(host, manager).await.unwrap_or_default().into_iter().map(|pod| {
+        let containers = pod.containers.into_iter().map(|c| (c.record.id.name, usage(&c.cgroup))).collect();
+        (pod.uid, (pod.key, PodUsage { pod: usage(&pod.cgroup), containers }))
+    });
+    Sample { taken_at: Instant::now(), timestamp: now(), node: host_usage(), pods: pods.collect() }
 }
 
 /// Returns the total usage of all processes on the host.

@@ -12,6 +12,7 @@ use crate::manager::Manager;
 
 /// The counters of a pod that has a sandbox.
 pub(super) struct PodCounters {
+    pub(super) uid: String,
     pub(super) key: Key,
     pub(super) cgroup: CgroupMetrics,
     pub(super) interfaces: Vec<InterfaceMetrics>,
@@ -38,6 +39,7 @@ pub(super) async fn read(host: &Host, manager: &Manager) -> Result<Vec<PodCounte
         };
         let containers = handle.records().borrow().iter().filter_map(running).collect();
         Some(PodCounters {
+            uid: handle.uid.clone(),
             key: handle.key.clone(),
             cgroup: sandbox.pod,
             interfaces: sandbox.interfaces,
