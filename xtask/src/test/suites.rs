@@ -173,6 +173,7 @@ impl<'a> TestEnv<'a> {
         let programs = [
             ("docker-registry", "docker-registry", "tests pull images from it"),
             ("etcd", "etcd-server", "tests keep state in it"),
+            ("prometheus", "prometheus", "a test scrapes metrics with it"),
             ("restic", "restic", "tests compare backups with its own"),
         ];
         let path = setup::path_with(&programs, &paths.tools)?;

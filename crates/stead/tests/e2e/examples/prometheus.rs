@@ -1,13 +1,17 @@
 //! Prometheus discovers and scrapes a server and a worker, and alerts on a full volume.
 
+use std::fs;
+use std::io::{self, Write};
+use std::net::TcpStream;
+
 use serde_json::Value;
 
 use super::{is_online, manifests};
 use crate::harness::images::skip_without;
-use crate::harness::{Hosts, Stead, poll};
+use crate::harness::{Hosts, Stead, StreamingCommand, example, poll};
 use crate::kubelet::client::{Credentials, Scraper};
 
-/// A pod on the worker that fills its directory volume.
+/// A pod on node b that fills its directory volume.
 const FILLER: &str = "
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -75,5 +79,48 @@ fn all_targets_are_up_and_a_full_volume_fires_the_rule() {
         let text = scraper.get(&format!("/metrics{path}"), "Accept: text/plain\r\n").expect("metrics").body;
         let output = server.run_with_stdin("exec -i prometheus-0 -- promtool check metrics", &text);
         assert!(output.status.success(), "{port} {path}: {output:?}");
+    }
+}
+
+#[test]
+fn debians_prometheus_fires_the_rule_with_the_manuals_configuration() {
+    if is_online() {
+        return println!("skipped: this test uses no image of the example");
+    }
+    let (hosts, dir) = (Hosts::new(1), tempfile::tempdir().unwrap());
+    let stead = hosts.up(0, &["busybox"], &[]);
+    stead.apply(&FILLER.replace("hostname: b", "hostname: a"));
+    stead.run("create serviceaccount scraper");
+    stead.run("create clusterrolebinding s --clusterrole=system:monitoring --serviceaccount=default:scraper");
+    let manual = fs::read_to_string(example("../docs/monitoring.md")).unwrap();
+    let config = manual.split("```").find_map(|block| block.strip_prefix("yaml")).unwrap();
+    let config = config.replace("NAME", "a").replace("127.0.0.1", "10.0.0.1").replace("/etc/prometheus/", "");
+    let settings = "global: {scrape_interval: 3s, evaluation_interval: 1s}\nrule_files: [rules.yml]";
+    let manifest = manifests("prometheus").concat();
+    let rules = manifest.split("---").find_map(|document| document.split_once("rules.yml: |")).unwrap().1;
+    for (file, content) in [
+        ("prometheus.yml", config + settings),
+        ("rules.yml", rules.replace("for: 1m", "for: 1s")),
+        ("stead-token", stead.run("create token scraper")),
+        ("stead-ca.crt", fs::read_to_string(stead.dir().join("pki/ca.crt")).unwrap()),
+    ] {
+        fs::write(dir.path().join(file), content).unwrap();
+    }
+    hosts[0].enter_network();
+    let mut command = std::process::Command::new("prometheus");
+    command
+        .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=warn"])
+        .current_dir(&dir);
+    let _prometheus = StreamingCommand::new("prometheus", command);
+    let get = |path: &str| {
+        let mut stream = TcpStream::connect("127.0.0.1:9090")?;
+        write!(stream, "GET /api/v1/{path} HTTP/1.0\r\n\r\n")?;
+        io::read_to_string(stream)
+    };
+    for (path, text, count) in [("targets", r#""health":"up""#, 2), ("alerts", r#""state":"firing""#, 1)] {
+        poll(|| {
+            let response = get(path).map_err(|error| error.to_string())?;
+            (response.matches(text).count() == count).then_some(()).ok_or(response)
+        });
     }
 }
