@@ -1,5 +1,6 @@
 //! Evaluates the warnings after changes, and fetches the events and logs that complete their explanations.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
@@ -7,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use client::{Informers, send_json};
 use explain::measurements::Measurements;
-use explain::warnings::{AlertName, Evaluation, Evaluator, Inputs, LogRequest, Warning};
+use explain::warnings::{Evaluation, Evaluator, Inputs, LogRequest, Warning};
 use futures::future::join_all;
 use futures::{AsyncReadExt, FutureExt};
 use http::{Method, Request};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use planner::alert::{AlertSpec, AlertState, AlertSubject};
 use planner::backup::SYSTEM_NAMESPACE;
 use planner::{Object, World};
@@ -37,8 +39,9 @@ const MAX_EXPLAINED: usize = 16;
 const MAX_LOGS: usize = 3;
 const MAX_LOG_BYTES: usize = 512 << 10;
 const LOG_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of events that are read from one list.
-const MAX_EVENTS: usize = 5000;
+/// The maximum number of events in memory, and in one response.
+const MAX_EVENTS: usize = 2000;
+const EVENTS_PER_PAGE: usize = 250;
 const MAX_SUMMARY_BYTES: usize = 500;
 const MAX_DESCRIPTION_BYTES: usize = 8 << 10;
 
@@ -66,8 +69,8 @@ impl EvaluationLoop {
         let debounce = (cx.config.delay / 12).clamp(MIN_DEBOUNCE, MAX_DEBOUNCE);
         sleep(debounce).await;
         // Only events remain of the Jobs that failed and were deleted before this term.
-        let mut events =
-            list_events(cx, "events?fieldSelector=involvedObject.apiVersion%3Dbatch%2Fv1&").await;
+        let mut events = Vec::new();
+        add_events(cx, "events?fieldSelector=involvedObject.apiVersion%3Dbatch%2Fv1&", &mut events).await;
         loop {
             let round = AssertUnwindSafe(self.round(cx, &std::mem::take(&mut events))).catch_unwind().await;
             let cost = round
@@ -83,7 +86,7 @@ impl EvaluationLoop {
                     () = sleep(MAX_INTERVAL.min(cx.config.delay / 2)) => pause = Duration::ZERO,
                 }
             }
-            sleep(pause.max(cost * IDLE_FACTOR).min(cx.config.delay / 2)).await;
+            sleep(pause.max(cost * IDLE_FACTOR).min(cx.config.delay / 2).min(MAX_INTERVAL)).await;
         }
     }
 
@@ -135,7 +138,7 @@ impl EvaluationLoop {
         }
         let mut events = Vec::new();
         for namespace in namespaces {
-            events.extend(list_events(cx, &format!("namespaces/{namespace}/events?")).await);
+            add_events(cx, &format!("namespaces/{namespace}/events?"), &mut events).await;
         }
         join_all(logs).await;
         self.evaluate(cx, &events).warnings
@@ -156,20 +159,36 @@ impl EvaluationLoop {
     }
 }
 
-/// Returns the events at `path`, which ends in `?` or `&`; none after an error.
-async fn list_events(cx: &Context, path: &str) -> Vec<Event> {
-    let list =
-        send_json(&cx.client, Method::GET, &format!("/api/v1/{path}limit={MAX_EVENTS}"), &Value::Null).await;
-    list.ok().and_then(|mut list| serde_json::from_value(list["items"].take()).ok()).unwrap_or_default()
+/// Adds the events at `path`, which ends in `?` or `&`. At the limit, warnings and newer events are kept. An error only
+/// shortens the explanations.
+async fn add_events(cx: &Context, path: &str, events: &mut Vec<Event>) {
+    let mut token = String::new();
+    loop {
+        let path = format!("/api/v1/{path}limit={EVENTS_PER_PAGE}{token}");
+        let Ok(mut page) = send_json(&cx.client, Method::GET, &path, &Value::Null).await else { return };
+        for mut event in serde_json::from_value::<Vec<Event>>(page["items"].take()).unwrap_or_default() {
+            event.metadata.managed_fields = None;
+            events.push(event);
+        }
+        if events.len() > MAX_EVENTS {
+            events.sort_by_key(|event| {
+                Reverse((event.type_.as_deref() == Some("Warning"), event.last_timestamp.clone()))
+            });
+            events.truncate(MAX_EVENTS);
+        }
+        let Some(next) = page["metadata"]["continue"].as_str().filter(|next| !next.is_empty()) else {
+            return;
+        };
+        token = format!("&continue={}", utf8_percent_encode(next, NON_ALPHANUMERIC));
+    }
 }
 
 fn problem(world: &World, warning: &Warning) -> Problem {
-    use AlertName::{CertificateExpiring, ClockWrong, DiskFilling, VolumeFilling};
     let namespace = warning.key.namespace.clone();
     Problem {
         spec: spec(warning),
         is_immediate: warning.is_immediate,
-        is_measured: matches!(warning.name, CertificateExpiring | ClockWrong | DiskFilling | VolumeFilling),
+        is_measured: warning.name.is_measured(),
         covered_by: warning.covered_by.as_ref().map(|cause| cause.name.clone()),
         has_own_receivers: namespace != SYSTEM_NAMESPACE
             && warning.covered_by.as_ref().is_some_and(|cause| cause.namespace != namespace)

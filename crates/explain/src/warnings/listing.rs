@@ -61,7 +61,7 @@ pub fn list(
     let listed =
         warnings.into_iter().filter_map(|Warning { name, severity, subject, summary, chain, .. }| {
             let id = (subject.kind.clone(), subject.namespace.clone(), subject.name.clone());
-            let is_surveyed = !is_measured(name) && survey.explained.contains(&id);
+            let is_surveyed = !name.is_measured() && survey.explained.contains(&id);
             let is_selected =
                 namespace.is_none_or(|namespace| ["", namespace].contains(&subject.namespace.as_str()));
             // The survey explains the pods of any owner, and their recent crashes.
@@ -79,11 +79,6 @@ pub fn list(
     listed.collect()
 }
 
-fn is_measured(name: AlertName) -> bool {
-    use AlertName::{CertificateExpiring, ClockWrong, DiskFilling, VolumeFilling};
-    matches!(name, CertificateExpiring | ClockWrong | DiskFilling | VolumeFilling)
-}
-
 /// Returns the current warnings that only the server can evaluate.
 fn stored(world: &World) -> impl Iterator<Item = Warning> {
     let current = world
@@ -95,7 +90,7 @@ fn stored(world: &World) -> impl Iterator<Item = Warning> {
         let name = AlertName::parse(&spec.alert_name)?;
         let ns = if world.is_cluster_scoped(&about.kind) { "" } else { namespace(&alert.metadata) };
         let subject = Subject::new(&about.kind, ns, &about.name);
-        (is_measured(name) || subject.key(AlertName::JobFailed, "") == key_of(alert)).then(|| Warning {
+        (name.is_measured() || subject.key(AlertName::JobFailed, "") == key_of(alert)).then(|| Warning {
             key: key_of(alert),
             summary: spec.summary.clone(),
             ..Warning::new(name, spec.severity, subject, described(alert))
@@ -141,7 +136,7 @@ impl Explainer<'_> {
                 && ((subject.kind == kind && subject.name == name)
                     || (subject.kind == "PersistentVolumeClaim" && uses(&subject.name)))
         };
-        let is_reported = |warning: &Warning| match is_measured(warning.name) {
+        let is_reported = |warning: &Warning| match warning.name.is_measured() {
             true => warning.command().is_some_and(|command| {
                 chain.steps().iter().any(|step| step.command.as_deref() == Some(command))
             }),

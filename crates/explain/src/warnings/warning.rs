@@ -55,6 +55,11 @@ impl AlertName {
         serde_json::from_value(name.into()).ok()
     }
 
+    /// Returns whether the alert needs measurements, which only the leader has.
+    pub fn is_measured(self) -> bool {
+        matches!(self, Self::CertificateExpiring | Self::ClockWrong | Self::DiskFilling | Self::VolumeFilling)
+    }
+
     /// Returns the name shared by the alerts that are stages of one problem.
     pub(super) fn family(self) -> &'static str {
         match self {
