@@ -130,7 +130,9 @@ impl Message {
     /// Returns the body that Alertmanager sends to a webhook (version 4), for a group of one alert.
     pub(crate) fn webhook(&self, receiver: &str) -> Value {
         let mut alert = self.postable_alert();
-        let fingerprint = format!("{:016x}", fnv1a_64(alert["labels"].to_string().bytes()));
+        // It omits the severity, so that one resolution ends both a warning and its escalation.
+        let identity = [&self.cluster, namespace(&self.alert.metadata), &self.alert.spec.key].join("/");
+        let fingerprint = format!("{:016x}", fnv1a_64(identity.bytes()));
         alert["status"] = self.status().into();
         alert["endsAt"] = self.resolved_at().map_or_else(|| json!(NO_END), |end| json!(end));
         alert["generatorURL"] = "".into();

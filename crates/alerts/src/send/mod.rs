@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use url::Url;
 
-use crate::context::Context;
+use crate::context::{Context, lock};
 use crate::message::Message;
 use crate::tracker::{MAX_RECEIVERS, is_within_limit};
 
@@ -37,6 +37,9 @@ struct Destination<'a> {
 pub(crate) async fn send(cx: &Context, receiver: &AlertReceiver, alerts: &[Alert]) -> Result<(), String> {
     if !is_within_limit(&cx.informers.world(), receiver) {
         return Err(format!("the namespace has more than {MAX_RECEIVERS} receivers: remove one"));
+    }
+    if receiver.spec.format == ReceiverFormat::Heartbeat && lock(&cx.tracker).is_stale(cx.now()) {
+        return Err("alerts are not being evaluated: check the leader's log".to_owned());
     }
     let attempt = async {
         let destination = Destination::read(cx, receiver).await?;

@@ -11,7 +11,7 @@ pub(crate) use explain::warnings::COVERED_BY;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::Key;
-use planner::alert::{Alert, AlertSpec, AlertState};
+use planner::alert::{Alert, AlertSpec, AlertState, Severity};
 use planner::objects::{annotation, namespace};
 
 pub(crate) use routing::{MAX_RECEIVERS, is_within_limit};
@@ -24,6 +24,8 @@ const MAX_ALERTS: usize = 1000;
 const MAX_DOUBLINGS: usize = 5;
 /// The number of delays after which an explanation is refreshed even if only its numbers have changed.
 const REFRESH_DELAYS: u32 = 10;
+/// The time without an evaluation after which heartbeats stop.
+const STALE_AFTER: Duration = Duration::from_mins(5);
 
 /// The current time.
 #[derive(Clone, Copy)]
@@ -70,6 +72,9 @@ struct Entry {
     entered: Duration,
     absent_since: Option<Duration>,
     last_covered: Duration,
+    last_critical: Option<Duration>,
+    /// The time since which every evaluation has found the problem critical.
+    critical_since: Option<Duration>,
     last_described: Duration,
     signature: String,
 }
@@ -102,11 +107,17 @@ impl Entry {
             _ if now < self.last_covered + delay => {}
             _ => self.alert.metadata.annotations = None,
         }
+        if problem.spec.severity == Severity::Critical {
+            self.last_critical = Some(now);
+            self.critical_since.get_or_insert(now);
+        } else {
+            self.critical_since = None;
+        }
         let has_changed = problem.signature() != self.signature;
         let is_old = |delays: u32| now >= self.last_described + delay * delays;
         let is_outdated = has_changed && is_old(1) || !problem.is_immediate && is_old(REFRESH_DELAYS);
         if !is_pending {
-            return is_outdated;
+            return is_outdated || self.needs_escalation(problem, delay, now);
         }
         if !self.is_published || is_outdated || has_changed && problem.is_measured {
             self.alert.spec = problem.spec.clone();
@@ -115,6 +126,14 @@ impl Entry {
         self.is_published |= problem.is_measured || now >= self.entered + delay / 4;
         (problem.is_immediate || now >= self.entered + delay)
             && (!self.is_covered() || problem.has_own_receivers)
+    }
+
+    /// Returns whether a firing warning has become critical for a reason that no other alert reports.
+    fn needs_escalation(&self, problem: &Problem, delay: Duration, now: Duration) -> bool {
+        self.alert.spec.severity == Severity::Warning
+            && self.critical_since.is_some_and(|since| now >= since + delay)
+            && self.alert.status.silenced_until.is_none()
+            && (problem.covered_by.is_none() || self.is_covered())
     }
 
     fn resolve(&mut self, now: Now) {
@@ -131,6 +150,7 @@ impl Entry {
 pub(crate) struct Tracker {
     delay: Duration,
     entries: Vec<Entry>,
+    last_observed: Duration,
     /// The Alert objects to delete.
     pub(crate) expired: BTreeSet<Key>,
 }
@@ -140,12 +160,17 @@ impl Tracker {
     pub(crate) fn new(delay: Duration, mut stored: Vec<Alert>) -> Self {
         stored.sort_by_key(|alert| (alert.status.state != AlertState::Resolved, alert.status.since.clone()));
         let entries = stored.into_iter().map(|alert| Entry { alert, is_published: true, ..Entry::default() });
-        Self { delay, entries: entries.collect(), expired: BTreeSet::new() }
+        Self { delay, entries: entries.collect(), last_observed: Duration::ZERO, expired: BTreeSet::new() }
     }
 
     /// Returns the alerts that should exist as objects.
     pub(crate) fn published(&self) -> impl Iterator<Item = &Alert> {
         self.entries.iter().filter(|entry| entry.is_published).map(|entry| &entry.alert)
+    }
+
+    /// Returns whether evaluations have stopped, so that problems would go unnoticed.
+    pub(crate) fn is_stale(&self, now: Now) -> bool {
+        now.uptime > self.last_observed + STALE_AFTER
     }
 
     /// Returns whether an alert is about to fire or to resolve.
@@ -162,6 +187,7 @@ impl Tracker {
         unknown: &BTreeSet<Key>,
         now: Now,
     ) -> BTreeSet<Key> {
+        self.last_observed = now.uptime;
         let present: BTreeMap<Key, &Problem> =
             problems.iter().map(|problem| (problem.key(), problem)).collect();
         let (mut active, mut earlier) = (BTreeSet::new(), BTreeMap::<Key, usize>::new());
@@ -186,7 +212,9 @@ impl Tracker {
             } else if let Some(problem) = present.get(&key) {
                 due.extend(entry.observe(problem, delay, now.uptime).then_some(key));
                 return true;
-            } else if unknown.contains(&key) {
+            }
+            entry.critical_since = None;
+            if unknown.contains(&key) {
                 (entry.absent_since, entry.alert.status.recovering) = (None, false);
                 return true;
             }
@@ -205,7 +233,7 @@ impl Tracker {
         due
     }
 
-    /// Fires the problem's alert, or refreshes its text. `explained` is the same problem, given events and logs.
+    /// Fires, escalates or refreshes an alert. `explained` is the same problem, given events and logs.
     pub(crate) fn fire(&mut self, problem: &Problem, explained: Problem, now: Now) {
         let key = problem.key();
         let is_current = |entry: &&mut Entry| !entry.is(AlertState::Resolved) && entry.key() == key;
@@ -218,8 +246,19 @@ impl Tracker {
             }
         }
         entry.alert.spec = if entry.is(AlertState::Pending) {
-            spec
+            // A crashing pod may be Ready at this instant, which would cause an escalation soon.
+            let was_critical = entry.last_critical.is_some_and(|last| now.uptime <= last + self.delay / 2);
+            AlertSpec { severity: if was_critical { Severity::Critical } else { spec.severity }, ..spec }
         } else {
+            if entry.needs_escalation(problem, self.delay, now.uptime) {
+                entry.alert.spec.severity = Severity::Critical;
+                entry
+                    .alert
+                    .status
+                    .deliveries
+                    .iter_mut()
+                    .for_each(|delivery| delivery.sent = AlertState::Pending);
+            }
             // Receivers identify an alert by the other fields.
             let AlertSpec { summary, description, command, .. } = spec;
             AlertSpec { summary, description, command, ..entry.alert.spec.clone() }

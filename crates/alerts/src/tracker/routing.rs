@@ -122,6 +122,8 @@ impl Tracker {
     pub(crate) fn acknowledge(&mut self, receiver_uid: &str, sent: &Alert) {
         let key = Key::from_meta(&sent.metadata);
         let entry = self.entries.iter_mut().find(|entry| Key::from_meta(&entry.alert.metadata) == key);
+        // The alert may have been escalated during the delivery.
+        let entry = entry.filter(|entry| entry.alert.spec.severity == sent.spec.severity);
         let mut deliveries = entry.into_iter().flat_map(|entry| &mut entry.alert.status.deliveries);
         if let Some(delivery) = deliveries.find(|delivery| delivery.uid == receiver_uid) {
             delivery.sent = sent.status.state;

@@ -194,3 +194,29 @@ fn limits_of_one_namespace_do_not_affect_another() {
     assert_eq!(f.tracker.entries[0].alert.status.deliveries.len(), 1 + MAX_RECEIVERS);
     assert_eq!(f.run(120, &problems[1..]).deliver_to("shop").last().unwrap(), "Firing 200");
 }
+
+#[test]
+fn warning_that_stays_critical_is_sent_once_more() {
+    let (warning, mut critical) = ([problem("db")], [problem("db")]);
+    critical[0].spec.severity = Severity::Critical;
+    let mut f = Fixture::new();
+    assert_eq!(f.run(65, &warning).deliver(), ["Firing db"]);
+    let in_flight = f.tracker.next_due("shop", 0).unwrap();
+    assert_eq!(f.run(50, &critical).run(5, &warning).run(60, &critical).deliver(), NOTHING);
+    assert_eq!(f.run(5, &critical).deliver(), ["Firing db"]);
+    f.tracker.acknowledge("shop", &in_flight);
+    assert_eq!(f.tracker.next_due("shop", 0).unwrap().spec.severity, Severity::Critical);
+    assert_eq!(f.run(100, &warning).restart().run(100, &critical).run(35, &[]).deliver(), ["Resolved db"]);
+
+    let mut f = Fixture::new();
+    assert_eq!(f.run(55, &critical).run(10, &warning).deliver(), ["Firing db"]);
+    assert_eq!(f.run(300, &critical).deliver(), NOTHING);
+}
+
+#[test]
+fn tracker_is_stale_without_evaluations() {
+    let mut f = Fixture::new();
+    f.run(600, &[]);
+    assert!(!f.tracker.is_stale(f.now));
+    assert!(f.tracker.is_stale(Now { uptime: f.now.uptime + STALE_AFTER, ..f.now }));
+}
