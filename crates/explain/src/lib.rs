@@ -41,6 +41,7 @@ mod remedy;
 mod restore;
 mod rules;
 mod service;
+mod serving_cert;
 mod state_restore;
 mod stateful_set;
 mod step;

@@ -8,7 +8,7 @@ use planner::pods::{container_statuses, is_running_and_ready, is_terminal, spec}
 use planner::world::World;
 
 use super::fix::shell_quote;
-use super::{Cause, Fix, Remedy, container, edit_fix, namespace_flag};
+use super::{Cause, Fix, Remedy, container, edit_fix, namespace_flag, serving_cert};
 
 /// A pod's reference to an object: kind, name and optional key.
 type Reference<'p> = (&'static str, &'p str, Option<&'p str>);
@@ -141,6 +141,10 @@ fn check_object(world: &World, namespace: &str, references: &[Reference<'_>]) ->
     let object = format!("{}{}", shell_quote(name), namespace_flag(namespace));
     let required = references.iter().filter_map(|(.., key)| *key);
     let Some(keys) = keys(world, namespace, kind, name) else {
+        if let Some(service) = serving_cert::requester(world, namespace, kind, name) {
+            let cause = Cause::new(format!("{resource}/{name} has not been issued yet"));
+            return vec![cause.because(serving_cert::problem(world, service))];
+        }
         let mut required: Vec<&str> = required.collect();
         if required.is_empty() {
             required.push("KEY");

@@ -11,16 +11,21 @@ use planner::pods::is_terminal;
 use planner::stateful_set::replicas;
 
 use super::api_text::network::is_taken_by_process;
-use super::{CHECK_NAME, Cause, Explainer, Fix, Remedy, edit_fix, show_pod_labels};
+use super::{CHECK_NAME, Cause, Explainer, Fix, Remedy, edit_fix, serving_cert, show_pod_labels};
 
 impl Explainer<'_> {
     pub(super) fn service(&mut self, ns: &str, service_name: &str) -> Cause {
         let backends = self.service_backends(ns, service_name);
         let service = self.world.services.get(ns, service_name);
-        match service.and_then(|service| proxy_problem(service)) {
+        let traffic = match service.and_then(|service| proxy_problem(service)) {
             Some(problem) if backends.is_healthy() => problem,
             Some(problem) => problem.because([backends]),
             None => backends,
+        };
+        match service.and_then(|service| serving_cert::problem(self.world, service)) {
+            Some(problem) if traffic.is_healthy() => problem,
+            Some(problem) => Cause::new(format!("service/{service_name}")).because([problem, traffic]),
+            None => traffic,
         }
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::annotations::{LAST_APPLIED, PREFIX, STATEFUL_SET_ANNOTATIONS};
 use apimachinery::meta::ObjectExt;
+use registry::serving_cert::{NAMES_ANNOTATION, SECRET_ANNOTATION};
 use serde_json::{Map, Value};
 
 /// Prefixes of annotations that cluster components set for their own use.
@@ -20,6 +21,7 @@ const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
 
 fn is_kept(annotation: &str) -> bool {
     STATEFUL_SET_ANNOTATIONS.contains(&annotation)
+        || [SECRET_ANNOTATION, NAMES_ANNOTATION].contains(&annotation)
         || !CLUSTER_ANNOTATION_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 

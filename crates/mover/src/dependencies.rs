@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
+use registry::serving_cert;
 use serde_json::{Map, Value};
 
 /// The resources that can be dependencies of a StatefulSet, in creation order.
@@ -108,6 +109,10 @@ pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
         if let Some(account) = find(kind, &name).filter(|_| kind == "ServiceAccount") {
             collect_references(account, &mut names);
         }
+        // Without its CA, the certificate would be replaced by one that clients and peers do not trust.
+        if kind == "Secret" && find(kind, &name).is_some_and(serving_cert::is_managed) {
+            names.insert((kind, serving_cert::CA_SECRET.to_owned()));
+        }
     }
     let is_account = |subject: &Value| {
         subject["kind"] == "ServiceAccount"
@@ -168,6 +173,20 @@ mod tests {
             "volumes": [{"configMap": {"name": "conf"}}, {"secret": {"secretName": "tls"}},
                 {"projected": {"sources": [{"secret": {"name": "part"}}, {"configMap": {"name": "kube-root-ca.crt"}}]}}],
         }}}})
+    }
+
+    #[test]
+    fn serving_certificate_moves_with_its_ca_and_its_annotation() {
+        let managed = |name: &str| json!({"kind": "Secret", "metadata": {"name": name, "labels": {serving_cert::MANAGED_LABEL: "true"}}});
+        let objects = [managed("tls"), managed(serving_cert::CA_SECRET)];
+        for (secret, count) in [("tls", 2), ("other", 0)] {
+            let set =
+                json!({"spec": {"template": {"spec": {"volumes": [{"secret": {"secretName": secret}}]}}}});
+            assert_eq!(dependencies(&set, &objects).len(), count);
+        }
+        let service = json!({"metadata": {"annotations": {serving_cert::SECRET_ANNOTATION: "tls"}}});
+        let moved = crate::clean::sanitize(&service, "shop", &BTreeSet::new());
+        assert_eq!(moved.annotation(serving_cert::SECRET_ANNOTATION), Some("tls"));
     }
 
     #[test]

@@ -26,7 +26,7 @@ pub(crate) const API_SERVICE_NAME: &str = "kubernetes";
 const DNS_SERVICE_NAME: &str = "kube-dns";
 
 /// The ConfigMap with the CA that pods use to verify the API server.
-pub(crate) const ROOT_CA: &str = "kube-root-ca.crt";
+pub const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// Returns the system namespaces, as upstream.
 pub fn namespaces() -> impl Iterator<Item = Value> {

@@ -34,6 +34,7 @@ mod print;
 pub mod rbac;
 pub mod reviews;
 mod semantics;
+pub mod serving_cert;
 pub mod structural;
 mod subresource_strategies;
 pub mod tokens;

@@ -157,6 +157,8 @@ pub(super) fn revert(live: &Value, saved: &Value) -> Option<Value> {
     let mut reverted = live.clone();
     match kind(saved) {
         _ if !is_built_in(saved) => {}
+        // The CA in the backup may have been replaced because its key leaked.
+        "Secret" | "ConfigMap" if registry::serving_cert::is_managed(live) => {}
         "Secret" | "ConfigMap" if live["immutable"] != true => {
             remove(&mut reverted, &["data", "binaryData"]);
             for field in ["data", "binaryData"].into_iter().filter(|field| saved.get(field).is_some()) {

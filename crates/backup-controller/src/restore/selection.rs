@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use planner::restore::{is_ephemeral_claim, parse_selection};
 use planner::{World, group};
+use registry::rbac::USER_ACCOUNT_PREFIX;
+use registry::serving_cert::{self, CA_SECRET, SECRET_ANNOTATION};
 use serde_json::Value;
 
 use super::adapt::{self, CLAIM, id, kind};
@@ -80,6 +82,20 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
     Ok(selected)
 }
 
+/// Drops the serving certificates that the selected Services will get anyway. A copy also gets its own CA, so that it
+/// cannot impersonate the original.
+pub(super) fn without_reissued(mut objects: Vec<Value>, is_copy: bool) -> Vec<Value> {
+    let requested: BTreeSet<String> =
+        objects.iter().filter_map(|object| object.annotation(SECRET_ANNOTATION)).map(str::to_owned).collect();
+    objects.retain(|object| match (kind(object), object.name()) {
+        _ if !serving_cert::is_managed(object) => true,
+        ("Secret", CA_SECRET) => !is_copy,
+        ("Secret", name) => !requested.contains(name),
+        _ => requested.is_empty(),
+    });
+    objects
+}
+
 fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
     let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
@@ -99,6 +115,8 @@ fn is_restorable(object: &Value) -> bool {
     let is_derived = match kind(object) {
         _ if !adapt::is_built_in(object) => false,
         "Pod" => matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")),
+        // A recreated account has another uid, so the user's token would not work.
+        "ServiceAccount" | "RoleBinding" => object.name().starts_with(USER_ACCOUNT_PREFIX),
         "ConfigMap" => object.name() == "kube-root-ca.crt",
         "Secret" => {
             object["type"] == "kubernetes.io/service-account-token" || object["type"] == adapt::UNDO_TYPE

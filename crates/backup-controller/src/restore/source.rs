@@ -116,6 +116,7 @@ impl Search {
         let matches =
             !namespace.is_null() && (any_uid || self.namespace_uid.as_deref() == Some(namespace.uid()));
         let selected = selection::select(&objects, &self.restore.spec.only).ok().filter(|_| matches);
+        let selected = selected.map(|objects| selection::without_reissued(objects, self.restore.is_copy()));
         Ok(selected.map(|selected| SelectedBackup { backup, contents, namespace, selected, volumes }))
     }
 }

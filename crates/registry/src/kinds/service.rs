@@ -148,7 +148,7 @@ impl Strategy for Rules {
     }
 
     fn validate(&self, service: &Value) -> Vec<FieldError> {
-        validate::validate(service)
+        validate::validate(service).into_iter().chain(crate::serving_cert::validate(service)).collect()
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {

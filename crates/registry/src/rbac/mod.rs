@@ -21,6 +21,8 @@ pub const GROUP: &str = "rbac.authorization.k8s.io";
 pub const SYSTEM_MASTERS: &str = "system:masters";
 /// The prefix of service account user names, followed by `NAMESPACE:NAME`.
 pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
+/// The name prefix of the ServiceAccounts and bindings that `stead user add` creates.
+pub const USER_ACCOUNT_PREFIX: &str = "stead-user-";
 /// The group of all service accounts.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 

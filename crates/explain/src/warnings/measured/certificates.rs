@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use apimachinery::time::{format_seconds, human_age};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Secret;
+use planner::World;
 use planner::alert::Severity;
-use planner::objects::{annotation, name, namespace};
+use planner::objects::{annotation, label, name, namespace};
+use registry::serving_cert::{MANAGED_LABEL, SECRET_ANNOTATION};
 
 use crate::measurements::Certificate;
 use crate::warnings::{AlertName, Inputs, Subject, Warning};
-use crate::{Cause, Fix, Remedy, namespace_flag};
+use crate::{Cause, Fix, Remedy, namespace_flag, serving_cert};
 
 /// The notice for a certificate that is renewed by hand. ACME clients renew 30 days before the expiry.
 const NOTICE: SignedDuration = SignedDuration::from_hours(28 * 24);
@@ -25,7 +27,12 @@ pub(super) fn warnings(inputs: &Inputs<'_>) -> Vec<Warning> {
         .iter()
         .filter_map(|(name, node)| of_node(inputs, name, node.certificates.as_ref()?));
     let secrets = measurements.secrets.iter().filter_map(|(key, certificate)| {
-        of_secret(inputs.world.secrets.get(&key.namespace, &key.name)?, certificate.as_ref()?, inputs.now)
+        of_secret(
+            inputs.world,
+            inputs.world.secrets.get(&key.namespace, &key.name)?,
+            certificate.as_ref()?,
+            inputs.now,
+        )
     });
     // Servers share their CA, which is reported once.
     let mut first = BTreeMap::new();
@@ -89,7 +96,7 @@ fn of_node<'c>(
     ))
 }
 
-fn of_secret(secret: &Secret, certificate: &Certificate, now: Timestamp) -> Option<Warning> {
+fn of_secret(world: &World, secret: &Secret, certificate: &Certificate, now: Timestamp) -> Option<Warning> {
     let meta = &secret.metadata;
     let is_managed = annotation(meta, "cert-manager.io/certificate-name").is_some()
         || meta.owner_references.iter().flatten().next().is_some();
@@ -97,7 +104,9 @@ fn of_secret(secret: &Secret, certificate: &Certificate, now: Timestamp) -> Opti
         meta.creation_timestamp.as_ref().is_some_and(|created| certificate.not_before > created.0);
     let severity = urgency(certificate, is_managed || was_renewed, now)?;
     let (name, flag) = (name(meta), namespace_flag(namespace(meta)));
-    let fix = if is_managed {
+    let fix = if label(meta, MANAGED_LABEL) == Some("true") {
+        serving_cert_fix(world, namespace(meta), name)
+    } else if is_managed {
         let command = format!("stead get events{flag} --field-selector type=Warning");
         Fix::run(Remedy::Inspect, "its controller has not renewed it: look for the error", command)
     } else if secret.immutable == Some(true) {
@@ -126,4 +135,15 @@ fn of_secret(secret: &Secret, certificate: &Certificate, now: Timestamp) -> Opti
         Subject::new("Secret", namespace(meta), name),
         cause.fix(fix),
     ))
+}
+
+/// Returns advice for a certificate that stead issued for a Service.
+fn serving_cert_fix(world: &World, ns: &str, secret: &str) -> Fix {
+    let Some(service) = serving_cert::requester(world, ns, "Secret", secret) else {
+        return Fix::from(format!(
+            "no Service requests it: delete the Secret, or restore {SECRET_ANNOTATION}"
+        ));
+    };
+    let command = format!("stead why svc/{}{}", name(&service.metadata), namespace_flag(ns));
+    Fix::run(Remedy::Inspect, "its renewal is blocked", command)
 }

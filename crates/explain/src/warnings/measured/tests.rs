@@ -190,3 +190,24 @@ fn certificate_that_renews_alerts_only_when_it_is_overdue() {
         cluster.check(expected.as_slice());
     }
 }
+
+#[test]
+fn overdue_serving_certificate_refers_to_its_service() {
+    use registry::serving_cert::{MANAGED_LABEL, SECRET_ANNOTATION};
+    for (requested, days, expected) in [
+        ("tls", 365, None),
+        ("tls", 27, Some("why svc/db -n shop")),
+        ("other", 27, Some("no Service requests it")),
+    ] {
+        let mut cluster = Cluster::default();
+        let secret = json!({"name": "tls", "namespace": "shop", "labels": {MANAGED_LABEL: "true"}});
+        cluster.add(("v1", "Secret"), json!({"metadata": secret}));
+        let service =
+            json!({"name": "db", "namespace": "shop", "annotations": {SECRET_ANNOTATION: requested}});
+        cluster.add(("v1", "Service"), json!({"metadata": service}));
+        let not_after = NOW + SignedDuration::from_hours(24 * days);
+        let certificate = Certificate { subject: "tls".into(), not_before: Timestamp::UNIX_EPOCH, not_after };
+        cluster.measured.secrets.insert(Key::new("shop", "tls"), Some(certificate));
+        cluster.check(expected.as_slice());
+    }
+}

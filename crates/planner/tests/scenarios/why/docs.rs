@@ -33,7 +33,7 @@ fn defined() -> BTreeSet<(String, String)> {
 
 /// Returns the files of the crates that define reasons or advice, as (path relative to `src`, full path) pairs.
 fn sources() -> impl Iterator<Item = (String, PathBuf)> {
-    ["src", "../node-plan/src", "../explain/src"].into_iter().flat_map(|src| {
+    ["src", "../node-plan/src", "../explain/src", "../registry/src"].into_iter().flat_map(|src| {
         let src = root().join(src);
         rust_files(&src)
             .into_iter()
