@@ -15,6 +15,7 @@ mod api;
 mod apply;
 mod command_flags;
 mod command_line;
+mod compose;
 mod connection;
 pub mod console;
 mod csa_upgrade;

@@ -9,6 +9,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use crate::api::Url;
+use crate::compose;
 use crate::error::Error;
 use crate::resource::{Resource, crd_resources};
 use crate::session::Session;
@@ -75,7 +76,7 @@ impl Files {
     ///
     /// # Errors
     ///
-    /// Fails if a given path cannot be read.
+    /// Fails if a given path cannot be read, or if one of the files is a Docker Compose file.
     pub(crate) async fn load(&self, session: &Session) -> Result<Vec<Result<ResolvedObject, Error>>, Error> {
         let (mut resolved, documents) = (Vec::new(), self.read(session.stdin.as_deref())?);
         // The server does not know the kinds of CRDs defined in these files yet.
@@ -92,9 +93,15 @@ impl Files {
 
     fn read(&self, stdin: Option<&[u8]>) -> Result<Vec<Result<Document, Error>>, Error> {
         let mut documents = Vec::new();
-        let mut add_documents = |text: &str, source: &str| match split(text, source) {
-            Ok(found) => documents.extend(found.into_iter().map(Ok)),
-            Err(error) => documents.push(Err(error)),
+        let mut add_documents = |text: &str, source: &str| {
+            match split(text, source) {
+                Ok(found) => documents.extend(found.into_iter().map(Ok)),
+                Err(_) if compose::is_compose_file(text, source) => {
+                    return Err(compose::rejection((source != STDIN).then_some(source)));
+                }
+                Err(error) => documents.push(Err(error)),
+            }
+            Ok(())
         };
         for path in &self.filename {
             let display_path = path.display().to_string();
@@ -108,7 +115,7 @@ impl Files {
                 add_documents(
                     &text.map_err(|cause| Error::plain(format!("cannot read stdin: {cause}")))?,
                     STDIN,
-                );
+                )?;
                 continue;
             }
             if display_path.starts_with("https://") || display_path.starts_with("http://") {
@@ -118,7 +125,7 @@ impl Files {
                 )));
             }
             for file in expand_path(path, self.recursive)? {
-                add_documents(&text::read(&file).map_err(Error::plain)?, &file.display().to_string());
+                add_documents(&text::read(&file).map_err(Error::plain)?, &file.display().to_string())?;
             }
         }
         Ok(documents)
@@ -300,6 +307,12 @@ mod tests {
         let copied = error_text("a: 1\nb:\u{a0}2");
         assert!(copied.ends_with("; line 2 has a no-break space: type a plain one instead"), "{copied}");
         assert!(error_text("```yaml\na: 1\n```").ends_with("; line 1 begins with ```: leave such lines out"));
+    }
+
+    #[test]
+    fn compose_file_on_stdin_is_rejected() {
+        let read = Files::from_paths(&["-".into()]).read(Some(b"services: {db: {image: postgres}}"));
+        assert!(read.expect_err("refused").to_string().contains("stdin is a Docker Compose file"));
     }
 
     #[test]
