@@ -84,7 +84,7 @@ impl Data {
     }
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Error> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
     std::fs::read(path).map_err(|e| Error::plain(format!("error reading {}: {e}", path.display())))
 }
 

@@ -4,6 +4,7 @@ mod generate;
 mod job;
 mod quota;
 mod rbac;
+mod tls;
 
 use serde_json::Value;
 
@@ -99,6 +100,8 @@ pub(crate) struct Secret {
 pub(crate) enum SecretForm {
     /// Create a Secret from files, directories or literal values
     Generic(GenericSecret),
+    /// Create a TLS Secret from a certificate and its key
+    Tls(tls::TlsSecret),
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -128,6 +131,7 @@ impl Create {
                 let object = generate::secret(&keyed.name, &keyed.data, secret_type.as_deref())?;
                 keyed.options.create(session, object).await
             }
+            Some(Generator::Secret(Secret { form: SecretForm::Tls(secret) })) => secret.create(session).await,
             Some(Generator::Job(job)) => job.create(session).await,
             Some(Generator::Cronjob(cron)) => cron.create(session).await,
             Some(Generator::Quota(quota)) => quota.create(session).await,
