@@ -39,7 +39,6 @@ pub(crate) const KUBECTL_ONLY_COMMANDS: &[&str] = &[
     "alpha",
     "certificate",
     "config",
-    "cordon",
     "diff",
     "drain",
     "expose",
@@ -49,7 +48,6 @@ pub(crate) const KUBECTL_ONLY_COMMANDS: &[&str] = &[
     "plugin",
     "replace",
     "taint",
-    "uncordon",
 ];
 
 /// The stead commands whose kubectl equivalents accept a kustomization directory.

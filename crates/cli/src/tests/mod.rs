@@ -8,5 +8,6 @@ mod explain;
 mod harness;
 mod rollouts;
 mod runs;
+mod setup;
 mod ui;
 mod workloads;

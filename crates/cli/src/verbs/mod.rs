@@ -33,6 +33,7 @@ mod set;
 mod timeline;
 mod top;
 mod ui;
+mod user;
 pub(crate) mod version;
 mod wait;
 mod why;
@@ -96,6 +97,13 @@ pub enum Command {
     /// Add and remove nodes
     #[command(subcommand)]
     Node(node::Node),
+    /// Mark nodes as unschedulable; their pods keep running
+    Cordon(node::Cordon),
+    /// Mark nodes as schedulable
+    Uncordon(node::Cordon),
+    /// Give people access to the cluster, and revoke it
+    #[command(subcommand)]
+    User(user::User),
     /// Explain why an object is not ready, and what to do about it
     Why(why::Why),
     /// Show firing alerts, and manage their receivers and silences
@@ -162,6 +170,9 @@ async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
         Command::Wait(verb) => verb.run(session).await,
         Command::Move(verb) => verb.run(session).await,
         Command::Node(verb) => verb.run(session).await,
+        Command::Cordon(verb) => verb.run(session, true).await,
+        Command::Uncordon(verb) => verb.run(session, false).await,
+        Command::User(verb) => verb.run(session).await,
         Command::Alerts(verb) => verb.run(session).await,
         Command::Why(verb) => verb.run(session).await,
         Command::Timeline(verb) => verb.run(session).await,

@@ -76,6 +76,7 @@ fn value(line: &Line, arg: &Arg) -> Candidates {
         },
         "name" if command == "pod" => names("pods", String::new()),
         "name" if command == "node" => names("nodes", String::new()),
+        "nodes" => names("nodes", String::new()),
         "namespace" => names("namespaces", String::new()),
         "claim" | "from" => names("persistentvolumeclaims", String::new()),
         "receiver" => names(crate::verbs::alerts::RECEIVERS, String::new()),

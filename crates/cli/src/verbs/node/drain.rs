@@ -7,6 +7,7 @@ use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
+use super::cordon;
 use super::off::is_ready;
 use super::volumes::{NodeVolumes, move_away};
 use crate::api::{PatchType, Url};
@@ -109,24 +110,8 @@ impl Drain {
     }
 }
 
-/// Flags of `node uncordon`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct Uncordon {
-    /// The node's name
-    name: String,
-}
-
-impl Uncordon {
-    pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        set_cordon(session, &session.resource("nodes").await?.url("", &self.name), &self.name, false).await
-    }
-}
-
 async fn set_cordon(session: &Session, url: &Url, node: &str, is_cordoned: bool) -> Result<(), Error> {
-    session
-        .api
-        .patch(url, PatchType::Merge, &json!({"spec": {"unschedulable": is_cordoned.then_some(true)}}))
-        .await?;
+    session.api.patch(url, PatchType::Merge, &cordon::patch(is_cordoned)).await?;
     session.println(format!("node/{node} {}", if is_cordoned { "cordoned" } else { "uncordoned" }))
 }
 

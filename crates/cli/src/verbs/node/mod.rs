@@ -1,10 +1,14 @@
 //! `node`: creates join tokens, drains and removes nodes, and marks nodes as powered off.
 
+mod cordon;
 mod drain;
 mod off;
 mod remove;
 mod token;
 mod volumes;
+
+pub(super) use cordon::Cordon;
+pub(super) use token::external_url;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -17,7 +21,7 @@ pub enum Node {
     /// Move the pods of a node to other nodes, together with their volumes
     Drain(drain::Drain),
     /// Let a drained node take pods again
-    Uncordon(drain::Uncordon),
+    Uncordon(Cordon),
     /// Drain a node and remove it from the cluster
     Remove(remove::Remove),
     /// Declare that a node is powered off, so that its pods can be replaced
@@ -29,7 +33,7 @@ impl Node {
         match self {
             Self::Token(verb) => verb.run(session).await,
             Self::Drain(verb) => verb.run(session).await,
-            Self::Uncordon(verb) => verb.run(session).await,
+            Self::Uncordon(verb) => verb.run(session, false).await,
             Self::Remove(verb) => verb.run(session).await,
             Self::Off(verb) => verb.run(session).await,
         }

@@ -67,7 +67,7 @@ impl Token {
     }
 
     async fn create(&self, session: &Session) -> Result<(), Error> {
-        let server = join_url(session.api.server()).await?;
+        let server = external_url(session.api.server()).await?;
         let ca =
             session.api.get(&Url::new("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt")).await?;
         let hash = certificate_hash(ca["data"]["ca.crt"].as_str().unwrap_or_default())?;
@@ -116,9 +116,9 @@ fn rows(all: &Value, now: Timestamp) -> Vec<[String; 3]> {
     secrets.filter(|secret| secret.name().starts_with(PREFIX)).map(row).collect()
 }
 
-/// Returns the server's URL for other nodes. The kubeconfig names loopback even if the server listens on all addresses,
+/// Returns the server's URL for other hosts. The kubeconfig names loopback even if the server listens on all addresses,
 /// so in that case the default route's source address is probed.
-async fn join_url(server: &str) -> Result<String, Error> {
+pub(crate) async fn external_url(server: &str) -> Result<String, Error> {
     let uri: http::Uri = server.parse().map_err(|_| Error::plain(format!("{server} is not a valid URL")))?;
     let is_here = match uri.host().unwrap_or_default().trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(address) => address.is_loopback(),

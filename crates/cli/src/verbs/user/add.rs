@@ -1,0 +1,134 @@
+//! `user add`: creates an account, its binding and a token.
+
+use apimachinery::meta::ObjectExt;
+use apimachinery::names::dns1123_subdomain;
+use jiff::SignedDuration;
+use registry::rbac::USER_ACCOUNT_PREFIX;
+use serde_json::{Value, json};
+
+use super::kubeconfig::{self, Cluster};
+use super::{ALL_NAMESPACES, EXPIRES, ROLE, SYSTEM_NAMESPACE, binding_resource, delete, delete_account};
+use crate::api::PatchType;
+use crate::duration;
+use crate::error::Error;
+use crate::selection::FetchedObject;
+use crate::session::Session;
+
+/// Flags of `user add`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Add {
+    /// The user's name
+    name: String,
+    /// view, edit, admin, another ClusterRole, or a Role of the namespace
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    role: String,
+    /// Grant the role in the whole cluster
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+    /// Lifetime of the kubeconfig
+    #[arg(long, value_name = "TIME", default_value = "8760h", value_parser = duration::parse)]
+    ttl: SignedDuration,
+    /// The URL at which the user reaches the API; default: the server's own address
+    #[arg(long, value_name = "URL", value_parser = kubeconfig::parse_server)]
+    server: Option<String>,
+}
+
+impl Add {
+    pub(super) async fn run(&self, session: &Session) -> Result<(), Error> {
+        if dns1123_subdomain(&self.name).is_err() {
+            let name = &self.name;
+            return Err(Error::plain(format!(
+                "invalid user name {name:?}: use lowercase letters, digits, '-' and '.'"
+            )));
+        }
+        if self.all_namespaces && session.namespace_is_explicit {
+            return Err(Error::plain("-A grants the role in all namespaces: pass either -A or -n"));
+        }
+        let role_kind = self.role_kind(session).await?;
+        let cluster = Cluster::find(session, self.server.as_deref()).await?;
+        let account = self.create_account(session).await?;
+        let (error, rollback) = match self.bind(session, &account.object, role_kind).await {
+            Err(error) => (error, delete_account(session, &account).await),
+            Ok(()) => match self.print_kubeconfig(session, &account, &cluster).await {
+                Err(error) => (error, delete(session, &account).await),
+                Ok(()) => return Ok(()),
+            },
+        };
+        if rollback.is_err() {
+            let command = self.remove_command(session);
+            session.eprintln(format!("Warning: the user is incomplete: remove it with `{command}`"))?;
+        }
+        Err(error)
+    }
+
+    fn namespace<'s>(&self, session: &'s Session) -> &'s str {
+        if self.all_namespaces { SYSTEM_NAMESPACE } else { &session.namespace }
+    }
+
+    fn remove_command(&self, session: &Session) -> String {
+        format!("{} user rm {} -n {}", session.flags.program(), self.name, self.namespace(session))
+    }
+
+    /// Returns the kind of the role. A ClusterRole takes precedence, so that a namespace cannot redefine `view`.
+    async fn role_kind(&self, session: &Session) -> Result<&'static str, Error> {
+        let role = &self.role;
+        let is_hidden = match session.api.get(&session.resource("clusterroles").await?.url("", role)).await {
+            Ok(_) => return Ok("ClusterRole"),
+            Err(error) if error.is_forbidden() || error.is_not_found() => error.is_forbidden(),
+            Err(error) => return Err(error),
+        };
+        let url = session.resource("roles").await?.url(&session.namespace, role);
+        if !self.all_namespaces && session.api.find(&url).await?.is_some() {
+            return Ok("Role");
+        }
+        // A namespace's admin cannot read ClusterRoles, but the server rejects their binding to a missing one.
+        is_hidden.then_some("ClusterRole").ok_or_else(|| {
+            Error::plain(format!(
+                "--role {role:?} does not exist: use view, edit or admin, or create the role first"
+            ))
+        })
+    }
+
+    async fn create_account(&self, session: &Session) -> Result<FetchedObject, Error> {
+        let (resource, name) = (session.resource("serviceaccounts").await?, &self.name);
+        let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "automountServiceAccountToken": false,
+            "metadata": {"name": format!("{USER_ACCOUNT_PREFIX}{name}"),
+                "annotations": {ROLE: self.role, ALL_NAMESPACES: self.all_namespaces.to_string()}}});
+        match session.api.create(&resource.collection(Some(self.namespace(session))), &account).await {
+            Err(error) if error.is_already_exists() => Err(Error::plain(format!(
+                "user {name} already exists: for another role or a new kubeconfig, first run `{}`",
+                self.remove_command(session)
+            ))),
+            created => Ok(FetchedObject { resource, object: created? }),
+        }
+    }
+
+    async fn bind(&self, session: &Session, account: &Value, role_kind: &str) -> Result<(), Error> {
+        let (resource, name) = (binding_resource(session, account).await?, account.name());
+        let mut binding = json!({"apiVersion": resource.api_version(), "kind": resource.kind, "metadata": {"name": name},
+            "roleRef": {"apiGroup": resource.group, "kind": role_kind, "name": self.role},
+            "subjects": [{"kind": "ServiceAccount", "name": name, "namespace": account.namespace()}]});
+        // A cluster-scoped object cannot have a namespaced owner.
+        if resource.namespaced {
+            binding["metadata"]["ownerReferences"] =
+                json!([{"apiVersion": "v1", "kind": "ServiceAccount", "name": name, "uid": account.uid()}]);
+        }
+        session.api.create(&resource.collection(Some(account.namespace())), &binding).await.map(drop)
+    }
+
+    async fn print_kubeconfig(
+        &self,
+        session: &Session,
+        account: &FetchedObject,
+        cluster: &Cluster,
+    ) -> Result<(), Error> {
+        let url =
+            account.resource.subresource_url(account.object.namespace(), account.object.name(), "token");
+        let request = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest",
+            "spec": {"expirationSeconds": self.ttl.as_secs()}});
+        let status = session.api.create(&url, &request).await?["status"].take();
+        let patch = json!({"metadata": {"annotations": {EXPIRES: status["expirationTimestamp"]}}});
+        session.api.patch(&account.url(), PatchType::Merge, &patch).await?;
+        session.print(cluster.kubeconfig(&self.name, &session.namespace, &status["token"]))
+    }
+}
