@@ -17,6 +17,7 @@ use registry::{Catalogue, Subresource};
 use crate::api::ApiServer;
 use crate::authn::{self, Client};
 use crate::authz::RequestInfo;
+use crate::connections::revocation;
 use crate::endpoints::body::RequestBody;
 use crate::endpoints::legacy_watch;
 use crate::endpoints::origin::{Connection, Origin};
@@ -110,6 +111,7 @@ impl ApiService {
                 Ok(admitted) => admitted,
                 Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
             };
+            revocation::track(&api, &origin, &user);
             authn::strip_token_protocol(&mut parts.headers);
             let _ = class_slot.set(RequestClass::from_route(&route, &parts.method, parts.uri.query()));
             let acquired = match route {

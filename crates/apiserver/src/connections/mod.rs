@@ -6,6 +6,7 @@ pub(crate) mod drain;
 pub(crate) mod fairness;
 pub(crate) mod handshakes;
 pub(crate) mod incoming;
+pub(crate) mod revocation;
 pub(crate) mod serve;
 pub(crate) mod unavailable;
 pub(crate) mod witness;

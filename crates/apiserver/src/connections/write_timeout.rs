@@ -14,6 +14,8 @@ use crate::endpoints::origin::Connection;
 
 /// Fails a write that stays blocked for the timeout while the connection carries a watch. Slow readers are unaffected,
 /// and so are connections without a watch, such as a log viewed in a pager.
+///
+/// Also fails all I/O after a revocation, because only the stream outlives a protocol upgrade.
 pub(crate) struct WriteTimeoutStream<S> {
     inner: S,
     timeout: Duration,
@@ -53,12 +55,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.connection.revocation.register(cx.waker());
+        self.connection.revocation.check()?;
         Pin::new(&mut self.inner).poll_read(cx, buffer)
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.connection.revocation.check()?;
         let outcome = Pin::new(&mut self.inner).poll_write(cx, bytes);
         self.enforce_timeout(cx, outcome)
     }
@@ -68,6 +73,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.connection.revocation.check()?;
         let outcome = Pin::new(&mut self.inner).poll_write_vectored(cx, bytes);
         self.enforce_timeout(cx, outcome)
     }

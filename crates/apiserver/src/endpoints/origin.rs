@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use crate::connections::client_limit::{ClientLimit, Permit};
 use crate::connections::fairness;
+use crate::connections::revocation::Revocation;
 
 /// A watch client that reads nothing for this long is disconnected.
 pub(crate) const WATCH_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,6 +53,7 @@ pub(crate) struct Connection {
     /// The time at which work for this client last started or finished.
     last_active: Mutex<Option<Instant>>,
     last_get: Mutex<Option<LastGet>>,
+    pub(crate) revocation: Revocation,
 }
 
 impl Connection {
@@ -64,6 +66,7 @@ impl Connection {
             next_stream_id: AtomicU64::new(0),
             last_active: Mutex::default(),
             last_get: Mutex::default(),
+            revocation: Revocation::default(),
         }
     }
 
