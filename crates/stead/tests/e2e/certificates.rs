@@ -6,6 +6,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
 
 use crate::harness::{Client, Hosts, Stead, StreamingCommand, WallClock, command, poll, runbook, until};
+use crate::serving_certs::{issued, service};
 
 const POD: &str = r#"
 apiVersion: v1
@@ -112,6 +113,8 @@ fn cluster_survives_a_wrong_clock_and_a_leader_change_during_a_ca_rotation() {
     let [mut b, mut c] = [1, 2].map(|host| hosts.join(host, &line, &[], &["--control-plane"]));
     let mut worker = hosts.join(3, &line, &["busybox"], &[]);
     let check_pod = start_pod(&a, "d");
+    a.apply(&service("default", "db", "None", ""));
+    let service_ca = issued(&a, "default", "ca");
     until_output(&a, "store show", "and one can be lost");
 
     // Only a follower can report its clock, so the leader must have resigned.
@@ -152,6 +155,8 @@ fn cluster_survives_a_wrong_clock_and_a_leader_change_during_a_ca_rotation() {
     }
     assert_eq!(worker.run("certificate rotate"), "node d has a new certificate\n");
     check_pod(&c);
+    a.run("delete secret db-tls");
+    assert_eq!(issued(&a, "default", "ca"), service_ca);
     // The token names the old CA.
     hosts.join(4, &line, &[], &[]);
 }
