@@ -23,6 +23,7 @@ fn kubeconfig_works_on_another_host_until_the_user_is_removed() {
         let output = ann.try_run_as(client, "get pods -o name");
         assert_eq!(output.stdout, b"pod/db\n", "{output:?}");
     }
+    ann.run("get pods.metrics.k8s.io");
     for line in
         ["get secrets", "get pods -n default", "delete pod db", "user add bob --role view", "user rm ann"]
     {
