@@ -9,8 +9,12 @@ import { create, isAccessible, replica, runScenario, section, settled } from "./
 
 const SERVICE = "db-replicas-with-a-name-that-needs-much-space";
 
-function listed(page) {
-  return section(page, "Workloads").getByRole("rowheader").allTextContents();
+/** Waits until exactly these workloads are listed. Each kind is loaded separately. */
+async function expectListed(page, names) {
+  const rows = section(page, "Workloads").getByRole("rowheader");
+  for (const [index, name] of names.entries()) await rows.nth(index).filter({ hasText: name }).waitFor();
+  await rows.nth(names.length).waitFor({ state: "detached" });
+  assert.deepEqual(await rows.allTextContents(), names);
 }
 
 async function openWorkload(page, name) {
@@ -24,7 +28,7 @@ async function linkSurvivesTheLogin(page, address) {
   await page.goto(address);
   await section(page, "Workloads").waitFor();
   assert.equal(page.url(), link);
-  assert.deepEqual(await listed(page), ["db"]);
+  await expectListed(page, ["db"]);
 }
 
 async function problemsComeFirst(page) {
@@ -34,10 +38,10 @@ async function problemsComeFirst(page) {
   await section(page, "Backups").getByText("Complete", { exact: true }).waitFor();
   const titles = await page.getByRole("region").evaluateAll((regions) => regions.map((region) => region.ariaLabel));
   assert.deepEqual(titles, ["Alerts", "Nodes", "Backups", "Workloads"]);
-  assert.deepEqual(await listed(page), ["zookeeper", "db", "report"]);
+  await expectListed(page, ["zookeeper", "db", "report"]);
   await isAccessible(page);
   await page.getByRole("button", { name: "Problems" }).click();
-  assert.deepEqual(await listed(page), ["zookeeper"]);
+  await expectListed(page, ["zookeeper"]);
   assert.equal(new URL(page.url()).hash, "#/?status=problems");
 }
 

@@ -124,7 +124,8 @@ fn cluster_survives_a_wrong_clock_and_a_leader_change_during_a_ca_rotation() {
     check_pod(&b);
     clock.step(-skew);
     until_output(&c, "why node/a", "node/a is Ready");
-    assert!(!runbook::run_section("A clock is wrong", &[&a, &b]).contains("expired"));
+    // Alerts that were written with the wrong clock remain until the new leader's first evaluation.
+    until("nothing has expired", || !runbook::run_section("A clock is wrong", &[&a, &b]).contains("expired"));
 
     worker.stop();
     let old_issuer = list(&worker, "issuer")["node/d"].clone();

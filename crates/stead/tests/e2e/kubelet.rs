@@ -60,6 +60,7 @@ pub(crate) fn wait_for_ports(host: &Host, server: &Stead, addresses: &[impl AsRe
 fn single_node_serves_measured_series_only_to_its_pods_and_host() {
     let hosts = Hosts::new(2);
     let mut stead = hosts.up(0, &["busybox"], &[]);
+    wait_for_ports(&hosts[0], &stead, &["10.0.0.1:10250"]);
     let exposed = Scraper::new(&stead, "10.0.0.1:10250", Credentials::Admin);
     hosts[1].enter_network();
     assert!(exposed.get("/healthz", "").is_err());
@@ -69,8 +70,12 @@ fn single_node_serves_measured_series_only_to_its_pods_and_host() {
     stead.stop();
     stead.set_flag("--listen", "127.0.0.1:6443");
     stead.up();
-    let address =
-        format!("{}:{}", stead.field("node a", ".status.addresses[0].address"), stead.field("node a", PORT));
+    let address = format!("{}:10250", hosts[0].pod_cidr().parse::<network::Ipv4Cidr>().unwrap().gateway());
+    until("the node publishes the gateway's address", || {
+        let ip = stead.field("node a", ".status.addresses[0].address");
+        format!("{ip}:{}", stead.field("node a", PORT)) == address
+    });
+    wait_for_ports(&hosts[0], &stead, &[address.as_str()]);
     assert_eq!(listener_count(&hosts[0]), 1);
     hosts.route(1, 0);
     hosts[1].enter_network();
@@ -78,10 +83,6 @@ fn single_node_serves_measured_series_only_to_its_pods_and_host() {
         assert_eq!(TcpStream::connect(address).unwrap_err().kind(), ErrorKind::ConnectionRefused);
     }
     hosts[0].enter_network();
-    assert_eq!(
-        address,
-        format!("{}:10250", hosts[0].pod_cidr().parse::<network::Ipv4Cidr>().unwrap().gateway())
-    );
     stead.apply(POD);
     stead.wait_for_pod_ready("web");
     // The record type of a TLS alert shows that the pod's connection was served.
@@ -102,7 +103,8 @@ fn single_node_serves_measured_series_only_to_its_pods_and_host() {
     stead.stop();
     stead.set_flag("--kubelet-port", "0");
     stead.up();
-    assert_eq!((listener_count(&hosts[0]), &*stead.field("node a", PORT)), (0, "0"));
+    until("the port is not published", || stead.field("node a", PORT) == "0");
+    assert_eq!(listener_count(&hosts[0]), 0);
     assert_eq!(stead.run("get --raw /api/v1/nodes/a/proxy/healthz").trim(), "ok");
 }
 
@@ -160,8 +162,11 @@ fn nodes_check_access_and_survive_a_busy_port_and_a_ca_rotation() {
     let other_program = TcpListener::bind("10.0.0.2:10260").unwrap();
     let worker = hosts.join(1, &server.run("node token"), &[], &["--kubelet-port=10260"]);
     until("the busy port is not published", || server.field("node b", PORT) == "0");
-    let why = String::from_utf8(server.try_run("why node/b").stdout).unwrap();
-    assert!(why.contains("10.0.0.2:10260 (address in use)") && why.contains("--kubelet-port"), "{why}");
+    poll(|| {
+        let why = String::from_utf8(server.try_run("why node/b").stdout).unwrap();
+        let is_explained = why.contains("10.0.0.2:10260 (address in use)") && why.contains("--kubelet-port");
+        is_explained.then_some(()).ok_or(why)
+    });
     assert!(
         server.run("get --raw /api/v1/nodes/b:10250/proxy/metrics/cadvisor").contains("machine_cpu_cores")
     );

@@ -17,6 +17,7 @@ pub(super) fn with_wrong_clock(cases: &[CaseSpec<'_>]) {
     clock.step(-180);
     let description = receiver.expect("firing ClockWrong advice-clock");
     assert!(description.contains("jumped back by 3m"), "{description}");
+    receiver.wait_until_recorded(&stead);
     cases.iter().for_each(|case| run(&stead, case));
     clock.step(180);
     receiver.expect("resolved ClockWrong advice-clock");

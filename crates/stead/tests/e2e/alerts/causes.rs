@@ -61,7 +61,9 @@ fn each_failure_of_a_workload_is_one_alert() {
     let stead = Stead::start_with("workload-alerts", &["busybox"], FAST);
     let receiver = Receiver::start().add_to(&stead);
     let (idle, pair) = (pod_spec("sleep infinity", ""), "replicas: 2, podManagementPolicy: Parallel");
-    stead.apply(&set("loop", &pod_spec("echo FATAL: no license; exit 3", ""), pair));
+    // Without the probe, a slow run would be Ready for long enough to resolve the alert or to lower its severity.
+    let crashing = pod_spec("echo FATAL: no license; exit 3", "readinessProbe: {tcpSocket: {port: 1}}");
+    stead.apply(&set("loop", &crashing, pair));
     stead.apply(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: taken-0}}, spec: {{{idle}}}}}"));
     stead.apply(&set("taken", &idle, ""));
     let needs_map = pod_spec("sleep infinity", "envFrom: [{configMapRef: {name: site}}]");
@@ -89,7 +91,8 @@ fn each_failure_of_a_workload_is_one_alert() {
     assert_contains(&why, &["critical: statefulset/taken is stalled"]);
     assert_eq!(why.matches("pod/taken-0 has no owner").count(), 1, "{why}");
 
-    stead.run("delete sts/second pod/taken-0");
+    stead.run("delete sts second --cascade=foreground");
+    stead.run("delete pod taken-0");
     stead.run("create configmap site");
     stead.run("create secret generic login --from-literal=a=b");
     stead.apply(&set("loop", &idle, pair));
@@ -130,6 +133,7 @@ fn deleted_jobs_are_reported_across_a_restart() {
     stead.run("create job second --from=cronjob/dump");
     until("the jobs are deleted", || stead.run("get jobs,pods -o name").is_empty());
     until("the deletion is recorded", || stead.run("get events").contains("Deleted job second"));
+    receiver.wait_until_recorded(&stead);
     stead.stop();
     stead.up();
     let why = stead.run("why");
@@ -147,12 +151,12 @@ fn deleted_jobs_are_reported_across_a_restart() {
 #[test]
 fn failed_partial_and_overdue_backups_are_reported() {
     let (offsite, stead) = (OffsiteStorage::new(), Stead::start_with("backup-alerts", &["busybox"], FAST));
-    let receiver = Receiver::start().add_to(&stead);
     stead.apply(&set_with_volume("db", "", ""));
     stead.wait("condition=Available", "sts/db");
     stead.run("delete sts db --cascade=foreground");
     stead.run(&offsite.backup_command("schedule", "--cron @yearly --verify=false"));
     stead.run("backup create");
+    let receiver = Receiver::start().add_to(&stead);
     let volume = stead.dir().join("volumes").join(stead.field("pvc/data-db-0", ".spec.volumeName"));
     let repository = stead.field("backuprepository/backups", ".spec.url");
     for (alert, path, cause) in [

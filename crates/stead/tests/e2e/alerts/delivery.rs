@@ -134,6 +134,7 @@ fn receivers_and_silences_of_a_namespace_user_cover_only_that_namespace() {
     assert!(stead.expect_failure("alerts silence sts/typo").contains("not found"));
     stead.run("alerts silence --as=eve --for 1s");
     assert_notified(&own, &["firing mine"]);
+    assert_notified(&admin, &["firing other", "firing mine"]);
     until("the silence is deleted", || stead.run("get alertsilences -o name").is_empty());
 
     stead.run("alerts silence 1d");

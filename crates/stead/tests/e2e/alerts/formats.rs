@@ -4,8 +4,10 @@ use super::mail_server::MailServer;
 use super::{FAST, Receiver};
 use crate::harness::{Hosts, Stead, poll, until};
 
+/// The probe keeps a slow run from counting as a recovery.
 const CRASHING_POD: &str = r#"{apiVersion: v1, kind: Pod, metadata: {name: app}, spec: {containers: [
-  {name: app, image: busybox, command: [sh, -c, "echo 'FATAL: <!channel> bad config'; exit 3"]}]}}"#;
+  {name: app, image: busybox, readinessProbe: {tcpSocket: {port: 1}},
+   command: [sh, -c, "echo 'FATAL: <!channel> bad config'; exit 3"]}]}}"#;
 
 fn failed_additions_leave_nothing(stead: &Stead, receiver: &Receiver, ca: &str) {
     receiver.respond_with(307);

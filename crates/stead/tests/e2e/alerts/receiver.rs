@@ -106,6 +106,18 @@ impl Receiver {
         let alert = poll(|| find().ok_or_else(|| format!("{expected:?} is not in {:?}", self.log())));
         alert["annotations"]["description"].as_str().unwrap().to_owned()
     }
+
+    /// Waits until the Alert objects record the notifications so far. An earlier restart may repeat them.
+    #[track_caller]
+    pub(crate) fn wait_until_recorded(&self, stead: &Stead) {
+        let received = self.alerts();
+        poll(|| {
+            let list: Value = serde_json::from_str(&stead.run("get alerts -A -o json")).unwrap();
+            let stored = list["items"].as_array().unwrap();
+            let is_recorded = |alert: &Value| stored.iter().any(|object| records(object, alert));
+            received.iter().all(is_recorded).then_some(()).ok_or_else(|| list.to_string())
+        });
+    }
 }
 
 impl Drop for Receiver {
@@ -114,6 +126,14 @@ impl Drop for Receiver {
         // This ends the blocked `accept`.
         let _ = shutdown(std::os::fd::AsRawFd::as_raw_fd(&self.listener), Shutdown::Both);
     }
+}
+
+/// Returns whether an Alert object records that its only receiver has accepted `alert`.
+fn records(object: &Value, alert: &Value) -> bool {
+    let sent = object["status"]["deliveries"][0]["sent"].as_str();
+    object["spec"]["alertName"] == alert["labels"]["alertname"]
+        && object["spec"]["subject"]["name"] == alert["labels"]["name"]
+        && (sent == Some("Resolved") || (sent == Some("Firing") && alert["status"] == "firing"))
 }
 
 fn line(alert: &Value) -> String {

@@ -1,5 +1,9 @@
 //! The alerts that come from measurements, automatic growth, and the usage history.
 
+use std::io::Write;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::{FAST, Receiver};
@@ -29,6 +33,20 @@ fn create_class(stead: &Stead, name: &str, parameters: &str) {
     ));
 }
 
+/// Appends to a directory volume until the result is dropped. A loop in a container can pause for long enough to end
+/// a forecast.
+fn write_steadily(stead: &Stead, claim: &str) -> mpsc::Sender<()> {
+    let volume = stead.dir().join("volumes").join(stead.field(claim, ".spec.volumeName"));
+    let mut file = std::fs::File::create(volume.join("data/f")).unwrap();
+    let (stop, stopped) = mpsc::channel::<()>();
+    std::thread::spawn(move || {
+        while stopped.recv_timeout(Duration::from_millis(200)) == Err(RecvTimeoutError::Timeout) {
+            file.write_all(&[0; 4096]).unwrap();
+        }
+    });
+    stop
+}
+
 /// Waits for an alert with this text, and returns its first `stead` command.
 #[track_caller]
 fn expect_firing(receiver: &Receiver, alert: &str, text: &str) -> String {
@@ -48,7 +66,8 @@ fn expect_resolved_once(receiver: &Receiver, alert: &str) {
 
 #[test]
 fn filling_volumes_and_disks_alert_once_and_resolve() {
-    let (root, disk) = (Disk::new("4g"), Disk::new("16m"));
+    // The root is too large for a forecast, whose alert would have the same name as the small disk's.
+    let (root, disk) = (Disk::new("256g"), Disk::new("16m"));
     let flag = format!("--volume-path={}", disk.path().display());
     let mut stead = Stead::start_in(root.path(), "alerts-space", &["busybox"], &[FAST, &[&flag]].concat());
     let (receiver, node) =
@@ -63,10 +82,7 @@ fn filling_volumes_and_disks_alert_once_and_resolve() {
     ];
     start_set(&stead, &volumes, &json!({}));
     stead.shell("db-0", "fallocate -l 9M /data/f; fallocate -l 15M /big/f; cd /mail; seq 5000 | xargs touch 2>/dev/null; true");
-    stead.shell(
-        "db-0",
-        "(while [ ! -e /log/stop ]; do head -c 2048 /dev/zero >>/log/f; sleep 0.2; done) >/dev/null 2>&1 &",
-    );
+    let writer = write_steadily(&stead, "pvc/log-db-0");
     let resize = expect_firing(&receiver, "VolumeFilling data-db-0", "is 90% full (9Mi of 10Mi)");
     expect_firing(&receiver, "VolumeFilling mail-db-0", "uses 100% of its inodes");
     stead.apply(
@@ -87,10 +103,12 @@ fn filling_volumes_and_disks_alert_once_and_resolve() {
     stead.run("delete pod victim");
 
     // A restart repeats nothing.
+    receiver.wait_until_recorded(&stead);
     stead.stop();
     stead.up();
     paste(&resize);
-    stead.shell("db-0", "touch /log/stop; rm /big/f /mail/*");
+    drop(writer);
+    stead.shell("db-0", "rm /big/f /mail/*");
     for volume in ["data", "mail", "log"] {
         expect_resolved_once(&receiver, &format!("VolumeFilling {volume}-db-0"));
     }
