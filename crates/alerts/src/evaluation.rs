@@ -98,6 +98,7 @@ impl EvaluationLoop {
             warnings.iter().map(|warning| problem(&cx.informers.world(), warning)).collect();
         let keys = lock(&cx.tracker).observe(&problems, &unchanged, cx.now());
         let cost = started.elapsed();
+        tracing::debug!(?cost, problems = problems.len(), "evaluated alerts");
         let due = warnings.iter().zip(&problems).filter(|(warning, _)| keys.contains(&warning.key));
         let (due, problems): (Vec<&Warning>, Vec<&Problem>) = due.take(MAX_EXPLAINED).unzip();
         if !due.is_empty() {

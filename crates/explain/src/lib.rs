@@ -59,6 +59,7 @@ mod webhook;
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
@@ -164,7 +165,7 @@ struct Explainer<'w> {
     /// The objects explained by chains that are printed before this one.
     explained: BTreeSet<ObjectId>,
     /// The scheduler's plan, computed once because it covers all pods.
-    scheduling: OnceCell<Plan>,
+    scheduling: Rc<OnceCell<Plan>>,
     /// The only namespace whose objects may be named, if the world has more than the reader may see.
     scope: Option<String>,
     /// Excerpts for the containers that have no termination message.
@@ -181,7 +182,7 @@ impl<'w> Explainer<'w> {
             now,
             visited,
             explained,
-            scheduling: OnceCell::new(),
+            scheduling: Rc::default(),
             scope: None,
             logs: None,
         }

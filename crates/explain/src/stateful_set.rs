@@ -19,6 +19,9 @@ use super::{
     CHECK_NAME, Cause, Explainer, Fix, Remedy, container, external_finalizers, namespace_flag, suggested_fix,
 };
 
+/// The number of unscheduled pods of one set that a warning explains. Each costs a pass over all pending pods.
+const MAX_UNSCHEDULED: usize = 5;
+
 impl Explainer<'_> {
     pub(super) fn stateful_set(&mut self, namespace: &str, name: &str) -> Vec<Cause> {
         let world = self.world;
@@ -69,6 +72,16 @@ impl Explainer<'_> {
                 _ => others.push(waiting),
             }
         }
+        let mut unscheduled = 0;
+        if self.scope.is_some() {
+            others.retain(|Waiting { blocker, .. }| {
+                let pod = self.world.pods.get(ns, &blocker.name).filter(|_| blocker.kind == "Pod");
+                let is_unscheduled =
+                    pod.and_then(|pod| pod.spec.as_ref()).is_some_and(|spec| spec.node_name.is_none());
+                unscheduled += usize::from(is_unscheduled);
+                !is_unscheduled || unscheduled <= MAX_UNSCHEDULED
+            });
+        }
         let rollback =
             others.iter().enumerate().find_map(|(index, w)| Some((index, self.rollback_fix(set, w)?)));
         let mut others = self.explain_waits(others);
@@ -76,6 +89,9 @@ impl Explainer<'_> {
             others[index].fix = Some(advice);
         }
         causes.extend(others);
+        if unscheduled > MAX_UNSCHEDULED {
+            causes.push(Cause::new(format!("{unscheduled} pods in total are not scheduled")));
+        }
         causes
     }
 

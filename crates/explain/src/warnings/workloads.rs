@@ -1,10 +1,11 @@
 //! Crash loops, OOM kills, and stalled or degraded workloads. A workload has one warning for all of them.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
-use planner::World;
 use planner::alert::Severity;
 use planner::conditions::reasons::FAILED_CREATE;
 use planner::conditions::{AVAILABLE, PROGRESSING, STALLED};
@@ -12,6 +13,7 @@ use planner::objects::{controller_of, is_terminating, name, namespace};
 use planner::pods::{is_running_and_ready, is_terminal};
 use planner::stateful_set::replicas;
 use planner::world::Key;
+use planner::{Plan, World};
 
 use super::containers::Crash;
 use super::replicas::{cannot_start, disk_error, has_failed, true_reason};
@@ -25,6 +27,8 @@ struct Workload<'w> {
     subject: Subject,
     set: Option<&'w StatefulSet>,
     pods: Vec<&'w Pod>,
+    /// The scheduler's plan, which all workloads share because it covers all pods.
+    scheduling: Rc<OnceCell<Plan>>,
 }
 
 pub(super) fn evaluate(inputs: &Inputs<'_>, logs: &Logs, found: &mut Evaluation) {
@@ -46,12 +50,18 @@ fn workloads(world: &World) -> impl Iterator<Item = Workload<'_>> {
     for pod in world.pods.iter() {
         pods.entry((namespace(&pod.metadata), owner(world, pod))).or_default().push(pod);
     }
-    pods.into_iter().map(|((ns, (kind, name)), pods)| {
+    let scheduling = Rc::default();
+    pods.into_iter().map(move |((ns, (kind, name)), pods)| {
         let set = world
             .stateful_sets
             .get(ns, name)
             .filter(|set| kind == "StatefulSet" && !is_terminating(&set.metadata));
-        Workload { subject: Subject::new(kind, ns, name), set: set.map(|set| &**set), pods }
+        Workload {
+            subject: Subject::new(kind, ns, name),
+            set: set.map(|set| &**set),
+            pods,
+            scheduling: Rc::clone(&scheduling),
+        }
     })
 }
 
@@ -115,6 +125,7 @@ impl Workload<'_> {
         let disk = failed.iter().find_map(|pod| disk_error(inputs.world, pod));
         crashes.truncate(MAX_PODS);
         let mut explainer = Explainer { logs: Some(logs), ..inputs.explainer(&self.subject.namespace) };
+        explainer.scheduling = Rc::clone(&self.scheduling);
         let cause = Cause::new(format!("{} {problem}", self.subject)).because(self.explain(
             &mut explainer,
             &crashes,
