@@ -15,8 +15,8 @@ use crate::shell::{self, Runner};
 use crate::shipped::Compiler;
 use crate::{bench, images, root};
 
-/// The benchmark parts to profile: the control plane, sequential requests and real containers.
-const WORKLOADS: &str = "api,scale,start,sets,jobs";
+/// The benchmark parts to profile: the control plane, sequential requests, real containers and periodic tasks.
+const WORKLOADS: &str = "api,scale,start,idle,scrape,sets,jobs";
 
 /// Records the profile for the active compiler.
 pub(crate) fn run() -> Result<()> {
