@@ -106,6 +106,9 @@ impl StepCollector {
                 node => (Rank::Scheduled, format!("scheduled to {node}")),
             },
             ("PodScheduled", _) => (Rank::Scheduled, format!("not scheduled{cause}")),
+            (planner::restart_on_change::CONFIG_CHANGED, "True") => {
+                (Rank::Condition, format!("configuration changed{cause}"))
+            }
             (kind, "True") => (Rank::Condition, kind.to_owned()),
             (kind, "False") => (Rank::Condition, format!("not {kind}{cause}")),
             (kind, _) => (Rank::Condition, format!("{kind} is not known{cause}")),
