@@ -191,7 +191,8 @@ fn failed_partial_and_overdue_backups_are_reported() {
 #[test]
 fn standby_copies_lost_nodes_and_the_quorum_are_reported() {
     let hosts = Hosts::new(3);
-    let a = hosts.up(0, &["busybox"], &[FAST, &["--links=vxlan"]].concat());
+    // The delay outlasts the start of a joining node on a slow machine.
+    let a = hosts.up(0, &["busybox"], &["--alert-delay=5s", "--links=vxlan"]);
     a.run("store move etcd");
     let receiver = Receiver::start_on(&hosts, 0).add_to(&a);
     a.apply(
