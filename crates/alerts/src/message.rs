@@ -94,15 +94,20 @@ impl Message {
         format!("[{}] {text}", self.status().to_uppercase())
     }
 
-    /// Returns the body as plain text.
-    pub(crate) fn text(&self) -> String {
+    /// Returns the explanation. A resolved alert has no advice, which could now do harm.
+    fn description(&self) -> String {
         let (spec, since) = (&self.alert.spec, self.since());
-        let body = match self.resolved_at() {
+        match self.resolved_at() {
             Some(end) => {
                 format!("Resolved after {}. The problem was: {}", human_age(since, end), spec.summary)
             }
             None => spec.description.clone(),
-        };
+        }
+    }
+
+    /// Returns the body as plain text.
+    pub(crate) fn text(&self) -> String {
+        let (body, since) = (self.description(), self.since());
         format!("{body}\n\nSeverity {}, since {since}. Sent by stead on {}.", self.severity(), self.host)
     }
 
@@ -115,10 +120,10 @@ impl Message {
                 "alertname": spec.alert_name, "severity": self.severity(), "cluster": self.cluster, "key": spec.key,
                 "namespace": namespace(&self.alert.metadata), "kind": spec.subject.kind, "name": spec.subject.name,
             },
-            "annotations": {"summary": spec.summary, "description": spec.description, "sender": self.host},
+            "annotations": {"summary": spec.summary, "description": self.description(), "sender": self.host},
             "startsAt": self.since(),
         });
-        if !spec.command.is_empty() {
+        if !spec.command.is_empty() && self.resolved_at().is_none() {
             alert["annotations"]["command"] = json!(spec.command);
         }
         if let Some(end) = self.resolved_at() {
@@ -194,6 +199,16 @@ mod tests {
     fn long_text_keeps_its_beginning_and_its_fix() {
         let (_, body) = message(&format!("cause {} fix", "€".repeat(5000))).ntfy();
         assert!(body.len() <= MAX_CHAT_BYTES && body.starts_with("cause €") && body.contains("€ fix"));
+    }
+
+    #[test]
+    fn resolved_notification_has_no_advice() {
+        let (mut message, command) = (message("b"), "stead node off b");
+        (message.alert.spec.description, message.alert.spec.command) = (command.into(), command.into());
+        assert_eq!(message.postable_alert().to_string().matches(command).count(), 2);
+        message.alert.status.resolved_at = Some(Time(Timestamp::UNIX_EPOCH));
+        message.alert.status.state = AlertState::Resolved;
+        assert!(!message.webhook("r").to_string().contains(command));
     }
 
     #[test]

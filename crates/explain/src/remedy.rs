@@ -121,6 +121,11 @@ pub enum Remedy {
 }
 
 impl Remedy {
+    /// Returns whether the command destroys data, or lets two pods run with one identity if it is used by mistake.
+    pub(crate) fn endangers_data(self) -> bool {
+        matches!(self, Self::NodeOff | Self::ForceDeletePod) || self.data_loss().is_some()
+    }
+
     /// Returns the warning that is printed with a command that destroys data.
     pub fn data_loss(self) -> Option<&'static str> {
         Some(match self {

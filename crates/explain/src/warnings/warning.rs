@@ -168,8 +168,11 @@ impl Warning {
         }
     }
 
-    /// Returns the first command of the explanation.
+    /// Returns the first command of the explanation that is safe to show without its condition or warning.
     pub fn command(&self) -> Option<&str> {
-        self.chain.command()
+        let steps = self.chain.steps().into_iter();
+        steps
+            .filter(|step| !step.remedy.is_some_and(crate::Remedy::endangers_data))
+            .find_map(|step| step.command.as_deref())
     }
 }

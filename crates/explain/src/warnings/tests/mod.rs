@@ -92,6 +92,18 @@ impl Cluster {
 }
 
 #[test]
+fn command_of_a_warning_never_endangers_data() {
+    use crate::{Cause, Fix, Remedy};
+    for remedy in [Remedy::NodeOff, Remedy::ForceDeletePod, Remedy::PromoteStandby] {
+        let fix =
+            Fix::run(remedy, "if you are sure", "risky").then(Fix::run(Remedy::Inspect, "look", "safe"));
+        let (severity, subject) = (planner::alert::Severity::Critical, Subject::new("Node", "", "a"));
+        let warning = Warning::new(AlertName::NodeLost, severity, subject, Cause::new("lost").fix(fix));
+        assert_eq!(warning.command(), Some("safe"));
+    }
+}
+
+#[test]
 fn failed_rehearsals_and_snapshot_schedules_are_failed_backups() {
     let mut cluster = Cluster::new();
     cluster.put("Restore", "manual", json!({"status": {"phase": "Failed"}}));
