@@ -127,7 +127,7 @@ async fn sync(history: &History, mut peer: ServiceStream, known: &mut Known) -> 
             send(&mut peer, &(name, &request)).await?;
             match request {
                 Request::Fetch(segment, offset) => {
-                    receive_segment(stream, segment, offset, &mut peer).await?
+                    receive_segment(stream, segment, offset, &mut peer).await?;
                 }
                 Request::Store(segment, offset) => {
                     send_segment(stream, segment, offset, &mut peer).await?;

@@ -68,7 +68,7 @@ impl Scope {
         match socket.bind((self.address, port).into()) {
             // The address is a --node-ip behind NAT.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                socket.bind((Ipv4Addr::UNSPECIFIED, port).into())?
+                socket.bind((Ipv4Addr::UNSPECIFIED, port).into())?;
             }
             bound => bound?,
         }
@@ -123,7 +123,7 @@ impl KubeletListener {
                 None => self.bind(),
                 Some(Ok((stream, peer))) if self.admits(&stream, peer.ip()) => return (stream, peer.ip()),
                 Some(Ok((_, peer))) => {
-                    tracing::debug!(%peer, "the kubelet port of a single node is only for its pods")
+                    tracing::debug!(%peer, "the kubelet port of a single node is only for its pods");
                 }
                 Some(Err(_)) => sleep(ACCEPT_BACKOFF).await,
             }

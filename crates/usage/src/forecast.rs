@@ -31,7 +31,7 @@ impl Window {
     fn add(&mut self, now: SignedDuration, used: u64, length: SignedDuration) {
         match self.0.back_mut() {
             Some(last) if now - last.start < length => {
-                (last.min, last.max) = (last.min.min(used), last.max.max(used))
+                (last.min, last.max) = (last.min.min(used), last.max.max(used));
             }
             _ => self.0.push_back(Period { start: now, min: used, max: used }),
         }

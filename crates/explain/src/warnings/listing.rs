@@ -112,7 +112,7 @@ fn described(alert: &Alert) -> Cause {
     for line in lines {
         match line.strip_prefix("→ ") {
             Some(step) => {
-                cause.fix = Some(cause.fix.take().unwrap_or_default().then(Fix::from_rendered(step)))
+                cause.fix = Some(cause.fix.take().unwrap_or_default().then(Fix::from_rendered(step)));
             }
             None => cause.output.push(line.to_owned()),
         }

@@ -168,8 +168,8 @@ async fn bindings(
     let from = request.since.filter(|_| !nodes.values().any(|binding| *binding == Binding::Never));
     // The set is ordered, so the strongest binding of a node is inserted last.
     for (node, binding) in recorded_bindings(api, request, from).await? {
-        if nodes.contains_key(&node) {
-            nodes.insert(node, binding);
+        if let Some(known) = nodes.get_mut(&node) {
+            *known = binding;
         } else if binding == Binding::InPeriod {
             nodes.insert(node, Binding::Removed);
         }
