@@ -1,7 +1,7 @@
 note: MariaDB as Debian packages it, initialised in the same steps as the official image.
 root:
   debian:
-    packages: [gosu, mariadb-server, tzdata]
+    packages: [gosu, mariadb-backup, mariadb-server, openssl, socat, tzdata]
     # Use the official image's UID and GID, so that volumes and securityContexts are compatible.
     before: |
       echo 'mysql:x:999:999::/var/lib/mysql:/bin/sh' >> "$1/etc/passwd"
