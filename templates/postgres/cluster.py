@@ -1,0 +1,77 @@
+"""Access to the local server, and to Patroni's state in the Kubernetes API."""
+import json
+import os
+import ssl
+import sys
+from contextlib import closing, contextmanager
+from http.client import HTTPException, HTTPSConnection
+from pathlib import Path
+
+import psycopg2
+
+NAME, POD = os.environ["PATRONI_SCOPE"], os.environ["PATRONI_NAME"]
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+TLS = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+FAILURES = (OSError, HTTPException, ValueError, psycopg2.Error)
+
+
+def log(message):
+    print(message, file=sys.stderr, flush=True)
+
+
+def api(path, patch=None, group="api/v1"):
+    """Gets or patches an object of this namespace. Returns {} if it does not exist."""
+    url = f"/{group}/namespaces/{os.environ['PATRONI_KUBERNETES_NAMESPACE']}/{path}"
+    token = (ACCOUNT / "token").read_text().strip()
+    headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/merge-patch+json"}
+    host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+    with closing(HTTPSConnection(host, port, context=TLS, timeout=10)) as server:
+        server.request("PATCH" if patch else "GET", url, patch and json.dumps(patch), headers)
+        response = server.getresponse()
+        if response.status not in (200, 404):
+            raise HTTPException(f"{path}: {response.status} {response.reason}")
+        return json.load(response) if response.status == 200 else {}
+
+
+class Record(dict):
+    """The annotations of Patroni's ConfigMap `config`, `leader` or `sync`."""
+
+    def __init__(self, key):
+        self.path = f"configmaps/{NAME}-{key}"
+        metadata = api(self.path).get("metadata", {})
+        self.version = metadata.get("resourceVersion")
+        super().__init__(metadata.get("annotations", {}))
+
+    def write(self, **annotations):
+        """Fails if the record has changed since it was read."""
+        api(self.path, {"metadata": {"resourceVersion": self.version, "annotations": annotations}})
+
+
+def members(selector=""):
+    """Returns the metadata of the database's pods."""
+    labels = f"app.kubernetes.io/instance={NAME},app.kubernetes.io/component=database{selector}"
+    return [pod["metadata"] for pod in api(f"pods?labelSelector={labels}")["items"]]
+
+
+def replicas():
+    return api(f"statefulsets/{NAME}", group="apis/apps/v1").get("spec", {}).get("replicas", 0)
+
+
+def voters():
+    """Returns the replicas that take part in commits and elections."""
+    return set(Record("sync").get("sync_standby", "").split(",")) - {""}
+
+
+@contextmanager
+def session():
+    """Yields a superuser's cursor whose commits do not wait for replicas, and whose statements are not recorded."""
+    options = ("-c synchronous_commit=local -c lock_timeout=5s -c log_statement=none -c log_min_error_statement=panic "
+               "-c log_min_duration_statement=-1 -c pg_stat_statements.track=none")
+    with closing(psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=5, options=options)) as server:
+        server.autocommit = True
+        yield server.cursor()
+
+
+def column(cursor, query, *values):
+    cursor.execute(query, values)
+    return [row[0] for row in cursor]

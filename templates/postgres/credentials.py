@@ -1,0 +1,44 @@
+"""Applies the Secret to the primary."""
+from psycopg2.extensions import encrypt_password
+from psycopg2.sql import SQL, Identifier, Literal
+
+from cluster import column
+
+MARK = "login from the credentials Secret"
+
+
+def read(directory):
+    secret = {file.name: file.read_text().rstrip("\n") for file in directory.iterdir()
+              if file.name.endswith(("username", "password", "database"))}
+    for key in ("username", "password", "database", "admin-password"):
+        if not secret.get(key):
+            raise ValueError(f"its key {key} is empty")
+    for key, reserved in (("username", ("replicator", "rewinder")), ("database", ("template0", "template1"))):
+        if secret[key] in ("postgres", *reserved) or secret[key].startswith("pg_") or len(secret[key].encode()) > 63:
+            raise ValueError(f"its {key} is reserved or longer than 63 bytes")
+    return secret
+
+
+def apply(cursor, secret):
+    def run(statement, *names, **texts):
+        texts = {key: Literal(text) for key, text in texts.items()}
+        cursor.execute(SQL(statement).format(*map(Identifier, names), **texts))
+
+    user, database = secret["username"], secret["database"]
+    if not column(cursor, "select 1 from pg_roles where rolname = %s", user):
+        run("create role {}", user)
+    owners = column(cursor, "select pg_get_userbyid(datdba) from pg_database where datname = %s", database)
+    if not owners:
+        run("create database {} owner {}", database, user)
+    logins = column(cursor, "select rolname from pg_roles where shobj_description(oid, 'pg_authid') = %s", MARK)
+
+    run("begin")
+    # A role has one password, so two passwords need two roles. Both act as the owner of the database
+    if owners and owners[0] != user and owners[0] in logins:
+        run("grant {0} to {1}; alter role {1} in database {2} set role {0}", owners[0], user, database)
+    run("comment on role {} is {mark}", user, mark=MARK)
+    for role, password in ((user, secret["password"]), ("postgres", secret["admin-password"])):
+        run("alter role {} login password {hash}", role, hash=encrypt_password(password, role, cursor, "scram-sha-256"))
+    for role in set(logins) - {user, secret.get("previous-username")}:
+        run("alter role {} password null", role)
+    run("commit")

@@ -1,0 +1,47 @@
+kubernetes:
+  scope_label: app.kubernetes.io/instance
+  labels: {app.kubernetes.io/component: database}
+log:
+  deduplicate_heartbeat_logs: true
+restapi:
+  certfile: /tls/tls.crt
+  keyfile: /tls/tls.key
+  cafile: /tls/ca.crt
+  verify_client: optional  # Requests that change something need a certificate
+ctl:
+  certfile: /tls/tls.crt
+  keyfile: /tls/tls.key
+  insecure: true  # Verifies the CA but not the name, because members connect to pod IPs
+watchdog:
+  mode: "off"
+postgresql:
+  listen: "*:5432"
+  use_unix_socket: true
+  use_unix_socket_repl: true
+  pgpass: /tmp/pgpass
+  authentication:
+    superuser: {username: postgres}
+    replication:
+      {username: replicator, sslmode: verify-ca, sslrootcert: /tls/ca.crt, sslcert: /tls/tls.crt, sslkey: /tls/tls.key}
+    rewind:
+      {username: rewinder, sslmode: verify-ca, sslrootcert: /tls/ca.crt, sslcert: /tls/tls.crt, sslkey: /tls/tls.key}
+  basebackup: [verbose, checkpoint: fast]
+  use_pg_rewind: true
+  # Clone the primary again if a replica's data cannot be reused
+  remove_data_directory_on_rewind_failure: true
+  remove_data_directory_on_diverged_timelines: true
+  parameters:
+    unix_socket_directories: /var/run/postgresql
+    shared_preload_libraries: pg_stat_statements
+    ssl: "on"
+    ssl_cert_file: /tls/tls.crt
+    ssl_key_file: /tls/tls.key
+    ssl_ca_file: /tls/ca.crt
+    wal_retrieve_retry_interval: 200ms  # How often a replica retries its connection to the primary
+  pg_hba:
+  - local    all          all              trust
+  - local    replication  all              trust
+  - hostssl  replication  replicator  all  cert map=members
+  - hostssl  all          replicator  all  cert map=members
+  - hostssl  all          rewinder    all  cert map=members
+  - hostssl  all          all         all  scram-sha-256

@@ -1,0 +1,52 @@
+#!/bin/bash
+# Runs Patroni, which runs PostgreSQL
+set -eu
+trap 'exit 1' TERM INT
+rm -rf /tmp/joined /tmp/patroni "$PGHOST"/.s.PGSQL.*
+
+# Patroni merges the files of this directory in the order of their names
+mkdir /tmp/patroni
+cp /scripts/patroni.yml /tmp/patroni/10-common.yml
+printf '%s\n' "$SETTINGS" > /tmp/patroni/90-settings.yml
+
+export PGDATA=/data/pg$PG_MAJOR PATH=/usr/lib/postgresql/$PG_MAJOR/bin:$PATH
+ln -sfn "$PGDATA" /data/current
+
+# Patroni does not recover from being killed while it fills an empty volume. A copy gets pg_control last, and
+# postmaster.opts exists once a server has run here
+if [ ! -e "$PGDATA/global/pg_control" ] && [ ! -e "$PGDATA/postmaster.opts" ]; then
+  rm -rf "$PGDATA"
+fi
+# Only the first pod creates the database, so an unfinished attempt is always its own
+if [ "$PATRONI_NAME" = "$PATRONI_SCOPE-0" ]; then
+  cp /scripts/bootstrap.yml /tmp/patroni/20-bootstrap.yml
+  python3 /scripts/first_start.py
+fi
+if [ -d "$PGDATA" ]; then
+  chmod 700 "$PGDATA"  # fsGroup can add permissions that PostgreSQL rejects
+  rm -f "$PGDATA/postmaster.pid"  # Its process ID can belong to another process in this container
+fi
+
+case $POD_IP in
+  *:*) address="[$POD_IP]" any='[::]' ;;
+  *) address=$POD_IP any=0.0.0.0 ;;
+esac
+cat > /tmp/patroni/30-pod.yml <<END
+restapi: {listen: "$any:8008", connect_address: "$address:8008"}
+postgresql: {connect_address: "$address:5432", data_dir: $PGDATA, bin_dir: /usr/lib/postgresql/$PG_MAJOR/bin}
+END
+
+patroni /tmp/patroni &
+patroni=$!
+python3 /scripts/reconcile.py "$patroni" &
+reconciler=$!
+
+stopping=
+trap 'stopping=yes' TERM INT
+wait -n "$patroni" "$reconciler" || true
+trap '' TERM INT
+kill "$reconciler" 2> /dev/null || true
+[ -z "$stopping" ] || python3 /scripts/handover.py "$patroni" || true
+kill "$patroni" 2> /dev/null || true
+wait "$patroni" || true
+[ -n "$stopping" ]
