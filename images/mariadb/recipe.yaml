@@ -15,6 +15,7 @@ root:
       install -d -o 999 -g 999 -m 1777 run/mysqld
 tags:
   "10.11": {}
+  "10.11.18": {}
 config:
   entrypoint: [docker-entrypoint.sh]
   cmd: [mariadbd]

@@ -6,6 +6,7 @@ conda:
     "8.0": [mysql-server=8.0, mysql-client=8.0]
     8.0-debian: [mysql-server=8.0, mysql-client=8.0]
     "8.4": [mysql-server=8.4, mysql-client=8.4]
+    "8.4.10": [mysql-server=8.4, mysql-client=8.4]
   programs: [my_print_defaults, mysql, mysql_tzinfo_to_sql, mysqladmin, mysqld, mysqldump, zstd]
   after: |
     cd "$1"
@@ -25,6 +26,7 @@ tags:
   "8.0": {MYSQL_MAJOR: "8.0"}
   8.0-debian: {MYSQL_MAJOR: "8.0"}
   "8.4": {MYSQL_MAJOR: "8.4"}
+  "8.4.10": {MYSQL_MAJOR: "8.4"}
 config:
   entrypoint: [docker-entrypoint.sh]
   cmd: [mysqld]
