@@ -49,8 +49,8 @@ class Record(dict):
 
 def members(selector=""):
     """Returns the metadata of the database's pods."""
-    labels = f"app.kubernetes.io/instance={NAME},app.kubernetes.io/component=database{selector}"
-    return [pod["metadata"] for pod in api(f"pods?labelSelector={labels}")["items"]]
+    labels = ",".join(f"app.kubernetes.io/{label}" for label in ("name=postgres", f"instance={NAME}", "component=database"))
+    return [pod["metadata"] for pod in api(f"pods?labelSelector={labels}{selector}")["items"]]
 
 
 def replicas():

@@ -1,6 +1,6 @@
 kubernetes:
   scope_label: app.kubernetes.io/instance
-  labels: {app.kubernetes.io/component: database}
+  labels: {app.kubernetes.io/name: postgres, app.kubernetes.io/component: database}
 log:
   deduplicate_heartbeat_logs: true
 restapi:
