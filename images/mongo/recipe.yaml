@@ -4,6 +4,7 @@ root:
 conda:
   packages:
     "7": [mongodb=7.0, nodejs=22]
+    7.0.37: [mongodb=7.0, nodejs=22]
   npm: [mongosh@2.12.0]
   programs: [mongod, node]
   after: |
@@ -16,6 +17,7 @@ conda:
 remove: [/usr/bin/node]
 tags:
   "7": {MONGO_MAJOR: "7.0"}
+  7.0.37: {MONGO_MAJOR: "7.0"}
 config:
   entrypoint: [docker-entrypoint.sh]
   cmd: [mongod]
