@@ -9,8 +9,10 @@ mkdir /tmp/patroni
 cp /scripts/patroni.yml /tmp/patroni/10-common.yml
 printf '%s\n' "$SETTINGS" > /tmp/patroni/90-settings.yml
 
-export PGDATA=/data/pg$PG_MAJOR PATH=/usr/lib/postgresql/$PG_MAJOR/bin:$PATH
-ln -sfn "$PGDATA" /data/current
+sh /scripts/programs.sh
+export PGDATA=/data/current PATH=/tmp/bin:$PATH
+python3 /scripts/versions.py &
+wait $!  # Unlike a foreground command, this lets the trap run
 
 # Patroni does not recover from being killed while it fills an empty volume. A copy gets pg_control last, and
 # postmaster.opts exists once a server has run here
@@ -33,7 +35,7 @@ case $POD_IP in
 esac
 cat > /tmp/patroni/30-pod.yml <<END
 restapi: {listen: "$any:8008", connect_address: "$address:8008"}
-postgresql: {connect_address: "$address:5432", data_dir: $PGDATA, bin_dir: /usr/lib/postgresql/$PG_MAJOR/bin}
+postgresql: {connect_address: "$address:5432", data_dir: $PGDATA, bin_dir: /tmp/bin}
 END
 
 patroni /tmp/patroni &
