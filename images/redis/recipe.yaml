@@ -5,6 +5,7 @@ root:
 remove: [/usr/bin/curl, /usr/bin/openssl, /usr/bin/psql, /usr/lib/postgresql]
 tags:
   "7": {STEAD_IMAGE_TAG: "7"}
+  7.4.11: {STEAD_IMAGE_TAG: 7.4.11}
 config:
   entrypoint: [docker-entrypoint.sh]
   cmd: [redis-server]

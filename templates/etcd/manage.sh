@@ -1,0 +1,36 @@
+#!/bin/sh
+# Publishes whether this volume has been in a cluster, promotes a learner, and applies changes of the Secret
+set -eu
+. /scripts/common.sh
+trap 'exit 0' TERM
+public=/var/lib/etcd/public
+publish() { echo "$1" > $public/next; sync $public/next; mv $public/next $public/state; sync $public; }
+mkdir -p $public
+[ -e $public/state ] || publish new
+httpd -p 2382 -h $public
+
+metric() { timeout 5 wget -qO - "http://$1:2381/metrics" 2> /dev/null | grep -qx "etcd_server_$2"; }
+promote() {
+  load_members && [ "$(own 6)" = true ] || return 0
+  # Older versions drop the credentials when they forward this request to the leader
+  for member in $(echo "${members:?}" | sed -n 's|.*https://\([^,]*\):2380.*|\1|p'); do
+    if metric "$member" 'is_leader 1'; then admin "$member" member promote "$(own 1)" || true; fi
+  done
+}
+
+loaded=''
+while :; do
+  current=$(readlink /credentials/..data)
+  if [ "$current" != "$loaded" ] && metric 127.0.0.1 'has_leader 1'; then
+    grep -q joined $public/state || publish joined
+    if sh /scripts/users.sh > /dev/null; then
+      loaded=$current
+      touch /var/lib/etcd/configured
+      echo "applied the Secret to the users"
+    else
+      echo "waiting: this member is still joining, or cannot update the users with the Secret's admin-password"
+      promote
+    fi
+  fi
+  sleep 1 & wait $!
+done

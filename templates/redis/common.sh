@@ -1,0 +1,39 @@
+#!/bin/bash
+# Servers, Sentinels and these scripts log in as the user `default`, with REDISCLI_AUTH
+domain=$NAME-pods.$NAMESPACE.svc
+server() { redis-cli -e -s /run/redis/redis.sock "$@"; }
+sentinel() { redis-cli -e -s /run/redis/sentinel.sock "$@"; }
+remote() { timeout 5 redis-cli -e --tls --cacert /tls/ca.crt -h "$1.$domain" "${@:2}" 2> /dev/null; }
+other_pods() { seq -f "$NAME-%g" 0 $((SERVERS - 1)) | grep -vx "$HOSTNAME"; }
+elected() { sentinel sentinel get-master-addr-by-name "$NAME" | sed -n '1s/\..*//p' | grep .; }
+has_eligible_replica() {
+  local pod
+  for pod in $(sentinel sentinel replicas "$NAME" | sed -n '/^ip$/{n;s/\..*//p}'); do
+    if [[ $(remote "$pod" info replication) == *slave_priority:[1-9]* ]]; then return 0; fi
+  done
+  return 1
+}
+# Changes when a mounted Secret is updated
+secrets_version() { readlink /tls/..data /credentials/..data; }
+quoted_password() { echo "\"$(printf %s "$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')\""; }
+listener() {
+  printf '%s\n' 'port 0' "tls-port $1" 'tls-cert-file /tls/tls.crt' 'tls-key-file /tls/tls.key' \
+    'tls-ca-cert-file /tls/ca.crt' 'tls-auth-clients no' 'tls-replication yes' "requirepass $(quoted_password)"
+}
+hashes() {
+  local key
+  for key; do
+    if [ -s "/credentials/$key" ]; then printf '#%.64s ' "$(sha256sum < "/credentials/$key")"; fi
+  done
+}
+# Prints the ACL rules of the administrator, and of the application with the permissions $1
+acl_users() {
+  local user
+  user=$(< /credentials/username)
+  echo "user admin reset on $(hashes admin-password)~* &* +@all"
+  if [[ $user =~ ^[[:alnum:]_.@-]+$ && $user != admin && $user != default ]]; then
+    echo "user $user reset on $(hashes password previous-password)$1"
+  else
+    echo "the username in the Secret is ignored: use letters, digits and _.@-, and neither admin nor default" >&2
+  fi
+}

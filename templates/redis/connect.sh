@@ -1,0 +1,6 @@
+#!/bin/bash
+# The client for `stead connect`
+set -eu
+if [ "$1" = admin ]; then user=admin key=admin-password; else user=$(< /credentials/username) key=password; fi
+REDISCLI_AUTH=$(< "/credentials/$key") REDISCLI_HISTFILE=/dev/null \
+  exec redis-cli -e --tls --cacert /tls/ca.crt --user "$user" -n "$(< /credentials/database)" -h "${@:2}"

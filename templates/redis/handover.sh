@@ -1,0 +1,18 @@
+#!/bin/bash
+# Before a planned stop, a primary hands over to a replica that has all its writes
+set -u
+. /scripts/common.sh
+touch /run/redis/stopping
+server config set replica-priority 0 || exit 0
+[[ $(server role) == master* ]] || exit 0
+sleep 1  # Replicas that stop at the same time become ineligible
+has_eligible_replica || exit 0
+server config set min-replicas-to-write 99  # Rejects writes. CLIENT PAUSE would also block the Sentinels
+# WAIT covers everything up to this connection's last replicated command
+replicas=$(server info replication | grep -c state=online)
+printf 'publish __handover__ now\nwait %s 5000\n' "$replicas" | server
+until sentinel sentinel failover "$NAME"; do
+  if [ $SECONDS -ge 15 ] || [ "$(elected)" != "$HOSTNAME" ] || ! has_eligible_replica; then break; fi
+  sleep 0.2
+done
+while [[ $SECONDS -lt 20 && $(sentinel sentinel master "$NAME") == *failover_in_progress* ]]; do sleep 0.2; done

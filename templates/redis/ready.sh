@@ -1,0 +1,13 @@
+#!/bin/bash
+set -eu
+. /scripts/common.sh
+info=$(server info persistence replication)
+require() { [[ $info =~ $1 ]] || { echo "INFO does not show $1"; exit 1; }; }
+require '[[:space:]]loading:0'
+require 'role:master|master_link_status:up'
+if [ -e /data/empty ]; then  # To take over after an outage, it needs its copy on disk and a Sentinel that knows it
+  require 'aof_rewrite_in_progress:0.*aof_rewrite_scheduled:0'
+  [[ $info == *role:master* ]] || sentinel sentinel replicas "$NAME" | grep -x "$HOSTNAME.${domain:?}"
+  rm -f /data/empty
+fi
+if [[ $info == *slave_priority:0* && ! -e /run/redis/stopping ]]; then server config set replica-priority 100; fi

@@ -1,0 +1,56 @@
+#!/bin/bash
+set -eu
+. /scripts/common.sh
+trap 'exit 1' TERM
+# Keeps Sentinel's state, except for servers that a scale-down removed. A restored copy gets its own namespace
+state() {
+  if [ -e /data/sentinel.conf ]; then
+    grep '^sentinel monitor ' /data/sentinel.conf
+    grep -E "^sentinel (myid|[a-z]+-epoch|known-[a-z]+ $NAME $NAME-[0-$((SERVERS - 1))]\.[^ ]*) " /data/sentinel.conf
+  else
+    echo "sentinel monitor $NAME $(< /run/redis/primary).${domain:?} 6379 1"
+    echo "sentinel current-epoch $(< /run/redis/election)"
+  fi | sed -E "s/\.[^ ]*\.svc /.$domain /; /^sentinel monitor /s/[0-9]+$/$((SERVERS / 2 + 1))/"
+}
+discovery=$(printf '+sentinel|%s ' get-master-addr-by-name master masters replicas slaves sentinels)
+loaded=$(secrets_version)
+cat > /data/sentinel.new <<END
+$(listener 26379)
+$(acl_users "&* +@connection -@dangerous +@pubsub -publish +role $discovery")
+unixsocket /run/redis/sentinel.sock
+sentinel resolve-hostnames yes
+sentinel announce-hostnames yes
+sentinel announce-ip $HOSTNAME.$domain
+$(state)
+sentinel auth-pass $NAME $(quoted_password)
+sentinel down-after-milliseconds $NAME ${DOWN_AFTER_SECONDS}000
+sentinel failover-timeout $NAME 5000
+sentinel parallel-syncs $NAME $SERVERS
+END
+sync /data/sentinel.new
+mv /data/sentinel.new /data/sentinel.conf
+
+# Reports the primary to the container `service`, at startup and after each election
+report() {
+  until sentinel ping 2>&1; do sleep 0.2; done
+  sentinel sentinel debug info-period 1000  # The default can take ten seconds to find a new replica
+  sentinel subscribe +switch-master +promoted-slave 2>&1 | while read -r line; do
+    [[ $line == +* ]] || continue
+    # Read the epoch first: the old primary paired with the new epoch would never be corrected
+    election=$(sentinel sentinel master "$NAME" | sed -n '/^config-epoch$/{n;p}')
+    if primary=$(elected) && [ -n "$election" ]; then echo "$primary $election" > /run/redis/elected; fi
+  done
+}
+report > /dev/null &
+redis-server /data/sentinel.conf --sentinel &
+pid=$!
+stop() { kill $pid; wait $pid; }
+trap 'while server ping > /dev/null 2>&1; do sleep 0.3; done; stop; exit' TERM  # handover.sh needs the Sentinel
+while [ "$(secrets_version)" = "$loaded" ]; do
+  [ -e /proc/$pid ] || exit 1
+  sleep 2 & wait $!
+done
+# Sentinel cannot reload a certificate. Its restart does not affect the server
+while [[ $(sentinel sentinel master "$NAME") == *failover_in_progress* ]]; do sleep 1; done
+stop
+exec bash "$0"

@@ -1,0 +1,23 @@
+description: Redis with Sentinel
+replicas: {default: 3, min: 1, max: 9, odd: true}
+size: {default: 10Gi, min: 1Gi}
+memory: {default: 1Gi, min: 128Mi}
+credentials: {username: app, database: "0"}
+passwords: [password, admin-password, member-password]
+parameters:
+  maxmemory-policy:
+    description: noeviction, or an eviction policy such as allkeys-lru
+    default: noeviction
+    pattern: noeviction|(allkeys|volatile)-(lru|lfu|random)|volatile-ttl
+  appendfsync:
+    description: always, or everysec, which can lose the last writes in a power failure
+    default: always
+    pattern: always|everysec
+  down-after-seconds:
+    description: the time without a response that starts a failover, from 1 to 99
+    default: "3"
+    pattern: "[1-9][0-9]?"
+  curl-image:
+    description: an image with sh, sed and curl
+    default: curlimages/curl:8.10.1
+    pattern: "[a-zA-Z0-9_.:/@-]+"
