@@ -133,7 +133,7 @@ pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
 
 /// Installs the tools that build the base layers of these recipes.
 fn ensure_tools(bases: &[&Recipe]) -> Result<()> {
-    if bases.iter().any(|base| matches!(base.root, Root::Debian(_))) {
+    if bases.iter().any(|base| matches!(base.root, Root::Debian(_) | Root::Release { .. })) {
         setup::require_root("cargo xtask images")?;
         return setup::ensure(&[MMDEBSTRAP]);
     }

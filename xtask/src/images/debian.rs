@@ -42,6 +42,8 @@ const CLEAN_UP: &str = "rm -rf \"$1\"/var/cache/debconf/* \"$1\"/var/log/* \"$1\
 pub(crate) struct Essentials {
     /// A root with those packages and apt's package lists.
     root: PathBuf,
+    /// The Debian release, if it is not the host's.
+    release: Option<String>,
     installed: OnceLock<Result<()>>,
 }
 
@@ -50,8 +52,18 @@ impl Essentials {
     pub(super) fn in_dir(images: &Path) -> Result<Self> {
         Ok(Self {
             root: std::path::absolute(images.join(ROOTS).join("essentials"))?,
+            release: None,
             installed: OnceLock::new(),
         })
+    }
+
+    /// Returns the essential packages of another release, for one recipe.
+    pub(super) fn of_release(&self, release: &str, recipe: &str) -> Self {
+        Self {
+            root: self.root.with_extension(recipe),
+            release: Some(release.to_owned()),
+            installed: OnceLock::new(),
+        }
     }
 
     /// Builds a root with the essential packages and a recipe's packages, as a tar archive.
@@ -75,7 +87,7 @@ impl Essentials {
         ];
         let mut command = mmdebstrap(&options);
         command.env(ESSENTIALS, &self.root).env("SOURCE_DATE_EPOCH", EPOCH.to_string());
-        bootstrap(command, &hooks, archive).inspect_err(|_| {
+        bootstrap(command, self.release.as_deref(), &hooks, archive).inspect_err(|_| {
             // Remove the incomplete archive. mmdebstrap removes its own scratch directory.
             let _absent_is_fine = fs::remove_file(archive);
         })
@@ -90,7 +102,7 @@ impl Essentials {
         let mut command = mmdebstrap(&["--variant=essential", "--skip=cleanup/run,cleanup/apt"]);
         command.env("SOURCE_DATE_EPOCH", EPOCH.to_string());
         let hooks = [("extract", &*exclude(EXCLUDED.into_iter())), ("extract", DPKG_CONFIG)];
-        bootstrap(command, &hooks, &self.root)
+        bootstrap(command, self.release.as_deref(), &hooks, &self.root)
     }
 }
 
@@ -105,7 +117,7 @@ impl Drop for Essentials {
 
 /// Installs the host's Debian release and these comma-separated packages into a directory.
 pub(crate) fn bootstrap_system(packages: &str, dir: &Path) -> Result<()> {
-    bootstrap(mmdebstrap(&["--variant=required", "--include", packages]), &[], dir)
+    bootstrap(mmdebstrap(&["--variant=required", "--include", packages]), None, &[], dir)
 }
 
 /// Returns a script equivalent to `--dpkgopt=path-exclude`, which would start Python for every package. It also removes
@@ -126,9 +138,15 @@ fn mmdebstrap(options: &[&str]) -> Command {
     command
 }
 
-/// Runs mmdebstrap with scripts for its hooks, on this machine's release and sources.
-fn bootstrap(mut command: Command, hooks: &[(&str, &str)], target: &Path) -> Result<()> {
-    let (suite, scratch) = (suite()?, tempfile::tempdir()?);
+/// Runs mmdebstrap with scripts for its hooks, on this machine's sources and by default its release.
+fn bootstrap(
+    mut command: Command,
+    release: Option<&str>,
+    hooks: &[(&str, &str)],
+    target: &Path,
+) -> Result<()> {
+    let suite = release.map_or_else(suite, |release| Ok(release.to_owned()))?;
+    let scratch = tempfile::tempdir()?;
     for (hook, text) in hooks {
         command.arg(format!("--{hook}-hook={}", script(scratch.path(), text)?.display()));
     }

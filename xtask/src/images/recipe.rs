@@ -16,7 +16,7 @@ use super::conda::{self, Conda};
 pub(crate) struct Recipe {
     /// The directory's name, which is also the last component of the repository.
     pub(crate) name: String,
-    /// The repository that manifests use: `postgres`, `rancher/mirrored-coreos-etcd`, `ghcr.io/zalando/spilo-15`.
+    /// The repository that manifests use: `postgres`, `rancher/mirrored-coreos-etcd`.
     repository: String,
     /// A cache key over the directory's content.
     pub(crate) key: String,
@@ -42,6 +42,8 @@ pub(crate) struct Recipe {
 pub(crate) enum Root {
     /// Debian's essential packages, plus the listed ones.
     Debian(Debian),
+    /// The same from the named Debian release instead of the host's.
+    Release { name: String, debian: Debian },
     /// A package with a static busybox.
     Busybox(String),
     /// The base layer of another recipe.
@@ -274,6 +276,7 @@ mod tests {
         };
         assert_eq!(full_name("redis"), "docker.io/library/redis:1");
         assert_eq!(full_name("curl"), "docker.io/curlimages/curl:1");
-        assert_eq!(full_name("spilo-15"), "ghcr.io/zalando/spilo-15:1");
+        let elsewhere = Recipe { repository: "ghcr.io/example/app".to_owned(), ..recipes[0].clone() };
+        assert_eq!(elsewhere.full_name("1"), "ghcr.io/example/app:1");
     }
 }

@@ -29,6 +29,9 @@ pub(crate) fn ensure(recipe: &Recipe, essentials: &Essentials, out: &Path) -> Re
     let unfinished = roots.join(format!("{}.tar", recipe.name));
     match &recipe.root {
         Root::Debian(debian) => essentials.build_root(debian, &unfinished)?,
+        Root::Release { name, debian } => {
+            essentials.of_release(name, &recipe.name).build_root(debian, &unfinished)?
+        }
         Root::Busybox(package) => busybox(package, &unfinished)?,
         Root::From(base) => bail!("recipe {} has no layer of its own, but that of {base}", recipe.name),
     }

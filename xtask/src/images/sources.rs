@@ -16,10 +16,10 @@ pub(crate) fn suite() -> Result<String> {
         .context("images are built from Debian's packages, but this machine is not Debian: no VERSION_CODENAME in /etc/os-release")
 }
 
-/// [`sources`] as files, for mmdebstrap to read.
+/// Writes the sources of a release to files, for mmdebstrap to read.
 pub(super) fn write_sources(suite: &str, dir: &Path) -> Result<Vec<PathBuf>> {
     let mut paths = Vec::new();
-    for (name, text) in sources(suite)? {
+    for (name, text) in super::sources_of(suite)? {
         let path = dir.join(name);
         fs::write(&path, text)?;
         paths.push(path);
