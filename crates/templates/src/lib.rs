@@ -1,1 +1,66 @@
-//! Templates.
+//! Renders the application templates of `stead new`, and reads the annotation of `stead connect`.
+//!
+//! The crate knows no application: each is a folder of data files, described in `templates/README.md`. It does no I/O,
+//! so the caller supplies the existing Secret and new passwords.
+//!
+//! **Rendering for an existing database keeps every value of its Secret**, and every option that is not overridden.
+
+mod catalog;
+mod connect;
+mod definition;
+mod existing;
+mod options;
+mod render;
+
+pub use catalog::Catalog;
+pub use connect::{CONNECT_ANNOTATION, ConnectInfo, expand_url};
+pub use existing::{Existing, belongs_to, secret_name, secret_values};
+pub use options::Options;
+pub use render::{Manifest, Request};
+
+/// The reason why a manifest cannot be generated.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// An argument is invalid.
+    #[error("invalid {argument} {value:?}: {reason}")]
+    InvalidArgument {
+        /// The flag or argument.
+        argument: String,
+        /// Its value.
+        value: String,
+        /// What is expected instead.
+        reason: String,
+    },
+    /// The template rejected a combination of options.
+    #[error("{0}")]
+    Rejected(String),
+    /// A template's file or an existing object cannot be used.
+    #[error("cannot use {name}: {reason}")]
+    Unusable {
+        /// The file or object.
+        name: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
+impl Error {
+    fn invalid(argument: &str, value: impl ToString, reason: impl ToString) -> Self {
+        Self::InvalidArgument {
+            argument: argument.to_owned(),
+            value: value.to_string(),
+            reason: reason.to_string(),
+        }
+    }
+
+    fn unusable(name: &str, reason: impl ToString) -> Self {
+        Self::Unusable { name: name.to_owned(), reason: reason.to_string() }
+    }
+}
+
+/// Parses one YAML document. `name` identifies it in errors.
+fn from_yaml<T: serde::de::DeserializeOwned>(name: &str, text: &str) -> Result<T, Error> {
+    let documents = apimachinery::yaml::parse(text).map_err(|error| Error::unusable(name, error))?;
+    serde_json::from_value(documents.into_iter().next().unwrap_or_default())
+        .map_err(|error| Error::unusable(name, error))
+}

@@ -1,0 +1,115 @@
+//! The format of `template.yaml`, and the limits that it sets.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use apimachinery::quantity::Quantity;
+use regex::Regex;
+use serde::Deserialize;
+
+use crate::Error;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Definition {
+    description: String,
+    pub(crate) replicas: ReplicaLimits,
+    pub(crate) size: SizeLimits,
+    pub(crate) memory: SizeLimits,
+    /// The Secret's keys with fixed initial values.
+    #[serde(default)]
+    pub(crate) credentials: BTreeMap<String, String>,
+    /// The Secret's keys with generated values.
+    #[serde(default)]
+    pub(crate) passwords: Vec<String>,
+    #[serde(default)]
+    pub(crate) parameters: BTreeMap<String, Parameter>,
+}
+
+impl fmt::Display for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.description)?;
+        writeln!(
+            f,
+            "  --replicas {} --size {} --memory {}",
+            self.replicas.default, self.size.default, self.memory.default
+        )?;
+        self.parameters.iter().try_for_each(|(key, parameter)| {
+            writeln!(f, "  --set {key}={}\t{}", parameter.default, parameter.description)
+        })
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ReplicaLimits {
+    pub(crate) default: u32,
+    min: u32,
+    max: u32,
+    #[serde(default)]
+    odd: bool,
+}
+
+impl ReplicaLimits {
+    pub(crate) fn check(&self, replicas: u32) -> Result<(), Error> {
+        if (self.min..=self.max).contains(&replicas) && (!self.odd || replicas % 2 == 1) {
+            return Ok(());
+        }
+        let number = if self.odd { "an odd number" } else { "a number" };
+        Err(Error::invalid("--replicas", replicas, format!("use {number} from {} to {}", self.min, self.max)))
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SizeLimits {
+    pub(crate) default: String,
+    min: String,
+}
+
+impl SizeLimits {
+    /// Checks the value of `flag`, and returns it in MiB.
+    pub(crate) fn parse_mib(&self, flag: &str, size: &str) -> Result<i64, Error> {
+        let min =
+            Quantity::parse(&self.min).map_err(|error| Error::unusable("the template's minimum", error))?;
+        match Quantity::parse(size).map(Quantity::value) {
+            Ok(bytes) if bytes >= min.value() => Ok(bytes >> 20),
+            _ => Err(Error::invalid(
+                flag,
+                size,
+                format!("use a size of at least {}, such as {}", self.min, self.default),
+            )),
+        }
+    }
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Parameter {
+    description: String,
+    #[serde(default)]
+    pub(crate) default: String,
+    pattern: String,
+    #[serde(default)]
+    immutable: bool,
+}
+
+impl Parameter {
+    /// Checks a value. `current` is that of the existing database.
+    pub(crate) fn check(&self, key: &str, value: &str, current: Option<&String>) -> Result<(), Error> {
+        let flag = format!("--set {key}");
+        let pattern = Regex::new(&format!("^(?:{})$", self.pattern))
+            .map_err(|error| Error::unusable(&format!("the pattern of {key}"), error))?;
+        if value != self.default && !pattern.is_match(value) {
+            return Err(Error::invalid(&flag, value, format!("expected {}", self.description)));
+        }
+        match current.filter(|current| self.immutable && *current != value) {
+            Some(current) => Err(Error::invalid(
+                &flag,
+                value,
+                format!("the database was created with {current:?}; create one with another name"),
+            )),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Merges and validates the options of the command line, the existing database and the template.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use apimachinery::names;
+use apimachinery::quantity::Quantity;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::Error;
+use crate::definition::Definition;
+
+const DEFAULT_CPU: &str = "100m";
+
+/// The options of a database. They are stored in its Secret, so the serialized names are stable.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Options {
+    /// The number of servers.
+    pub replicas: Option<u32>,
+    /// The size of each data volume.
+    pub size: Option<String>,
+    /// The memory request and limit of each server.
+    pub memory: Option<String>,
+    /// The CPU request of each server.
+    pub cpu: Option<String>,
+    /// The StorageClass; empty for the default one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage_class: Option<String>,
+    /// The image; empty for the template's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The type of the Service for writes.
+    pub service_type: Option<String>,
+    /// The issuer of the certificate: `stead` or `cert-manager`.
+    pub tls: Option<String>,
+    /// Further names and addresses for the certificate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<Vec<String>>,
+    /// The template's own parameters.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub parameters: BTreeMap<String, String>,
+}
+
+impl Options {
+    fn defaults(definition: &Definition) -> Self {
+        let parameters = definition.parameters.iter();
+        Self {
+            replicas: Some(definition.replicas.default),
+            size: Some(definition.size.default.clone()),
+            memory: Some(definition.memory.default.clone()),
+            cpu: Some(DEFAULT_CPU.to_owned()),
+            service_type: Some("ClusterIP".to_owned()),
+            tls: Some("stead".to_owned()),
+            parameters: parameters.map(|(key, parameter)| (key.clone(), parameter.default.clone())).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes the unset options from `fallback`.
+    fn or(self, fallback: Self) -> Self {
+        Self {
+            replicas: self.replicas.or(fallback.replicas),
+            size: self.size.or(fallback.size),
+            memory: self.memory.or(fallback.memory),
+            cpu: self.cpu.or(fallback.cpu),
+            storage_class: self.storage_class.or(fallback.storage_class),
+            image: self.image.or(fallback.image),
+            service_type: self.service_type.or(fallback.service_type),
+            tls: self.tls.or(fallback.tls),
+            hosts: self.hosts.or(fallback.hosts),
+            parameters: fallback.parameters.into_iter().chain(self.parameters).collect(),
+        }
+    }
+
+    /// Returns the effective options and the template's variables for them. The options include the defaults, so that a
+    /// later release with other defaults does not change the database.
+    pub(crate) fn resolve(
+        &self,
+        definition: &Definition,
+        previous: Option<&Self>,
+    ) -> Result<(Self, Value), Error> {
+        if let Some(key) = self.parameters.keys().find(|key| !definition.parameters.contains_key(*key)) {
+            let reason = match Vec::from_iter(definition.parameters.keys().cloned()).join(", ").as_str() {
+                "" => "this application has no parameters".to_owned(),
+                known => format!("use one of {known}"),
+            };
+            return Err(Error::invalid("--set", key, reason));
+        }
+        let base = previous.cloned().unwrap_or_default().or(Self::defaults(definition));
+        let options = self.clone().or(base.clone());
+        for (key, parameter) in &definition.parameters {
+            parameter.check(key, &options.parameters[key], previous.and(base.parameters.get(key)))?;
+        }
+        definition.replicas.check(options.replicas.unwrap_or_default())?;
+        options.check_formats()?;
+        let variables = json!({
+            "replicas": options.replicas,
+            "size": options.size,
+            "size_mib": definition.size.parse_mib("--size", text(&options.size))?,
+            "memory": options.memory,
+            "memory_mib": definition.memory.parse_mib("--memory", text(&options.memory))?,
+            "cpu": options.cpu,
+            "storage_class": text(&options.storage_class),
+            "image": text(&options.image),
+            "service_type": options.service_type,
+            "tls": options.tls,
+            "hosts": options.hosts.as_deref().unwrap_or_default(),
+            "params": options.parameter_variables(),
+            "previous": previous.map(|_| json!({"replicas": base.replicas, "params": base.parameter_variables()})),
+        });
+        Ok((options, variables))
+    }
+
+    /// Checks the options whose rules are the same for all templates. They may come from an edited annotation.
+    fn check_formats(&self) -> Result<(), Error> {
+        let check = |flag, value: &Option<String>, is_valid: fn(&str) -> bool, reason| match text(value) {
+            value if is_valid(value) => Ok(()),
+            value => Err(Error::invalid(flag, value, reason)),
+        };
+        let is_cpu = |cpu: &str| Quantity::parse(cpu).is_ok_and(|cpu| cpu.milli_value() > 0);
+        check("--cpu", &self.cpu, is_cpu, "use a number of cores, such as 2 or 500m")?;
+        let is_class = |class: &str| class.is_empty() || names::dns1123_subdomain(class).is_ok();
+        check("--storage-class", &self.storage_class, is_class, "use a name from `stead get storageclass`")?;
+        let is_image = |image: &str| image.chars().all(|c| c.is_ascii_alphanumeric() || "./:@_-".contains(c));
+        check("--image", &self.image, is_image, "use the form REGISTRY/NAME:TAG")?;
+        let is_type = |kind: &str| matches!(kind, "ClusterIP" | "LoadBalancer" | "NodePort");
+        check("--expose", &self.service_type, is_type, "use LoadBalancer, NodePort or none")?;
+        check(
+            "--tls",
+            &self.tls,
+            |tls| matches!(tls, "stead" | "cert-manager"),
+            "use stead or cert-manager",
+        )?;
+        let is_host = |host: &str| host.parse::<IpAddr>().is_ok() || names::dns1123_subdomain(host).is_ok();
+        match self.hosts.iter().flatten().find(|host| !is_host(host)) {
+            Some(host) => Err(Error::invalid("--host", host, "use a lowercase DNS name or an IP address")),
+            None => Ok(()),
+        }
+    }
+
+    fn parameter_variables(&self) -> Value {
+        self.parameters.iter().map(|(key, value)| (key.replace('-', "_"), value.as_str())).collect()
+    }
+}
+
+fn text(option: &Option<String>) -> &str {
+    option.as_deref().unwrap_or_default()
+}
