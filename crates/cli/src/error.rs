@@ -143,6 +143,12 @@ impl From<io::Error> for Error {
     }
 }
 
+impl From<templates::Error> for Error {
+    fn from(error: templates::Error) -> Self {
+        Self::Plain(error.to_string())
+    }
+}
+
 impl fmt::Display for StatusError {
     /// Matches kubectl (`k8s.io/kubectl/pkg/cmd/util.StandardErrorMessage`): validation errors name the object and list
     /// the invalid fields.

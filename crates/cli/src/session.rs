@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 
-use crate::api::Api;
+use crate::api::{Api, Url};
 use crate::command_flags::CommandFlags;
 use crate::error::Error;
 use crate::output::{escape_terminal, format_json_results};
@@ -128,6 +128,18 @@ impl Session {
     /// Prints a line to stderr.
     pub(crate) fn eprintln(&self, text: impl AsRef<str>) -> Result<(), Error> {
         Ok(self.err.line(text.as_ref())?)
+    }
+
+    /// Returns the command line that runs `stead ARGS` against this session's server and namespace.
+    pub(crate) fn suggest(&self, args: &str) -> String {
+        let namespace =
+            if self.namespace_is_explicit { format!(" -n {}", self.namespace) } else { String::new() };
+        format!("{} {args}{namespace}", self.flags.program())
+    }
+
+    /// Returns the URL of an object in this session's namespace.
+    pub(crate) async fn url(&self, resource: &str, name: &str) -> Result<Url, Error> {
+        Ok(self.resource(resource).await?.url(&self.namespace, name))
     }
 
     /// Resolves a name such as `sts` or `statefulsets.apps`, from the built-in table or by discovery.

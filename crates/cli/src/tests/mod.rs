@@ -6,6 +6,7 @@ mod commands;
 mod events;
 mod explain;
 mod harness;
+mod new;
 mod rollouts;
 mod runs;
 mod setup;

@@ -17,7 +17,7 @@ use crate::session::{Failures, Session};
 /// kubectl's field manager for server-side apply. Sharing it lets either tool reapply the other's objects.
 const MANAGER: &str = "kubectl";
 /// kubectl's field manager for client-side apply.
-const CLIENT_SIDE_MANAGER: &str = "kubectl-client-side-apply";
+pub(crate) const CLIENT_SIDE_MANAGER: &str = "kubectl-client-side-apply";
 /// The number of attempts to migrate managedFields when updates conflict.
 const MAX_ATTEMPTS: usize = 5;
 
@@ -51,6 +51,13 @@ impl Apply {
         Self { files: Files::from_paths(files), ..Self::default() }
     }
 
+    /// `apply --dry-run=…`.
+    pub(crate) fn with_dry_run(dry_run: DryRun) -> Self {
+        let mut apply = Self::default();
+        apply.report.dry_run = dry_run;
+        apply
+    }
+
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         if self.server_side && self.report.dry_run == DryRun::Client {
             return Err(Error::plain(
@@ -76,7 +83,7 @@ impl Apply {
         for manifest in self.files.load(session).await? {
             let Some(manifest) = failures.record(session, manifest)?.filter(is_selected) else { continue };
             found_any = true;
-            failures.record(session, self.apply_client_side(session, &manifest).await)?;
+            failures.record(session, self.apply_object(session, &manifest).await)?;
         }
         if !found_any && !failures.any() {
             return Err(Error::plain("no objects passed to apply"));
@@ -84,7 +91,12 @@ impl Apply {
         failures.into_result()
     }
 
-    async fn apply_client_side(&self, session: &Session, manifest: &ResolvedObject) -> Result<(), Error> {
+    /// Creates or updates one object, and prints the result.
+    pub(crate) async fn apply_object(
+        &self,
+        session: &Session,
+        manifest: &ResolvedObject,
+    ) -> Result<(), Error> {
         if manifest.name.is_empty() {
             return Err(Error::plain(format!(
                 "{}: apply needs metadata.name; use create for an object with generateName",

@@ -9,6 +9,7 @@ mod auth;
 mod autoscale;
 mod cluster_info;
 pub(crate) mod completion;
+mod connect;
 mod cp;
 mod create;
 mod debug;
@@ -22,6 +23,7 @@ mod get;
 mod label;
 mod logs;
 mod moving;
+mod new;
 mod node;
 mod patch;
 mod port_forward;
@@ -92,6 +94,10 @@ pub enum Command {
     Ui(ui::Ui),
     /// Wait until objects meet a condition
     Wait(wait::Wait),
+    /// Generate the manifest of a production database
+    New(new::New),
+    /// Open a generated database's client, or print its connection string
+    Connect(connect::Connect),
     /// Move a StatefulSet with its data to or from another cluster
     Move(moving::Move),
     /// Add and remove nodes
@@ -136,6 +142,7 @@ pub enum Command {
 pub(crate) async fn run(command: Command, session: Result<Session, Error>) -> Result<(), Error> {
     let (command, session) = match (command, session) {
         (Command::Version(verb), session) => return verb.run(session).await,
+        (Command::New(verb), session) => return verb.run(session).await,
         (command, session) => (command, &session?),
     };
     let result = run_verb(command, session).await;
@@ -168,6 +175,7 @@ async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
         Command::Proxy(verb) => verb.run(session).await,
         Command::Ui(verb) => verb.run(session).await,
         Command::Wait(verb) => verb.run(session).await,
+        Command::Connect(verb) => verb.run(session).await,
         Command::Move(verb) => verb.run(session).await,
         Command::Node(verb) => verb.run(session).await,
         Command::Cordon(verb) => verb.run(session, true).await,
@@ -183,6 +191,6 @@ async fn run_verb(command: Command, session: &Session) -> Result<(), Error> {
         Command::ApiVersions(verb) => verb.run(session).await,
         Command::Explain(verb) => verb.run(session).await,
         Command::ClusterInfo(verb) => verb.run(session).await,
-        Command::Version(_) | Command::Completion(_) => Ok(()),
+        Command::Version(_) | Command::New(_) | Command::Completion(_) => Ok(()),
     }
 }

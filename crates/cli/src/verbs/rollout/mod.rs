@@ -1,6 +1,6 @@
 //! `rollout`: shows, restarts, pauses and rolls back updates of StatefulSets, Deployments and DaemonSets.
 
-mod status;
+pub(super) mod status;
 
 use apimachinery::annotations::{PAUSED, RESTARTED_AT};
 use apimachinery::meta::ObjectExt;
@@ -66,7 +66,7 @@ pub struct Change {
 }
 
 /// Arguments that select the workloads.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Targets {
     /// TYPE NAME… or TYPE/NAME…
     words: Vec<String>,

@@ -41,7 +41,12 @@ struct PrintedStatus {
 }
 
 impl Status {
-    pub(super) async fn watch_one(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
+    /// `rollout status` without flags.
+    pub(crate) fn until_done() -> Self {
+        Self { which: Targets::default(), watch: true, timeout: SignedDuration::ZERO }
+    }
+
+    pub(crate) async fn watch_one(&self, session: &Session, found: &FetchedObject) -> Result<(), Error> {
         let name = found.object.name();
         let query = ObjectQuery::named(found.resource.clone(), found.object.namespace(), name);
         let url = query.watch_url(&Filters::default());

@@ -1,0 +1,134 @@
+//! `new` and `connect`, with a template of the tests' own.
+
+use super::harness::Stead;
+
+const DEFINITION: &str = "
+description: a test
+replicas: {default: 1, min: 1, max: 7, odd: true}
+size: {default: 1Gi, min: 1Gi}
+memory: {default: 1Gi, min: 1Gi}
+passwords: [password]
+parameters:
+  port: {description: a port, default: '80', pattern: '[0-9]+'}
+  locale: {description: a locale, default: C, pattern: '.+', immutable: true}
+  job: {description: a Job's name, pattern: '.+'}
+";
+const MANIFEST: &str = r#"{% import "common.yaml.j2" as common %}
+{{ fail("seven are too many") if replicas == 7 else "" }}
+{{ common.credentials([name], []) }}
+{{ common.object("apps/v1", "StatefulSet", name) }}
+  annotations:
+    stead.dev/connect: |
+      {secret: {{ name }}-credentials, service: {{ name }}, command: [x], url: "x://:$(password)@$(host):$(port)"}
+spec:
+  replicas: {{ replicas }}
+  selector: {matchLabels: {a: b}}
+  template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: a}]}}
+  volumeClaimTemplates:
+  {{ common.volume_claim() | indent(2) }}
+---
+{{ common.service(name) }}
+  type: {{ service_type }}
+  ports: [port: {{ params.port }}]
+{% if params.job %}
+---
+{{ common.object("batch/v1", "Job", params.job) }}
+spec: {template: {spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}}
+{% endif %}
+"#;
+const APPLY: &str = "--apply --wait=false";
+
+/// Starts an API server, and returns it with the command line that generates `shop`.
+async fn start() -> (Stead, String) {
+    let stead = Stead::start().await;
+    std::fs::create_dir_all(stead.dir().join("templates/test")).unwrap();
+    stead.manifest("templates/test/template.yaml", DEFINITION);
+    stead.manifest("templates/test/manifest.yaml.j2", &MANIFEST.replace('\n', "\r\n"));
+    let new = format!("new test shop --templates {}/templates", stead.dir().display());
+    (stead, new)
+}
+
+async fn assert_fails(stead: &Stead, line: &str, expected: &str) {
+    let error = stead.fails(line).await;
+    assert!(error.contains(expected), "{error}");
+}
+
+#[tokio::test]
+async fn running_again_keeps_passwords_options_and_scale() {
+    let (stead, new) = start().await;
+    let first = stead.ok(&format!("{new} --set port=81")).await;
+    assert_ne!(stead.ok(&format!("{new} --set port=81")).await, first, "passwords are random");
+    let saved = stead.manifest("shop.yaml", &first);
+    assert_eq!(stead.ok(&format!("{new} --from {}", saved.display())).await, first);
+    stead.ok(&format!("apply -f {}", saved.display())).await;
+    assert_eq!(stead.ok(&new).await, first);
+
+    stead.ok(r#"patch secret shop-credentials -p {"stringData":{"password":"a@b"}}"#).await;
+    stead.ok("scale sts/shop --replicas 3").await;
+    stead.ok(&format!("{new} {APPLY}")).await;
+    assert_eq!(stead.ok("connect shop --url").await, "x://:a%40b@shop.default.svc:81\n");
+    assert_eq!(stead.ok("get sts shop -o jsonpath={.spec.replicas}").await, "3");
+    assert_fails(&stead, &format!("{new} --set locale=de"), r#"created with "C""#).await;
+    assert_fails(&stead, "new redis shop", r#"in use by the application "test""#).await;
+}
+
+#[tokio::test]
+async fn unreadable_secret_is_not_taken_for_a_missing_one() {
+    let (stead, new) = start().await;
+    assert_fails(&stead, &format!("{new} --as ann"), "cannot check for existing passwords").await;
+    assert!(stead.ok(&format!("{new} --as ann --offline -n prod")).await.contains("namespace: prod"));
+}
+
+#[tokio::test]
+async fn data_without_its_secret_gets_no_new_passwords() {
+    let (stead, new) = start().await;
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data-shop-2},
+        spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}";
+    stead.ok(&format!("apply -f {}", stead.manifest("claim.yaml", claim).display())).await;
+    assert_fails(&stead, &new, "pvc/data-shop-2 exists without secret/shop-credentials").await;
+}
+
+#[tokio::test]
+async fn rejected_request_applies_nothing() {
+    let (stead, new) = start().await;
+    for (flags, expected) in [
+        ("--set port=70000", "spec.ports[0].port"),
+        ("--replicas 2", "use an odd number from 1 to 7"),
+        ("--replicas 7", "error: seven are too many\n"),
+        ("--tls cert-manager", "cert-manager.io/v1"),
+        ("-n missing", r#""missing" not found"#),
+    ] {
+        assert_fails(&stead, &format!("{new} {APPLY} {flags}"), expected).await;
+    }
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: shop}, spec: {ports: [port: 1]}}";
+    stead.ok(&format!("apply -f {}", stead.manifest("service.yaml", service).display())).await;
+    assert_fails(&stead, &format!("{new} {APPLY}"), "service/shop belongs to another application").await;
+    assert_eq!(stead.ok("get secrets,sts -o name").await, "");
+    stead.ok("create secret generic shop-credentials").await;
+    assert_fails(&stead, &new, "stead new did not create it").await;
+}
+
+#[tokio::test]
+async fn apply_fails_while_a_workload_is_unfinished() {
+    let (stead, new) = start().await;
+    assert_fails(&stead, &format!("{new} --apply --timeout 1ms"), "applied, but the database is not ready")
+        .await;
+    stead.ok(&format!("{new} {APPLY} --set job=a")).await;
+    let status = r#"{"status":{"startTime":"2026-01-01T00:00:00Z","conditions":[
+        {"type":"FailureTarget","status":"True"},{"type":"Failed","status":"True"}]}}"#;
+    stead.ok(&format!("patch job a --subresource status -p {}", status.replace([' ', '\n'], ""))).await;
+    assert_fails(&stead, &format!("{new} --apply"), "job.batch/a failed: see stead").await;
+}
+
+#[tokio::test]
+async fn url_has_the_external_address_of_an_exposed_database() {
+    let (stead, new) = start().await;
+    stead.ok(&format!("{new} {APPLY} --expose")).await;
+    assert_fails(&stead, "connect shop --url", "svc/shop has no external address").await;
+    let status = r#"{"status":{"loadBalancer":{"ingress":[{"ip":"192.0.2.1"}]}}}"#;
+    stead.ok(&format!("patch svc shop --subresource status -p {status}")).await;
+    assert!(stead.ok("connect shop --url").await.ends_with("@192.0.2.1:80\n"));
+    assert!(stead.ok("connect shop --url --internal").await.ends_with("@shop.default.svc:80\n"));
+    stead.ok("annotate sts shop stead.dev/connect-").await;
+    assert_fails(&stead, "connect shop", "sts/shop lacks the annotation").await;
+}

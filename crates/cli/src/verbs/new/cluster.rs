@@ -1,0 +1,115 @@
+//! Compares a generated manifest with the cluster, and applies it.
+
+use apimachinery::meta::ObjectExt;
+use templates::{Existing, Manifest, Request};
+
+use crate::apply::with_last_applied;
+use crate::error::Error;
+use crate::manifests::ResolvedObject;
+use crate::output::DryRun;
+use crate::resource::Resource;
+use crate::session::{Out, Session};
+use crate::verbs::apply::{Apply, CLIENT_SIDE_MANAGER};
+
+/// Returns the database with the requested name, if its Secret exists.
+pub(super) async fn find_existing(
+    session: &Session,
+    request: &Request<'_>,
+) -> Result<Option<Existing>, Error> {
+    let secret = session.url("secrets", &templates::secret_name(request.name)).await?;
+    let secret = session.api.find(&secret).await.map_err(|error| {
+        Error::plain(format!(
+            "cannot check for existing passwords; if the database is new, --offline prints its manifest\n{error}"
+        ))
+    })?;
+    let Some(secret) = secret else { return Ok(None) };
+    let set = session.api.find(&session.url("statefulsets", request.name).await?).await?;
+    Ok(Some(Existing::read(&secret, set.as_ref())?))
+}
+
+/// Fails if the manifest would overwrite another application's object, or use existing data with new passwords.
+pub(super) async fn check_conflicts(
+    session: &Session,
+    request: &Request<'_>,
+    manifest: &Manifest,
+    is_new: bool,
+) -> Result<(), Error> {
+    for object in &manifest.objects {
+        let field = |name: &str| object[name].as_str().unwrap_or_default();
+        let Some(resource) = registry::by_gvk(field("apiVersion"), field("kind")).map(Resource::from) else {
+            continue;
+        };
+        let current = match session.api.find(&resource.url(request.namespace, object.name())).await {
+            // The role `edit` cannot read Roles, but can print a manifest for an admin to apply.
+            Err(error) if error.is_forbidden() => None,
+            current => current?,
+        };
+        if current.is_some_and(|current| !templates::belongs_to(&current, request.app, request.name)) {
+            return Err(Error::plain(format!(
+                "{}/{} belongs to another application: choose a name other than {:?}",
+                resource.type_name(),
+                object.name(),
+                request.name
+            )));
+        }
+        if is_new && resource.kind == "StatefulSet" {
+            for claim in object["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten() {
+                check_no_claims(session, request, &format!("{}-{}-", claim.name(), object.name())).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Fails if the name of a PVC is `prefix` and an ordinal.
+async fn check_no_claims(session: &Session, request: &Request<'_>, prefix: &str) -> Result<(), Error> {
+    let claims = session.api.get(&session.resource("pvc").await?.collection(Some(request.namespace))).await?;
+    let mut names = claims["items"].as_array().into_iter().flatten().map(ObjectExt::name);
+    match names.find(|name| name.strip_prefix(prefix).is_some_and(|ordinal| ordinal.parse::<u32>().is_ok())) {
+        Some(name) => Err(Error::plain(format!(
+            "pvc/{name} exists without secret/{}, and new passwords would not match its data: restore the Secret from \
+             your manifest or a backup, choose another name, or delete the old PVCs",
+            templates::secret_name(request.name)
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Applies the objects, unless the server rejects one of them in a dry run.
+pub(super) async fn apply(
+    session: &Session,
+    request: &Request<'_>,
+    manifest: Manifest,
+    is_new: bool,
+) -> Result<Vec<ResolvedObject>, Error> {
+    let mut objects = Vec::new();
+    for mut object in manifest.objects {
+        let (resource, name) = (session.resource_of(&object).await?, object.name().to_owned());
+        let source = format!("{}/{name}", resource.type_name());
+        object.meta_mut().insert("namespace".to_owned(), request.namespace.into());
+        objects.push(ResolvedObject {
+            resource,
+            namespace: request.namespace.to_owned(),
+            name,
+            object,
+            source,
+        });
+    }
+    let quiet = session.with_namespace(None, Out::null(), Out::null());
+    // A RoleBinding is authorized by the rules of its Role, which a dry run does not create.
+    for object in objects.iter().filter(|object| object.resource.kind != "RoleBinding") {
+        Apply::with_dry_run(DryRun::Server).apply_object(&quiet, object).await?;
+    }
+    for object in &objects {
+        if is_new && object.resource.kind == "Secret" {
+            // Unlike a patch, this fails if a concurrent command has stored other passwords.
+            let url =
+                object.resource.collection(Some(request.namespace)).with("fieldManager", CLIENT_SIDE_MANAGER);
+            session.api.create(&url, &with_last_applied(&object.object)).await?;
+            session.println(format!("{} created", object.source))?;
+        } else {
+            Apply::default().apply_object(session, object).await?;
+        }
+    }
+    Ok(objects)
+}

@@ -1,0 +1,161 @@
+//! `new`: generates the manifest of a database from a template, and optionally applies it.
+
+mod cluster;
+mod files;
+mod wait;
+
+use std::io;
+use std::path::PathBuf;
+
+use jiff::SignedDuration;
+use rand::distr::{Alphanumeric, SampleString};
+use templates::{Catalog, Options, Request};
+
+use crate::duration;
+use crate::error::Error;
+use crate::session::{Out, Session};
+
+const PASSWORD_LENGTH: usize = 32;
+
+/// Flags of `new`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct New {
+    /// The application, such as postgres; omit it to list all with their defaults and parameters
+    #[arg(requires = "name")]
+    app: Option<String>,
+    /// The database's name. An existing database keeps its passwords, and the options that you omit
+    name: Option<String>,
+    /// The number of servers
+    #[arg(long, value_name = "N")]
+    replicas: Option<u32>,
+    /// The size of each server's volume
+    #[arg(long)]
+    size: Option<String>,
+    /// The memory of each server; the database's settings follow it
+    #[arg(long, value_name = "SIZE")]
+    memory: Option<String>,
+    /// The CPU request of each server; 100m by default
+    #[arg(long, value_name = "CORES")]
+    cpu: Option<String>,
+    /// The StorageClass of the volumes
+    #[arg(long, value_name = "NAME")]
+    storage_class: Option<String>,
+    /// Another tag or a mirror of the template's image
+    #[arg(long)]
+    image: Option<String>,
+    /// Accept clients from outside the namespace and the cluster
+    #[arg(long, value_name = "TYPE", num_args = 0..=1, require_equals = true, default_missing_value = "LoadBalancer", value_parser = ["LoadBalancer", "NodePort", "none"])]
+    expose: Option<String>,
+    /// A further DNS name or IP address for the certificate; can be repeated
+    #[arg(long, value_delimiter = ',')]
+    host: Option<Vec<String>>,
+    /// The issuer of the certificate; other clusters need cert-manager
+    #[arg(long, value_name = "ISSUER", value_parser = ["stead", "cert-manager"])]
+    tls: Option<String>,
+    /// Set a parameter of the template; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_parameter)]
+    set: Vec<(String, String)>,
+    /// Apply the manifest instead of printing it
+    #[arg(long, requires = "name", group = "mode")]
+    apply: bool,
+    /// With --apply, wait until the database is ready
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_value_t = true, default_missing_value = "true", require_equals = true, action = clap::ArgAction::Set)]
+    wait: bool,
+    /// How long to wait; 0 waits forever
+    #[arg(long, value_name = "TIME", default_value = "0s", value_parser = duration::parse)]
+    timeout: SignedDuration,
+    /// Generate new passwords without checking the cluster for existing ones
+    #[arg(long, group = "mode")]
+    offline: bool,
+    /// Take the passwords and options from an earlier manifest instead of the cluster
+    #[arg(long, value_name = "FILE", group = "mode")]
+    from: Option<PathBuf>,
+    /// A directory with further templates
+    #[arg(long, value_name = "DIR", env = "STEAD_TEMPLATES", hide_env_values = true)]
+    templates: Option<PathBuf>,
+    /// `--namespace`, which is also needed without a kubeconfig.
+    #[arg(from_global)]
+    namespace: Option<String>,
+}
+
+impl New {
+    pub(crate) async fn run(&self, session: Result<Session, Error>) -> Result<(), Error> {
+        let catalog = files::catalog(self.templates.as_deref())?;
+        let out = session.as_ref().map_or_else(|_| Out::new(io::stdout()), |session| session.out.clone());
+        let (Some(app), Some(name)) = (&self.app, &self.name) else {
+            let apps = catalog.apps().map(|app| catalog.describe(app)).collect::<Result<Vec<_>, _>>()?;
+            return Ok(out.write(crate::align_columns(&apps.join("\n"), 3).as_bytes())?);
+        };
+        let saved = self.from.as_deref().map(|path| files::read_manifest(path, name)).transpose()?;
+        let (existing, saved_namespace) = saved.unzip();
+        let namespace = self.namespace.clone().or(saved_namespace.flatten());
+        let namespace = namespace.or_else(|| Some(session.as_ref().ok()?.namespace.clone()));
+        let request = Request {
+            app,
+            name,
+            namespace: namespace.as_deref().unwrap_or("default"),
+            options: self.options(),
+        };
+        catalog.check_names(&request)?;
+        let manifest = match session {
+            _ if self.offline || existing.is_some() => {
+                catalog.render(&request, existing.as_ref(), new_password)?
+            }
+            // No cluster is configured. One that is configured but unreachable is an error.
+            Err(Error::NotRunning { cause, .. }) if !self.apply => {
+                let manifest = catalog.render(&request, None, new_password)?;
+                eprintln!(
+                    "Warning: {cause}, so the passwords are new; do not apply this over an existing database"
+                );
+                manifest
+            }
+            session => return self.run_on_cluster(&session?, &catalog, &request).await,
+        };
+        Ok(out.write(manifest.text.as_bytes())?)
+    }
+
+    async fn run_on_cluster(
+        &self,
+        session: &Session,
+        catalog: &Catalog,
+        request: &Request<'_>,
+    ) -> Result<(), Error> {
+        let existing = cluster::find_existing(session, request).await?;
+        let manifest = catalog.render(request, existing.as_ref(), new_password)?;
+        cluster::check_conflicts(session, request, &manifest, existing.is_none()).await?;
+        if !self.apply {
+            return session.print(&manifest.text);
+        }
+        let objects = cluster::apply(session, request, manifest, existing.is_none()).await?;
+        if !self.wait {
+            return Ok(());
+        }
+        wait::until_ready(session, &objects, self.timeout).await?;
+        let connect = session.suggest(&format!("connect {}", request.name));
+        session.println(format!("{} is ready: {connect}", request.name))
+    }
+
+    fn options(&self) -> Options {
+        Options {
+            replicas: self.replicas,
+            size: self.size.clone(),
+            memory: self.memory.clone(),
+            cpu: self.cpu.clone(),
+            storage_class: self.storage_class.clone(),
+            image: self.image.clone(),
+            service_type: self.expose.as_ref().map(|kind| kind.replace("none", "ClusterIP")),
+            tls: self.tls.clone(),
+            hosts: self.host.clone().map(|hosts| hosts.into_iter().filter(|host| !host.is_empty()).collect()),
+            parameters: self.set.iter().cloned().collect(),
+        }
+    }
+}
+
+fn parse_parameter(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("use the form KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+fn new_password() -> String {
+    Alphanumeric.sample_string(&mut rand::rng(), PASSWORD_LENGTH)
+}
