@@ -5,6 +5,7 @@
 
 mod bench;
 mod clients;
+mod conda_forge;
 mod demo;
 mod docs;
 mod fresh;

@@ -12,14 +12,14 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::{SUMMARY, markdown};
-use crate::{root, shell};
+use crate::{conda_forge, root, shell};
 
 const CONDA_PACKAGE: &str = "mdbook=0.5";
 const CONDA_PREFIX: &str = "target/tools/mdbook";
 
 /// Returns the reason why the book cannot be built on this machine, if there is one.
 pub(crate) fn skip_reason() -> Option<&'static str> {
-    let can_install = shell::on_path("micromamba").is_some() && std::env::var_os("STEAD_NO_CONDA").is_none();
+    let can_install = conda_forge::is_available();
     (find_mdbook().is_none() && !can_install).then_some("mdbook is not installed (cargo install mdbook)")
 }
 
@@ -47,10 +47,7 @@ fn find_mdbook() -> Option<PathBuf> {
 }
 
 fn install_mdbook() -> Result<PathBuf> {
-    eprintln!("installing {CONDA_PACKAGE} from conda-forge into {CONDA_PREFIX}");
-    let mut create = Command::new("micromamba");
-    create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
-    shell::run(create.arg("--prefix").arg(root().join(CONDA_PREFIX)).arg(CONDA_PACKAGE))?;
+    conda_forge::install(CONDA_PACKAGE, &root().join(CONDA_PREFIX))?;
     find_mdbook().context("the conda-forge package contains no mdbook")
 }
 

@@ -89,8 +89,8 @@ fn run_each(runner: &Runner, paths: &RunPaths, tests: &TestBinary, args: &Args) 
 fn names(list: &str) -> BTreeSet<String> {
     let tests = list.lines().filter_map(|line| line.strip_prefix(MODULE)?.strip_suffix(": test"));
     tests
+        .map(|test| test.strip_prefix(&format!("{FAULTS}::")).unwrap_or(test))
         .filter_map(|test| Some(test.split_once("::")?.0.replace('_', "-")))
-        .filter(|name| name != FAULTS)
         .collect()
 }
 
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn examples_are_the_modules_of_their_tests() {
         let list = "examples::etcd::a: test\nexamples::etcd::b: test\nexamples::a_b::c: test\nexamples::d: test\n\n\
-            examples::faults::etcd::e: test\n5 tests, 0 benchmarks\n";
-        assert_eq!(names(list), BTreeSet::from(["etcd".to_owned(), "a-b".to_owned()]));
+            examples::faults::etcd::e: test\nexamples::faults::f::g: test\n6 tests, 0 benchmarks\n";
+        assert_eq!(names(list), BTreeSet::from(["etcd", "a-b", "f"].map(str::to_owned)));
     }
 }
