@@ -20,7 +20,7 @@ mod rabbitmq;
 mod readmes;
 mod redis;
 mod redis_sentinel;
-mod scripts;
+pub(crate) mod scripts;
 mod web;
 mod writer;
 mod zookeeper;
@@ -96,10 +96,14 @@ fn manifests(name: &str) -> Vec<String> {
 /// Returns the image archives that an example's manifests need. Each is named after the last path segment of its
 /// repository.
 fn images(name: &str) -> BTreeSet<String> {
+    images_in(&manifests(name))
+}
+
+fn images_in(manifests: &[String]) -> BTreeSet<String> {
     // Client pods use busybox.
     let mut images = BTreeSet::from(["busybox".to_owned()]);
-    for text in manifests(name) {
-        for document in serde_yaml_ng::Deserializer::from_str(&text) {
+    for text in manifests {
+        for document in serde_yaml_ng::Deserializer::from_str(text) {
             collect(&Value::deserialize(document).expect("YAML"), &mut images);
         }
     }

@@ -14,6 +14,7 @@ mod stead;
 mod streaming_command;
 mod test_namespace;
 mod timeline;
+mod transcript;
 mod vm;
 mod wall_clock;
 
@@ -27,6 +28,7 @@ pub(crate) use stead::{Client, Stead, example, root};
 pub(crate) use streaming_command::StreamingCommand;
 pub(crate) use test_namespace::{Objects, TestNamespace, client_of};
 pub(crate) use timeline::Timeline;
+pub(crate) use transcript::output_matches;
 pub(crate) use vm::VirtualMachine;
 pub(crate) use wall_clock::WallClock;
 

@@ -12,7 +12,7 @@ mod workload;
 use std::fs;
 use std::time::Instant;
 
-use super::{images, is_online};
+use super::{images_in, is_online};
 use crate::harness::example;
 use crate::harness::images::skip_without;
 use cluster::Cluster;
@@ -36,7 +36,7 @@ macro_rules! matrix {
 
 matrix! {
     etcd kafka mariadb_galera mongodb mysql_replicated nats postgres_failover postgres_replicated rabbitmq redis
-    redis_sentinel zookeeper
+    redis_sentinel zookeeper etcd_template mysql_template
 }
 
 /// Returns the patterns of an example's expected log lines that look like script errors.
@@ -64,7 +64,7 @@ fn run(name: &str) {
         println!("skipped: the fault matrix of {name} runs in `cargo xtask examples {name}`");
         return;
     }
-    if images(name).iter().any(|image| skip_without(image)) {
+    if images_in(&entry.manifests(name)).iter().any(|image| skip_without(image)) {
         return;
     }
     let mut previous: Option<(Cluster<'_>, &Case)> = None;
@@ -125,6 +125,8 @@ fn every_replicated_example_has_every_case() {
             continue;
         }
         assert!(REPLICATED.contains(&&*name.replace('-', "_")), "add {name} to matrix! or NOT_REPLICATED");
+    }
+    for name in REPLICATED.iter().map(|module| module.replace('_', "-")) {
         let cases = Entry::load(&name).cases;
         assert!(cases.iter().any(|case| case.fault == Fault::FirstStart), "{name} has no first-start case");
         for (fault, member) in required {

@@ -9,23 +9,12 @@ use std::time::Duration;
 use regex::Regex;
 
 use super::{images, is_online};
-use crate::harness::{Stead, poll_for};
+use crate::harness::{Stead, output_matches, poll_for};
 
 /// If this environment variable is set, the pages are updated with the actual output.
 const UPDATE_PAGES_ENV: &str = "STEAD_WRITE_PAGES";
 /// The code fence that marks commands and their output.
 const FENCE: &str = "```console";
-const WILDCARD_LINE: &str = "…";
-/// Patterns of values that differ between runs.
-const VOLATILE_PATTERNS: &[&str] = &[
-    r"\d{4}-\d\d-\d\dT[\d:.]+Z?",
-    r"\b\d+(\.\d+){3}\b",
-    r"\b[0-9a-f]{12,16}\b",
-    r"\b\d+ restarts?\b",
-    r"\b\d+ \(\w+ ago\)",
-    "less than a second",
-    r"\b\d+(\.\d+)? ?(min|[smhd])( ?\d+ ?(min|[smhd]))?\b",
-];
 /// Read-only commands, which are retried until their output matches.
 const READ_ONLY_COMMANDS: &str =
     "^stead (get|why|timeline) |^stead exec .*( cat | wget | get |'select |'table )";
@@ -116,39 +105,4 @@ fn shell(stead: &Stead, command: &str) -> String {
     shell.args(["300", "bash", "-c", &format!("exec 2>&1\n{command}")]).current_dir(root());
     shell.env("PATH", path.expect("a PATH")).env("KUBECONFIG", stead.kubeconfig());
     String::from_utf8_lossy(&shell.output().expect("a shell").stdout).trim_end().to_owned()
-}
-
-/// Returns whether two outputs are equal apart from volatile values.
-fn output_matches(expected: &[&str], actual: &[&str]) -> bool {
-    match (expected, actual) {
-        ([WILDCARD_LINE, rest @ ..], _) => {
-            (0..=actual.len()).any(|skipped| output_matches(rest, &actual[skipped..]))
-        }
-        ([one, rest @ ..], [other, others @ ..]) => {
-            normalize(one) == normalize(other) && output_matches(rest, others)
-        }
-        (rest, []) => rest.is_empty(),
-        ([], _) => false,
-    }
-}
-
-fn normalize(line: &str) -> String {
-    let line =
-        Regex::new(&VOLATILE_PATTERNS.join("|")).expect("a pattern").replace_all(line, " # ").into_owned();
-    let mut words: Vec<&str> = line.split_whitespace().collect();
-    // An instantaneous step prints no duration, so collapse repeated placeholders.
-    words.dedup();
-    words.join(" ")
-}
-
-#[test]
-fn volatile_values_are_ignored() {
-    let table = ["NAME  READY  AGE", "web-0  1/1  3s"];
-    assert!(output_matches(&table, &["NAME  READY  AGE", "web-0   1/1    2m10s"]));
-    assert!(!output_matches(&table, &["NAME  READY  AGE", "web-0   0/1    2m10s"]));
-    assert!(
-        output_matches(&["…", "web-0  1/1  3s"], &table) && !output_matches(&["…", "web-1  1/1  3s"], &table)
-    );
-    assert!(!output_matches(&table[..1], &table) && !output_matches(&table, &table[..1]));
-    assert_eq!(normalize("+0.012 s   0.002 s  pod/db-0 of 10.42.0.7"), "+ # pod/db-0 of #");
 }

@@ -53,7 +53,8 @@ fn check_embedded(key: &str, value: &Value) -> String {
     }
 }
 
-fn check_manifest(text: &str) -> String {
+/// Returns the findings for the scripts in a manifest.
+pub(crate) fn check_manifest(text: &str) -> String {
     let documents = serde_yaml_ng::Deserializer::from_str(text);
     documents.map(|document| check_embedded("", &Value::deserialize(document).expect("YAML"))).collect()
 }

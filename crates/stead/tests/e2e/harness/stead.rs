@@ -233,7 +233,7 @@ impl Stead {
     }
 
     /// Returns a command that runs on this instance's host.
-    fn program(&self, name: &str) -> Command {
+    pub(crate) fn program(&self, name: &str) -> Command {
         self.host.as_ref().map_or_else(|| Command::new(name), |host| host.command(name))
     }
 

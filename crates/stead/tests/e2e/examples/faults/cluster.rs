@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::entry::{Case, Entry, Fault};
 use super::inject;
 use crate::examples::logs::{Logs, script_errors};
-use crate::examples::{images, is_online, manifests};
+use crate::examples::{images_in, is_online};
 use crate::harness::{Client, IDLE_SCRIPT, Stead, TIMEOUT_SECS, command, is_ready, poll, poll_for, throttle};
 
 /// The time for a pod to become Ready, including image pulls and restart backoff.
@@ -36,7 +36,7 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Starts the example in a new stead, interrupts its first start if the case asks for that, and sets it up.
     pub(super) fn deploy(name: &str, entry: &'a Entry, case: &Case) -> Self {
-        let mut manifest = manifests(name).join("\n---\n");
+        let mut manifest = entry.manifests(name).join("\n---\n");
         for (from, to) in &case.replace {
             assert!(manifest.contains(from), "the manifests do not contain {from:?}");
             manifest = manifest.replace(from, to);
@@ -50,6 +50,7 @@ impl<'a> Cluster<'a> {
             }
             Ok(cluster)
         });
+        cluster.wait_for_pod("client");
         cluster.wait_until_ready();
         cluster.retry(&entry.setup);
         cluster.check_probe();
@@ -64,7 +65,7 @@ impl<'a> Cluster<'a> {
             objects.find(|object| object["kind"] == "StatefulSet" && object["metadata"]["name"] == entry.set);
         let set: StatefulSet = serde_json::from_value(set.expect("the set exists")).expect("a StatefulSet");
         let spec = set.spec.expect("a spec");
-        let mut images = images(name);
+        let mut images = images_in(&[manifest.to_owned()]);
         images.extend(
             entry.client.split(':').next().and_then(|path| path.rsplit('/').next()).map(str::to_owned),
         );
@@ -80,7 +81,8 @@ impl<'a> Cluster<'a> {
             container: spec.template.spec.expect("a pod spec").containers.remove(0),
             promised: BTreeSet::new(),
         };
-        cluster.start_client("client", IDLE_SCRIPT);
+        // The client may need Secrets from the manifest, so it cannot start yet.
+        cluster.create_client("client", IDLE_SCRIPT);
         cluster
     }
 
@@ -97,6 +99,7 @@ impl<'a> Cluster<'a> {
             println!("the container finished before the kill; deploying again");
             return Err("the container always finishes before it can be killed".to_owned());
         }
+        self.wait_for_pod("client");
         self.wait_for_pod(&member);
         if let Err(output) = self.query(&member, &self.entry.ready) {
             panic!("{member} is Ready but not initialised: {output}");
@@ -120,13 +123,28 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn start_client(&self, name: &str, script: &str) {
-        let container = json!({"name": name, "image": self.entry.client, "command": ["sh", "-c", script.replace('$', "$$")]});
-        let spec =
-            json!({"restartPolicy": "Never", "terminationGracePeriodSeconds": 1, "containers": [container]});
+        self.create_client(name, script);
+        self.wait_for_pod(name);
+    }
+
+    fn create_client(&self, name: &str, script: &str) {
+        let secrets = self.entry.secrets.iter();
+        let mounts: Value = secrets
+            .clone()
+            .map(|name| json!({"name": name, "mountPath": format!("/secrets/{name}")}))
+            .collect();
+        let volumes: Value =
+            secrets.map(|name| json!({"name": name, "secret": {"secretName": name}})).collect();
+        let container = json!({
+            "name": name, "image": self.entry.client, "command": ["sh", "-c", script.replace('$', "$$")],
+            "volumeMounts": mounts,
+        });
+        let spec = json!({
+            "restartPolicy": "Never", "terminationGracePeriodSeconds": 1, "containers": [container], "volumes": volumes,
+        });
         self.stead.apply(
             &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}).to_string(),
         );
-        self.wait_for_pod(name);
     }
 
     fn pod(&self, name: &str) -> Option<Pod> {

@@ -5,12 +5,20 @@ use std::path::Path;
 
 use serde::Deserialize;
 
+use crate::examples::manifests;
+use crate::guides::generate;
+
 /// The scripts that exercise an example, and the expected outcome of each fault. Scripts are run by `sh`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct Entry {
     /// The StatefulSet. Its first container is the database.
     pub(super) set: String,
+    /// The arguments of `stead new`, for a template that has no example.
+    new: Option<String>,
+    /// The Secrets that client pods mount at `/secrets/NAME`.
+    #[serde(default)]
+    pub(super) secrets: Vec<String>,
     /// The image of the client pods.
     pub(super) client: String,
     /// The database has no image that can be built offline.
@@ -45,6 +53,11 @@ pub(super) struct Entry {
 }
 
 impl Entry {
+    /// Returns the manifests of the example or template.
+    pub(super) fn manifests(&self, name: &str) -> Vec<String> {
+        self.new.as_ref().map_or_else(|| manifests(name), |args| vec![generate(args)])
+    }
+
     pub(super) fn load(name: &str) -> Self {
         let path =
             Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/e2e/examples/faults/{name}.yaml"));

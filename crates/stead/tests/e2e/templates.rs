@@ -1,0 +1,100 @@
+//! Validates the output of every template on stead and on upstream's API server, under Pod Security `restricted`.
+
+use std::fs;
+use std::path::Path;
+use std::process::Stdio;
+
+use crate::examples::scripts::check_manifest;
+use crate::guides::generate;
+use crate::harness::{Client, Hosts, Stead, example, root, until};
+
+/// Names that need quotes or reach the length limit, with the flags that change a manifest's structure.
+const VARIANTS: [&str; 3] = [
+    "shop --replicas 3",
+    "no --replicas 1 --expose --host db.example --storage-class fast",
+    "a-name-with-exactly-forty-characters-0-1 --replicas 5 --expose=NodePort --memory 64Gi --size 2Ti",
+];
+
+/// Returns the arguments of `stead new` for each template and variant.
+fn variants() -> Vec<String> {
+    let entries = fs::read_dir(example("../templates")).expect("templates/").flatten();
+    let apps = entries.filter(|entry| entry.path().is_dir()).map(|entry| entry.file_name());
+    apps.flat_map(|app| VARIANTS.map(|flags| format!("{} {flags}", app.display()))).collect()
+}
+
+fn assert_dry_runs_pass(cluster: &Stead) {
+    let create = |manifest: &str| {
+        let output = cluster.run_with_stdin("create --dry-run=server --validate=strict -f -", manifest);
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    // Pod Security only warns about workloads.
+    cluster.run("label namespace default pod-security.kubernetes.io/warn=restricted");
+    let unconfined = generate("redis shop").replace("RuntimeDefault", "Unconfined");
+    until("an unconfined pod causes a warning", || create(&unconfined).1.contains("restricted"));
+    for args in variants() {
+        assert_eq!(create(&generate(&args)), (true, String::new()), "{args}");
+    }
+}
+
+#[test]
+fn scripts_pass_shellcheck() {
+    for args in variants().iter().step_by(VARIANTS.len()) {
+        assert_eq!(check_manifest(&generate(args)), "", "{args}");
+    }
+}
+
+#[test]
+fn namespace_admin_can_apply_every_template_twice() {
+    let stead = Stead::start("templates", &[]);
+    // No pod may start, because the images are missing.
+    stead.run(&format!("cordon {}", stead.field("nodes", ".items[0].metadata.name")));
+    stead.run("create rolebinding ann --clusterrole admin --user ann");
+    stead.run("label namespace default pod-security.kubernetes.io/warn=restricted");
+    for app in variants().iter().step_by(VARIANTS.len()).filter_map(|args| args.split(' ').next()) {
+        let apply = format!("new {app} my-{app} --apply --wait=false --as ann");
+        let first = stead.try_run(&apply);
+        assert_eq!((first.status.code(), &*String::from_utf8_lossy(&first.stderr)), (Some(0), ""), "{app}");
+        let state = || {
+            let generation = stead.field(&format!("sts/my-{app}"), ".metadata.generation");
+            (generation, stead.field(&format!("secret/my-{app}-credentials"), ".data"))
+        };
+        let before = state();
+        stead.run(&apply);
+        assert_eq!(state(), before, "{app}");
+    }
+}
+
+#[test]
+fn kube_apiserver_accepts_every_manifest() {
+    let clients = std::env::var_os("STEAD_CLIENTS").unwrap_or_default();
+    let program = Path::new(&clients).join("kubernetes/bin/kube-apiserver");
+    if !program.exists() {
+        println!("skipped: kube-apiserver comes from conda-forge, which needs micromamba");
+        return;
+    }
+    let (dir, hosts) = (tempfile::tempdir_in(root()).expect("a directory"), Hosts::new(1));
+    let key = rcgen::KeyPair::generate().expect("a key");
+    fs::write(dir.path().join("key"), key.serialize_pem() + &key.public_key_pem()).expect("a file");
+    fs::write(dir.path().join("tokens"), "token,admin,1,system:masters").expect("a file");
+    let script = r#"cd "$1"; etcd 2> etcd.log & exec "$0" --etcd-servers http://127.0.0.1:2379 --cert-dir . \
+        --bind-address 127.0.0.1 --advertise-address 192.0.2.1 --token-auth-file tokens --authorization-mode RBAC \
+        --service-account-key-file key --service-account-signing-key-file key --service-account-issuer test 2> log"#;
+    let mut server = hosts[0].command("sh");
+    server.args(["-c", script]).arg(program).arg(dir.path()).stdout(Stdio::null());
+    let mut server = server.spawn().expect("sh starts");
+    let kubeconfig = "
+        current-context: a
+        contexts: [{name: a, context: {cluster: a, user: a}}]
+        clusters: [{name: a, cluster: {server: 'https://127.0.0.1:6443', insecure-skip-tls-verify: true}}]
+        users: [{name: a, user: {token: token}}]";
+    let cluster = hosts.connect(0, kubeconfig);
+    until("kube-apiserver is ready", || {
+        assert!(matches!(server.try_wait(), Ok(None)), "{:?}", fs::read_to_string(dir.path().join("log")));
+        cluster.try_run("get service kubernetes").status.success()
+    });
+    cluster.run("new postgres applied --apply --wait=false");
+    assert_dry_runs_pass(&cluster.with_client(Client::Kubectl));
+    // This ends the host's processes.
+    drop(hosts);
+    server.wait().expect("an exit status");
+}
