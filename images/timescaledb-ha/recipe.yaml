@@ -26,9 +26,7 @@ root:
         install -d -o 1000 -g 1000 home/postgres home/postgres/pgdata/{data,backup} var/log/pgbackrest
         install -d -o 1000 -g 1000 -m 1777 run/postgresql
         ln -sf /home/postgres/pgdata/backup/pgbackrest.conf etc/pgbackrest.conf
-        # As in the published image. The library is absent here, so a manifest that leaves it enabled fails.
-        printf '%s\n' "listen_addresses = '*'" "shared_preload_libraries = 'timescaledb'" \
-          >> usr/share/postgresql/17/postgresql.conf.sample
+        echo "listen_addresses = '*'" >> usr/share/postgresql/17/postgresql.conf.sample
         rm -f etc/ssl/private/ssl-cert-snakeoil.key etc/ssl/certs/ssl-cert-snakeoil.pem
 conda:
   packages:
@@ -41,8 +39,8 @@ conda:
     rm -r usr/bin
     mkdir -p usr/lib/postgresql
     ln -s /opt/conda usr/lib/postgresql/16
-    printf '%s\n' "listen_addresses = '*'" "shared_preload_libraries = 'timescaledb'" \
-      "unix_socket_directories = '/var/run/postgresql'" >> opt/conda/share/postgresql.conf.sample
+    printf '%s\n' "listen_addresses = '*'" "unix_socket_directories = '/var/run/postgresql'" \
+      >> opt/conda/share/postgresql.conf.sample
 tags:
   pg17.10-ts2.28.2-all-oss: {}
 config:
