@@ -1,0 +1,166 @@
+"""Runs beside each server. On the primary, it enables pgbackrest-push.sh, takes base backups and reports problems."""
+import json
+import os
+import socket
+import ssl
+import subprocess
+import tempfile
+import threading
+import time
+from contextlib import closing, contextmanager, suppress
+from pathlib import Path
+
+import psycopg2
+from archive import AGENT_PORT, CONFIG, Failure, backups, duration, first_line, log, stanzas, tls
+from history import REMOTE, History, queue
+
+SHARED = Path(os.environ["PGHOST"])
+TARGET, PUSH_ERROR = SHARED / "archive-target", SHARED / "archive-error"
+INTERVAL, FULL_INTERVAL = duration("BACKUP_INTERVAL"), min(duration("RETENTION"), 7 * 86400)
+primary = repository = None
+
+
+@contextmanager
+def session():
+    options = "-c synchronous_commit=local"
+    with closing(psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=5, options=options)) as server:
+        server.autocommit = True
+        yield server.cursor()
+
+
+class Primary:
+    """The state of one run of PostgreSQL as the primary."""
+
+    def __init__(self, cursor):
+        TARGET.unlink(missing_ok=True)
+        PUSH_ERROR.unlink(missing_ok=True)
+        self.cursor, self.history = cursor, History(cursor)
+        self.stanza = self.repository = self.process = self.output = self.attach_error = self.backup_error = None
+        self.backups, self.next_attach, self.next_backup, self.backoff = [], 0, 0, 2
+
+    def step(self):
+        if (not TARGET.exists() or self.repository != repository) and time.monotonic() > self.next_attach:
+            try:
+                self.attach()
+                self.attach_error = None
+            except (Failure, OSError) as failure:
+                if self.attach_error != str(failure):
+                    log(f"cannot use the archive: {failure}")
+                self.attach_error = str(failure)
+            self.next_attach = time.monotonic() + 3
+        if self.process:
+            self.finish_backup()
+        elif TARGET.exists() and time.monotonic() > self.next_backup:
+            self.start_backup()
+
+    def attach(self):
+        """Compares the archive with this server. A restarted archive may have lost data."""
+        TARGET.unlink(missing_ok=True)
+        self.repository = repository
+        stanza = self.history.select_stanza()
+        if stanza != self.stanza:
+            self.cancel_backup()
+            self.stanza, self.backups, self.next_backup = stanza, [], 0
+        self.read_backups()
+        pid, _, started, *_ = Path(self.history.data, "postmaster.pid").read_text().splitlines()
+        draft = TARGET.with_suffix(".new")
+        draft.write_text(" ".join([f"{pid}-{started}", f"--config={CONFIG}", *self.history.options(stanza)]) + "\n")
+        draft.rename(TARGET)
+        # Ends the minute that PostgreSQL waits after failures
+        self.cursor.execute("select pg_reload_conf() from pg_stat_archiver "
+                            "where last_failed_time > coalesce(last_archived_time, '-infinity')")
+
+    def read_backups(self):
+        self.backups = backups(*stanzas(*REMOTE, f"--stanza={self.stanza}").values())
+
+    def start_backup(self):
+        now = time.time()
+        if not any(now - backup.time < INTERVAL for backup in self.backups):
+            has_full = any(backup.type == "full" and now - backup.time < FULL_INTERVAL for backup in self.backups)
+            options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(self.stanza)]
+            self.output = tempfile.TemporaryFile("w+", errors="replace")
+            self.process = subprocess.Popen(["pgbackrest", "backup", *options], stderr=self.output)
+
+    def finish_backup(self):
+        if (status := self.process.poll()) is None:
+            return
+        self.process = None
+        self.output.seek(0)
+        try:
+            if status:
+                raise Failure(first_line(self.output.read()) or f"pgbackrest exited with status {status}")
+            self.read_backups()
+            self.backup_error, self.backoff = None, 2
+            log("completed a base backup")
+        except Failure as failure:
+            self.backup_error = f"the last base backup failed: {failure}"
+            self.next_backup, self.backoff = time.monotonic() + self.backoff, min(self.backoff * 2, 600)
+            log(self.backup_error)
+
+    def cancel_backup(self):
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+            self.process = None
+
+    def problem(self):
+        error, waiting = self.attach_error, queue(self.history.data)
+        with suppress(FileNotFoundError):
+            error = error or first_line(PUSH_ERROR.read_text())
+        with suppress(FileNotFoundError):
+            if not error and waiting and time.time() - waiting[0].stat().st_mtime > 300:
+                error = "a segment has waited for over 5 minutes"
+        if error:
+            return f"{socket.gethostname()} cannot archive its WAL: {error}"
+        return self.backup_error or (None if self.backups else "the first base backup is not complete yet")
+
+    def flush(self):
+        """Archives all commits, and a further one: recovery reaches a time only when it reads a later commit."""
+        with session() as cursor:
+            cursor.execute("select pg_current_xact_id()")
+            cursor.execute("select pg_walfile_name(pg_switch_wal() - 1)")
+            segment, deadline = cursor.fetchone()[0], time.monotonic() + 45
+        while any(status.stem <= segment for status in queue(self.history.data)):
+            if time.monotonic() > deadline:
+                return self.problem() or "the newest WAL is not archived yet"
+            time.sleep(0.1)
+        return None
+
+
+def respond(plain):
+    global repository
+    plain.settimeout(10)
+    with suppress(OSError, ValueError, psycopg2.Error), plain:
+        with tls(ssl.PROTOCOL_TLS_SERVER).wrap_socket(plain, server_side=True) as client:
+            request, state = json.loads(client.makefile().readline()), primary
+            repository = request.get("repository", repository)
+            response = state and {"problem": state.flush() if request.get("flush") else state.problem(),
+                                  "backup": state.backups[-1:]}
+            client.sendall(json.dumps(response).encode() + b"\n")
+
+
+def serve():
+    dual = socket.has_dualstack_ipv6()
+    family = socket.AF_INET6 if dual else socket.AF_INET
+    with socket.create_server(("", AGENT_PORT), family=family, dualstack_ipv6=dual) as listener:
+        while True:
+            threading.Thread(target=respond, args=listener.accept()[:1], daemon=True).start()
+
+
+threading.Thread(target=serve, daemon=True).start()
+while True:
+    try:
+        with session() as cursor:
+            while True:
+                cursor.execute("select not pg_is_in_recovery() and current_setting('archive_mode') = 'on'")
+                if cursor.fetchone()[0]:
+                    primary = primary or Primary(cursor)
+                    primary.step()
+                time.sleep(0.5)
+    except Exception as failure:  # An exit would make the server's pod unready
+        if not isinstance(failure, psycopg2.OperationalError):
+            log(f"retrying after: {failure!r}")
+    if primary:
+        primary.cancel_backup()
+    primary = None
+    time.sleep(1)

@@ -1,0 +1,95 @@
+"""Access to the archive, and to the agents beside the servers."""
+import json
+import os
+import signal
+import socket
+import ssl
+import subprocess
+import sys
+from collections import namedtuple
+
+NAME, NAMESPACE = os.environ["DATABASE"], os.environ["NAMESPACE"]
+WRITE_PORT, READ_PORT, AGENT_PORT = 8432, 8433, 8434
+CONFIG = os.environ["PGBACKREST_CONFIG"]
+Backup = namedtuple("Backup", "time stanza label type first_segment")
+
+os.environ.pop("PGBACKREST_STANZA", None)
+for number in signal.SIGTERM, signal.SIGINT:
+    signal.signal(number, lambda received, _: os._exit(128 + received))
+
+
+class Failure(Exception):
+    pass
+
+
+def log(message):
+    print(message, file=sys.stderr, flush=True)
+
+
+def duration(variable):
+    """Returns a setting such as 7d in seconds."""
+    text = os.environ[variable]
+    return int(text[:-1]) * {"s": 1, "m": 60, "h": 3600, "d": 86400}[text[-1]]
+
+
+def first_line(text):
+    return str(text).strip().split("\n")[0]
+
+
+def remote(port):
+    """Returns the options with which pgBackRest reaches the archive's pod."""
+    options = {"": f"{NAME}-archive.{NAMESPACE}.svc", "-port": port, "-type": "tls",
+               "-ca-file": "/tls/ca.crt", "-cert-file": "/tls/tls.crt", "-key-file": "/tls/tls.key"}
+    return [f"--repo1-host{key}={value}" for key, value in options.items()]
+
+
+def pgbackrest(*arguments):
+    result = subprocess.run(["pgbackrest", *arguments], capture_output=True, text=True, errors="replace")
+    if result.returncode:
+        raise Failure(first_line(result.stderr) or f"pgbackrest exited with status {result.returncode}")
+    return result.stdout
+
+
+def stanzas(*options):
+    """Returns the archive's stanzas by name. Their names sort by age."""
+    found = {stanza["name"]: stanza for stanza in json.loads(pgbackrest("info", "--output=json", *options))}
+    if found and (status := found[max(found)]["repo"][0]["status"])["code"] == 99:
+        raise Failure(first_line(status["message"]))
+    return found
+
+
+def backups(*of_stanzas):
+    return sorted(Backup(it["timestamp"]["stop"], stanza["name"], it["label"], it["type"], it["archive"]["start"])
+                  for stanza in of_stanzas for it in stanza["backup"])
+
+
+def wal_directory(stanza):
+    return f"archive/{stanza['name']}/{stanza['db'][0]['version']}-1"
+
+
+def tls(protocol):
+    context = ssl.SSLContext(protocol)
+    context.verify_mode = ssl.CERT_REQUIRED
+    context.load_verify_locations("/tls/ca.crt")
+    context.load_cert_chain("/tls/tls.crt", "/tls/tls.key")
+    return context
+
+
+def call_primary(**request):
+    """Returns the response of the primary's agent, or None if there is no primary."""
+    host, failure = f"{NAME}-pods.{NAMESPACE}.svc", None
+    try:
+        addresses = socket.getaddrinfo(host, AGENT_PORT, type=socket.SOCK_STREAM)
+    except socket.gaierror:
+        return None
+    for *_, address in addresses:
+        try:
+            with socket.create_connection(address[:2], timeout=3) as plain:
+                with tls(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(plain, server_hostname=host) as agent:
+                    agent.settimeout(60)
+                    agent.sendall(json.dumps(request).encode() + b"\n")
+                    if response := json.loads(agent.makefile().readline()):
+                        return response
+        except (OSError, ValueError) as error:
+            failure = f"the archive container of the server at {address[0]} is unreachable: {error}"
+    return failure and {"problem": failure}

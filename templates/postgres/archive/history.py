@@ -1,0 +1,95 @@
+"""Selects the pgBackRest stanza for a primary.
+
+A stanza holds one history of the database, without gaps or branches. A failover continues it. A major upgrade, lost
+WAL, or restored volumes, which reuse timeline numbers, start a new one. Earlier stanzas remain recoverable.
+"""
+import hashlib
+import time
+from pathlib import Path
+
+from archive import WRITE_PORT, backups, log, pgbackrest, remote, stanzas, wal_directory
+
+REMOTE = remote(WRITE_PORT)
+
+
+def position(segment):
+    """Returns the timeline and the number of a 16Mi WAL segment."""
+    return int(segment[:8], 16), int(segment[8:16], 16) * 256 + int(segment[16:24], 16)
+
+
+def forks(history):
+    """Returns the LSN at which each timeline of a history file ends."""
+    rows = [line.replace("/", " ").split() for line in history.splitlines() if line.strip()]
+    return {int(row[0]): int(row[1], 16) << 32 | int(row[2], 16) for row in rows}
+
+
+def queue(data):
+    """Returns the status files of the WAL that PostgreSQL has yet to archive."""
+    return sorted(Path(data, "pg_wal/archive_status").glob("*.ready"))
+
+
+class History:
+    def __init__(self, cursor):
+        self.cursor = cursor
+        cursor.execute("select system_identifier, current_setting('data_directory') from pg_control_system()")
+        self.system, self.data = cursor.fetchone()
+        self.wal = Path(self.data, "pg_wal")
+        self.timeline = self.current()[0]
+        self.file = self.wal / f"{self.timeline:08X}.history"
+        self.forks = forks(self.file.read_text()) if self.file.exists() else {}
+
+    def current(self):
+        self.cursor.execute("select pg_walfile_name(pg_current_wal_flush_lsn() + 1)")
+        return position(self.cursor.fetchone()[0])
+
+    def ends(self):
+        """Returns the first incomplete segment of each timeline."""
+        return dict([*((timeline, lsn >> 24) for timeline, lsn in self.forks.items()), self.current()])
+
+    def options(self, name):
+        return [*REMOTE, f"--stanza={name}", f"--pg1-path={self.data}"]
+
+    def diverges(self, directory, files, checksums, queued):
+        """Returns whether the archive has WAL that is not in this server's past."""
+        ends = self.ends()
+        if any(number >= ends.get(timeline, 0) for timeline, number in map(position, checksums)):
+            return True
+        if newest := max((name for name in files if name.endswith(".history")), default=None):
+            timeline = int(newest[:8], 16)
+            archived = forks(pgbackrest("repo-get", f"{directory}/{newest}", *REMOTE))
+            if timeline not in ends or archived != {key: lsn for key, lsn in self.forks.items() if key < timeline}:
+                return True
+        return any(hashlib.sha1((self.wal / name).read_bytes()).hexdigest() != checksums[name]
+                   for name in queued & checksums.keys())
+
+    def resume(self, stanza):
+        """Continues a stanza, or returns the reason why this server cannot."""
+        if [db["system-id"] for db in stanza["db"]] != [self.system % 2**64]:
+            return "the system identifier has changed"
+        ends, queued = self.ends(), {status.stem for status in queue(self.data)}
+        directory = wal_directory(stanza)
+        files = [Path(path).name for path in pgbackrest("repo-ls", "--recurse", directory, *REMOTE).split()]
+        checksums = {name[:24]: name[25:65] for name in files if name[24:25] == "-" and name.endswith(".zst")}
+        if self.diverges(directory, files, checksums, queued):
+            return "the database has returned to an earlier state"
+        # PostgreSQL does not archive the segments that a former primary left unarchived
+        for backup in backups(stanza)[-1:]:
+            for number in range(position(backup.first_segment)[1], ends[self.timeline]):
+                timeline = min(timeline for timeline, end in ends.items() if number < end)
+                name = f"{timeline:08X}{number // 256:08X}{number % 256:08X}"
+                if name not in checksums and name not in queued:
+                    if not (self.wal / name).exists():
+                        return f"the WAL segment {name} was never archived"
+                    pgbackrest("archive-push", self.wal / name, *self.options(stanza["name"]))
+        return None
+
+    def select_stanza(self):
+        found = stanzas(*REMOTE)
+        name = max(found, default="0")
+        if reason := self.resume(found[name]) if found else "the archive is empty":
+            name = f"{int(name.split('-')[0]) + 1:06}-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}"
+            pgbackrest("stanza-create", *self.options(name))
+            log(f"created the stanza {name}, because {reason}")
+        if self.forks:
+            pgbackrest("archive-push", self.file, *self.options(name))
+        return name

@@ -1,0 +1,76 @@
+"""Runs pgBackRest's TLS server. With the argument `write`, it also applies the retention and monitors the archiving."""
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+import uuid
+from pathlib import Path
+
+from archive import NAME, READ_PORT, WRITE_PORT, Failure, backups, call_primary, duration, log, pgbackrest, stanzas
+
+ROOT, STATUS = Path("/archive/pgbackrest"), Path("/tmp/status")
+
+
+def serve(port):
+    certificate = Path("/tls/..data").resolve()
+    address = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
+    os.environ["PGBACKREST_TLS_SERVER_AUTH"] = f"{NAME}-tls=*"
+    server = subprocess.Popen(["pgbackrest", "server", f"--tls-server-address={address}", f"--tls-server-port={port}"])
+    while server.poll() is None:
+        time.sleep(2)
+        if (mounted := Path("/tls/..data").resolve()) != certificate:
+            certificate = mounted
+            server.send_signal(signal.SIGHUP)
+    os._exit(1)
+
+
+def expire(known):
+    """Deletes everything before the last full backup that precedes the retention period."""
+    full = [backup for backup in known if backup.type == "full"]
+    old = [backup for backup in full if backup.time < time.time() - duration("RETENTION")]
+    if not old:
+        return
+    kept = full[len(old) - 1:]
+    for directory in [*ROOT.glob("backup/*"), *ROOT.glob("archive/*")]:
+        if directory.name < min(backup.stanza for backup in kept):
+            shutil.rmtree(directory)
+    count = sum(backup.stanza == kept[0].stanza for backup in kept)
+    pgbackrest("expire", f"--stanza={kept[0].stanza}", f"--repo1-retention-full={count}")
+
+
+def overdue(known):
+    if not known:
+        return f"there is no base backup yet, because {NAME} has no primary"
+    if time.time() - known[-1].time > 2 * duration("BACKUP_INTERVAL") + 60:
+        return time.strftime("a base backup is overdue: the last one is from %F %T UTC", time.gmtime(known[-1].time))
+    return None
+
+
+def monitor():
+    run, known, last_backup, reported = str(uuid.uuid4()), [], None, None
+    while True:
+        primary, error = call_primary(repository=run) or {}, None
+        try:
+            if primary.get("backup", []) != last_backup:
+                known = backups(*stanzas().values())
+                expire(known)
+                last_backup = primary.get("backup", [])
+        except (Failure, OSError) as failure:
+            error = f"cannot delete expired backups: {failure}"
+        status = primary.get("problem") or error or overdue(known) or "ok"
+        if status != reported:
+            log(reported := status)
+            STATUS.write_text(status + "\n")
+        time.sleep(5 if status == "ok" else 1)
+
+
+if sys.argv[1] == "write":
+    STATUS.write_text("starting\n")
+    threading.Thread(target=serve, args=[WRITE_PORT], daemon=True).start()
+    monitor()
+else:
+    serve(READ_PORT)

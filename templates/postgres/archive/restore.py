@@ -1,0 +1,111 @@
+"""Fills the first volume of a new database from the archive of DATABASE. Patroni then adopts the data."""
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import cluster
+from archive import (NAME, NAMESPACE, READ_PORT, Failure, backups, call_primary, log, pgbackrest, remote, stanzas,
+                     wal_directory)
+
+TIME, REMOTE = os.environ["RESTORE_TIME"], remote(READ_PORT)
+WORK, DATA = Path("/data/restoring"), Path("/data/current")
+
+
+def parse(text):
+    """Returns a time in microseconds."""
+    result = subprocess.run(["date", "-d", text, "+%s%6N"], capture_output=True, text=True)
+    if result.returncode:
+        raise Failure(f"{text} is not a valid time")
+    return int(result.stdout)
+
+
+def show(microseconds):
+    seconds, fraction = divmod(microseconds, 10**6)
+    return time.strftime("%F %T", time.gmtime(seconds)) + (f".{fraction:06}" if fraction else "") + "+00"
+
+
+def select_backup(target):
+    try:
+        found = stanzas(*REMOTE)
+    except Failure as failure:
+        raise Failure(f"its archive, the pod {NAME}-archive-0, is unavailable: {failure}") from None
+    if not (known := backups(*found.values())):
+        raise Failure("its archive has no base backup yet")
+    if target is not None and target < known[0].time * 10**6:
+        raise Failure(f"the earliest restore-time in its archive is {show((known[0].time + 1) * 10**6)}")
+    # The times of backups are rounded down
+    backup = max((it for it in known if target is None or (it.time + 1) * 10**6 <= target), default=known[0])
+    return found[backup.stanza], backup
+
+
+def recover(stanza, target):
+    """Replays the WAL and stops the server. Returns the last commit's time if the WAL ends before the target."""
+    programs = Path("/usr/lib/postgresql", stanza["db"][0]["version"], "bin")
+    histories = pgbackrest("repo-ls", wal_directory(stanza), "--filter=history$", *REMOTE).split()
+    control = subprocess.check_output([programs / "pg_controldata", WORK], text=True)
+    fetch = f"pgbackrest archive-get --stanza={stanza['name']} --pg1-path={WORK} {' '.join(REMOTE)} %f %p"
+    settings = {
+        "config_file": "/dev/null", "data_directory": WORK, "hba_file": WORK / "pg_hba.conf",
+        "ident_file": WORK / "pg_ident.conf", "listen_addresses": "", "unix_socket_directories": "/tmp",
+        "archive_mode": "off", "hot_standby": "off", "shared_buffers": "64MB", "logging_collector": "off",
+        "log_destination": "stderr", "log_min_messages": "warning", "lc_messages": "C", "timezone": "UTC",
+        "max_prepared_transactions": re.search(r"max_prepared_xacts setting: *(\d+)", control)[1],
+        # PostgreSQL would mistake other errors than a missing file for the end of the archive
+        "restore_command": fetch + " || exit $(($? == 1 ? 1 : 255))",
+        "recovery_target_timeline": int(max(histories)[:8], 16) if histories else "current",
+        "recovery_target_time": show(target) if target else "", "recovery_target_action": "promote",
+    }
+    (WORK / "recovery.signal").touch()
+    command = [programs / "postgres", *(f"--{key}={value}" for key, value in settings.items())]
+    server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True, errors="replace")
+    promoted, ended_early, last_commit = False, False, 0
+    for line in server.stderr:
+        if "recovery ended before configured recovery target" in line:
+            ended_early = True
+        elif match := re.search("last completed transaction was at log time (.*)", line):
+            last_commit = parse(match[1])
+        elif "ready to accept connections" in line:
+            promoted = True
+            server.send_signal(signal.SIGINT)
+        if not ended_early:
+            log(line.rstrip())
+    if (server.wait() or not promoted) and not ended_early:
+        raise Failure("PostgreSQL could not replay the WAL")
+    return last_commit if ended_early else None
+
+
+def restore():
+    target = parse(TIME) if TIME else None
+    if target and target > time.time() * 10**6:
+        raise Failure(f"the restore-time {show(target)} is in the future")
+    if not Path("/tls/tls.key").exists():
+        raise Failure(f"the namespace {NAMESPACE} has no such database (the Secret {NAME}-tls is missing)")
+    stanza, backup = select_backup(target)
+    if problem := (call_primary(flush=True) or {"problem": f"{NAME} has no primary"})["problem"]:
+        log(f"the archive may lack the newest commits: {problem}")
+    log(f"restoring the base backup {backup.label}")
+    shutil.rmtree(WORK, ignore_errors=True)
+    WORK.mkdir(mode=0o700)
+    pgbackrest("restore", f"--stanza={backup.stanza}", f"--set={backup.label}", f"--pg1-path={WORK}", "--type=none",
+               *REMOTE)
+    if (last_commit := recover(stanza, target)) is not None:
+        end = max(last_commit, (backup.time + 1) * 10**6)
+        if target > end:
+            raise Failure(f"its archive does not cover {show(target)}; the closest earlier restore-time is {show(end)}")
+        recover(stanza, None)
+    WORK.rename(DATA)
+    os.fsync(os.open("/data", os.O_RDONLY))
+
+
+# Once the database exists, an empty volume is filled from the primary
+if cluster.POD == f"{cluster.NAME}-0" and not (DATA / "PG_VERSION").exists():
+    try:
+        if not cluster.Record("config").get("initialize"):
+            restore()
+    except (Failure, *cluster.FAILURES) as reason:
+        sys.exit(f"FATAL: cannot restore from {NAME}: {reason}")
