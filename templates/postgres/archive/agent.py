@@ -11,7 +11,7 @@ from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import psycopg2
-from archive import AGENT_PORT, CONFIG, Failure, backups, duration, first_line, log, stanzas, tls
+from archive import AGENT_PORT, CONFIG, Failure, backups, duration, cause, log, stanzas, tls
 from history import REMOTE, History, queue
 
 SHARED = Path(os.environ["PGHOST"])
@@ -88,7 +88,7 @@ class Primary:
         self.output.seek(0)
         try:
             if status:
-                raise Failure(first_line(self.output.read()) or f"pgbackrest exited with status {status}")
+                raise Failure(cause(self.output.read()) or f"pgbackrest exited with status {status}")
             self.read_backups()
             self.backup_error, self.backoff = None, 2
             log("completed a base backup")
@@ -106,7 +106,7 @@ class Primary:
     def problem(self):
         error, waiting = self.attach_error, queue(self.history.data)
         with suppress(FileNotFoundError):
-            error = error or first_line(PUSH_ERROR.read_text())
+            error = error or cause(PUSH_ERROR.read_text())
         with suppress(FileNotFoundError):
             if not error and waiting and time.time() - waiting[0].stat().st_mtime > 300:
                 error = "a segment has waited for over 5 minutes"

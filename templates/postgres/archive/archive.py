@@ -1,6 +1,7 @@
 """Access to the archive, and to the agents beside the servers."""
 import json
 import os
+import re
 import signal
 import socket
 import ssl
@@ -32,8 +33,10 @@ def duration(variable):
     return int(text[:-1]) * {"s": 1, "m": 60, "h": 3600, "d": 86400}[text[-1]]
 
 
-def first_line(text):
-    return str(text).strip().split("\n")[0]
+def cause(text):
+    """Reduces an error message of pgBackRest to one line."""
+    prefixes = r".*encountered error\(s\):|ERROR: \[\d+\]: |repo1: |\[\w+Error\] |raised from \S+ \w+ protocol( on \S+)?: "
+    return " ".join(re.sub(prefixes, "", text).strip().replace(":\n", ": ").split("\n")[0].split())
 
 
 def remote(port):
@@ -46,7 +49,7 @@ def remote(port):
 def pgbackrest(*arguments):
     result = subprocess.run(["pgbackrest", *arguments], capture_output=True, text=True, errors="replace")
     if result.returncode:
-        raise Failure(first_line(result.stderr) or f"pgbackrest exited with status {result.returncode}")
+        raise Failure(cause(result.stderr) or f"pgbackrest exited with status {result.returncode}")
     return result.stdout
 
 
@@ -54,7 +57,7 @@ def stanzas(*options):
     """Returns the archive's stanzas by name. Their names sort by age."""
     found = {stanza["name"]: stanza for stanza in json.loads(pgbackrest("info", "--output=json", *options))}
     if found and (status := found[max(found)]["repo"][0]["status"])["code"] == 99:
-        raise Failure(first_line(status["message"]))
+        raise Failure(cause(status["message"]))
     return found
 
 
@@ -85,6 +88,7 @@ def call_primary(**request):
     for *_, address in addresses:
         try:
             with socket.create_connection(address[:2], timeout=3) as plain:
+                plain.settimeout(10)
                 with tls(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(plain, server_hostname=host) as agent:
                     agent.settimeout(60)
                     agent.sendall(json.dumps(request).encode() + b"\n")

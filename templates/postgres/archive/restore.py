@@ -50,8 +50,8 @@ def recover(stanza, target):
     control = subprocess.check_output([programs / "pg_controldata", WORK], text=True)
     fetch = f"pgbackrest archive-get --stanza={stanza['name']} --pg1-path={WORK} {' '.join(REMOTE)} %f %p"
     settings = {
-        "config_file": "/dev/null", "data_directory": WORK, "hba_file": WORK / "pg_hba.conf",
-        "ident_file": WORK / "pg_ident.conf", "listen_addresses": "", "unix_socket_directories": "/tmp",
+        "config_file": "/dev/null", "data_directory": WORK, "hba_file": "/tmp/pg_hba.conf",
+        "ident_file": "/dev/null", "listen_addresses": "", "unix_socket_directories": "/tmp",
         "archive_mode": "off", "hot_standby": "off", "shared_buffers": "64MB", "logging_collector": "off",
         "log_destination": "stderr", "log_min_messages": "warning", "lc_messages": "C", "timezone": "UTC",
         "max_prepared_transactions": re.search(r"max_prepared_xacts setting: *(\d+)", control)[1],
@@ -60,6 +60,7 @@ def recover(stanza, target):
         "recovery_target_timeline": int(max(histories)[:8], 16) if histories else "current",
         "recovery_target_time": show(target) if target else "", "recovery_target_action": "promote",
     }
+    Path(settings["hba_file"]).write_text("local all all reject\n")
     (WORK / "recovery.signal").touch()
     command = [programs / "postgres", *(f"--{key}={value}" for key, value in settings.items())]
     server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True, errors="replace")
@@ -93,6 +94,9 @@ def restore():
     WORK.mkdir(mode=0o700)
     pgbackrest("restore", f"--stanza={backup.stanza}", f"--set={backup.label}", f"--pg1-path={WORK}", "--type=none",
                *REMOTE)
+    # The copy's subscriptions would consume changes that are meant for the original
+    with open(WORK / "postgresql.auto.conf", "a") as settings:
+        print("max_logical_replication_workers = 0", file=settings)
     if (last_commit := recover(stanza, target)) is not None:
         end = max(last_commit, (backup.time + 1) * 10**6)
         if target > end:
