@@ -113,6 +113,8 @@ def upgrade(target, check_only):
                 convert(target)
         finally:
             wait(lambda: settle() is None)
+            if version() != target:
+                print(f"the database remains at version {version()}")
     if check_only:
         return
     print("waiting for the primary, and for the replicas to copy it")
@@ -143,7 +145,8 @@ def main():
     try:
         upgrade(sys.argv[1], check_only=len(sys.argv) > 2)
     except FAILURES as failure:
-        sys.exit(f"error: {str(failure).strip()}; the database has version {version()}")
+        sys.exit(f"error: {str(failure).strip()}")
 
 
-main()
+if __name__ == "__main__":
+    main()
