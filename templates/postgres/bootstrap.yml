@@ -3,7 +3,7 @@ bootstrap:
   # Cluster-wide settings, read only at the first start. Change them later with patronictl edit-config
   dcs:
     synchronous_mode: quorum  # Commits wait for one replica, and only a server with all commits is promoted
-    synchronous_mode_strict: true  # reconcile.py turns this off for fewer than three servers
+    synchronous_mode_strict: true  # reconcile.py relaxes both settings for fewer than three servers
     # The quorum already protects commits, and a limit would prevent an election after volumes are restored
     maximum_lag_on_failover: 1000000000000000
     primary_start_timeout: 0  # Fail over immediately if the primary crashes

@@ -49,7 +49,7 @@ class Record(dict):
 
 def members(selector=""):
     """Returns the metadata of the database's pods."""
-    labels = ",".join(f"app.kubernetes.io/{label}" for label in ("name=postgres", f"instance={NAME}", "component=database"))
+    labels = f"app.kubernetes.io/name=postgres,app.kubernetes.io/instance={NAME},app.kubernetes.io/component=database"
     return [pod["metadata"] for pod in api(f"pods?labelSelector={labels}{selector}")["items"]]
 
 

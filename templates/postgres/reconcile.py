@@ -27,11 +27,14 @@ def lead():
         if pod["name"] != POD:
             patch = {"resourceVersion": pod["resourceVersion"], "labels": {"role": None}}
             api(f"pods/{pod['name']}", {"metadata": patch})
-    # With fewer than three servers, waiting for a replica would block writes during every restart
+    # With fewer than three servers, waiting for a replica would block writes during every restart, and a quorum
+    # would wait for the former primary after a handover
     count, record = replicas(), Record("config")
     config = json.loads(record.get("config", "{}"))
-    if count and config and config.get("synchronous_mode_strict") != (count >= 3):
-        record.write(config=json.dumps({**config, "synchronous_mode_strict": count >= 3}))
+    quorum = count >= 3 or len(voters()) > 1
+    wanted = {**config, "synchronous_mode": "quorum" if quorum else True, "synchronous_mode_strict": count >= 3}
+    if count and config and config != wanted:
+        record.write(config=json.dumps(wanted))
     return True
 
 
@@ -72,7 +75,7 @@ class Reconciler:
             return
         secret = mounted("/credentials")
         if (secret != self.secret or time.monotonic() > self.next_check) and lead():
-            self.next_check = time.monotonic() + 5
+            self.next_check = time.monotonic() + 3
             if secret != self.secret:
                 apply_secret(cursor, secret)
                 self.secret = secret

@@ -47,8 +47,9 @@ stopping=
 trap 'stopping=yes' TERM INT
 wait -n "$patroni" "$reconciler" || true
 trap '' TERM INT
-kill "$reconciler" 2> /dev/null || true
-[ -z "$stopping" ] || python3 /scripts/handover.py "$patroni" || true
-kill "$patroni" 2> /dev/null || true
+exec 2> /dev/null  # Bash would report the processes that exit from here on
+kill "$reconciler" || true
+[ -z "$stopping" ] || python3 /scripts/handover.py "$patroni" 2>&1 || true
+kill "$patroni" || true
 wait "$patroni" || true
 [ -n "$stopping" ]
