@@ -47,13 +47,17 @@ impl Explainer<'_> {
     /// Returns the last complete backup of a StatefulSet. Returns `None` if backups are not in use.
     pub(super) fn last_backup(&self, namespace: &str, name: &str) -> Option<Cause> {
         let set = self.world.stateful_sets.get(namespace, name)?;
-        Some(Cause::healthy(match LastBackup::of(&set.metadata) {
+        self.describe_backup(&format!("statefulset/{name}"), LastBackup::of(&set.metadata))
+    }
+
+    pub(super) fn describe_backup(&self, subject: &str, last: Option<LastBackup>) -> Option<Cause> {
+        Some(Cause::healthy(match last {
             Some(LastBackup { id, time, repository, .. }) => format!(
-                "statefulset/{name}: the last complete backup is {id} in repository {repository}, {} ago",
+                "{subject}: the last complete backup is {id} in repository {repository}, {} ago",
                 self.age(time)
             ),
             None if self.world.backup_schedules.is_empty() && self.world.backups.is_empty() => return None,
-            None => format!("statefulset/{name} has no complete backup"),
+            None => format!("{subject} has no complete backup"),
         }))
     }
 
@@ -81,7 +85,11 @@ impl Explainer<'_> {
 
     /// Returns the last complete backup of a StatefulSet, and the problems of the backups that cover it.
     pub(super) fn backups_of_set(&mut self, namespace: &str, name: &str) -> Vec<Cause> {
-        let Some(last) = self.last_backup(namespace, name) else { return Vec::new() };
+        self.with_backup_problems(namespace, self.last_backup(namespace, name))
+    }
+
+    pub(super) fn with_backup_problems(&mut self, namespace: &str, last: Option<Cause>) -> Vec<Cause> {
+        let Some(last) = last else { return Vec::new() };
         let mut causes = vec![last];
         for (kind, key) in self.backup_problems(namespace) {
             if !self.has_visited(kind, &key.namespace, &key.name) {

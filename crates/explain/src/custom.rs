@@ -1,5 +1,12 @@
-//! Explains custom resources from the status conditions that their external controllers write.
+//! Explains custom resources from the status conditions that their external controllers write, and from the
+//! objects that they own.
 
+use std::collections::BTreeSet;
+
+use planner::backup::{EXCLUDE_ANNOTATION, LastBackup};
+use planner::objects::{annotation, name};
+use planner::pods::{claim_names, is_running_and_ready, is_terminal};
+use planner::world::Object;
 use serde_json::Value;
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
@@ -8,7 +15,56 @@ use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 const NEGATIVE_CONDITIONS: [&str; 7] =
     ["Degraded", "Error", "Failed", "Failing", "ReconcileError", "Stalled", "Terminating"];
 
+const CLAIM: &str = "PersistentVolumeClaim";
+/// The kinds of dependents whose problems are reported.
+const DEPENDENT_KINDS: [&str; 6] = ["StatefulSet", "Deployment", "DaemonSet", "Job", "Pod", CLAIM];
+
 impl Explainer<'_> {
+    /// Explains a custom resource, the workloads, pods and PVCs that it owns, and their backups.
+    pub(super) fn custom_with_dependents(&mut self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
+        let (world, display_name) = (self.world, format!("{}/{object}", kind.to_lowercase()));
+        let mut causes = vec![self.explain_object(kind, ns, object)];
+        let Some(owner) = world.find(kind, ns, object) else { return causes };
+        let mut owned = world.owned_by(owner.metadata());
+        owned.sort_by(|a, b| name(a.metadata()).cmp(name(b.metadata())));
+        let of_kind = |kind: &'static str| {
+            owned.iter().filter(move |other| other.kind().1 == kind).map(Object::metadata)
+        };
+        let active = || world.pods.in_namespace(ns).filter(|pod| !is_terminal(pod));
+        let mounted: BTreeSet<_> = active().flat_map(|pod| claim_names(pod)).collect();
+        let mut details = Vec::new();
+        for kind in DEPENDENT_KINDS {
+            for dependent in of_kind(kind).map(name) {
+                if !self.has_visited(kind, ns, dependent) {
+                    details.extend(
+                        Some(self.explain_object(kind, ns, dependent)).filter(|cause| !cause.is_healthy()),
+                    );
+                }
+                details.extend(self.volume_copies(kind, ns, dependent));
+                if kind == CLAIM && !mounted.contains(dependent) {
+                    details.push(Cause::healthy(format!("pvc/{dependent} is not mounted by any pod")));
+                }
+            }
+        }
+        let pods: Vec<_> = active().filter(|pod| self.includes_pod(kind, object, pod)).collect();
+        if !pods.is_empty() || !details.is_empty() {
+            let ready = pods.iter().filter(|pod| is_running_and_ready(pod)).count();
+            let text = format!("{display_name}: {ready} of {} pods are Ready", pods.len());
+            // Some operators write no status, although they are running.
+            if self.requested_object["status"].is_null() && owner.metadata().deletion_timestamp.is_none() {
+                causes.clear();
+            }
+            causes.push(Cause::healthy(text).because(details));
+        }
+        let claims = of_kind(CLAIM).filter(|meta| annotation(meta, EXCLUDE_ANNOTATION) != Some("true"));
+        let backups: Vec<_> = claims.chain(of_kind("StatefulSet")).map(LastBackup::of).collect();
+        if !backups.is_empty() {
+            let last = backups.into_iter().flatten().max_by_key(|last| last.time);
+            causes.extend(self.with_backup_problems(ns, self.describe_backup(&display_name, last)));
+        }
+        causes
+    }
+
     /// Explains a custom resource from its status.
     pub(super) fn custom_resource(&self, display_name: &str, namespace: &str, name: &str) -> Cause {
         if self.requested_object["metadata"]["name"] != name {

@@ -214,6 +214,7 @@ impl<'w> Explainer<'w> {
                 causes.extend(self.stranded_pods(name));
                 causes
             }
+            kind if kind.contains('.') => self.custom_with_dependents(kind, namespace, name),
             kind => vec![self.explain_object(kind, namespace, name)],
         };
         causes.extend(self.volume_copies(kind, namespace, name));

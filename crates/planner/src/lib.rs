@@ -65,6 +65,7 @@ pub mod node_restriction;
 pub mod nodes;
 pub mod numbers;
 pub mod objects;
+pub mod operator;
 pub mod overlay;
 pub mod phases;
 pub mod placement;

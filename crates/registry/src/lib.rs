@@ -58,3 +58,12 @@ pub use meta::{validate_object_meta, validate_object_meta_update};
 pub use semantics::{GarbageCollectionPolicy, Semantics};
 pub use subresource_strategies::{FinalizeStrategy, PodSubresourceStrategy};
 pub use versions::{VERSIONS, Version};
+
+/// Returns whether `entry` has the form `KIND[.GROUP]/NAME` with a kind that is not built in.
+pub fn names_custom_resource(entry: &str) -> bool {
+    entry.split_once('/').is_some_and(|(kind, name)| {
+        let kind = kind.to_lowercase();
+        let is_valid = |text| apimachinery::names::dns1123_subdomain(text).is_ok();
+        is_valid(&kind) && is_valid(name) && by_name(&kind).is_none()
+    })
+}

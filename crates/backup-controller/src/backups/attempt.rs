@@ -23,7 +23,7 @@ use crate::{Context, Failure, blocking};
 pub(super) struct Stored {
     pub(super) backup: backup::Backup,
     pub(super) gaps: Vec<Gap>,
-    pub(super) stateful_sets: Vec<ObjectRef>,
+    pub(super) annotated: Vec<ObjectRef>,
     /// The longest freeze of a group.
     pub(super) frozen: Duration,
 }
@@ -33,8 +33,8 @@ impl Stored {
     fn read(repository: &Repository, backup: backup::Backup) -> anyhow::Result<Self> {
         let contents = repository.contents(&backup)?;
         let BackupMetadata { gaps, .. } = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)?;
-        let stateful_sets = objects::stateful_sets(&contents.read(OBJECTS_PATH.as_ref())?);
-        Ok(Self { backup, gaps, stateful_sets, frozen: Duration::ZERO })
+        let annotated = objects::annotated(&contents.read(OBJECTS_PATH.as_ref())?);
+        Ok(Self { backup, gaps, annotated, frozen: Duration::ZERO })
     }
 }
 
@@ -73,14 +73,14 @@ impl Job {
         };
         let leader = scope.is_none().then(|| Arc::clone(&self.cx));
         blocking(move || {
-            let stateful_sets = objects::stateful_sets(&objects.lines);
+            let annotated = objects::annotated(&objects.lines);
             writer.add(METADATA_PATH.as_ref(), Content::Bytes(format!("{:#}", json!(metadata)).into()))?;
             writer.add(OBJECTS_PATH.as_ref(), Content::Bytes(objects.lines))?;
             for (path, content) in leader.as_deref().map(leader_files).unwrap_or_default() {
                 writer.add(&path, content)?;
             }
             let backup = writer.commit(&metadata.node, &description, tags)?;
-            Ok(Stored { backup, gaps: metadata.gaps, stateful_sets, frozen })
+            Ok(Stored { backup, gaps: metadata.gaps, annotated, frozen })
         })
         .await
     }

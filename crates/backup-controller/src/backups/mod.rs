@@ -161,19 +161,26 @@ impl Job {
     }
 
     async fn record_success(&self, stored: Stored) -> Result<()> {
-        let Stored { backup, gaps, stateful_sets, frozen } = stored;
+        let Stored { backup, gaps, annotated, frozen } = stored;
         let status = json!({"id": backup.id, "size": backup.size, "added": backup.added_bytes, "gaps": gaps,
             "frozenMilliseconds": frozen.as_millis(), "message": backup.description});
         if gaps::is_partial(&gaps) {
             let message = format!("backup {} lacks {}", backup.id, backup.missing().join(", "));
             return self.finish(Phase::Partial, "VolumesMissing", &message, status).await;
         }
-        for target in stateful_sets {
-            let group =
-                planner::group::of_stateful_set(&self.cx.informers.world(), &target.namespace, &target.name);
+        for target in annotated {
+            let claims = match &*target.kind {
+                "StatefulSet" => planner::group::of_stateful_set(
+                    &self.cx.informers.world(),
+                    &target.namespace,
+                    &target.name,
+                )
+                .map(|group| group.claims),
+                _ => Some([target.name.clone()].into()),
+            };
             let is_skipped =
                 |claim: &String| gaps.iter().any(|gap| gap.name == format!("{}/{claim}", target.namespace));
-            if group.is_none_or(|group| !group.claims.is_empty() && group.claims.iter().all(is_skipped)) {
+            if claims.is_none_or(|claims| !claims.is_empty() && claims.iter().all(is_skipped)) {
                 continue;
             }
             let (uid, id, repository) = (target.uid.clone(), backup.id.clone(), self.repository.clone());

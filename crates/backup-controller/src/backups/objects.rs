@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use http::Method;
 use kube::Client;
+use planner::operator::custom_controller;
 use planner::{Object, ObjectRef, World};
 use registry::{Catalogue, DEFINITIONS, KINDS, Kind, Scope};
 use serde_json::Value;
@@ -47,13 +48,18 @@ pub(super) async fn list(client: &Client, scope: Option<&str>) -> Result<Objects
     bail!("objects change faster than they can be listed: try again when the cluster is less busy")
 }
 
-/// Returns the StatefulSets in [`Objects::lines`].
-pub(super) fn stateful_sets(lines: &[u8]) -> Vec<ObjectRef> {
+/// Returns the objects in [`Objects::lines`] that record their last backup: the StatefulSets, and the PVCs of custom
+/// resources.
+pub(super) fn annotated(lines: &[u8]) -> Vec<ObjectRef> {
     let text = String::from_utf8_lossy(lines);
-    let candidates = text.lines().filter(|line| line.contains(r#""kind":"StatefulSet""#));
-    candidates
-        .filter_map(|line| Some(Object::read(("apps/v1", "StatefulSet"), line).ok()?.reference()))
-        .collect()
+    let read = |kind: planner::KindName| {
+        let field = format!(r#""kind":"{}""#, kind.1);
+        let candidates = text.lines().filter(move |line| line.contains(&field));
+        candidates.filter_map(move |line| Object::read(kind, line).ok())
+    };
+    let claims =
+        read(("v1", "PersistentVolumeClaim")).filter(|claim| custom_controller(claim.metadata()).is_some());
+    read(("apps/v1", "StatefulSet")).chain(claims).map(|object| object.reference()).collect()
 }
 
 async fn list_at_one_revision(client: &Client, scope: Option<&str>) -> kube::Result<Objects> {

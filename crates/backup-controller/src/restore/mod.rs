@@ -6,6 +6,7 @@
 mod access;
 mod adapt;
 mod cleanup;
+mod custom;
 mod objects;
 mod rehearsal;
 mod resolve;

@@ -111,7 +111,13 @@ impl Job {
             let (world, workloads) = (self.cx.informers.world(), selection::world_of(&source.objects));
             let typed = workloads.claims.get(&self.namespace, claim_name).context("cannot decode the PVC")?;
             let workloads = if workloads.stateful_sets.is_empty() { &*world } else { &workloads };
-            let node = placement::select_node(&world, typed, node.as_deref(), workloads).map_err(Fatal)?;
+            let pods =
+                source.claims_by_pod.iter().filter(|claims| claims.iter().any(|other| other == claim_name));
+            let mut siblings = pods.flatten().filter_map(|other| world.claims.get(&self.namespace, other));
+            let node = match siblings.find_map(|sibling| placement::assigned_node(&world, sibling)) {
+                Some(node) => node,
+                None => placement::select_node(&world, typed, node.as_deref(), workloads).map_err(Fatal)?,
+            };
             claim["metadata"]["annotations"][SELECTED_NODE] = node.into();
             claim["metadata"]["annotations"][HOLD] = self.restore.hold_value().into();
             if !resolve::is_provisioned(&world, typed) {

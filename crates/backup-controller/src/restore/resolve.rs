@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::adapt::{self, id, kind};
 use super::source::{Data, Source};
-use super::{Fatal, Job};
+use super::{Fatal, Job, custom};
 
 impl Job {
     pub(super) async fn resolve(&self, source: &Source) -> Result<()> {
@@ -74,6 +74,7 @@ fn plan(
     }
     let volumes = source.data.iter().map(|(claim, data)| plan_volume(world, restore, claim, data));
     let mut warnings = source.warnings.clone();
+    warnings.extend(custom::check(world, &namespace, source)?);
     for set in world.stateful_sets.in_namespace(restore.source_namespace()).filter(|set| replicas(set) > 1) {
         let set_name = name(&set.metadata);
         let claims = world.claims.in_namespace(restore.source_namespace()).map(|claim| name(&claim.metadata));

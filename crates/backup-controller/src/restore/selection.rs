@@ -7,9 +7,10 @@ use planner::restore::{is_ephemeral_claim, parse_selection};
 use planner::{World, group};
 use registry::rbac::USER_ACCOUNT_PREFIX;
 use registry::serving_cert::{self, CA_SECRET, SECRET_ANNOTATION};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::adapt::{self, CLAIM, id, kind};
+use super::custom;
 
 /// Kinds that controllers derive from other objects, or that describe past operations.
 const DERIVED_KINDS: &[&str] =
@@ -50,12 +51,12 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
     let find = |wanted: &str, name: &str| {
         objects.iter().find(|o| adapt::is_built_in(o) && kind(o) == wanted && o.name() == name)
     };
-    let mut roots = Vec::new();
+    let mut wanted = BTreeSet::new();
     for entry in only {
-        let root = parse_selection(entry).and_then(|(kind, name)| find(kind, name)).ok_or(entry)?;
-        roots.push(root);
-        let group = group::of_stateful_set(&world, root.namespace(), root.name());
-        if let Some(group) = group.filter(|_| kind(root) == "StatefulSet") {
+        let built_in = parse_selection(entry).and_then(|(kind, name)| find(kind, name));
+        let root = built_in.or_else(|| custom::find(objects, entry)).ok_or(entry)?;
+        let mut roots = if built_in.is_some() { vec![root] } else { custom::members(objects, root) };
+        for group in groups_of(&world, root, &roots) {
             roots.extend(group.stateful_sets.iter().filter_map(|set| find("StatefulSet", set)));
             roots.extend(group.claims.iter().filter_map(|claim| find(CLAIM, claim)));
             let deployments = objects.iter().filter(|object| kind(object) == "Deployment");
@@ -63,12 +64,17 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
                 deployments.filter(|object| mounted_claims(object).any(|claim| group.claims.contains(claim))),
             );
         }
-    }
-    let mut wanted: BTreeSet<String> = roots.iter().map(|root| id(root)).collect();
-    for workload in roots.iter().filter(|root| kind(root) != CLAIM) {
-        wanted.extend(mover::dependencies::dependencies(workload, objects).into_iter().map(id));
-        wanted.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)).map(id));
-        wanted.extend(objects.iter().filter(|object| is_role_service(object, workload)).map(id));
+        let mut members = roots.clone();
+        for workload in roots.into_iter().filter(|root| adapt::pod_spec_pointer(kind(root)).is_some()) {
+            let of_pod = (kind(workload) == "Pod").then(|| json!({"spec": {"template": workload}}));
+            let workload = of_pod.as_ref().unwrap_or(workload);
+            members.extend(mover::dependencies::dependencies(workload, objects));
+            members.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)));
+            members.extend(objects.iter().filter(|object| is_role_service(object, workload)));
+        }
+        // An operator recreates its pods, Services and roles.
+        members.retain(|member| built_in.is_some() || is_restorable(member));
+        wanted.extend(members.into_iter().chain([root]).map(id));
     }
     let is_selected = |object: &&Value| {
         let claim = world.claims.get(object.namespace(), object.name()).filter(|_| kind(object) == CLAIM);
@@ -80,6 +86,24 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
         CREATION_ORDER.iter().position(|first| *first == kind(object)).unwrap_or(usize::MAX)
     });
     Ok(selected)
+}
+
+/// Returns the consistency groups of a StatefulSet, or of the members of a custom resource.
+fn groups_of(world: &World, root: &Value, members: &[&Value]) -> Vec<group::Group> {
+    if adapt::is_built_in(root) {
+        let group = group::of_stateful_set(world, root.namespace(), root.name());
+        return Vec::from_iter(group.filter(|_| kind(root) == "StatefulSet"));
+    }
+    let mut groups = group::groups(world, root.namespace());
+    groups.retain(|group| {
+        members.iter().any(|member| match kind(member) {
+            "StatefulSet" => group.stateful_sets.contains(member.name()),
+            "Pod" => group.pods.contains(member.name()),
+            CLAIM => group.claims.contains(member.name()),
+            _ => false,
+        })
+    });
+    groups
 }
 
 /// Drops the serving certificates that the selected Services will get anyway. A copy also gets its own CA, so that it

@@ -14,7 +14,7 @@ use planner::stateful_set::ordinal_of_claim;
 use serde_json::Value;
 
 use super::adapt::{self, CLAIM, id, kind};
-use super::{Fatal, Job, selection};
+use super::{Fatal, Job, custom, selection};
 use crate::blocking;
 use crate::layout::{OBJECTS_PATH, VOLUMES_PATH};
 
@@ -41,6 +41,8 @@ pub(super) struct Source {
     pub(super) objects: Vec<Value>,
     /// The data by PVC name.
     pub(super) data: BTreeMap<String, Data>,
+    /// The PVCs that must share a node, because one pod of a custom resource mounted them.
+    pub(super) claims_by_pod: Vec<Vec<String>>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -58,6 +60,7 @@ struct SelectedBackup {
     contents: Arc<Contents>,
     namespace: Value,
     selected: Vec<Value>,
+    claims_by_pod: Vec<Vec<String>>,
     /// The PVs whose data is in the backup.
     volumes: Vec<Value>,
 }
@@ -117,7 +120,15 @@ impl Search {
             !namespace.is_null() && (any_uid || self.namespace_uid.as_deref() == Some(namespace.uid()));
         let selected = selection::select(&objects, &self.restore.spec.only).ok().filter(|_| matches);
         let selected = selected.map(|objects| selection::without_reissued(objects, self.restore.is_copy()));
-        Ok(selected.map(|selected| SelectedBackup { backup, contents, namespace, selected, volumes }))
+        let claims_by_pod = custom::claims_by_pod(&objects);
+        Ok(selected.map(|selected| SelectedBackup {
+            backup,
+            contents,
+            namespace,
+            selected,
+            claims_by_pod,
+            volumes,
+        }))
     }
 }
 
@@ -169,7 +180,11 @@ impl SelectedBackup {
                     .push(format!("{} is not copied, because it acts outside the namespace", id(object)));
                 continue;
             }
-            source.objects.push(adapt::adapt(object, &target, &node_ports));
+            let mut adapted = adapt::adapt(object, &target, &node_ports);
+            if let Some(owner) = custom::live_owner(world, object, &target).filter(|_| !restore.is_copy()) {
+                adapted["metadata"]["ownerReferences"] = vec![owner].into();
+            }
+            source.objects.push(adapted);
             if kind(object) != CLAIM {
                 continue;
             }
@@ -183,6 +198,13 @@ impl SelectedBackup {
                 ));
             }
         }
+        let named = restore.spec.only.iter().find(|entry| registry::names_custom_resource(entry));
+        if let Some(entry) = named.filter(|_| !self.selected.iter().any(|object| kind(object) == CLAIM)) {
+            source.warnings.push(format!(
+                "{entry} owns no PVC in the backup, so no data is restored: also select its StatefulSet or PVCs"
+            ));
+        }
+        source.claims_by_pod = self.claims_by_pod;
         source.empty_newer_replicas(world, &target);
         Ok(Source { backup: Some((self.backup, lock)), namespace: self.namespace, ..source })
     }
@@ -192,10 +214,14 @@ impl Source {
     /// A replica that was added after the backup would be ahead of the restored ones.
     fn empty_newer_replicas(&mut self, world: &World, namespace: &str) {
         let saved = selection::world_of(&self.objects);
+        let operated = world.stateful_sets.in_namespace(namespace).filter(|set| {
+            custom::restored_owner(&self.objects, &set.metadata).is_some()
+                && self.data.keys().any(|claim| ordinal_of_claim(set, claim).is_some())
+        });
+        let sets: Vec<_> = saved.stateful_sets.iter().chain(operated).collect();
         for claim in world.claims.in_namespace(namespace) {
             let claim_name = name(&claim.metadata);
-            let is_replica =
-                saved.stateful_sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
+            let is_replica = sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
             let is_excluded =
                 planner::objects::annotation(&claim.metadata, planner::backup::EXCLUDE_ANNOTATION)
                     == Some("true");

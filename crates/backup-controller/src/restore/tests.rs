@@ -96,3 +96,30 @@ fn replicas_are_not_reverted_if_that_would_delete_claims() {
     live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] = "Delete".into();
     assert_eq!(revert(&live, &saved), None);
 }
+
+#[test]
+fn a_custom_resource_is_selected_with_the_objects_that_its_operator_cannot_recreate() {
+    let mut cluster =
+        object("Cluster", "pg", &json!({"database": "app", "roles": [{"passwordSecret": {"name": "ann"}}]}));
+    cluster["apiVersion"] = "example.com/v1".into();
+    let pod = json!({"containers": [], "volumes": [{"name": "v", "configMap": {"name": "settings"}}]});
+    let mut objects = vec![object("Pod", "pod", &pod), set("dcs", "a")];
+    let plain = |(kind, name)| object(kind, name, &json!({}));
+    objects.extend([(CLAIM, "pg-1"), ("Secret", "pg-ca"), ("Service", "pg-rw")].map(plain));
+    for owned in &mut objects {
+        owned["metadata"]["ownerReferences"] = json!([{"apiVersion": "example.com/v1", "kind": "Cluster", "name": "pg", "uid": "pg", "controller": true}]);
+    }
+    objects
+        .extend([(CLAIM, "data-dcs-0"), (CLAIM, "other"), ("Secret", "ann"), ("Secret", "app")].map(plain));
+    objects.extend([plain(("ConfigMap", "settings")), cluster.clone()]);
+    let selected = |objects: &[Value], only: &str| {
+        let ids: Vec<_> = select(objects, &[only.to_owned()]).ok()?.iter().map(id).collect();
+        Some(ids.join(" ").replace("persistentvolumeclaim", "pvc"))
+    };
+    let expected = "secret/pg-ca secret/ann configmap/settings pvc/pg-1 pvc/data-dcs-0 cluster/pg";
+    assert_eq!(selected(&objects, "cluster/pg").unwrap(), expected);
+    assert_eq!(selected(&objects, "cluster.example.org/pg"), None);
+    cluster["apiVersion"] = "example.org/v1".into();
+    objects.push(cluster);
+    assert_eq!(selected(&objects, "cluster/pg"), None, "the kind is ambiguous");
+}

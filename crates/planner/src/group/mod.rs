@@ -1,7 +1,7 @@
 //! Consistency groups: the PVCs that backups and snapshots capture at one instant, and the pods that are frozen for it.
 //!
-//! A StatefulSet is grouped with its pods and PVCs, a pod with the PVCs that it mounts, and objects of one namespace
-//! with each other if they have the same [`LABEL`]. Grouping is transitive.
+//! A StatefulSet or custom resource is grouped with its pods and PVCs, a pod with the PVCs that it mounts, and objects
+//! of one namespace with each other if they have the same [`LABEL`]. Grouping is transitive.
 
 pub mod rollback;
 mod schedule;
@@ -15,6 +15,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::objects::{annotation, controller_of, label, name};
+use crate::operator::custom_controller;
 use crate::pods::{claim_names, is_terminal};
 use crate::stateful_set::ordinal_of_claim;
 use crate::world::World;
@@ -106,6 +107,8 @@ enum Vertex<'w> {
     Pod(&'w str),
     StatefulSet(&'w str),
     Label(&'w str),
+    /// A custom resource, by uid.
+    Owner(&'w str),
 }
 
 /// An undirected graph whose connected components are the groups.
@@ -117,7 +120,10 @@ impl<'w> Graph<'w> {
         let mut graph = Self::default();
         let claim = |claim: &str| Some(Vertex::Claim(name(&world.claims.get(namespace, claim)?.metadata)));
         for claim in world.claims.in_namespace(namespace) {
-            graph.add(Vertex::Claim(name(&claim.metadata)), label_of(&claim.metadata));
+            graph.add(
+                Vertex::Claim(name(&claim.metadata)),
+                label_of(&claim.metadata).into_iter().chain(owner_of(&claim.metadata)),
+            );
         }
         for set in world.stateful_sets.in_namespace(namespace) {
             let vertex = Vertex::StatefulSet(name(&set.metadata));
@@ -141,6 +147,7 @@ impl<'w> Graph<'w> {
         for pod in world.pods.in_namespace(namespace).filter(|pod| !is_terminal(pod)) {
             let vertex = Vertex::Pod(name(&pod.metadata));
             graph.add(vertex, claim_names(pod).filter_map(|name| claim(&name)));
+            graph.add(vertex, owner_of(&pod.metadata).filter(|_| claim_names(pod).next().is_some()));
             // The pod, its controller, and a Deployment or CronJob above that.
             let lineage =
                 std::iter::successors(Some(&pod.metadata), |meta| controller(world, namespace, meta));
@@ -169,11 +176,15 @@ impl<'w> Graph<'w> {
                 Vertex::Claim(name) => group.claims.insert(name.to_owned()),
                 Vertex::Pod(name) => group.pods.insert(name.to_owned()),
                 Vertex::StatefulSet(name) => group.stateful_sets.insert(name.to_owned()),
-                Vertex::Label(_) => continue,
+                Vertex::Label(_) | Vertex::Owner(_) => continue,
             };
         }
         Some(group)
     }
+}
+
+fn owner_of(meta: &ObjectMeta) -> Option<Vertex<'_>> {
+    custom_controller(meta).map(|owner| Vertex::Owner(&owner.uid))
 }
 
 fn label_of(meta: &ObjectMeta) -> Option<Vertex<'_>> {

@@ -24,9 +24,7 @@ pub fn select_node<'w>(
     workloads: &World,
 ) -> Result<&'w str, String> {
     let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
-    let node_for = |claim: &'w PersistentVolumeClaim| {
-        node_of_claim(world, claim).or_else(|| annotation(&claim.metadata, SELECTED_NODE))
-    };
+    let node_for = |claim: &'w PersistentVolumeClaim| assigned_node(world, claim);
     let mut sets = workloads.stateful_sets.in_namespace(ns);
     let replica = sets.find_map(|set| Some((set, ordinal_of_claim(set, claim_name)?)));
     let mut siblings = replica.into_iter().flat_map(|(set, ordinal)| claim_names(set, ordinal));
@@ -55,6 +53,11 @@ pub fn select_node<'w>(
     };
     let best = world.nodes.iter().filter(|node| nodes::is_ready(node)).min_by_key(|node| rank(node));
     best.map(|node| name(&node.metadata)).ok_or_else(|| format!("no node is Ready to store pvc/{claim_name}"))
+}
+
+/// Returns the node that stores a PVC's volume, or has been selected for it.
+pub fn assigned_node<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> Option<&'w str> {
+    node_of_claim(world, claim).or_else(|| annotation(&claim.metadata, SELECTED_NODE))
 }
 
 /// Returns a bound PVC's PV and the node that stores it.

@@ -41,8 +41,30 @@ pub(super) fn earlier_move<'w>(
         // The volumes of a pod that does not start on the new node can be moved back.
         let shares_volumes = other.status.phase < MovePhase::Starting
             && unit.volumes.keys().any(|claim| other.includes(claim));
-        let shares_workload = is_up && !unit.workloads().is_disjoint(&other_unit.workloads());
+        let shares_workload = is_up
+            && !unit.workloads().is_disjoint(&other_unit.workloads())
+            && !(other.status.phase < MovePhase::Stopping && may_overtake(world, ns, unit, &other_unit));
         (shares_volumes || shares_workload) && rank(other, &other_unit) < rank(current, unit)
+    })
+}
+
+/// Returns whether an operator protects the other replica with a separate budget. CloudNativePG does that for its
+/// primary, and switches over only after all other replicas have left a cordoned node.
+fn may_overtake(world: &World, ns: &str, unit: &Unit<'_>, other: &Unit<'_>) -> bool {
+    unit.custom_owner().is_some()
+        && world.pod_disruption_budgets.in_namespace(ns).any(|budget| {
+            !allows_eviction(budget, &other.pods)
+                && !unit.pods.iter().any(|pod| covers(budget, &pod.metadata))
+        })
+}
+
+/// Returns a move that has overtaken this one and has stopped its replica.
+fn overtaking_move<'w>(world: &'w World, ns: &'w str, unit: &Unit<'_>) -> Option<&'w VolumeMove> {
+    let owner = unit.custom_owner().filter(|_| unit.pods.iter().any(|pod| is_ready(pod)))?;
+    world.volume_moves.in_namespace(ns).map(|other| &**other).find(|other| {
+        other.is_running()
+            && other.status.phase >= MovePhase::Stopping
+            && Unit::of(world, ns, &other.spec.claim_name).workloads().contains(&*owner.uid)
     })
 }
 
@@ -50,6 +72,9 @@ pub(super) fn earlier_move<'w>(
 pub(super) fn before_stopping(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Option<Step> {
     if let Some(user) = unit.volumes.values().find_map(|(claim, _)| operation_on(world, claim)) {
         return Some(Step::Wait(user, MoveWait::VolumeBusy));
+    }
+    if let Some(other) = overtaking_move(world, namespace(&current.metadata), unit) {
+        return Some(Step::Wait(object_ref(other), MoveWait::Queued));
     }
     let mut pods = users(world, current);
     pods.retain(|pod| !is_terminating(&pod.metadata) && phase(pod) != "Pending");

@@ -187,6 +187,25 @@ pub fn target_volume(
     Ok(new)
 }
 
+/// Returns the node to which the last PVC of the same custom resource went from `source`, if neither PVC has a pod.
+/// The next pod may mount both.
+fn target_of_sibling<'w>(
+    world: &'w World,
+    current: &VolumeMove,
+    unit: &Unit<'_>,
+    source: &str,
+) -> Option<&'w str> {
+    let (ns, owner) = (namespace(&current.metadata), unit.custom_owner().filter(|_| unit.pods.is_empty())?);
+    let siblings = world.volume_moves.iter().filter(|other| {
+        let is_sibling = |other: Unit<'_>| other.pods.is_empty() && other.workloads().contains(&*owner.uid);
+        namespace(&other.metadata) == ns
+            && other.status.phase != MovePhase::Failed
+            && other.status.volumes.iter().any(|moved| moved.source_node == source)
+            && is_sibling(Unit::of(world, ns, &other.spec.claim_name))
+    });
+    siblings.max_by_key(|other| &other.metadata.creation_timestamp).map(|other| &*other.status.target_node)
+}
+
 /// Selects the node of the standby copy, or else the one with the fewest replicas of the workload and the fewest
 /// volumes.
 fn select_target<'w>(
@@ -203,12 +222,14 @@ fn select_target<'w>(
             Err(problem) => problems.push(format!("{}: {problem}", name(&node.metadata))),
         }
     }
+    let sibling = target_of_sibling(world, current, unit, home(world, volume));
     let rank = |node: &&Node| {
         let candidate = name(&node.metadata);
         let is_here = |volume: &PersistentVolume| {
             home(world, volume) == candidate || super::is_target(world, name(&volume.metadata), candidate)
         };
         (
+            sibling != Some(candidate),
             standby::node_of(world, volume) != Some(candidate),
             unit.replicas_on(world, candidate),
             world.volumes.iter().filter(|volume| is_here(volume)).count(),

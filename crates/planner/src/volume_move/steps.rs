@@ -20,6 +20,8 @@ use crate::{EventType, ObjectRef, Plan, World, nodes};
 const MAX_ATTEMPTS: u32 = 5;
 /// The time within which a pod whose creation began before the hold can still appear with a node.
 const SCHEDULING_DELAY: SignedDuration = SignedDuration::from_secs(5);
+/// The time that an operator gets to recreate a pod. It is limited because the operator may no longer need the pod.
+const OPERATOR_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// A step of a move. Every step can be repeated.
 #[derive(Clone, Debug, PartialEq)]
@@ -195,6 +197,14 @@ fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) 
     }
     if let Some(pod) = awaited_pod(world, unit).filter(|_| current.status.awaits_pods) {
         return Step::Wait(pod, MoveWait::PodNotReady);
+    }
+    if current.status.awaits_pods
+        && unit.pods.is_empty()
+        && unit.custom_owner().is_some()
+        && current.phase_start().is_some_and(|start| now.duration_since(start) < OPERATOR_TIMEOUT)
+        && let Some((claim, _)) = unit.volumes.values().next()
+    {
+        return Step::Wait(object_ref(*claim), MoveWait::PodMissing);
     }
     let mut plan = enter(current, MovePhase::Completed, json!({}), now);
     for moved in &current.status.volumes {

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 
 use crate::World;
 use crate::objects::{controller_of, is_terminating, name, uid};
+use crate::operator::custom_controller;
 use crate::pods::{claim_names, is_terminal};
 use crate::restore::is_ephemeral_claim;
 use crate::scheduler::{check_move_target, selects};
@@ -79,9 +81,17 @@ impl<'w> Unit<'w> {
         unit
     }
 
-    /// Returns the uids of the controllers of the pods.
+    /// Returns the custom resource that controls the PVCs or the pods, unless a StatefulSet creates the pods.
+    pub(super) fn custom_owner(&self) -> Option<&'w OwnerReference> {
+        let claims = self.volumes.values().map(|(claim, _)| &claim.metadata);
+        let mut members = claims.chain(self.pods.iter().map(|pod| &pod.metadata));
+        members.find_map(custom_controller).filter(|_| self.replica.is_none())
+    }
+
+    /// Returns the uids of the controllers of the pods, also while a pod is being replaced.
     pub(super) fn workloads(&self) -> BTreeSet<&'w str> {
         let owners = self.pods.iter().filter_map(|pod| Some(&*controller_of(&pod.metadata)?.uid));
+        let owners = owners.chain(self.custom_owner().map(|owner| &*owner.uid));
         owners.chain(self.replica.map(|(set, _)| uid(&set.metadata))).collect()
     }
 

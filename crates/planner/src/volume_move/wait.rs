@@ -28,6 +28,8 @@ pub enum MoveWait {
     PodTerminating,
     /// The data has moved, and a new pod is not Ready yet.
     PodNotReady,
+    /// The data has moved, and an operator has not recreated the PVC's pod yet.
+    PodMissing,
 }
 
 impl MoveWait {
@@ -44,6 +46,7 @@ impl MoveWait {
             Self::DisruptionBudget => "to allow an eviction",
             Self::PredecessorNotReady => "to become Ready, because the StatefulSet starts its pods in order",
             Self::PodTerminating => "to terminate",
+            Self::PodMissing => "to get a new pod from its operator",
             Self::PodNotReady => "to become Ready on the new copy",
         };
         format!("waiting for {} {event}", display_name(blocker))

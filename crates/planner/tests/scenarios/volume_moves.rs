@@ -340,3 +340,77 @@ fn prepared_changes_are_applied_only_if_another_volume_has_applied_its_own() {
     assert_eq!(commit_interrupted(&[("data", &replica(2, None)), ("wal", &replica(1, Some(2)))]), ["wal"]);
     assert_eq!(commit_interrupted(&[("data", &replica(1, None)), ("wal", &replica(1, Some(2)))]), [""; 0]);
 }
+
+/// Returns the metadata of an object that the custom resource `cluster/pg` controls.
+fn operated(name: &str) -> Value {
+    let owner = json!({"apiVersion": "example.com/v1", "kind": "Cluster", "name": "pg", "uid": "pg", "controller": true});
+    json!({"name": name, "namespace": "default", "labels": {"instance": name}, "ownerReferences": [owner]})
+}
+
+fn start_operated_pod(sim: &mut Sim, ordinal: u32) {
+    let volume =
+        json!({"name": "data", "persistentVolumeClaim": {"claimName": format!("data-web-{ordinal}")}});
+    sim.create_object(
+        json!({"apiVersion": "v1", "kind": "Pod", "metadata": operated(&format!("web-{ordinal}")),
+        "spec": {"containers": [{"name": "db"}], "volumes": [volume]}}),
+    );
+    sim.settle();
+    sim.ready(&format!("web-{ordinal}"));
+    sim.settle();
+}
+
+/// Creates two replicas of a custom resource on `node-a`, and two empty nodes.
+fn operated_cluster() -> Sim {
+    let mut sim = with_service();
+    for ordinal in 0..2 {
+        sim.create_object(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": operated(&format!("data-web-{ordinal}")),
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}));
+        start_operated_pod(&mut sim, ordinal);
+    }
+    ["node-b", "node-c"].iter().for_each(|node| add_node(&mut sim, node));
+    (0..2).for_each(|ordinal| create_move(&mut sim, ordinal, json!({"fromNode": "node-a"})));
+    sim
+}
+
+#[test]
+fn next_replica_waits_until_the_operator_has_recreated_the_pod() {
+    for is_recreated in [true, false] {
+        let mut sim = operated_cluster();
+        assert_eq!(run(&mut sim, "m0"), "evict web-0");
+        replace_pod(&mut sim, "web-0");
+        sim.edit("VolumeMove", "m0", |object| object["status"]["phase"] = "Starting".into());
+        assert!(run(&mut sim, "m0").ends_with("data-web-0 to get a new pod from its operator"));
+        assert!(run(&mut sim, "m1").starts_with("waiting for volumemove/m0"));
+        if is_recreated {
+            start_operated_pod(&mut sim, 0);
+        } else {
+            sim.tick(300);
+        }
+        run(&mut sim, "m0");
+        assert_eq!(run(&mut sim, "m1"), "evict web-1");
+    }
+}
+
+#[test]
+fn replica_overtakes_a_primary_that_has_its_own_budget() {
+    let mut sim = operated_cluster();
+    let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"instance": "web-0"}}});
+    create(&mut sim, "PodDisruptionBudget", "primary", json!({"spec": spec}));
+    assert!(run(&mut sim, "m0").ends_with("to allow an eviction"));
+    assert_eq!(run(&mut sim, "m1"), "evict web-1");
+    sim.remove("PodDisruptionBudget", "primary", &[]);
+    assert!(run(&mut sim, "m0").starts_with("waiting for volumemove/m1"));
+}
+
+#[test]
+fn unmounted_claims_of_a_custom_resource_stay_together() {
+    let mut sim = operated_cluster();
+    ["web-0", "web-1"].iter().for_each(|pod| replace_pod(&mut sim, pod));
+    assert_eq!(planner::group::groups(&sim.world, "default").len(), 1);
+    let [first, second] = ["m0", "m1"].map(|name| {
+        assert_eq!(run(&mut sim, name), "Switch");
+        sim.world.volume_moves.get("default", name).expect("the move").status.target_node.clone()
+    });
+    assert_eq!(first, second);
+}

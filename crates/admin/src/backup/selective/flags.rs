@@ -12,7 +12,7 @@ use planner::restore::{Rehearsal, RestoreSpec, ScheduledRehearsal, parse_selecti
 #[group(skip)]
 #[command(group(clap::ArgGroup::new("selective").args(["only", "to_namespace", "undo", "rehearse"]).multiple(true)))]
 pub(crate) struct Flags {
-    /// Restore only sts/NAME, deploy/NAME, pvc/NAME or ns/NAME, into the running cluster
+    /// Restore only sts/NAME, deploy/NAME, pvc/NAME, ns/NAME or a custom resource, into the running cluster
     #[arg(long, value_name = "KIND/NAME", value_delimiter = ',')]
     only: Vec<String>,
     /// Restore an isolated copy into this namespace, instead of in place
@@ -112,8 +112,13 @@ impl Flags {
                 {
                     name.clone_into(&mut namespace);
                 }
-                _ if parse_selection(entry).is_some() => spec.only.push(entry.clone()),
-                _ => bail!("--only: {entry:?}: write sts/NAME, deploy/NAME or pvc/NAME, or a single ns/NAME"),
+                _ if parse_selection(entry).is_some() || registry::names_custom_resource(entry) => {
+                    spec.only.push(entry.clone());
+                }
+                _ => bail!(
+                    "--only: {entry:?}: write sts/NAME, deploy/NAME, pvc/NAME, KIND/NAME of a custom resource, or \
+                     a single ns/NAME"
+                ),
             }
         }
         Ok((namespace, spec))

@@ -80,13 +80,16 @@ fn validate(errors: &mut Errors, path: &Path, restore: &Value) {
         }
     }
     let only = items(&spec["only"]);
-    for (index, entry) in
-        only.iter().map(text).enumerate().filter(|(_, entry)| parse_selection(entry).is_none())
+    for (index, entry) in only
+        .iter()
+        .map(text)
+        .enumerate()
+        .filter(|(_, entry)| parse_selection(entry).is_none() && !crate::names_custom_resource(entry))
     {
         errors.add(FieldError::invalid(
             &path.child("only").index(index),
             entry,
-            "must be sts/NAME, deploy/NAME or pvc/NAME",
+            "must be sts/NAME, deploy/NAME, pvc/NAME or KIND/NAME of a custom resource",
         ));
     }
     let first = only.first().and_then(|entry| parse_selection(text(entry)));

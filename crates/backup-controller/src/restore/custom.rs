@@ -1,0 +1,113 @@
+//! The rules for restoring a custom resource together with the PVCs that it owns. Performs no I/O.
+
+use std::collections::BTreeSet;
+
+use apimachinery::meta::ObjectExt;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use planner::World;
+use planner::backup::EXCLUDE_ANNOTATION;
+use planner::objects::{annotation, is_terminating, name, uid};
+use planner::operator::{api_group, custom_controller};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::adapt::{CLAIM, api_version, id, is_built_in, kind};
+use super::source::Source;
+
+/// Returns the only custom resource that matches `KIND[.GROUP]/NAME`.
+pub(super) fn find<'o>(objects: &'o [Value], entry: &str) -> Option<&'o Value> {
+    let (wanted, name) = entry.split_once('/')?;
+    let (wanted, group) = wanted.split_once('.').unwrap_or((wanted, ""));
+    let mut matches = objects.iter().filter(|object| {
+        object.name() == name
+            && kind(object).eq_ignore_ascii_case(wanted)
+            && ["", api_group(api_version(object))].contains(&group)
+            && !is_built_in(object)
+    });
+    matches.next().filter(|_| matches.next().is_none())
+}
+
+/// Returns `root`, the objects that it owns directly or indirectly, and the Secrets that its spec names.
+pub(super) fn members<'o>(objects: &'o [Value], root: &'o Value) -> Vec<&'o Value> {
+    let (mut found, mut seen, mut pending) = (Vec::new(), BTreeSet::from([root.uid()]), vec![root]);
+    while let Some(owner) = pending.pop() {
+        found.push(owner);
+        let is_owned = |object: &Value| object.owner_references().iter().any(|to| to["uid"] == owner.uid());
+        pending.extend(objects.iter().filter(|object| is_owned(object) && seen.insert(object.uid())));
+    }
+    let secrets = objects.iter().filter(|object| kind(object) == "Secret");
+    found.extend(secrets.filter(|secret| names_secret(&root["spec"], secret.name())));
+    found
+}
+
+/// Recognizes the conventional references, such as `secretName: NAME` and `superuserSecret: {name: NAME}`.
+fn names_secret(value: &Value, secret: &str) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(|item| names_secret(item, secret)),
+        Value::Object(fields) => fields.iter().any(|(field, value)| {
+            ((value == secret || value["name"] == secret) && field.to_lowercase().contains("secret"))
+                || names_secret(value, secret)
+        }),
+        _ => false,
+    }
+}
+
+fn controller(object: &Value) -> Option<OwnerReference> {
+    custom_controller(&ObjectMeta::deserialize(&object["metadata"]).ok()?).cloned()
+}
+
+/// Returns the PVCs of each pod that a custom resource controls.
+pub(super) fn claims_by_pod(objects: &[Value]) -> Vec<Vec<String>> {
+    let pods = objects.iter().filter(|object| kind(object) == "Pod" && controller(object).is_some());
+    pods.map(registry::nodes::claims).collect()
+}
+
+/// Returns a reference to the custom resource that controlled a saved object, if `namespace` still has it.
+///
+/// A running operator ignores a PVC without that reference. The PVCs of a recreated resource must have none:
+/// CloudNativePG recognizes a restore by its unowned PVCs (`reconcileRestoredCluster`).
+pub(super) fn live_owner(world: &World, saved: &Value, namespace: &str) -> Option<Value> {
+    let OwnerReference { api_version, kind, name, .. } = controller(saved)?;
+    let live = world.find(&format!("{kind}.{}", api_group(&api_version)), namespace, &name)?;
+    let meta = Some(live.metadata()).filter(|meta| !is_terminating(meta))?;
+    Some(json!({"apiVersion": api_version, "kind": kind, "name": name, "uid": uid(meta), "controller": true}))
+}
+
+/// Returns the restored custom resource that controls an existing object.
+pub(super) fn restored_owner<'o>(objects: &'o [Value], meta: &ObjectMeta) -> Option<&'o Value> {
+    let owner = custom_controller(meta)?;
+    find(objects, &format!("{}.{}/{}", owner.kind, api_group(&owner.api_version), owner.name))
+}
+
+/// Returns the warnings about existing custom resources whose PVCs are replaced. Fails if one has a PVC that is newer
+/// than the backup. Unlike a StatefulSet's, it cannot be emptied, because operators initialize a PVC only once.
+pub(super) fn check(world: &World, namespace: &str, source: &Source) -> Result<BTreeSet<String>, String> {
+    let claims = world.claims.in_namespace(namespace).map(|claim| &claim.metadata);
+    let claims = claims.filter(|meta| annotation(meta, EXCLUDE_ANNOTATION) != Some("true"));
+    let (replaced, kept): (Vec<_>, Vec<_>) = claims
+        .filter_map(|meta| Some((meta, custom_controller(meta)?)))
+        .partition(|(meta, _)| source.data.contains_key(name(meta)));
+    let mut warnings = BTreeSet::new();
+    for (meta, owner) in kept {
+        let claim = name(meta);
+        if source.objects.iter().any(|object| kind(object) == CLAIM && object.name() == claim) {
+            continue;
+        }
+        let display_name = format!("{}/{}", owner.kind.to_lowercase(), owner.name);
+        if restored_owner(&source.objects, meta).is_some() {
+            return Err(format!(
+                "pvc/{claim} of {display_name} did not exist at the time of the backup and would be ahead of the \
+                 others: remove that replica, or delete {display_name}, and restore again"
+            ));
+        }
+        if replaced.iter().any(|(_, other)| other.uid == owner.uid) {
+            warnings.insert(format!(
+                "only some PVCs of {display_name} are restored, which can break replication: select \
+                 {display_name} to restore all of them"
+            ));
+        }
+    }
+    let owners = replaced.iter().filter_map(|(meta, _)| restored_owner(&source.objects, meta));
+    warnings.extend(owners.map(|owner| format!("{} keeps its current spec and status", id(owner))));
+    Ok(warnings)
+}
