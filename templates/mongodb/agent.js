@@ -1,0 +1,151 @@
+// Configures the local member. MongoDB itself elects the primary. This is one long-running process, because mongosh
+// needs seconds to start.
+const fs = require("fs");
+const http = require("http");
+const {setTimeout: sleep} = require("timers/promises");
+const proxy = require("/scripts/proxy.js");
+
+const {NAME, NAMESPACE, POD} = process.env;
+const ordinal = Number(POD.split("-").pop());
+const waitingFile = "/run/mongodb/waiting";
+const read = path => fs.readFileSync(path, "utf8");
+const ordinals = () => [...Array(Number(read("/scripts/replicas"))).keys()];
+const host = n => `${NAME}-${n}.${NAME}-pods.${NAMESPACE}.svc`;
+const member = n => ({_id: n, host: `${host(n)}:27017`});
+
+let connection, hello, released, joined, loadedCertificate, appliedUsers;
+
+async function run(command, database = "admin") {
+  if (!connection) throw new Error("mongod is not running yet");
+  return connection.getSiblingDB(database).runCommand(command);
+}
+
+// Unlike replSetGetConfig, this distinguishes a missing configuration from one that is not loaded yet.
+const storedConfig = async () => (await run({find: "system.replset"}, "local")).cursor.firstBatch[0];
+
+// A member is new until mongod first runs on its volume, and then empty until it joins a set.
+async function state() {
+  if (fs.existsSync(waitingFile) || (released && !connection)) return "new";
+  if (!await storedConfig()) return "empty";
+  return hello?.isWritablePrimary ? "primary" : hello?.setName ? "member" : "starting";
+}
+
+const stateOf = n => new Promise(resolve => {
+  const request = http.get(`http://${host(n)}:8080/state`, {signal: AbortSignal.timeout(5000)}, response => {
+    response.once("data", body => resolve(response.statusCode === 200 ? String(body) : "down"));
+  });
+  request.on("error", () => resolve("down"));
+});
+const states = () => Promise.all(ordinals().map(stateOf));
+
+async function ready() {
+  const {isWritablePrimary, secondary} = await run({hello: 1});
+  if (!ordinals().includes(ordinal)) throw new Error("not a member: scale with `stead new --replicas`");
+  if (!isWritablePrimary && !secondary) throw new Error("neither primary nor secondary");
+  if (!joined) {
+    if (!hello?.primary) throw new Error("there is no primary");
+    if ((await storedConfig()).members.find(m => m._id === ordinal).newlyAdded) throw new Error("no vote yet");
+    if ((await run({usersInfo: {forAllDBs: true}})).users.length < 2) throw new Error("the users do not exist yet");
+    joined = true;
+  }
+  return "ready";
+}
+
+// An empty member votes for any candidate. If the member with the newest writes were down, they would be rolled back.
+async function startEmptyMember() {
+  if (!fs.existsSync(waitingFile)) return;
+  const all = await states();
+  const absent = all.findIndex(state => !["new", "empty", "member"].includes(state));
+  if (absent >= 0 && !all.includes("primary")) throw new Error(`waiting for ${NAME}-${absent} or a primary`);
+  fs.rmSync(waitingFile);
+  released = true;
+}
+
+async function configureSet() {
+  if (!hello) return;
+  if (!hello.setName) {
+    const config = await storedConfig();
+    if (!config && ordinal === 0 && (await states()).every(state => state === "empty")) {
+      await run({replSetInitiate: {_id: NAME, members: ordinals().map(member)}});
+      console.log("Initiated the replica set");
+    } else if (config?.members.every(m => m.host !== member(m._id).host)) {
+      const members = config.members.map(({newlyAdded, ...m}) => ({...m, ...member(m._id)}));
+      await run({replSetReconfig: {...config, members}, force: true});
+      console.log("Renamed the members of a copy from another namespace");
+    }
+  } else if (ordinal === 0 && hello.secondary && !hello.primary && Number(hello.lastWrite.opTime.t) < 1) {
+    await run({replSetStepUp: 1});  // The first election need not wait for a timeout
+  } else if (hello.isWritablePrimary) {
+    await scale();
+  }
+}
+
+// MongoDB accepts one change of the voting members at a time.
+async function scale() {
+  const {config} = await run({replSetGetConfig: 1});
+  const surplus = config.members.find(m => !ordinals().includes(m._id) && m._id !== ordinal);
+  const missing = ordinals().find(n => !config.members.some(m => m._id === n));
+  if (!surplus && missing === undefined) return;
+  const members = surplus ? config.members.filter(m => m !== surplus) : [...config.members, member(missing)];
+  await run({replSetReconfig: {...config, members, version: config.version + 1}, maxTimeMS: 20000});
+  console.log(`The set has ${members.length} members`);
+}
+
+async function applyUsers() {
+  if (!hello?.isWritablePrimary) return;
+  const version = fs.realpathSync("/credentials/..data");  // All keys must come from one version of the Secret
+  const secret = key => read(`${version}/${key}`);
+  const users = [
+    ["admin", "admin", secret("admin-password"), ["root"]],
+    [secret("database"), secret("username"), secret("password"), ["readWrite", "dbAdmin"]],
+  ];
+  const desired = JSON.stringify([users, hello.electionId]);
+  if (desired === appliedUsers) return;
+  for (const [database, user, pwd, roles] of users) {
+    const exists = (await run({usersInfo: user}, database)).users.length > 0;
+    const command = exists ? {updateUser: user, pwd} : {createUser: user, pwd, roles};
+    await run({...command, writeConcern: {w: "majority", wtimeout: 20000}}, database);
+  }
+  appliedUsers = desired;
+  console.log("Applied the passwords");
+}
+
+async function loadCertificate() {
+  const pem = read("/tls/tls.key") + read("/tls/tls.crt");
+  const desired = pem + read("/tls/ca.crt");
+  if (!hello || desired === loadedCertificate) return;
+  fs.writeFileSync("/run/mongodb/tls.new", pem, {mode: 0o600});
+  fs.renameSync("/run/mongodb/tls.new", "/run/mongodb/tls.pem");
+  await run({rotateCertificates: 1});
+  loadedCertificate = desired;
+  console.log("Loaded the certificate");
+}
+
+// Logs in with the members' key, which works before any user exists, and even if the certificate has expired.
+async function watchMember(connect) {
+  if (fs.existsSync(waitingFile)) return;
+  connection ??= await connect(`mongodb://__system:${read("/run/mongodb/key").trim()}@127.0.0.1/local`
+    + "?directConnection=true&readPreference=nearest&tls=true&tlsAllowInvalidCertificates=true&socketTimeoutMS=30000");
+  try {
+    for (;;) {  // The server responds early when a role changes
+      hello = await run({hello: 1, ...hello && {topologyVersion: hello.topologyVersion, maxAwaitTimeMS: 2000}});
+      proxy.setPrimary(hello.primary);
+    }
+  } finally {
+    hello = joined = undefined;
+    proxy.setPrimary(undefined);
+  }
+}
+
+module.exports = connect => {
+  http.createServer((request, response) => (request.url === "/ready" ? ready() : state())
+    .then(text => response.end(text), error => response.writeHead(503).end(error.message))).listen(8080);
+  // Each task repeats independently, and logs an error once.
+  return Promise.all([watchMember, startEmptyMember, configureSet, applyUsers, loadCertificate].map(async task => {
+    for (let previous; ; await sleep(1000)) {
+      const failure = await task(connect).catch(String);
+      if (failure && failure !== previous) console.log(`${failure} (${task.name})`);
+      previous = failure;
+    }
+  }));
+};

@@ -1,0 +1,24 @@
+// Forwards the write Service's connections to the primary, without decrypting them. A Service that selected the
+// primary's pod would not suffice: mongod keeps its connections open when it becomes a secondary.
+const net = require("net");
+const sockets = new Set();
+let primary;
+
+const options = {noDelay: true, keepAlive: true, keepAliveInitialDelay: 60000};
+const server = net.createServer(options, client => {
+  if (!primary) return client.destroy();
+  const member = net.connect({...options, host: primary.split(":")[0], port: 27017});
+  for (const [from, to] of [[client, member], [member, client]]) {
+    sockets.add(from);
+    from.on("error", () => to.destroy()).on("close", () => sockets.delete(from)).pipe(to);
+  }
+});
+server.maxConnections = 2000;
+server.listen(27018);
+
+exports.setPrimary = address => {
+  if (address === primary) return;
+  console.log(`The primary is ${address ?? "unknown"}`);
+  primary = address;
+  sockets.forEach(socket => socket.destroy());
+};
