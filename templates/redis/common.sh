@@ -3,7 +3,7 @@
 domain=$NAME-pods.$NAMESPACE.svc
 server() { redis-cli -e -s /run/redis/redis.sock "$@"; }
 sentinel() { redis-cli -e -s /run/redis/sentinel.sock "$@"; }
-remote() { timeout 5 redis-cli -e --tls --cacert /tls/ca.crt -h "$1.$domain" "${@:2}" 2> /dev/null; }
+remote() { timeout "${limit:-5}" redis-cli -e --tls --cacert /tls/ca.crt -h "$1.$domain" "${@:2}" 2> /dev/null; }
 other_pods() { seq -f "$NAME-%g" 0 $((SERVERS - 1)) | grep -vx "$HOSTNAME"; }
 elected() { sentinel sentinel get-master-addr-by-name "$NAME" | sed -n '1s/\..*//p' | grep .; }
 has_eligible_replica() {

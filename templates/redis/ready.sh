@@ -10,4 +10,8 @@ if [ -e /data/empty ]; then  # To take over after an outage, it needs its copy o
   [[ $info == *role:master* ]] || sentinel sentinel replicas "$NAME" | grep -x "$HOSTNAME.${domain:?}"
   rm -f /data/empty
 fi
-if [[ $info == *slave_priority:0* && ! -e /run/redis/stopping ]]; then server config set replica-priority 100; fi
+[[ $info == *slave_priority:0* ]] || exit 0
+# An election that began while the primary was starting must fail, because that primary now accepts writes
+views=$(for pod in "$HOSTNAME" $(other_pods); do limit=3 remote "$pod" -p 26379 sentinel master "$NAME" & done; wait)
+if grep -E '[so]_down|failover_in_progress' <<< "$views"; then exit 1; fi
+[ -e /run/redis/stopping ] || server config set replica-priority 100

@@ -1,5 +1,6 @@
 //! Runs the commands of the manual's guides against real databases.
 
+mod key_value;
 mod users;
 
 use std::fs;
