@@ -1,0 +1,12 @@
+#!/bin/bash
+# Usage: probe.sh live|synced|ready
+if [ "$1" = ready ] && [ ! -e /tmp/configured ]; then
+  cat /tmp/status 2> /dev/null
+  exit 1
+fi
+status=$(mariadb -NBe "SHOW STATUS LIKE 'wsrep_local_state'")
+case ${status##*$'\t'} in
+  2 | 4) ;;  # Donor or synced: a donor keeps serving clients
+  0) echo 'this member is not connected to a majority'; exit 1 ;;
+  *) [ "$1" = live ] || { echo 'this member is not synced'; exit 1; } ;;
+esac
