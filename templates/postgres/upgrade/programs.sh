@@ -9,7 +9,7 @@ cat > postgres <<'END'
 exec "/usr/lib/postgresql/$PG_MAJOR/bin/${0##*/}" "$@"
 END
 chmod +x postgres
-for program in initdb pg_controldata pg_ctl pg_isready pg_rewind pg_waldump; do
+for program in initdb pg_controldata pg_ctl pg_dump pg_isready pg_restore pg_rewind pg_waldump; do
   ln -sf postgres $program
 done
 ln -sf "$(command -v pg_basebackup)" .  # The newest version also copies older servers
