@@ -1,6 +1,8 @@
 //! Runs the commands of the manual's guides against real databases.
 
 mod key_value;
+mod postgres_import;
+mod postgres_upgrade;
 mod users;
 
 use std::fs;
