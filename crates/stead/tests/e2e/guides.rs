@@ -3,6 +3,7 @@
 mod key_value;
 mod postgres_import;
 mod postgres_upgrade;
+mod postgres;
 mod users;
 
 use std::fs;

@@ -1,0 +1,155 @@
+//! Runs the guides to PostgreSQL and its maintenance on one database, while clients write.
+
+use super::Guide;
+use crate::examples::{Writer, assert_no_lost_writes};
+use crate::harness::images::{archive, skip_without};
+use crate::harness::{Stead, until};
+
+const IMAGE: &str = "timescale/timescaledb-ha:pg17.10-ts2.28.2-all-oss";
+
+struct Shop {
+    stead: Stead,
+    guide: Guide,
+}
+
+impl Shop {
+    fn sql(&self, query: &str) -> String {
+        self.stead.run(&format!("connect shop -- -Atc '{query}'")).trim().to_owned()
+    }
+
+    fn url(&self) -> String {
+        self.stead.run("connect shop --url --internal").trim().to_owned()
+    }
+
+    fn primary(&self) -> String {
+        self.stead.field("configmap/shop-leader", ".metadata.annotations.leader")
+    }
+
+    fn login_error(&self, url: &str) -> String {
+        let output = self.stead.try_run(&format!("exec shop-0 -c postgres -- psql '{url}' -wc select"));
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    }
+
+    /// Runs `action` while a client opens a connection for each write. Returns the number of failed attempts.
+    fn under_writes(&self, name: &str, action: impl FnOnce()) -> usize {
+        self.sql(&format!("create table {name} (n int)"));
+        let write = format!("timeout 60 psql \"{}\" -c \"insert into {name} values ($n)\"", self.url());
+        let writer = Writer::start(&self.stead, name, IMAGE, &write);
+        action();
+        writer.wait_for_ack_after(writer.wait_for_ack_after(0));
+        println!("measured: {name}: the longest pause between writes was {:.1?}", writer.longest_ack_gap());
+        let failures = writer.failed_attempts();
+        assert_no_lost_writes(writer.finish(), &self.sql(&format!("select $$w$$ || n from {name}")));
+        failures
+    }
+
+    fn change_password(&self) {
+        let old = self.url();
+        assert!(self.login_error(&old.replace("=require", "=disable")).contains("no encryption"));
+        let change = || drop(self.guide.run(&self.stead, "Change the password"));
+        assert_eq!(self.under_writes("rotation", change), 0);
+        let failures = self.under_writes("renewal", || {
+            self.guide.run(&self.stead, "Revoke the old password");
+            until("the old password is refused", || self.login_error(&old).contains("authentication failed"));
+            self.renew_certificate();
+        });
+        assert_eq!(failures, 0);
+        assert_eq!(self.sql("select tableowner from pg_tables where tablename = $$renewal$$"), "app");
+    }
+
+    fn renew_certificate(&self) {
+        let served = |pod: &str, port: &str| {
+            let script = format!("openssl s_client -connect localhost:{port} | openssl x509 -noout -serial");
+            self.stead.try_run(&format!("exec {pod} -c postgres -- sh -c '{script}'")).stdout
+        };
+        let old = served("shop-0", "8008");
+        assert!(old.starts_with(b"serial="));
+        self.guide.run(&self.stead, "Renew the certificate");
+        for pod in ["shop-0", "shop-1", "shop-2"] {
+            for port in ["5432 -starttls postgres", "8008"] {
+                until("the new certificate is served", || ![&old[..], b""].contains(&&*served(pod, port)));
+            }
+        }
+    }
+
+    fn reject_invalid_secrets(&self) {
+        let url = self.url();
+        let set = |user: &str| {
+            self.stead.run(&format!(
+                r#"patch secret shop-credentials -p '{{"stringData":{{"username":"{user}"}}}}'"#
+            ))
+        };
+        let log = || self.stead.run(&format!("logs {} -c postgres", self.primary()));
+        for (user, reason) in [("", "username is empty"), ("postgres", "username is reserved")] {
+            set(user);
+            until(reason, || log().contains(reason));
+            assert_eq!(self.login_error(&url), "");
+        }
+        set("app2");
+        assert!(!log().contains("secret-word"));
+    }
+
+    /// A primary on a lost node keeps its label.
+    fn remove_stale_label(&self) {
+        let labels = ["name=postgres", "instance=shop", "component=database"];
+        let labels = labels.map(|label| format!("app.kubernetes.io/{label}")).join(",");
+        // An owner prevents the StatefulSet from adopting and deleting the pod.
+        let uid = self.stead.field("svc/shop", ".metadata.uid");
+        let owner = serde_json::json!({"apiVersion": "v1", "kind": "Service", "name": "shop", "uid": uid, "controller": true});
+        let pod =
+            serde_json::json!({"metadata": {"ownerReferences": [owner]}, "spec": {"schedulerName": "none"}});
+        self.stead
+            .run(&format!("run shop-8 --image={IMAGE} --labels={labels},role=primary --overrides '{pod}'"));
+        until("the label is removed", || self.stead.field("pod/shop-8", ".metadata.labels.role").is_empty());
+        self.stead.run("delete pod shop-8");
+    }
+
+    fn maintain(&self) {
+        let stead = &self.stead;
+        let guide = Guide::open("guides/postgres-maintenance.md").replace("$IMAGE", "postgres-ha:next");
+        guide.run(stead, "Change a setting");
+        stead.run(&format!("image import --name postgres-ha:next {}", archive("timescaledb-ha").display()));
+        self.under_writes("upgrade", || drop(guide.run(stead, "Upgrade to a minor version")));
+        assert_eq!(stead.field("pod/shop-0", ".spec.containers[0].image"), "postgres-ha:next");
+        assert_eq!(self.sql("show log_min_duration_statement"), "500ms");
+
+        self.under_writes("shrinking", || {
+            guide.run(stead, "Change the number of servers");
+            stead.wait("delete", "pod/shop-2");
+        });
+        let old = self.primary();
+        let log = stead.follow(&format!("logs {old} -c postgres -f"));
+        self.under_writes("switchover", || drop(guide.run(stead, "Switch over")));
+        while !log.line().contains("handing over the primary role") {}
+        assert_ne!(self.primary(), old);
+        self.under_writes("single", || {
+            guide.shell(stead, "stead new postgres shop --replicas 1 --apply");
+            stead.wait("delete", "pod/shop-1");
+        });
+    }
+}
+
+#[test]
+fn credentials_change_and_servers_restart_without_losing_writes() {
+    if skip_without("timescaledb-ha") {
+        return;
+    }
+    let guide = Guide::open("guides/postgres.md")
+        .replace("--expose", "--memory 256Mi")
+        .replace("$ stead new", "$ KUBECONFIG=ann.kubeconfig stead new")
+        .replace("NEW PASSWORD", r#"secret-word \u0027 \" $x %s \\ {}"#);
+    let shop = Shop { stead: Stead::start("guide-postgres", &["timescaledb-ha"]), guide };
+    shop.guide.shell(&shop.stead, "stead user add ann --role admin -n default > ann.kubeconfig");
+    shop.guide.run(&shop.stead, "Create a database");
+    assert_eq!(
+        shop.stead.run("connect shop --admin --read -- -Atc 'select user, pg_is_in_recovery()'"),
+        "postgres|t\n"
+    );
+    shop.change_password();
+    shop.reject_invalid_secrets();
+    shop.remove_stale_label();
+    shop.maintain();
+    shop.guide.run(&shop.stead, "Delete the database");
+    let remaining = || shop.stead.run("get all,pvc,cm,secret,sa,role,rolebinding,pdb,netpol -o name");
+    until("every object is deleted", || !remaining().contains("shop"));
+}
