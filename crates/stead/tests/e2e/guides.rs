@@ -2,6 +2,7 @@
 
 mod key_value;
 mod postgres_import;
+mod postgres_recovery;
 mod postgres_upgrade;
 mod postgres;
 mod users;
