@@ -1,7 +1,7 @@
 //! Reads and generates certificates.
 
 use std::collections::BTreeSet;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use apiserver::pki::CertificateInfo;
 use jiff::{SignedDuration, Timestamp};
@@ -99,8 +99,8 @@ fn params(
     params
         .distinguished_name
         .push(DnType::CommonName, common_name.get(..MAX_COMMON_NAME).unwrap_or(common_name));
-    // Start at the epoch, because a clock may be wrong now or be reset later.
-    params.not_before = SystemTime::UNIX_EPOCH.into();
+    // Start in 1970, because a clock may be wrong now or be reset later. MongoDB rejects the epoch itself.
+    params.not_before = (SystemTime::UNIX_EPOCH + Duration::from_secs(1)).into();
     params.not_after = SystemTime::from(expires).into();
     Ok(params)
 }
