@@ -1,6 +1,7 @@
 //! Runs the commands of the manual's guides against real databases.
 
 mod key_value;
+mod mongodb;
 mod postgres_import;
 mod postgres_recovery;
 mod postgres_upgrade;

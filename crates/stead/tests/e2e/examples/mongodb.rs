@@ -1,4 +1,4 @@
-//! A MongoDB replica set. Its README, which `readmes` runs, covers elections and membership changes.
+//! MongoDB outside its template. `readmes`, `faults` and `guides::mongodb` test the replica set.
 
 use serde_json::json;
 

@@ -1,44 +1,53 @@
 set: mongodb
-client: mongo:7
+client: mongo:7.0.37
+secrets: [mongodb-credentials, mongodb-tls]
+# mongosh takes seconds to start, so one process in each client pod serves all requests.
 functions: |
-  all='mongodb://mongodb-0.mongodb,mongodb-1.mongodb,mongodb-2.mongodb/test?replicaSet=rs0&socketTimeoutMS=10000'
-  on() { timeout 60 mongosh "mongodb://$1.mongodb/test?readPreference=nearest" --quiet --eval "$2"; }
-setup: |
-  on mongodb-0 'db.hello().setName ||
-    rs.initiate({_id: "rs0", members: [0, 1, 2].map(n => ({_id: n, host: "mongodb-" + n + ".mongodb"}))})' &&
-    timeout 60 mongosh "$all" --quiet --eval 'db.ready.insertOne({}, {writeConcern: {w: 3}})'
-# mongosh takes seconds to start, so one process does all writes.
+  request() {
+    if [ ! -p /tmp/requests ]; then
+      mkfifo /tmp/requests /tmp/results
+      setsid mongosh --nodb --quiet --eval '
+        const password = fs.readFileSync("/secrets/mongodb-credentials/password"), connections = {};
+        const options = "tls=true&tlsCAFile=/secrets/mongodb-tls/ca.crt&socketTimeoutMS=10000";
+        // A blocking read would keep the driver from noticing closed connections.
+        (async () => { for (;;) {
+          const [host, mode, action, word] = (await fs.promises.readFile("/tmp/requests", "utf8")).trim().split(" ");
+          let result = "ok ";
+          try {
+            const url = `mongodb://app:${password}@${host}/app?${options}&${mode}`;
+            if (!connections[url]) connections[url] = connect(url);
+            if (action == "write") connections[url].written.insertOne({_id: word});
+            if (action == "read") result += connections[url].written.distinct("_id");
+            if (action == "primary") result += connections[url].hello().isWritablePrimary;
+          } catch (error) {
+            result = String(error);
+          }
+          fs.writeFileSync("/tmp/results", result);
+        } })()' < /dev/null > /tmp/log 2>&1 &
+    fi
+    echo "$@" > /tmp/requests
+    result=$(cat /tmp/results)
+    echo "$result"
+    test "${result%% *}" = ok
+  }
+  on() { request "$1.mongodb-pods.default" 'directConnection=true&readPreference=nearest' "$2"; }
+# Alternates between a client that discovers the members and one that knows only the Service, as outside clients do.
+# Each must succeed before the other continues.
 write: |
-  if [ ! -p /tmp/words ]; then
-    mkfifo /tmp/words /tmp/results
-    exec 7<> /tmp/words 8<> /tmp/results
-    URI=$all mongosh --nodb --quiet --eval '
-      const words = fs.openSync("/tmp/words"), buffer = Buffer.alloc(64);
-      let database;
-      for (;;) {
-        const word = buffer.toString("utf8", 0, fs.readSync(words, buffer)).trim();
-        let result = "ok";
-        try {
-          if (!database) database = connect(process.env.URI);
-          database.written.insertOne({_id: word});
-        } catch (error) {
-          result = "failed";
-        }
-        fs.appendFileSync("/tmp/results", result + "\n");
-      }' >&2 &
-  fi
-  echo "w$n" >&7
-  read -r result <&8
-  test "$result" = ok
-read: on "$member" 'db.written.distinct("_id").join("\n")'
-isPrimary: test "$(on "$member" 'db.hello().isWritablePrimary')" = true
+  request mongodb "${mode:=replicaSet=mongodb}" write "w$n" >&2 || return
+  case $mode in replicaSet*) mode=directConnection=true ;; *) mode= ;; esac
+read: on "$member" read
+ready: on "$member" read
+isPrimary: test "$(on "$member" primary)" = "ok true"
 cases:
 - {fault: first-start, member: "0", at: 'Opening WiredTiger'}
+- {fault: first-start, member: "0", at: 'replSetInitiate admin command'}
+- {fault: first-start, member: "0", at: 'Initiated the replica set'}
 - {fault: first-start, member: "1", at: 'createCollection'}
 - {fault: kill, member: primary}
 - {fault: kill, member: replica}
 - {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
-- {fault: lose-volume}
+- {fault: lose-volume, ci: true}
 - {fault: lose-volume-stopped}

@@ -1,0 +1,33 @@
+// The client of mongodb.rs. It writes continuously, and evaluates the expressions that it reads from a FIFO, because
+// mongosh takes seconds to start.
+const fs = require("fs/promises");
+const {setTimeout: sleep} = require("timers/promises");
+
+module.exports = async connect => {
+  const open = (username, password, options = "tlsCAFile=/client/ca.crt") => {
+    const url = new URL(`${process.env.URL}&${options}`);
+    if (username) Object.assign(url, {username, password: encodeURIComponent(password)});
+    return connect(url.href);
+  };
+  const login = async (...args) => (await open(...args)).getMongo().close().then(() => "ok");
+  const plaintext = () => connect(process.env.URL.replace("tls=true", "tls=false&serverSelectionTimeoutMS=2000"));
+  const acknowledged = [];
+  let db = await open(), admin, failures = 0, longestPause = 0;
+  const lost = async () => {
+    const expected = [...acknowledged], stored = new Set(await db.written.distinct("_id"));
+    return expected.filter(id => !stored.has(id)).length;
+  };
+  (async () => {
+    for (let _id = 0, last = Date.now(); ; _id++, await sleep(100)) {
+      await db.written.insertOne({_id}).then(() => {
+        acknowledged.push(_id);
+        longestPause = Math.max(longestPause, Date.now() - last);
+        last = Date.now();
+      }, error => console.log(`failure ${++failures}: ${error}`));
+    }
+  })();
+  for (;;) {
+    const expression = await fs.readFile("/tmp/requests", "utf8");
+    await fs.writeFile("/tmp/results", await eval(`(async () => ${expression})()`).then(String, String));
+  }
+};
