@@ -4,6 +4,7 @@
 pub(crate) mod etcd;
 mod failover;
 mod faults;
+mod https;
 mod kafka;
 mod logs;
 mod mariadb_galera;

@@ -20,7 +20,7 @@ use entry::{Case, Entry, Fault, Keeps};
 use workload::Workload;
 
 /// Examples whose pods share no data.
-const NOT_REPLICATED: [&str; 4] = ["mysql", "postgres", "prometheus", "web"];
+const NOT_REPLICATED: [&str; 5] = ["https", "mysql", "postgres", "prometheus", "web"];
 
 macro_rules! matrix {
     ($($example:ident)*) => {
