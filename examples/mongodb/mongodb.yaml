@@ -452,7 +452,7 @@ spec:
         resources:
           requests: {cpu: 100m, memory: 768Mi}
           limits: {memory: 768Mi}
-        command: [sh, /scripts/start.sh]
+        command: [/scripts/start.sh]
         args:
         - --replSet=mongodb
         - --bind_ip_all
@@ -486,7 +486,7 @@ spec:
         - {name: tmp, mountPath: /tmp}
         - {name: data, mountPath: /data/db}
       volumes:
-      - {name: scripts, configMap: {name: mongodb-scripts}}
+      - {name: scripts, configMap: {name: mongodb-scripts, defaultMode: 365}}  # 0555
       - {name: credentials, secret: {secretName: mongodb-credentials}}
       - {name: tls, secret: {secretName: mongodb-tls}}
       - {name: run, emptyDir: {medium: Memory}}
