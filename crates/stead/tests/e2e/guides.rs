@@ -1,5 +1,6 @@
 //! Runs the commands of the manual's guides against real databases.
 
+mod compose;
 mod key_value;
 mod mongodb;
 mod postgres_import;

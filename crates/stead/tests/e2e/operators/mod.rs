@@ -1,6 +1,7 @@
 //! Tests operators built on third-party frameworks. Each manages a replicated database through a custom resource, which
 //! it validates with a webhook that has a self-signed certificate.
 
+mod owned;
 mod quorums;
 
 use std::process::Command;
