@@ -5,6 +5,7 @@ mod key_value;
 mod mongodb;
 mod postgres_import;
 mod postgres_recovery;
+mod postgres_lifecycle;
 mod postgres_upgrade;
 mod postgres;
 mod users;
