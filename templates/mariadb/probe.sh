@@ -1,7 +1,7 @@
 #!/bin/bash
 # Usage: probe.sh live|synced|ready
 if [ "$1" = ready ] && [ ! -e /tmp/configured ]; then
-  cat /tmp/status 2> /dev/null
+  cat /tmp/status 2> /dev/null || echo 'the server is starting'
   exit 1
 fi
 status=$(mariadb -NBe "SHOW STATUS LIKE 'wsrep_local_state'")

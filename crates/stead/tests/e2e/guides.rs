@@ -3,6 +3,7 @@
 mod compose;
 mod key_value;
 mod mongodb;
+mod mysql;
 mod postgres_import;
 mod postgres_recovery;
 mod postgres_lifecycle;

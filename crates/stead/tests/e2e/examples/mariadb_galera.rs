@@ -3,7 +3,7 @@
 use super::failover::set_schedulable;
 use super::{Example, Writer, assert_no_lost_writes, until};
 
-const WRITE: &str = "MYSQL_PWD=swordfish timeout 2 mariadb -h mariadb -u root \
+const WRITE: &str = "MYSQL_PWD=swordfish timeout 2 mariadb --ssl -h mariadb -u root \
     -e \"insert ignore into shop.written values ($n)\"";
 
 #[test]
@@ -13,7 +13,7 @@ fn writes_survive_member_loss_and_newest_member_bootstraps_after_outage() {
     let stead = &example.stead;
     let sql = |pod: &str, query: &str| stead.run(&format!("exec {pod} -- mariadb -NBe '{query}'"));
     sql("mariadb-0", "create database shop; create table shop.written (n int primary key)");
-    let writer = Writer::start(stead, "writer", "mariadb:10.11", WRITE);
+    let writer = Writer::start(stead, "writer", "mariadb:10.11.18", WRITE);
 
     set_schedulable(stead, false);
     stead.run("delete pod mariadb-0 --grace-period=0 --force");

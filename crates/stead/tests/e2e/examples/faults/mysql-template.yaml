@@ -13,6 +13,8 @@ read: sql "$member.my-shop-pods" 'select concat("w", n) from written'
 isPrimary: '[ "$(sql "$member.my-shop-pods" "select @@read_only")" = 0 ]'
 # Loading the time zones is the last step of the initialisation.
 ready: sql "$member.my-shop-pods" 'set time_zone = "Europe/Paris"'
+# A kill can reach a script's child before the script.
+allowedErrors: ['line \d+: +\d+ Killed ']
 cases:
 # The temporary server is running, and has no accounts yet.
 - {fault: first-start, member: "0", at: 'ready for connections'}
