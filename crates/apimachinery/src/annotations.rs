@@ -11,6 +11,8 @@ pub const PAUSED: &str = "stead.dev/paused";
 
 /// On a StatefulSet: `true` restarts its pods when a ConfigMap or Secret that they started with changes.
 pub const RESTART_ON_CHANGE: &str = "stead.dev/restart-on-change";
+/// On a StatefulSet: how `stead connect` reaches its database.
+pub const CONNECT: &str = "stead.dev/connect";
 
 /// On a pod template: the time of the last `rollout restart`.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -30,8 +32,8 @@ pub const PROMOTE: &str = "promote";
 pub const GROW_UP_TO: &str = "stead.dev/grow-up-to";
 
 /// All annotations that users can set on a StatefulSet.
-pub const STATEFUL_SET_ANNOTATIONS: [&str; 5] =
-    [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST, GROW_UP_TO, RESTART_ON_CHANGE];
+pub const STATEFUL_SET_ANNOTATIONS: [&str; 6] =
+    [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST, GROW_UP_TO, RESTART_ON_CHANGE, CONNECT];
 
 /// The manifest most recently applied by client-side apply (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";

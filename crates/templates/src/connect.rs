@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::{Error, from_yaml};
 
 /// The annotation whose value is a [`ConnectInfo`] in YAML.
-pub const CONNECT_ANNOTATION: &str = "stead.dev/connect";
+pub const CONNECT_ANNOTATION: &str = apimachinery::annotations::CONNECT;
 /// All characters except RFC 3986's unreserved ones.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
