@@ -4,11 +4,11 @@ mod compose;
 mod key_value;
 mod mongodb;
 mod mysql;
-mod postgres_import;
-mod postgres_recovery;
-mod postgres_lifecycle;
-mod postgres_upgrade;
 mod postgres;
+mod postgres_import;
+mod postgres_lifecycle;
+mod postgres_recovery;
+mod postgres_upgrade;
 mod users;
 
 use std::fs;

@@ -2,11 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Stdio;
 
 use crate::examples::scripts::check_manifest;
 use crate::guides::generate;
-use crate::harness::{Client, Hosts, Stead, example, root, until};
+use crate::harness::{Client, Hosts, Stead, StreamingCommand, example, root, until};
 
 /// Names that need quotes or reach the length limit, with the flags that change a manifest's structure.
 const VARIANTS: [&str; 3] = [
@@ -76,25 +75,21 @@ fn kube_apiserver_accepts_every_manifest() {
     let key = rcgen::KeyPair::generate().expect("a key");
     fs::write(dir.path().join("key"), key.serialize_pem() + &key.public_key_pem()).expect("a file");
     fs::write(dir.path().join("tokens"), "token,admin,1,system:masters").expect("a file");
-    let script = r#"cd "$1"; etcd 2> etcd.log & exec "$0" --etcd-servers http://127.0.0.1:2379 --cert-dir . \
+    let script = r#"exec "$0" --etcd-servers http://127.0.0.1:2379 --cert-dir . \
         --bind-address 127.0.0.1 --advertise-address 192.0.2.1 --token-auth-file tokens --authorization-mode RBAC \
-        --service-account-key-file key --service-account-signing-key-file key --service-account-issuer test 2> log"#;
-    let mut server = hosts[0].command("sh");
-    server.args(["-c", script]).arg(program).arg(dir.path()).stdout(Stdio::null());
-    let mut server = server.spawn().expect("sh starts");
+        --service-account-key-file key --service-account-signing-key-file key --service-account-issuer test"#;
+    let _servers = ["exec etcd", script].map(|script| {
+        let mut server = hosts[0].command("sh");
+        server.arg("-c").arg(format!(r#"cd "$1"; {script} 2>> log"#)).arg(&program).arg(dir.path());
+        StreamingCommand::new(script, server)
+    });
     let kubeconfig = "
         current-context: a
         contexts: [{name: a, context: {cluster: a, user: a}}]
         clusters: [{name: a, cluster: {server: 'https://127.0.0.1:6443', insecure-skip-tls-verify: true}}]
         users: [{name: a, user: {token: token}}]";
     let cluster = hosts.connect(0, kubeconfig);
-    until("kube-apiserver is ready", || {
-        assert!(matches!(server.try_wait(), Ok(None)), "{:?}", fs::read_to_string(dir.path().join("log")));
-        cluster.try_run("get service kubernetes").status.success()
-    });
+    until("kube-apiserver is ready", || cluster.try_run("get service kubernetes").status.success());
     cluster.run("new postgres applied --apply --wait=false");
     assert_dry_runs_pass(&cluster.with_client(Client::Kubectl));
-    // This ends the host's processes.
-    drop(hosts);
-    server.wait().expect("an exit status");
 }
