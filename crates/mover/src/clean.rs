@@ -7,6 +7,8 @@ use apimachinery::meta::ObjectExt;
 use registry::serving_cert::{NAMES_ANNOTATION, SECRET_ANNOTATION};
 use serde_json::{Map, Value};
 
+/// The options in the Secret of a generated database, which `stead new` needs at the destination.
+const TEMPLATE_ANNOTATION: &str = "stead.dev/template";
 /// Prefixes of annotations that cluster components set for their own use.
 const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
     PREFIX,
@@ -21,7 +23,7 @@ const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
 
 fn is_kept(annotation: &str) -> bool {
     STATEFUL_SET_ANNOTATIONS.contains(&annotation)
-        || [SECRET_ANNOTATION, NAMES_ANNOTATION].contains(&annotation)
+        || [SECRET_ANNOTATION, NAMES_ANNOTATION, TEMPLATE_ANNOTATION].contains(&annotation)
         || !CLUSTER_ANNOTATION_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
 }
 
