@@ -38,7 +38,7 @@ fn check_command(object: &Value) -> Option<String> {
     let args: Vec<&str> = lists.flatten().filter_map(|arg| arg.as_str()).collect();
     let mut args = args.into_iter();
     let shell = args.find_map(|arg| arg.rsplit('/').next().filter(|name| ["sh", "bash"].contains(name)))?;
-    args.find(|arg| arg.starts_with('-') && arg.contains('c'))?;
+    args.find(|arg| arg.starts_with('-') && !arg.starts_with("--") && arg.contains('c'))?;
     Some(shellcheck(shell, args.next()?))
 }
 
