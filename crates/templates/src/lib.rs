@@ -12,6 +12,8 @@ mod existing;
 mod options;
 mod render;
 
+use std::fmt::Display;
+
 pub use catalog::Catalog;
 pub use connect::{CONNECT_ANNOTATION, ConnectInfo, expand_url};
 pub use existing::{Existing, belongs_to, secret_name, secret_values};
@@ -45,7 +47,7 @@ pub enum Error {
 }
 
 impl Error {
-    fn invalid(argument: &str, value: impl ToString, reason: impl ToString) -> Self {
+    fn invalid(argument: &str, value: impl Display, reason: impl Display) -> Self {
         Self::InvalidArgument {
             argument: argument.to_owned(),
             value: value.to_string(),
@@ -53,7 +55,7 @@ impl Error {
         }
     }
 
-    fn unusable(name: &str, reason: impl ToString) -> Self {
+    fn unusable(name: &str, reason: impl Display) -> Self {
         Self::Unusable { name: name.to_owned(), reason: reason.to_string() }
     }
 }
