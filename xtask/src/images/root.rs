@@ -30,7 +30,7 @@ pub(crate) fn ensure(recipe: &Recipe, essentials: &Essentials, out: &Path) -> Re
     match &recipe.root {
         Root::Debian(debian) => essentials.build_root(debian, &unfinished)?,
         Root::Release { name, debian } => {
-            essentials.of_release(name, &recipe.name).build_root(debian, &unfinished)?
+            essentials.of_release(name, &recipe.name).build_root(debian, &unfinished)?;
         }
         Root::Busybox(package) => busybox(package, &unfinished)?,
         Root::From(base) => bail!("recipe {} has no layer of its own, but that of {base}", recipe.name),
