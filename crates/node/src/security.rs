@@ -136,6 +136,8 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
         read_only_root: context.and_then(|c| c.read_only_root_filesystem).unwrap_or(false),
         seccomp_default: !privileged && !is_unconfined(seccomp_profile(pod, container)),
         seccomp_profile: None,
+        app_armor_profile: None,
+        unmasked_proc: false,
     })
 }
 

@@ -101,6 +101,9 @@ pub struct SandboxConfig {
     #[serde(default)]
     #[serde(rename = "processes")]
     pub pid_namespace: PidNamespaceMode,
+    /// The host IDs of the pod's user namespace, or `None` to share the host's users.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user_namespace: Option<IdRange>,
     /// `net.core.somaxconn` and so on.
     pub sysctls: BTreeMap<String, String>,
     /// The cgroup of the pod, relative to the runtime's own: `burstable/pod<uid>`.
@@ -109,6 +112,18 @@ pub struct SandboxConfig {
     pub resources: Resources,
     /// Caller metadata, returned by [`Runtime::list_pod_sandboxes`] even after a restart.
     pub annotations: BTreeMap<String, String>,
+}
+
+/// The host's user and group IDs to which a pod's IDs from 0 to 65535 are mapped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdRange {
+    /// The host ID of the pod's root.
+    pub first: u32,
+}
+
+impl IdRange {
+    /// The number of IDs in a range.
+    pub const LENGTH: u32 = 1 << 16;
 }
 
 /// The PID namespace of a container (CRI's `NamespaceMode`).
@@ -156,6 +171,12 @@ pub struct Security {
     /// A custom profile that replaces the default, as OCI `LinuxSeccomp` JSON.
     #[serde(default)]
     pub seccomp_profile: Option<String>,
+    /// The name of a loaded AppArmor profile, for the main process and execs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub app_armor_profile: Option<String>,
+    /// Masks no paths of `/proc` and `/sys` (`procMount: Unmasked`). Only for a pod with a user namespace.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unmasked_proc: bool,
 }
 
 /// A mount into a container.

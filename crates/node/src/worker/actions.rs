@@ -154,6 +154,7 @@ impl Worker {
             host_network: etc_files::is_on_host_network(&pod),
             host_ipc: spec.and_then(|s| s.host_ipc).unwrap_or(false),
             pid_namespace: pid_namespace_mode(spec),
+            user_namespace: None,
             sysctls,
             cgroup_parent: resources::cgroup_parent(&pod),
             resources: resources::pod_resources(&pod),
