@@ -21,6 +21,7 @@ pub(crate) use debian::bootstrap_system;
 use layout::Layout;
 use recipe::{Recipe, Root};
 
+use crate::conda_forge;
 use crate::setup::{self, MMDEBSTRAP};
 
 /// Increment this when the output for an unchanged recipe changes.
@@ -65,26 +66,37 @@ pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     }
     fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let wanted = |recipe: &&Recipe| names.is_empty() || names.iter().any(|name| recipe.provides(name));
-    let wanted = buildable(recipes.iter().filter(wanted), conda::unavailable().as_deref(), out)?;
+    let no_conda = conda_forge::unavailable();
+    let wanted = buildable(recipes.iter().filter(wanted), no_conda.as_deref(), sources::is_debian()?, out)?;
     let essentials = Essentials::in_dir(out)?;
     ensure_roots(&wanted, &recipes, &essentials, out)?;
     wanted.into_iter().map(|recipe| build(recipe, &recipes, &essentials, out)).collect()
 }
 
-/// Returns the recipes that can be built. If conda-forge is unavailable, writes the reason to `NAME.skipped` for each
-/// recipe that uses it; the tests report that text.
+/// Returns the recipes that can be built. If a recipe's packages are unavailable, writes the reason to `NAME.skipped`;
+/// the tests report that text.
 fn buildable<'a>(
     recipes: impl Iterator<Item = &'a Recipe>,
     no_conda: Option<&str>,
+    is_debian: bool,
     out: &Path,
 ) -> Result<Vec<&'a Recipe>> {
     let mut buildable = Vec::new();
     for recipe in recipes.filter(|recipe| !recipe.tags.is_empty()) {
         let marker = out.join(format!("{}.skipped", recipe.name));
-        if let (Some(conda), Some(cause)) = (&recipe.conda, no_conda) {
-            let reason = format!("the real {} comes from conda-forge, and {cause}", recipe.name);
+        let unavailable = match (&recipe.root, &recipe.conda, no_conda) {
+            (Root::Release { name, .. }, ..) if !is_debian => {
+                Some((format!("Debian {name}, and this machine does not run Debian"), None))
+            }
+            (_, Some(conda), Some(cause)) => {
+                Some((format!("conda-forge, and {cause}"), conda.fallback.as_ref()))
+            }
+            _ => None,
+        };
+        if let Some((source, fallback)) = unavailable {
+            let reason = format!("the real {} comes from {source}", recipe.name);
             fs::write(&marker, &reason).with_context(|| format!("cannot write {}", marker.display()))?;
-            let Some(note) = &conda.fallback else {
+            let Some(note) = fallback else {
                 eprintln!("not building {}: {reason}", recipe.names().join(", "));
                 continue;
             };
@@ -218,7 +230,11 @@ mod tests {
         let out = tempfile::tempdir().unwrap();
         let built = |no_conda| -> Vec<&str> {
             let wanted = recipes.iter().filter(|recipe| ["busybox", "mongo"].contains(&&*recipe.name));
-            buildable(wanted, no_conda, out.path()).unwrap().into_iter().map(|recipe| &*recipe.name).collect()
+            buildable(wanted, no_conda, true, out.path())
+                .unwrap()
+                .into_iter()
+                .map(|recipe| &*recipe.name)
+                .collect()
         };
         assert_eq!(built(Some("micromamba is not installed")), ["busybox"]);
         let marker = out.path().join("mongo.skipped");
@@ -226,5 +242,15 @@ mod tests {
         assert_eq!(reason, "the real mongo comes from conda-forge, and micromamba is not installed");
         assert_eq!(built(None), ["busybox", "mongo"]);
         assert!(!marker.exists());
+    }
+
+    #[test]
+    fn an_image_of_another_debian_release_is_built_only_on_debian() {
+        let recipes = recipe::read_all(&crate::root().join("images")).unwrap();
+        let out = tempfile::tempdir().unwrap();
+        let count = |is_debian| buildable(recipes.iter(), None, is_debian, out.path()).unwrap().len();
+        assert_eq!(count(true), count(false) + 1);
+        let reason = fs::read_to_string(out.path().join("timescaledb-ha.skipped")).unwrap();
+        assert!(reason.ends_with("Debian trixie, and this machine does not run Debian"), "{reason}");
     }
 }

@@ -12,11 +12,9 @@ use sha2::{Digest, Sha256};
 
 use super::recipe::sorted;
 use super::root::{EPOCH, ROOTS, run};
+use crate::conda_forge::DISABLE;
 use crate::setup::{self, NODE, NPM};
-use crate::shell;
 
-/// When set, images are built as if micromamba were not installed.
-const DISABLE: &str = "STEAD_NO_CONDA";
 /// The installation prefix, relative to the image's root.
 const PREFIX: &str = "opt/conda";
 /// Deletes the files and symbols that are not needed at run time. Runs in the prefix.
@@ -41,14 +39,6 @@ pub(crate) struct Conda {
     after: String,
     /// The image's note when it is built without this layer. If unset, the image is then not built at all.
     pub(super) fallback: Option<String>,
-}
-
-/// Returns the reason why conda-forge cannot be used on this machine, if there is one.
-pub(super) fn unavailable() -> Option<String> {
-    if std::env::var_os(DISABLE).is_some() {
-        return Some(format!("{DISABLE} is set"));
-    }
-    shell::on_path("micromamba").is_none().then(|| "micromamba is not installed".to_owned())
 }
 
 impl Conda {

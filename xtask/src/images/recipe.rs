@@ -9,7 +9,8 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::conda::{self, Conda};
+use super::conda::Conda;
+use crate::conda_forge;
 
 /// `recipe.yaml` and its directory.
 #[derive(Clone, Debug)]
@@ -227,7 +228,7 @@ impl Recipe {
 
     /// Returns the image's note if it is built without its conda-forge layer on this machine.
     pub(crate) fn fallback(&self) -> Option<&str> {
-        self.conda.as_ref()?.fallback.as_deref().filter(|_| conda::unavailable().is_some())
+        self.conda.as_ref()?.fallback.as_deref().filter(|_| !conda_forge::is_available())
     }
 
     /// Returns the paths to delete from the image with this tag.

@@ -9,11 +9,19 @@ use super::recipe::sorted;
 
 /// Returns the codename of the host's release, such as `bookworm`.
 pub(crate) fn suite() -> Result<String> {
-    let release = fs::read_to_string("/etc/os-release").context("cannot determine the Debian release")?;
-    let suite = release.lines().find_map(|line| line.strip_prefix("VERSION_CODENAME="));
-    suite
-        .map(|suite| suite.trim_matches('"').to_owned())
+    os_release("VERSION_CODENAME")?
         .context("images are built from Debian's packages, but this machine is not Debian: no VERSION_CODENAME in /etc/os-release")
+}
+
+/// Returns whether the host's mirror has Debian's releases. That of a derivative such as Ubuntu has none of them.
+pub(super) fn is_debian() -> Result<bool> {
+    Ok(os_release("ID")?.is_some_and(|id| id == "debian"))
+}
+
+fn os_release(field: &str) -> Result<Option<String>> {
+    let text = fs::read_to_string("/etc/os-release").context("cannot read /etc/os-release")?;
+    let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix('='));
+    Ok(value.map(|value| value.trim_matches('"').to_owned()))
 }
 
 /// Writes the sources of a release to files, for mmdebstrap to read.
