@@ -26,7 +26,7 @@ pub(crate) fn bridge_name(instance: &str) -> String {
 }
 
 /// Returns the name prefix of the bridge's ports.
-fn port_prefix(instance: &str) -> String {
+pub(crate) fn port_prefix(instance: &str) -> String {
     format!("v{instance}")
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn service_cidr_owner(
     Ok(others.next().map(|link| link.name))
 }
 
-fn check_cidr_conflicts(
+pub(crate) fn check_cidr_conflicts(
     socket: &mut Socket,
     (links, device): (&[Link], &str),
     bridge: Option<&Link>,

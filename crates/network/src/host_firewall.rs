@@ -51,28 +51,32 @@ impl HostFirewall {
         overlay_port: Option<u16>,
     ) -> Result<(), NetlinkError> {
         let mut obstacles: Vec<Obstacle> = Vec::new();
-        let mut reported = Vec::new();
         for chain in deny_chains {
             let Err(error) = self.sync_chain(socket, chain, overlay_port) else { continue };
-            let rules = chain.table.all_rules(socket)?;
-            // If the table already mentions the bridge and the port, the administrator has configured them
-            // deliberately.
-            let mentions_bridge = rules.iter().any(|rule| rule.matches_interface(&self.bridge));
-            let overlay_port = overlay_port.filter(|port| !rules.iter().any(|rule| rule.matches_port(*port)));
-            let is_open = mentions_bridge && overlay_port.is_none();
-            if !is_open && !reported.contains(&&chain.table.name) {
-                reported.push(&chain.table.name);
-                let obstacle = Obstacle::new(
-                    &chain.table.name,
-                    (!mentions_bridge).then_some(&self.bridge),
-                    overlay_port,
-                );
+            if let Some(obstacle) = self.obstacle_in(socket, chain, overlay_port)?
+                && !obstacles.contains(&obstacle)
+            {
                 tracing::warn!(chain = chain.name, %error, "{obstacle}: {}", obstacle.fix);
                 obstacles.push(obstacle);
             }
         }
         *self.obstacles.lock().unwrap_or_else(PoisonError::into_inner) = obstacles;
         Ok(())
+    }
+
+    /// Returns the obstacle in a default-deny chain to which no rules can be added.
+    pub(crate) fn obstacle_in(
+        &self,
+        socket: &mut Socket,
+        chain: &ForeignChain,
+        overlay_port: Option<u16>,
+    ) -> Result<Option<Obstacle>, NetlinkError> {
+        let rules = chain.table.all_rules(socket)?;
+        // If the table already mentions the bridge and the port, the administrator has configured them deliberately.
+        let bridge =
+            Some(&self.bridge).filter(|bridge| !rules.iter().any(|rule| rule.matches_interface(bridge)));
+        let port = overlay_port.filter(|port| !rules.iter().any(|rule| rule.matches_port(*port)));
+        Ok((bridge.is_some() || port.is_some()).then(|| Obstacle::new(&chain.table.name, bridge, port)))
     }
 
     /// Returns the firewalls that block pod traffic.
@@ -146,7 +150,7 @@ fn own_rules(socket: &mut Socket, chain: &ForeignChain, bridge: &str) -> Result<
 }
 
 /// Returns the comment prefix that identifies a bridge's rules in a foreign chain.
-fn comment_prefix(bridge: &str) -> String {
+pub(crate) fn comment_prefix(bridge: &str) -> String {
     format!("pods of {bridge}")
 }
 

@@ -43,6 +43,7 @@ mod floating;
 mod host;
 mod host_addresses;
 mod host_firewall;
+pub mod inspection;
 mod leases;
 mod link_wait;
 mod netlink;

@@ -45,6 +45,25 @@ impl Diagnosis {
         Ok(obstacles.collect())
     }
 
+    /// Returns an obstacle for each of `ports` that iptables-legacy closes to a neighbour of the address `own`.
+    pub(crate) fn closed_legacy_ports(own: Ipv4Addr, ports: &[(Protocol, u16)]) -> io::Result<Vec<Obstacle>> {
+        let Some(filter) = Filter::read()? else { return Ok(Vec::new()) };
+        let neighbour = Ipv4Addr::from_bits(own.to_bits() ^ 1);
+        let interface = interface_towards(&mut Socket::route().map_err(io::Error::other)?, neighbour);
+        let (from, to) = ((interface.as_str(), neighbour), ("", own));
+        let closed = ports.iter().filter(|&&port| {
+            filter.drops(&Packet { hook: Hook::Input, from, to, port, state: NEW }) == Some(true)
+        });
+        let obstacles = closed.map(|(protocol, port)| {
+            let protocol = format!("{protocol:?}").to_lowercase();
+            Obstacle {
+                cause: format!("iptables-legacy drops traffic from this subnet to port {port}/{protocol}, which other nodes need"),
+                fix: format!("{} -I INPUT -p {protocol} --dport {port} -j ACCEPT", program()),
+            }
+        });
+        Ok(obstacles.collect())
+    }
+
     fn missing_forward_rules(&self, filter: &Filter, socket: &mut Socket) -> Vec<String> {
         let drops = |from: (&str, Ipv4Addr), to: (&str, Ipv4Addr), state| {
             filter.drops(&Packet { hook: Hook::Forward, from, to, port: SAMPLE_PORT, state }) == Some(true)

@@ -14,6 +14,7 @@ pub(crate) const NFPROTO_INET: u8 = 1;
 pub(crate) const NFPROTO_IPV4: u8 = 2;
 
 const NFT_MSG_NEWTABLE: u16 = 0;
+const NFT_MSG_GETTABLE: u16 = 1;
 const NFT_MSG_DELTABLE: u16 = 2;
 const NFT_MSG_NEWCHAIN: u16 = 3;
 const NFT_MSG_GETCHAIN: u16 = 4;
@@ -30,6 +31,7 @@ const NFT_MSG_DELSETELEM: u16 = 14;
 
 const NFTA_LIST_ELEM: u16 = 1;
 const NFTA_TABLE_NAME: u16 = 1;
+const NFTA_TABLE_FLAGS: u16 = 2;
 const NFTA_CHAIN_TABLE: u16 = 1;
 const NFTA_CHAIN_NAME: u16 = 3;
 const NFTA_CHAIN_HOOK: u16 = 4;
@@ -64,6 +66,7 @@ pub(super) const NFTA_DATA_VERDICT: u16 = 2;
 pub(super) const NFTA_VERDICT_CODE: u16 = 1;
 pub(super) const NFTA_VERDICT_CHAIN: u16 = 2;
 
+const NFT_TABLE_F_OWNER: u32 = 2;
 const NFT_SET_INTERVAL: u32 = 0x4;
 const NFT_SET_MAP: u32 = 0x8;
 const NFT_SET_TIMEOUT: u32 = 0x10;
@@ -193,6 +196,14 @@ impl Table {
     /// Deletes a set, which must no longer be referenced.
     pub(crate) fn delete_set(&self, name: &str) -> Message {
         self.message(NFT_MSG_DELSET, 0).string(NFTA_SET_TABLE, &self.name).string(NFTA_SET_NAME, name)
+    }
+
+    /// Returns whether the table has an owner, which is the only process that can change it.
+    pub(crate) fn has_owner(&self, socket: &mut Socket) -> Result<bool, NetlinkError> {
+        let request = self.message(NFT_MSG_GETTABLE, 0).string(NFTA_TABLE_NAME, &self.name);
+        let body = socket.get(request).map_err(|errno| NetlinkError::new("cannot read a table", errno))?;
+        let flags = body.get(4..).and_then(|body| Attributes(body).be32(NFTA_TABLE_FLAGS));
+        Ok(flags.is_some_and(|flags| flags & NFT_TABLE_F_OWNER != 0))
     }
 
     /// The names of the table's chains.
@@ -391,7 +402,9 @@ impl Rule {
     pub(crate) fn matches_port(&self, port: u16) -> bool {
         // An attribute with two bytes.
         let value = [6_u16.to_ne_bytes(), NFTA_DATA_VALUE.to_ne_bytes(), port.to_be_bytes()].concat();
-        self.expressions.windows(value.len()).any(|part| part == value)
+        // Older versions of iptables-nft use the port range of `struct xt_tcp` or `struct xt_udp` instead.
+        let range = [u16::MAX, port, port].map(u16::to_ne_bytes).concat();
+        self.expressions.windows(value.len()).any(|part| part == value || part == range)
     }
 }
 
@@ -478,8 +491,6 @@ pub(crate) fn set_policy_drop(chain: Message) -> Message {
 /// Makes the sending socket the table's owner, so that no other socket can change it.
 #[cfg(test)]
 pub(crate) fn set_owner(table: Message) -> Message {
-    const NFTA_TABLE_FLAGS: u16 = 2;
-    const NFT_TABLE_F_OWNER: u32 = 2;
     table.be32(NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER)
 }
 

@@ -29,7 +29,12 @@ const AF_BRIDGE: u8 = 7;
 
 /// Creates a WireGuard device, initially down.
 pub(crate) fn add_wireguard(name: &str, mtu: u32) -> Message {
-    add_device(name, mtu).nest(IFLA_LINKINFO, |info| info.string(IFLA_INFO_KIND, "wireguard"))
+    add_of_kind(name, mtu, "wireguard")
+}
+
+/// Creates a device without attributes that are specific to its kind.
+pub(crate) fn add_of_kind(name: &str, mtu: u32, kind: &str) -> Message {
+    add_device(name, mtu).nest(IFLA_LINKINFO, |info| info.string(IFLA_INFO_KIND, kind))
 }
 
 /// Creates a VXLAN device, initially down, with address learning disabled.

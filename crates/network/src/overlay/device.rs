@@ -18,7 +18,7 @@ use crate::netlink::{NetlinkError, Socket};
 
 /// The WireGuard UDP port. It differs from the default, which a VPN on the host may use. If it is in use too, the
 /// kernel picks another.
-const WIREGUARD_PORT: u16 = 51_842;
+pub(super) const WIREGUARD_PORT: u16 = 51_842;
 /// The VXLAN UDP port on all nodes: the Linux default.
 pub(super) const VXLAN_PORT: u16 = 8472;
 /// The VXLAN network identifier.

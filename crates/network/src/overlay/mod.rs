@@ -27,7 +27,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 
 pub(crate) use self::device::device_name;
-use self::device::{RouteMode, VXLAN_PORT};
+use self::device::{RouteMode, VXLAN_PORT, WIREGUARD_PORT};
 use self::peers::AdvertisedEndpoints;
 use crate::cidr::Ipv4Cidr;
 use crate::error::NetworkError;
@@ -51,6 +51,15 @@ const TRANSPORTS: [(Transport, &str); 3] =
     [(Transport::Wireguard, "wireguard"), (Transport::Vxlan, "vxlan"), (Transport::Routes, "routes")];
 
 impl Transport {
+    /// Returns the UDP port that a new tunnel device requests.
+    pub fn default_port(self) -> Option<u16> {
+        match self {
+            Transport::Wireguard => Some(WIREGUARD_PORT),
+            Transport::Vxlan => Some(VXLAN_PORT),
+            Transport::Routes => None,
+        }
+    }
+
     /// Returns the encapsulation overhead per packet, in bytes.
     fn overhead(self) -> u32 {
         match self {
