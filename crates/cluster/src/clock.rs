@@ -10,7 +10,7 @@ const MAX_SKEW: SignedDuration = SignedDuration::from_mins(1);
 
 /// An intolerable difference between this machine's clock and another. It is displayed as `3h ahead of`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Skew(SignedDuration);
+pub struct Skew(SignedDuration);
 
 impl Skew {
     pub(crate) fn between(ours: Timestamp, theirs: Timestamp) -> Option<Self> {
@@ -18,7 +18,7 @@ impl Skew {
     }
 
     /// Compares `now` with a response's Date header (RFC 9110 section 6.6.1).
-    pub(crate) fn from_date(now: Timestamp, date: &str) -> Option<Self> {
+    pub fn from_date(now: Timestamp, date: &str) -> Option<Self> {
         Self::between(now, jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(date).ok()?)
     }
 

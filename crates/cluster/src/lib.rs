@@ -12,7 +12,7 @@ pub mod admission;
 pub mod advertise;
 pub mod catch_up;
 pub mod certificates;
-mod clock;
+pub mod clock;
 pub mod join;
 pub mod keys;
 pub mod kubeconfig;

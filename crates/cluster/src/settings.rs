@@ -216,6 +216,11 @@ impl RawSettings {
         self.0.contains_key(name)
     }
 
+    /// Returns the names and values that this source sets. They may contain credentials.
+    pub fn values(&self) -> &BTreeMap<String, Vec<String>> {
+        &self.0
+    }
+
     /// Parses the raw values into settings.
     fn parse(&self) -> Result<Settings, clap::Error> {
         let flag = |name: &str, value: &String| format!("--{name}={value}");

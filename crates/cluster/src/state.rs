@@ -36,7 +36,10 @@ use self::flags::Backend;
 pub use self::flags::{FLAG_NAMES, Flags};
 pub use self::join_info::{StoreJoinInfo, accept};
 use self::managed_etcd::ManagedEtcd;
-pub use self::managed_etcd::{SUBCOMMAND as ETCD, exec_etcd, stop_orphaned_etcd};
+pub use self::managed_etcd::{
+    SUBCOMMAND as ETCD, check_installed as check_etcd_installed, exec_etcd, stop_orphaned_etcd,
+};
+pub use self::member::PORTS as ETCD_PORTS;
 pub use self::migration::MOVE;
 pub use self::outage::Outage;
 use self::record::{StoreConfig, StoreRecord};
@@ -45,6 +48,16 @@ pub use self::tracker::{MigrationTarget, StoreTracker};
 
 /// The interval between attempts to remove leftovers from etcd.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_mins(1);
+
+/// Returns whether a server runs the managed etcd. An embedded state moves there once it `is_shared` with other servers.
+pub fn needs_managed_etcd(instance: &Instance, flags: &Flags, is_shared: bool) -> Result<bool> {
+    let backend = match StoreRecord::read(instance)? {
+        Some(saved) => saved.state.location.backend,
+        None if instance.has_state() => Backend::Embedded,
+        None => flags.location().backend,
+    };
+    Ok(backend == Backend::Managed || is_shared && backend == Backend::Embedded)
+}
 
 /// The state of a running stead.
 pub struct State {

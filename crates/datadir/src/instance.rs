@@ -117,6 +117,12 @@ impl Instance {
         Self::find(dir)
     }
 
+    /// Returns the paths and names that an instance in `dir` has. The directory need not exist, and is not created.
+    pub fn at(dir: &Path) -> Self {
+        let dir = volumes::fstab::resolve(dir);
+        Self { id: instance_id(&dir), dir }
+    }
+
     /// Opens the existing instance in `dir`.
     pub fn find(dir: &Path) -> Result<Self> {
         let display_path = dir.display();

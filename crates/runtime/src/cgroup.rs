@@ -5,12 +5,14 @@
 
 mod devices;
 mod freeze;
+mod host;
 mod huge_pages;
 mod kill;
 mod limits;
 mod metrics;
 mod usage;
 
+pub use host::HostCgroups;
 pub use huge_pages::huge_page_pools;
 pub use limits::host_pid_limit;
 pub(crate) use metrics::MetricsReader;

@@ -36,7 +36,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 pub use binary_pages::release_binary_pages;
-pub use cgroup::{host_pid_limit, huge_page_pools};
+pub use cgroup::{HostCgroups, host_pid_limit, huge_page_pools};
 pub use rlimits::raise_soft_limits;
 
 /// Limits for a cgroup, of a container or of a whole pod. `None` means no limit.

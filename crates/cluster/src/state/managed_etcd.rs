@@ -361,7 +361,7 @@ pub fn exec_etcd(args: &[OsString]) -> ExitCode {
 }
 
 /// Fails if etcd is not on the PATH.
-pub(super) fn check_installed() -> Result<()> {
+pub fn check_installed() -> Result<()> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     if std::env::split_paths(&path).any(|dir| dir.join("etcd").is_file()) {
         return Ok(());

@@ -16,7 +16,7 @@ use super::managed_etcd::{self, ClusterConfig, ManagedEtcd};
 use super::record::{EtcdMembership, KnownMember, StoreConfig, StoreRecord};
 
 /// etcd's usual ports: for clients, and for other members.
-const PORTS: [u16; 2] = [2379, 2380];
+pub const PORTS: [u16; 2] = [2379, 2380];
 /// The maximum wait for a previous etcd process to release its ports.
 const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time that a healthy member may take to respond, on a busy host or during an etcd leader election.
