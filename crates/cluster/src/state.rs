@@ -49,7 +49,7 @@ pub use self::tracker::{MigrationTarget, StoreTracker};
 /// The interval between attempts to remove leftovers from etcd.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
-/// Returns whether a server runs the managed etcd. An embedded state moves there once it `is_shared` with other servers.
+/// Returns whether a server runs the managed etcd. An embedded state moves there once it `is_shared`.
 pub fn needs_managed_etcd(instance: &Instance, flags: &Flags, is_shared: bool) -> Result<bool> {
     let backend = match StoreRecord::read(instance)? {
         Some(saved) => saved.state.location.backend,

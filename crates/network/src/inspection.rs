@@ -15,7 +15,7 @@ use crate::network::{Bridge, instance_tag};
 use crate::overlay::{Overlay, device_name};
 use crate::{Config, Diagnosis, NetworkError, Obstacle, Protocol, host};
 
-/// Returns whether the kernel has a kind of link, such as `wireguard`, by creating one in a temporary network namespace.
+/// Returns whether the kernel has a kind of link, such as `wireguard`, by creating one in a temporary namespace.
 /// The kernel loads the module if necessary. Returns `None` without the privileges.
 pub fn supports_link(kind: &'static str) -> Option<bool> {
     let probe = std::thread::spawn(move || {
