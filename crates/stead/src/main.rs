@@ -42,6 +42,8 @@ enum Command {
     Stop,
     /// Stop stead and its pods; with --purge remove its state and volumes, too
     Down(down::Down),
+    /// Check whether this host can run stead, or write a support bundle for a bug report
+    Check(host_check::Check),
     /// Import, pull, list and remove images
     Image(image::Image),
     /// List, snapshot, copy, expand, delete and restore volumes
@@ -89,6 +91,11 @@ fn main() -> ExitCode {
         Command::Join(join) => join::run(&join, &args.connection.data_dir()),
         Command::Stop => target().and_then(|local| stop::run(&local.data_dir)),
         Command::Down(down) => target().and_then(|local| down::run(&down, &local.data_dir)),
+        Command::Check(check) => {
+            // Before the installation, KUBECONFIG may well select another cluster.
+            let data_dir = target().map_or_else(|_| args.connection.data_dir(), |local| local.data_dir);
+            host_check::run(&check, &data_dir, up::preflight::check_settings)
+        }
         Command::Image(image) => {
             target().and_then(|local| with_advice(image::run(image, &local.data_dir), &local))
         }

@@ -6,7 +6,7 @@ mod detach;
 mod links;
 mod memory;
 mod outage;
-mod preflight;
+pub(crate) mod preflight;
 mod servers;
 mod standalone;
 mod worker;

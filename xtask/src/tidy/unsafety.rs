@@ -6,6 +6,7 @@ use super::source::Source;
 /// Each module with unsafe code.
 const MODULES: &[&str] = &[
     "crates/copier/src/sys.rs",
+    "crates/host-check/src/gather/clock.rs",
     "crates/network/src/diagnosis/sys.rs",
     "crates/node/src/async_fd.rs",
     "crates/proxy/src/keepalive/sys.rs",

@@ -224,12 +224,8 @@ async fn prepare(
     bind_dns(settings.dns_listen.into_iter().chain(gateway).collect(), gateway).await
 }
 
-/// Opens the pod network. The pod CIDR cannot change while pods run, because they keep their addresses.
-fn open_network(
-    (effective, pod_cidr): (&EffectiveSettings, Ipv4Cidr),
-    instance: &Instance,
-    api_port: Option<u16>,
-) -> Result<Arc<Network>> {
+/// Rejects a change of the pod CIDR while pods run, because they keep their addresses.
+pub(super) fn check_pod_cidr(instance: &Instance, pod_cidr: Ipv4Cidr) -> Result<()> {
     if let Some(previous) = instance.pod_cidr()?
         && previous != pod_cidr
         && instance.has_sandboxes()
@@ -240,6 +236,16 @@ fn open_network(
             instance.command("down")
         );
     }
+    Ok(())
+}
+
+/// Opens the pod network.
+fn open_network(
+    (effective, pod_cidr): (&EffectiveSettings, Ipv4Cidr),
+    instance: &Instance,
+    api_port: Option<u16>,
+) -> Result<Arc<Network>> {
+    check_pod_cidr(instance, pod_cidr)?;
     let dns_ports = [(Protocol::Udp, DNS_PORT), (Protocol::Tcp, DNS_PORT)];
     let kubelet_port = Some(effective.settings.kubelet_port).filter(|port| *port != 0);
     let tcp_ports = api_port.into_iter().chain(kubelet_port);

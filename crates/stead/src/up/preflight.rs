@@ -4,24 +4,17 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
-use rustix::mount::{FsOpenFlags, fsopen};
-
-/// The oldest kernel with all required features: openat2(2) for walking volumes and layers (5.6), clone3(2) into a v2
-/// cgroup (5.7), close_range(2) in the shim (5.9), mount_setattr(2) for container mounts (5.12). Newer features have
-/// fallbacks: `cgroup.kill` (5.14), tmpfs `noswap` (6.4), overlays through fsmount(2) (6.5).
-const MIN_KERNEL: (u32, u32) = (5, 12);
-/// The bridge netfilter sysctls, which exist once the module is loaded.
-const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge";
+use cluster::settings::EffectiveSettings;
+use datadir::Instance;
+use host_check::kernel::{self, BRIDGE_NETFILTER};
 
 /// Checks that this process may run containers on this kernel.
 pub(super) fn check() -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bail!("stead up must be run as root: it creates namespaces, mounts and cgroups (try sudo)");
     }
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-    check_kernel(release.trim())?;
-    // Opening the file system makes the kernel load the module.
-    if fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).is_err() {
+    kernel::check_release(&kernel::release())?;
+    if !kernel::load_overlayfs() {
         bail!("the kernel has no overlayfs: load it with `modprobe overlay`");
     }
     if !Path::new("/sys/fs/cgroup").is_dir() {
@@ -29,6 +22,27 @@ pub(super) fn check() -> Result<()> {
     }
     load_bridge_netfilter();
     Ok(())
+}
+
+/// Returns the reasons for which `stead up` would reject these settings, without changing anything.
+pub(crate) fn check_settings(
+    effective: &EffectiveSettings,
+    instance: &Instance,
+    is_worker: bool,
+) -> Vec<anyhow::Error> {
+    let settings = &effective.settings;
+    let mut results = vec![
+        settings.pressure.check(),
+        datadir::node_name(settings.node_name.as_deref(), instance).map(drop),
+    ];
+    if !is_worker {
+        results.push(cluster::addresses::check(instance, settings));
+        results.extend((!instance.is_ha_server()).then(|| super::check_cidrs(settings, instance)));
+    }
+    if !settings.no_node {
+        results.push(super::components::check_pod_cidr(instance, settings.pod_cidr));
+    }
+    results.into_iter().filter_map(Result::err).collect()
 }
 
 /// Loads `br_netfilter`, the only required module that the kernel does not load on demand. If that fails, the network
@@ -41,30 +55,5 @@ fn load_bridge_netfilter() {
     modprobe.arg("br_netfilter").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     if let Err(error) = modprobe.status() {
         tracing::debug!("modprobe: {error}");
-    }
-}
-
-fn check_kernel(release: &str) -> Result<()> {
-    let mut numbers = release.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or(0));
-    let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
-    if version < MIN_KERNEL {
-        let (major, minor) = MIN_KERNEL;
-        bail!("kernel {release} is too old for stead: it needs Linux {major}.{minor} or newer");
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn old_kernel_versions_are_rejected() {
-        for good in ["6.18.44-fc", "6.1.0-18-amd64", "5.12.0", "10.0"] {
-            assert!(check_kernel(good).is_ok(), "{good}");
-        }
-        // Debian 11: no container would start.
-        let error = check_kernel("5.10.0-28-amd64").unwrap_err().to_string();
-        assert_eq!(error, "kernel 5.10.0-28-amd64 is too old for stead: it needs Linux 5.12 or newer");
     }
 }

@@ -14,6 +14,7 @@ mod backups;
 mod browser;
 mod certificates;
 mod chaos;
+mod check;
 mod clients;
 mod completion;
 mod crash_recovery;

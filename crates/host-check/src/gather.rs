@@ -1,0 +1,114 @@
+//! Reads the facts from the host.
+
+pub(crate) mod api;
+mod clock;
+pub(crate) mod disk;
+mod kernel;
+mod ports;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use cluster::state::ETCD_PORTS;
+use futures::future::join_all;
+use network::inspection::{Inbound, Inspection};
+use network::{NetworkError, Obstacle, Transport};
+
+use crate::facts::{Api, Facts, NEEDS_ROOT, Observed, Ranges, Role};
+use crate::target::Target;
+
+/// The time after which a disk, a server or a program counts as unresponsive.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Runs blocking work on another thread, and abandons it after [`TIMEOUT`].
+pub(crate) async fn with_timeout<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(work)).await.ok()?.ok()
+}
+
+/// Finds a program on the PATH, or in the directories that only root's PATH has.
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
+    dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
+}
+
+/// Returns a file's text, which is empty if the file is unreadable.
+fn read(path: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&std::fs::read(path).unwrap_or_default()).trim().to_owned()
+}
+
+/// Returns whether nf_tables can be queried without loading its module.
+pub(crate) fn is_nftables_active() -> bool {
+    !kernel::Modules::read().is_unloaded("nf_tables")
+        && network::inspection::supports_nftables() != Some(false)
+}
+
+pub(crate) async fn gather(target: &Target, api: Option<Observed<Api>>) -> Facts {
+    let (settings, cluster) = (&target.settings, api.iter().flatten().next());
+    let transport = settings.links.or(cluster.and_then(|api| api.transport)).unwrap_or_default();
+    let has_peers =
+        target.role != Role::Single || settings.links.is_some() || cluster.is_some_and(|api| api.nodes > 1);
+    let dirs = disk::directories(&target.instance.dir).into_iter().chain(settings.volume_path.clone());
+    let disks = dirs.map(|dir| async move { (dir.clone(), with_timeout(move || disk::examine(&dir)).await) });
+    let config = || target.network.as_ref().map_err(String::clone);
+    Facts {
+        data_dir: target.instance.dir.clone(),
+        role: target.role,
+        has_node: !settings.no_node,
+        start_errors: target.start_errors.clone(),
+        pid: target.pid,
+        kernel: kernel::examine(),
+        accepts_unconfined: settings.raw.has("selinux"),
+        thresholds: settings.pressure.config().thresholds,
+        disks: join_all(disks).await,
+        ports: config().map(|_| ports::examine(target)),
+        ranges: config().and_then(|config| ranges(target, config)),
+        firewall: config().and_then(|config| firewall(target, config, has_peers.then_some(transport))),
+        transport,
+        has_peers,
+        is_clock_synchronised: clock::is_synchronised().map_err(|error| format!("adjtimex failed: {error}")),
+        api,
+    }
+}
+
+fn ranges(target: &Target, config: &network::Config) -> Observed<Ranges> {
+    if !target.is_pod_cidr_known {
+        return Err("the node gets its pod range when it joins; pass --pod-cidr to check one".to_owned());
+    }
+    let inspect = || {
+        let inspection = Inspection::new(config)?;
+        let conflicts = inspection.conflicts()?.iter().map(ToString::to_string).collect();
+        let routing =
+            if target.saved_pod_cidr == Some(config.pod_cidr) { inspection.routing()? } else { Vec::new() };
+        Ok(Ranges { pods: config.pod_cidr.to_string(), conflicts, routing })
+    };
+    inspect().map_err(|error: NetworkError| error.to_string())
+}
+
+fn firewall(
+    target: &Target,
+    config: &network::Config,
+    overlay: Option<Transport>,
+) -> Observed<Vec<Obstacle>> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(NEEDS_ROOT.to_owned());
+    }
+    let inspection = Inspection::new(config).map_err(|error| error.to_string())?;
+    let has_pods = !target.settings.no_node;
+    let api = target.listen().filter(|listen| !listen.ip().is_loopback()).map(|listen| listen.port());
+    let inbound = Inbound {
+        address: target.node_ip(),
+        tcp_ports: api.into_iter().chain(ETCD_PORTS.into_iter().filter(|_| target.has_etcd_ports)).collect(),
+        overlay_port: inspection
+            .overlay_port()
+            .or(overlay.and_then(Transport::default_port))
+            .filter(|_| has_pods),
+    };
+    let mut obstacles = inspection
+        .legacy_firewall(has_pods, &inbound)
+        .map_err(|error| format!("cannot read iptables-legacy: {error}"))?;
+    if is_nftables_active() {
+        obstacles.extend(inspection.nftables(has_pods, &inbound).map_err(|error| error.to_string())?);
+    }
+    Ok(obstacles)
+}

@@ -1,0 +1,113 @@
+//! File systems, free space and fsync times.
+
+use std::path::Path;
+use std::time::Duration;
+
+use apimachinery::size::format_bytes;
+use node_plan::node_pressure::Resource;
+
+use super::or_ok;
+use crate::facts::{Disk, Facts, NEEDS_ROOT, Writes};
+use crate::report::{Finding, Status};
+
+/// The median above which commits are noticeably slow.
+const SLOW_MEDIAN: Duration = Duration::from_millis(10);
+/// A single fsync of this length takes half of the default election timeout.
+const STALL: Duration = Duration::from_secs(1);
+/// The file systems that cannot be the upper layer of overlayfs.
+const NO_UPPER_LAYER: [&str; 8] = ["overlay", "nfs", "nfs4", "cifs", "smb3", "vfat", "exfat", "ecryptfs"];
+
+pub(super) fn judge(facts: &Facts, dir: &Path, disk: Option<&Disk>) -> Vec<Finding> {
+    let (path, is_volume_path) = (dir.display(), !dir.starts_with(&facts.data_dir));
+    // stead runs without a volume path: only the volumes on it wait.
+    let (unusable, flag) =
+        if is_volume_path { (Status::Warning, "--volume-path") } else { (Status::Failed, "--data-dir") };
+    let problem = |status: Status, text: &str| status.of("disk", format!("{path} {text}"));
+    let Some(disk) = disk else {
+        return vec![problem(unusable, "does not respond").fix("look for I/O errors in the output of dmesg")];
+    };
+    if let Some(mount) = &disk.missing_mount {
+        return vec![
+            problem(unusable, "is on a disk that is not mounted").fix(format!("mount {}", mount.display())),
+        ];
+    }
+    if is_volume_path && !disk.exists {
+        return vec![problem(unusable, "does not exist").fix("mount the disk, or create the directory")];
+    }
+    let (fs_type, free) = (disk.fs_type.as_str(), format_bytes(disk.space.disk.available));
+    let elsewhere = format!("choose a directory on a writable ext4, XFS or btrfs disk with {flag}");
+    let mut problems = Vec::new();
+    match &disk.writes {
+        Writes::Failed(error) => {
+            return vec![problem(unusable, &format!("is not writable: {error}")).fix(elsewhere)];
+        }
+        Writes::Full => return vec![problem(unusable, "is full").fix("delete files, or enlarge the disk")],
+        Writes::Synced { .. } | Writes::NeedsRoot => {}
+    }
+    if facts.has_node && dir == facts.data_dir {
+        if NO_UPPER_LAYER.contains(&fs_type) {
+            problems.push(
+                problem(
+                    Status::Failed,
+                    &format!("is on {fs_type}, which cannot hold the writable layers of containers"),
+                )
+                .fix(&elsewhere),
+            );
+        }
+        problems.extend(facts.thresholds.met(&disk.space).iter().map(|met| {
+            let left = if met.resource == Resource::Inodes {
+                format!("{} inodes", disk.space.inodes.available)
+            } else {
+                free.clone()
+            };
+            problem(Status::Warning, &format!("has only {left} free, so pods are evicted"))
+                .fix("delete files, enlarge the disk, or lower --eviction-hard")
+        }));
+    }
+    if matches!(fs_type, "tmpfs" | "ramfs") {
+        problems.push(
+            problem(Status::Warning, &format!("is on {fs_type}, so a reboot deletes its data"))
+                .fix(elsewhere),
+        );
+    }
+    if facts.has_node && disk.is_noexec {
+        problems.push(
+            problem(Status::Warning, "is mounted with noexec, so programs stored there may not run")
+                .fix("remove noexec from the mount options"),
+        );
+    }
+    let capacity = format_bytes(disk.space.disk.capacity);
+    let mut findings = or_ok(problems, "disk", format!("{path}: {fs_type}, {free} of {capacity} free"));
+    findings.push(match disk.writes {
+        Writes::Synced { median, slowest } => fsync(dir, median, slowest),
+        _ => Status::Skipped.of("fsync", format!("{path}: {NEEDS_ROOT}")),
+    });
+    findings
+}
+
+fn fsync(dir: &Path, median: Duration, slowest: Duration) -> Finding {
+    let millis = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1e3);
+    let times = format!("{}: median {}, slowest {}", dir.display(), millis(median), millis(slowest));
+    if median <= SLOW_MEDIAN && slowest < STALL {
+        return Status::Ok.of("fsync", times);
+    }
+    Status::Warning
+        .of("fsync", format!("{times}; every commit waits for an fsync"))
+        .fix("use an SSD, or reduce other writes to this disk")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slow_median_or_one_stall_is_a_warning() {
+        for (median, slowest, status) in
+            [(10, 900, Status::Ok), (11, 11, Status::Warning), (1, 1000, Status::Warning)]
+        {
+            let finding =
+                fsync(Path::new("/d"), Duration::from_millis(median), Duration::from_millis(slowest));
+            assert_eq!(finding.status, status, "{finding:?}");
+        }
+    }
+}
