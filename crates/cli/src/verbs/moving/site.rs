@@ -1,6 +1,7 @@
 //! The source or destination of a move: a cluster and a namespace.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
 use mover::state::{ANNOTATION, State, replicas};
@@ -14,6 +15,9 @@ use crate::session::Session;
 
 /// The number of attempts for a patch that conflicts.
 const MAX_CONFLICT_RETRIES: usize = 10;
+
+/// How long to wait for the finalizers of deleted PVCs. A pod that mounts one can hold it indefinitely.
+const CLAIM_DELETION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A precondition for patching a StatefulSet, because two commands may work on one move.
 #[derive(Clone, Copy, Debug)]
@@ -139,19 +143,19 @@ impl Site {
     pub(super) async fn wait_for_pod_deletion(&self, pod: &str) -> Result<(), Error> {
         self.wait_until_observed().await?;
         let url = self.url("pods", None).await?.with("fieldSelector", format!("metadata.name={pod}"));
-        self.wait_until_no_pod(url, |_| true).await
+        self.wait_until_none(url, |_| true).await
     }
 
     /// Waits until the set's pods are gone.
     pub(super) async fn wait_until_stopped(&self, set: &Value) -> Result<(), Error> {
         self.wait_until_observed().await?;
         let uid = set.uid().to_owned();
-        self.wait_until_no_pod(self.url("pods", None).await?, |pod| pod.controller_uid() == uid).await
+        self.wait_until_none(self.url("pods", None).await?, |pod| pod.controller_uid() == uid).await
     }
 
     /// Deletes all copier pods, including those of interrupted commands, and waits until they are removed.
     pub(super) async fn remove_copiers(&self) -> Result<(), Error> {
-        self.wait_until_no_pod(self.remove_all("pods").await?, |_| true).await
+        self.wait_until_none(self.remove_all("pods").await?, |_| true).await
     }
 
     /// Deletes only this command's copier pods.
@@ -172,17 +176,29 @@ impl Site {
         Ok(url)
     }
 
-    async fn wait_until_no_pod(&self, url: Url, predicate: impl Fn(&Value) -> bool) -> Result<(), Error> {
+    /// Waits for the deleted PVCs to disappear. Returns false if some still exist after the timeout.
+    pub(super) async fn wait_for_claim_deletion(&self, names: &[&str]) -> Result<bool, Error> {
+        let gone = self.wait_until_none(self.url("pvc", None).await?, |claim| names.contains(&claim.name()));
+        match tokio::time::timeout(CLAIM_DELETION_TIMEOUT, gone).await {
+            // A move does not otherwise need permission to watch PVCs.
+            Ok(Err(error)) if error.is_forbidden() => Ok(true),
+            Ok(result) => result.map(|()| true),
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Waits until all objects at `url` that match `predicate` are deleted.
+    async fn wait_until_none(&self, url: Url, predicate: impl Fn(&Value) -> bool) -> Result<(), Error> {
         let mut remaining = BTreeSet::new();
         follow(&self.session.api, &url, false, |event| {
             match event {
                 WatchUpdateRef::List(list) => {
-                    let pods = list["items"].as_array().into_iter().flatten().filter(|pod| predicate(pod));
-                    remaining = pods.map(|pod| pod.uid().to_owned()).collect();
+                    let items = list["items"].as_array().into_iter().flatten().filter(|item| predicate(item));
+                    remaining = items.map(|item| item.uid().to_owned()).collect();
                 }
-                WatchUpdateRef::Change("DELETED", pod) => _ = remaining.remove(pod.uid()),
-                WatchUpdateRef::Change(_, pod) if predicate(pod) => {
-                    _ = remaining.insert(pod.uid().to_owned());
+                WatchUpdateRef::Change("DELETED", item) => _ = remaining.remove(item.uid()),
+                WatchUpdateRef::Change(_, item) if predicate(item) => {
+                    _ = remaining.insert(item.uid().to_owned());
                 }
                 WatchUpdateRef::Change(..) => {}
             }

@@ -401,15 +401,19 @@ impl Migration<'_> {
         let set = &self.source.set;
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background"});
         let api = &self.source.session.api;
-        // Delete the StatefulSet after its PVCs, which nothing else would clean up.
         api.delete(&self.source.url("sts", Some(set)).await?, &options).await?;
-        for (claim, _) in self.survey.claims.iter().filter(|(claim, _)| claim.template.is_some()) {
-            api.delete(&self.source.url("pvc", Some(&claim.name)).await?, &options).await?;
+        let claims = self.survey.claims.iter().filter(|(claim, _)| claim.template.is_some());
+        let claims: Vec<&str> = claims.map(|(claim, _)| claim.name.as_str()).collect();
+        for claim in &claims {
+            api.delete(&self.source.url("pvc", Some(claim)).await?, &options).await?;
         }
         if self.survey.mode == MoveMode::OneByOne {
             self.source.remove_all("endpointslices").await?;
         }
         self.destination.patch_set(Precondition::Any, &annotation_patch(None)).await?;
+        if !self.source.wait_for_claim_deletion(&claims).await? {
+            self.session.println("some PVCs are still terminating: a pod or a finalizer holds them")?;
+        }
         self.session.println(format!("statefulset/{set} and its PVCs deleted in {}", self.source.describe()))
     }
 
