@@ -18,6 +18,7 @@ mod exiting;
 mod fence;
 mod fork_server;
 mod freeze;
+mod idmap;
 mod log;
 mod mount_diagnosis;
 mod mount_namespace;
@@ -39,6 +40,7 @@ mod supervisor;
 mod sys;
 mod terminal;
 mod title;
+mod user_namespace;
 #[cfg(test)]
 mod versions;
 mod worker;

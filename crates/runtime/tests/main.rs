@@ -13,3 +13,4 @@ mod namespaces;
 mod oci;
 mod recovery;
 mod unified;
+mod user_namespaces;

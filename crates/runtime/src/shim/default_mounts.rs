@@ -14,9 +14,10 @@ use rustix::mount::{MountAttrFlags, MountPropagationFlags, OpenTreeFlags, open_t
 use super::devices::{self, DeviceNode};
 use super::rootfs::{Volume, clone_private_tree, file_system};
 use super::shared_memory::SharedMemory;
+use super::user_namespace::host_id;
 use super::{proc_mounts, safe_path, sys};
 use crate::cgroup::{Hierarchies, path_error};
-use crate::{ContainerConfig, Propagation};
+use crate::{ContainerConfig, IdRange, Propagation};
 
 /// The masked paths, from containerd's list.
 const MASKED: [&str; 12] = [
@@ -114,7 +115,7 @@ impl RootfsBuilder<'_> {
     }
 
     /// Mounts `/proc`, `/sys` and `/dev` with their submounts.
-    pub(super) fn mount_defaults(&self, host: &HostResources) -> io::Result<()> {
+    pub(super) fn mount_defaults(&self, host: &HostResources, users: Option<IdRange>) -> io::Result<()> {
         for name in ["dev", "proc", "sys"] {
             self.reject_symlink(name)?;
         }
@@ -125,7 +126,8 @@ impl RootfsBuilder<'_> {
         safe_path::attach_at(self.root, &proc, Path::new("/proc"))?;
         let dev_flags = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_STRICTATIME;
         let dev = self.mount("/dev", "tmpfs", &[("mode", "755"), ("size", "65536k")], dev_flags)?;
-        let devpts_options = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", "5")];
+        let tty_group = host_id(users, 5).to_string();
+        let devpts_options = [("ptmxmode", "0666"), ("mode", "0620"), ("gid", &tty_group)];
         let devpts_flags = MountAttrFlags::MOUNT_ATTR_NOSUID | MountAttrFlags::MOUNT_ATTR_NOEXEC;
         self.mount("/dev/pts", "devpts", &devpts_options, devpts_flags)?;
         self.mount("/dev/mqueue", "mqueue", &[], NOSUID_NODEV_NOEXEC)?;
@@ -228,7 +230,7 @@ impl RootfsBuilder<'_> {
     /// Masks paths, creates the working directory and applies a read-only root. Must run after all mounts.
     pub(super) fn finish(&self, host: HostResources) -> io::Result<()> {
         let ContainerConfig { cwd, security, .. } = self.config;
-        if !security.privileged {
+        if !security.privileged && !security.unmasked_proc {
             self.mask_paths(host.null)?;
         }
         // As runc does.

@@ -103,6 +103,7 @@ impl Shim {
             cgroup: &cgroup,
             dir: &dir,
             hostname: &self.record.config.hostname,
+            user_namespace: self.record.config.user_namespace,
             shared_memory: &self.shared_memory,
             empty_mounts: &self.empty_mounts,
         };
@@ -206,6 +207,7 @@ impl Shim {
             cgroup: &cgroup,
             dir: &dir,
             hostname: &self.record.config.hostname,
+            user_namespace: self.record.config.user_namespace,
             shared_memory: &self.shared_memory,
             empty_mounts: &self.empty_mounts,
         };

@@ -38,15 +38,17 @@ impl Volume {
 
 /// The volumes of the container in `dir`.
 pub(super) fn volumes(dir: &Path, mounts: &[Mount]) -> io::Result<Vec<Volume>> {
-    let volume = |mount: &Mount| {
-        let tree = match (mount.layers.as_slice(), mount.propagation) {
-            ([], Propagation::Private) => clone_private_tree(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
-            ([], _) => clone_tree(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
-            (layers, _) => overlay::read_only_subtree(&dir.join("image"), layers, &mount.source)?,
-        };
-        Ok(Volume::new(mount.clone(), tree))
+    mounts.iter().map(|mount| volume(dir, mount)).collect()
+}
+
+/// One volume of the container in `dir`.
+pub(super) fn volume(dir: &Path, mount: &Mount) -> io::Result<Volume> {
+    let tree = match (mount.layers.as_slice(), mount.propagation) {
+        ([], Propagation::Private) => clone_private_tree(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
+        ([], _) => clone_tree(&mount.source, OpenTreeFlags::AT_RECURSIVE)?,
+        (layers, _) => overlay::read_only_subtree(&dir.join("image"), layers, &mount.source)?,
     };
-    mounts.iter().map(volume).collect()
+    Ok(Volume::new(mount.clone(), tree))
 }
 
 /// Returns the container's root: a writable overlay of its image over the shared [`mountpoints`] layer.

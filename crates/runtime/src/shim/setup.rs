@@ -18,10 +18,10 @@ use nix::unistd;
 use super::mount_namespace::MountNamespace;
 use super::protocol::ShimError;
 use super::shared_memory::SharedMemory;
-use super::sys;
-use crate::SandboxConfig;
+use super::{sys, user_namespace};
 use crate::cgroup::Hierarchies;
 use crate::record::SandboxRecord;
+use crate::{IdRange, SandboxConfig};
 
 /// The resources of a shim that is ready to serve.
 pub(super) struct ShimContext {
@@ -63,7 +63,8 @@ pub(super) fn set_up(
         .and_then(|()| SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
         .map_err(|e| ShimError::system("setting up signal handling", e))?;
     enter_namespaces(&record)?;
-    let shared_memory = SharedMemory::new(&empty_mounts, record.config.host_ipc)
+    let pod_root = record.config.user_namespace.map(|range| range.first);
+    let shared_memory = SharedMemory::new(&empty_mounts, record.config.host_ipc, pod_root)
         .map_err(context("creating the pod's shared memory"))?;
     // Remove a stale socket; the daemon has verified that its shim is dead.
     let _ = fs::remove_file(&record.socket);
@@ -107,7 +108,11 @@ fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
     if !config.host_network {
         flags |= CloneFlags::CLONE_NEWNET;
     }
-    nix::sched::unshare(flags).map_err(|e| ShimError::system("creating the pod's namespaces", e))?;
+    let created = match config.user_namespace {
+        Some(range) => user_namespace::create(range, flags),
+        None => nix::sched::unshare(flags).map_err(io::Error::from),
+    };
+    created.map_err(|e| ShimError::system("creating the pod's namespaces", e))?;
     unistd::sethostname(&config.hostname)
         .map_err(|e| ShimError::system(format!("setting the host name {:?}", config.hostname), e))?;
     if !config.host_network {
@@ -130,9 +135,26 @@ fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Re
         let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc).ok_or_else(|| {
             ShimError::system(operation(), "it is not namespaced and would affect the host")
         })?;
-        fs::write(file, value).map_err(|e| ShimError::system(operation(), e))?;
+        write_sysctl(&file, value, config.user_namespace).map_err(|e| ShimError::system(operation(), e))?;
     }
     Ok(())
+}
+
+/// Writes a sysctl as if from inside the pod's user namespace, if it has one.
+fn write_sysctl(file: &Path, value: &str, users: Option<IdRange>) -> io::Result<()> {
+    let Some(range) = users else { return fs::write(file, value) };
+    if file.ends_with("ping_group_range") {
+        let host_id = |id: &str| id.parse().map(|id| user_namespace::host_id(users, id).to_string());
+        let ids: Result<Vec<_>, _> = value.split_whitespace().map(host_id).collect();
+        return fs::write(file, ids.map_err(io::Error::other)?.join(" "));
+    }
+    match fs::write(file, value) {
+        // Newer kernels reserve the IPC sysctls for the pod's root, and older ones for the host's.
+        Err(e) if e.kind() == io::ErrorKind::PermissionDenied => {
+            user_namespace::as_pod_root(range, || fs::write(file, value))
+        }
+        written => written,
+    }
 }
 
 /// Returns the path of a sysctl in one of the pod's own namespaces. The daemon has already validated the name; this is

@@ -4,6 +4,7 @@
 //! It is mounted in a separate namespace that the shim holds open, so it never appears on the host and cannot leak
 //! after a crash.
 
+use std::ffi::CString;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::path::Path;
@@ -14,7 +15,7 @@ use super::mount_namespace::MountNamespace;
 use super::rootfs::clone_private_tree;
 
 /// The tmpfs options, with the default size of Docker and containerd.
-const OPTIONS: &std::ffi::CStr = c"size=65536k,mode=1777";
+const OPTIONS: &str = "size=65536k,mode=1777";
 
 /// The source of a pod's `/dev/shm`.
 pub(super) enum SharedMemory {
@@ -25,13 +26,16 @@ pub(super) enum SharedMemory {
 }
 
 impl SharedMemory {
-    /// Creates a pod's shared memory.
-    pub(super) fn new(empty: &MountNamespace, host_ipc: bool) -> io::Result<Self> {
+    /// Creates a pod's shared memory. `owner` is the host ID of its root, if it has a user namespace.
+    pub(super) fn new(empty: &MountNamespace, host_ipc: bool, owner: Option<u32>) -> io::Result<Self> {
         if host_ipc {
             return Ok(Self::Host);
         }
         let flags = MountFlags::NODEV | MountFlags::NOSUID | MountFlags::NOEXEC;
-        empty.copy_with(|| Ok(mount("tmpfs", "/", "tmpfs", flags, Some(OPTIONS))?)).map(Self::Private)
+        let options = CString::new(format!("{OPTIONS},uid={0},gid={0}", owner.unwrap_or(0)))?;
+        empty
+            .copy_with(|| Ok(mount("tmpfs", "/", "tmpfs", flags, Some(options.as_c_str()))?))
+            .map(Self::Private)
     }
 
     /// Returns a detached mount for a container.

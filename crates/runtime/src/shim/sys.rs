@@ -61,6 +61,22 @@ pub(super) fn fork_sibling() -> io::Result<Fork> {
     fork(None, libc::CLONE_PARENT as u64)
 }
 
+/// Forks a process into a new user namespace, which has no ID maps yet. The caller must be single-threaded.
+pub(super) fn fork_into_user_namespace() -> io::Result<Fork> {
+    fork(None, libc::CLONE_NEWUSER as u64)
+}
+
+/// Opens the user namespace that owns another namespace.
+pub(super) fn owning_user_namespace(namespace: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    // SAFETY: this request takes no argument and touches no memory.
+    let owner = unsafe { libc::ioctl(namespace.as_raw_fd(), libc::NS_GET_USERNS) };
+    if owner < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the descriptor is new and has no other owner.
+    Ok(unsafe { OwnedFd::from_raw_fd(owner) })
+}
+
 fn fork(group: Option<BorrowedFd<'_>>, flags: u64) -> io::Result<Fork> {
     // A sibling inherits the caller's exit signal, and clone3 rejects an explicit one.
     let exit_signal = if flags & libc::CLONE_PARENT as u64 == 0 { libc::SIGCHLD as u64 } else { 0 };
@@ -169,6 +185,17 @@ pub(super) fn set_mount_attributes(
         propagation: propagation.bits().into(),
         userns_fd: 0,
     };
+    mount_setattr(mount, recursive, change)
+}
+
+/// Maps the file owners of a detached mount and its submounts into a user namespace.
+pub(super) fn idmap(mount: &OwnedFd, user_namespace: BorrowedFd<'_>) -> io::Result<()> {
+    let attr_set = MountAttrFlags::MOUNT_ATTR_IDMAP.bits().into();
+    let userns_fd = user_namespace.as_raw_fd().unsigned_abs().into();
+    mount_setattr(mount, true, libc::mount_attr { attr_set, attr_clr: 0, propagation: 0, userns_fd })
+}
+
+fn mount_setattr(mount: &OwnedFd, recursive: bool, change: libc::mount_attr) -> io::Result<()> {
     let flags = libc::AT_EMPTY_PATH | if recursive { libc::AT_RECURSIVE } else { 0 };
     let (fd, size) = (mount.as_raw_fd(), size_of::<libc::mount_attr>());
     // SAFETY: the path is an empty C string and `size` is the size of `change`; both pointers outlive the call.

@@ -17,6 +17,7 @@ use super::default_mounts::{self, HostResources, RootfsBuilder};
 use super::environment::{add_if_absent, complete_env};
 use super::executor::{Launcher, Program};
 use super::exiting::is_exiting;
+use super::idmap;
 use super::mount_diagnosis::diagnose_mounts;
 use super::mount_namespace::MountNamespace;
 use super::pid_namespace::{self, Join, JoinedPid};
@@ -26,9 +27,10 @@ use super::shared_memory::SharedMemory;
 use super::supervisor;
 use super::sys::{self, ForkPidNamespace};
 use super::terminal::Terminal;
+use super::user_namespace::{UserNamespace, host_id};
 use crate::cgroup::Hierarchies;
 use crate::record::{self, ContainerRecord};
-use crate::{ContainerConfig, Mount, seccomp};
+use crate::{ContainerConfig, IdRange, Mount, seccomp};
 
 /// The operation named in exec errors.
 const EXEC_OPERATION: &str = "running a command in the container";
@@ -72,6 +74,8 @@ pub(super) struct WorkerContext<'a> {
     pub(super) dir: &'a Path,
     /// The value of HOSTNAME.
     pub(super) hostname: &'a str,
+    /// The host IDs of the pod's user namespace.
+    pub(super) user_namespace: Option<IdRange>,
     /// The pod's `/dev/shm`.
     pub(super) shared_memory: &'a SharedMemory,
     /// The empty mount namespace that containers copy.
@@ -233,9 +237,11 @@ fn set_up_container(
 ) -> Result<(Launcher, Program, Option<OwnedFd>), ShimError> {
     let config = load(context.dir)?;
     adjust_oom_score(&config);
+    select_app_armor_profile(&config)?;
+    let users = open_user_namespace(context)?;
     let error_context = |operation: &'static str| move |e: io::Error| ShimError::system(operation, e);
     let launcher = launcher(&config, false)?;
-    let root = mount(context, &config, join)?;
+    let root = mount(context, &config, join, users.as_ref())?;
     rustix::process::setsid().map_err(|e| ShimError::system("creating a session", e))?;
     let terminal = config.tty.then(|| Terminal::open(&root)).transpose();
     let terminal = terminal.map_err(error_context("creating a terminal"))?;
@@ -244,7 +250,7 @@ fn set_up_container(
     builder.enter().map_err(error_context("entering the container's root file system"))?;
     drop(root);
     if let Some(Terminal { slave, .. }) = &terminal {
-        chown_stdio(&config, slave);
+        chown_stdio(&config, context.user_namespace, slave);
     }
     let streams = || -> io::Result<()> {
         if let Some(terminal) = &terminal {
@@ -252,12 +258,18 @@ fn set_up_container(
         }
         let output = fds.output.iter().flatten();
         for (stream, to) in fds.input.iter().map(|input| (input, 0)).chain(output.zip(1..)) {
-            chown_stdio(&config, stream);
+            chown_stdio(&config, context.user_namespace, stream);
             sys::redirect(stream, to)?;
         }
         default_mounts::reopen_null()
     };
     streams().map_err(error_context("connecting the container's streams"))?;
+    if let Some(users) = users {
+        // The pod owns the copy of the mount namespace, so CAP_SYS_ADMIN allows new mounts. The kernel locks the
+        // existing ones, which stay read-only and keep masking their paths.
+        let entered = users.enter().and_then(|()| Ok(nix::sched::unshare(CloneFlags::CLONE_NEWNS)?));
+        entered.map_err(error_context("entering the pod's user namespace"))?;
+    }
     become_user(&config)?;
     let env = complete_env(&config.env, home.as_deref(), context.hostname, config.tty);
     let program = Program { argv: config.argv, env };
@@ -269,12 +281,20 @@ fn mount(
     context: &WorkerContext<'_>,
     config: &ContainerConfig,
     join: Option<&Join>,
+    users: Option<&UserNamespace>,
 ) -> Result<OwnedFd, ShimError> {
     let mount_error = |e: io::Error| ShimError::system("mounting the container's root file system", e);
     let prepare = || -> io::Result<(OwnedFd, Vec<Volume>, HostResources)> {
-        let mut volumes = rootfs::volumes(context.dir, &config.mounts)?;
+        let mut volumes = match users {
+            Some(users) => idmap::volumes(context.dir, &config.mounts, users)?,
+            None => rootfs::volumes(context.dir, &config.mounts)?,
+        };
         let host = HostResources::open(config, context.hierarchies, context.cgroup, context.shared_memory)?;
-        let root = rootfs::root(context.dir, config)?;
+        let root = match users {
+            Some(users) => idmap::root(context.dir, config, users)?,
+            None => rootfs::root(context.dir, config)?,
+        };
+        users.map(UserNamespace::own_new_files).transpose()?;
         context.empty_mounts.enter_copy()?;
         if context.hierarchies.unified() {
             nix::sched::unshare(CloneFlags::CLONE_NEWCGROUP)?;
@@ -284,7 +304,7 @@ fn mount(
         volumes.extend(rootfs::image_volumes(&root, config)?);
         // A procfs shows the PID namespace of the process that mounts it.
         join.map(Join::enter).transpose()?;
-        builder.mount_defaults(&host)?;
+        builder.mount_defaults(&host, context.user_namespace)?;
         Ok((root, volumes, host))
     };
     let (root, volumes, host) = prepare().map_err(mount_error)?;
@@ -307,10 +327,12 @@ fn set_up_exec(
 ) -> Result<(Launcher, Program), ShimError> {
     let config = load(context.dir)?;
     adjust_oom_score(&config);
+    select_app_armor_profile(&config)?;
+    let users = open_user_namespace(context)?;
     let launcher = launcher(&config, params.tty)?;
     let join = || -> io::Result<Option<String>> {
         for (stream, to) in params.stdio.iter().zip(0..) {
-            chown_stdio(&config, stream);
+            chown_stdio(&config, context.user_namespace, stream);
             sys::redirect(stream, to)?;
         }
         supervisor::rename()?;
@@ -318,6 +340,7 @@ fn set_up_exec(
         init.enter()?;
         supervisor::fork(&params.status)?;
         rustix::process::setsid()?;
+        users.map(UserNamespace::enter).transpose()?;
         Ok(rootfs::home_dir(&default_mounts::root()?, config.security.uid))
     };
     let home = join().map_err(|e| ShimError::system(EXEC_OPERATION, e))?;
@@ -327,6 +350,19 @@ fn set_up_exec(
         add_if_absent(&mut env, "TERM", "xterm");
     }
     Ok((launcher, Program { argv: params.argv.clone(), env }))
+}
+
+fn open_user_namespace(context: &WorkerContext<'_>) -> Result<Option<UserNamespace>, ShimError> {
+    let opened = context.user_namespace.map(UserNamespace::open).transpose();
+    opened.map_err(|e| ShimError::system("opening the pod's user namespace", e))
+}
+
+/// Selects the profile that applies from the next exec of this process or of a child. This uses the host's `/proc`,
+/// which no image or volume can replace (CVE-2019-16884).
+fn select_app_armor_profile(config: &ContainerConfig) -> Result<(), ShimError> {
+    let Some(name) = &config.security.app_armor_profile else { return Ok(()) };
+    fs::write("/proc/thread-self/attr/apparmor/exec", format!("exec {name}"))
+        .map_err(|e| ShimError::system(format!("applying AppArmor profile {name:?}"), e))
 }
 
 /// Switches to the container's user, groups and working directory, and marks descriptors close-on-exec. Capabilities
@@ -381,12 +417,15 @@ fn launcher(config: &ContainerConfig, controlling_terminal: bool) -> Result<Laun
 
 /// Chowns a stream to the container's user, so that non-root programs can reopen /dev/stdout (runc's
 /// fixStdioPermissions). Skips /dev/null and regular files, which are shared.
-fn chown_stdio(config: &ContainerConfig, fd: &OwnedFd) {
+fn chown_stdio(config: &ContainerConfig, users: Option<IdRange>, fd: &OwnedFd) {
     let Ok(stat) = rustix::fs::fstat(fd) else { return };
     let null = stat.st_rdev == rustix::fs::makedev(1, 3);
     let file = rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file();
-    if config.security.uid != 0 && !null && !file {
-        let _ = rustix::fs::fchown(fd, Some(rustix::fs::Uid::from_raw(config.security.uid)), None);
+    let user = host_id(users, config.security.uid);
+    if user != 0 && !null && !file {
+        // Capabilities in a user namespace apply only to files whose group is mapped too.
+        let group = users.map(|range| rustix::fs::Gid::from_raw(range.first));
+        let _ = rustix::fs::fchown(fd, Some(rustix::fs::Uid::from_raw(user)), group);
     }
 }
 
