@@ -40,6 +40,8 @@ pub(crate) mod annotation_keys {
     pub(crate) const GRACE_SECONDS: &str = "termination-grace-period-seconds";
     /// Sandbox annotation: the pod's PVC names, separated by commas.
     pub(crate) const CLAIMS: &str = "claims";
+    /// Sandbox annotation: present if the shim is of a release that applies AppArmor profiles.
+    pub(crate) const APP_ARMOR: &str = "app-armor";
 
     /// Serializes a container's resources for the annotation.
     pub(crate) fn resources(container: &k8s_openapi::api::core::v1::Container) -> String {

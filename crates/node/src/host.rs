@@ -151,6 +151,8 @@ pub(crate) struct Host {
     /// Notified when the imported images of this node or another may have changed.
     pub(crate) shared_images_changed: Arc<Notify>,
     pub(crate) start_permits: Semaphore,
+    /// Held from choosing a range of host IDs until the runtime lists the sandbox that has it.
+    pub(crate) id_allocation: tokio::sync::Mutex<()>,
     pub(crate) admission: Admission,
     /// The progress of programming Services into the kernel.
     pub(crate) services: ProxySyncState,
@@ -225,6 +227,7 @@ impl Host {
             image_copy_lock: tokio::sync::Mutex::default(),
             shared_images_changed: Arc::default(),
             start_permits: Semaphore::new(MAX_CONCURRENT_STARTS),
+            id_allocation: tokio::sync::Mutex::default(),
             services: ProxySyncState::default(),
             volume_usage: Default::default(),
             nfs_mounts: NfsMounts::default(),

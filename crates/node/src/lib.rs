@@ -94,6 +94,7 @@ pub use pressure::PressureConfig;
 pub use provisioning::TRASH_TTL;
 pub use references::referenced_config_objects;
 pub use registration::wait_for_pod_cidr;
+pub use security::isolation::host_enforces_selinux;
 
 use crate::host::Host;
 use crate::manager::Manager;

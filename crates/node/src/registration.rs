@@ -159,7 +159,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
         ],
         "conditions": conditions,
         "images": images(host),
-        "runtimeHandlers": [{"name": ""}, {"name": RUNTIME_HANDLER}],
+        "runtimeHandlers": [{"name": "", "features": {"userNamespaces": true}}, {"name": RUNTIME_HANDLER}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": kubelet_port::published(host)}},
         "nodeInfo": {
             "architecture": architecture(), "operatingSystem": "linux", "osImage": os,

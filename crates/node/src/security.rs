@@ -1,7 +1,9 @@
 //! Derives a container's privileges from its security contexts and the image's user (`pkg/securitycontext`). The caller
-//! resolves the user; the only I/O here reads the host's SELinux mode.
+//! resolves the user; only the submodules perform I/O.
 
+pub(crate) mod app_armor;
 pub(crate) mod isolation;
+pub(crate) mod user_namespace;
 
 use k8s_openapi::api::core::v1::{Container, Pod, SeccompProfile};
 use runtime::Security;
@@ -126,7 +128,8 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
     additional_gids.sort_unstable();
     additional_gids.dedup();
     let privileged = context.and_then(|c| c.privileged).unwrap_or(false);
-    Ok(Security {
+    let has_user_namespace = user_namespace::is_requested(pod);
+    let security = Security {
         uid: user.uid,
         gid: user.gid,
         additional_gids,
@@ -137,8 +140,13 @@ pub(crate) fn security(pod: &Pod, container: &Container, user: ImageUser) -> Res
         seccomp_default: !privileged && !is_unconfined(seccomp_profile(pod, container)),
         seccomp_profile: None,
         app_armor_profile: None,
-        unmasked_proc: false,
-    })
+        unmasked_proc: has_user_namespace
+            && context.and_then(|c| c.proc_mount.as_deref()) == Some("Unmasked"),
+    };
+    if has_user_namespace {
+        user_namespace::check(container, &security)?;
+    }
+    Ok(security)
 }
 
 /// Returns upstream's error message (`verifyRunAsNonRoot`).

@@ -4,8 +4,10 @@
 //! if it failed, its controller would replace it in a loop.
 
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions};
+use runtime::Runtime;
 
-const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
+use super::{app_armor, user_namespace};
+use crate::container_config::annotation_keys;
 
 /// Checks all containers but the ephemeral ones, before the sandbox is created.
 pub(crate) fn check_pod(pod: &Pod) -> Result<(), String> {
@@ -16,23 +18,42 @@ pub(crate) fn check_pod(pod: &Pod) -> Result<(), String> {
 
 /// Checks one container before it starts: it may be ephemeral, or an older release may have created its sandbox.
 pub(crate) fn check_container(pod: &Pod, container: &Container) -> Result<(), String> {
-    check(pod, container, || {
-        std::fs::read("/sys/fs/selinux/enforce").is_ok_and(|mode| mode.starts_with(b"1"))
-    })
+    check(pod, container, host_enforces_selinux)
+}
+
+/// Refuses to start a container in a sandbox of an older release, whose shim would ignore the requested isolation.
+pub(crate) async fn check_sandbox(
+    runtime: &dyn Runtime,
+    pod: &Pod,
+    container: &Container,
+) -> Result<(), String> {
+    let (needs_users, needs_profile) =
+        (user_namespace::is_requested(pod), app_armor::is_required(pod, container));
+    if !needs_users && !needs_profile {
+        return Ok(());
+    }
+    let status = runtime.pod_sandbox_status(pod.metadata.uid.as_deref().unwrap_or_default()).await;
+    let sandbox = status.map_err(|e| e.to_string())?.ok_or("the sandbox is gone")?.config;
+    let request = if needs_users && sandbox.user_namespace.is_none() {
+        "spec.hostUsers: false".to_owned()
+    } else if needs_profile && !sandbox.annotations.contains_key(annotation_keys::APP_ARMOR) {
+        format!("the AppArmor profile of container {}", container.name)
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "cannot enforce {request}: an older release of stead started this pod; delete the pod to recreate it"
+    ))
+}
+
+/// Returns whether SELinux is enabled and not permissive.
+#[must_use]
+pub fn host_enforces_selinux() -> bool {
+    std::fs::read("/sys/fs/selinux/enforce").is_ok_and(|mode| mode.starts_with(b"1"))
 }
 
 fn check(pod: &Pod, container: &Container, host_enforces_selinux: impl Fn() -> bool) -> Result<(), String> {
     let name = &container.name;
-    if pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false)) {
-        return Err("cannot enforce spec.hostUsers: false: stead does not create user namespaces; remove the field and \
-                    set securityContext.runAsUser to a non-root user".to_owned());
-    }
-    if let Some((profile, field)) = app_armor_profile(pod, container) {
-        return Err(format!(
-            "cannot enforce AppArmor profile {profile:?} of container {name}: stead does not apply AppArmor profiles; \
-             remove {field} to run it unconfined"
-        ));
-    }
     // On other hosts the options confine nothing under the kubelet either.
     if requests_selinux(pod, container) && host_enforces_selinux() {
         return Err(format!(
@@ -41,21 +62,6 @@ fn check(pod: &Pod, container: &Container, host_enforces_selinux: impl Fn() -> b
         ));
     }
     Ok(())
-}
-
-/// Returns the container's profile and the field that sets it, unless it is unconfined (`apparmor.GetProfile`).
-fn app_armor_profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<(&'a str, String)> {
-    let container_level =
-        container.security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
-    let key = format!("{APP_ARMOR_ANNOTATION}{}", container.name);
-    let annotation = pod.metadata.annotations.as_ref().and_then(|all| all.get(&key));
-    if let Some(profile) = annotation.filter(|profile| container_level.is_none() && !profile.is_empty()) {
-        return (profile != "unconfined").then(|| (profile.as_str(), format!("the annotation {key}")));
-    }
-    let profile = container_level
-        .or_else(|| pod.spec.as_ref()?.security_context.as_ref()?.app_armor_profile.as_ref())?;
-    let name = profile.localhost_profile.as_deref().unwrap_or(&profile.type_);
-    (profile.type_ != "Unconfined").then(|| (name, "securityContext.appArmorProfile".to_owned()))
 }
 
 fn requests_selinux(pod: &Pod, container: &Container) -> bool {
@@ -78,26 +84,19 @@ mod tests {
 
     #[test]
     fn only_effective_requests_for_confinement_are_refused() {
-        let armor = |kind: &str| json!({"appArmorProfile": {"type": kind}});
         let (none, level) = (&json!({}), &json!({"seLinuxOptions": {"level": "s0:c1"}}));
-        // The pod's context, the annotation, the container's context, whether SELinux is enforcing, the refusal.
+        // The pod's context, the container's context, whether SELinux is enforcing, the refusal.
         let cases = [
-            (none, "", none, true, ""),
-            (&armor("RuntimeDefault"), "", none, false, "AppArmor profile \"RuntimeDefault\""),
-            (&armor("RuntimeDefault"), "", &armor("Unconfined"), false, ""),
-            (&armor("RuntimeDefault"), "unconfined", none, false, ""),
-            (&armor("Unconfined"), "localhost/p", none, false, "remove the annotation"),
-            (none, "unconfined", &armor("Localhost"), false, "remove securityContext.appArmorProfile"),
-            (level, "", none, false, ""),
-            (level, "", none, true, "SELinux"),
-            (none, "", level, true, "SELinux"),
-            (level, "", &json!({"privileged": true}), true, ""),
-            (level, "", &json!({"seLinuxOptions": {"type": "spc_t"}}), true, ""),
-            (none, "", &json!({"seLinuxOptions": {}}), true, ""),
+            (none, none, true, ""),
+            (level, none, false, ""),
+            (level, none, true, "SELinux"),
+            (none, level, true, "SELinux"),
+            (level, &json!({"privileged": true}), true, ""),
+            (level, &json!({"seLinuxOptions": {"type": "spc_t"}}), true, ""),
+            (none, &json!({"seLinuxOptions": {}}), true, ""),
         ];
-        for (pod_level, annotation, container_level, enforcing, expected) in cases {
-            let value = json!({"metadata": {"annotations": {format!("{APP_ARMOR_ANNOTATION}c"): annotation}},
-                "spec": {"securityContext": pod_level, "containers": [{"name": "c", "securityContext": container_level}]}});
+        for (pod_level, container_level, enforcing, expected) in cases {
+            let value = json!({"spec": {"securityContext": pod_level, "containers": [{"name": "c", "securityContext": container_level}]}});
             let pod: Pod = serde_json::from_value(value.clone()).unwrap();
             let error = check(&pod, &pod.spec.as_ref().unwrap().containers[0], || enforcing)
                 .err()

@@ -164,11 +164,12 @@ impl Worker {
                     grace.unwrap_or(DEFAULT_GRACE_SECONDS.cast_signed()).to_string(),
                 ),
                 (annotation_keys::CLAIMS, claims::names(&pod)),
+                (annotation_keys::APP_ARMOR, String::new()),
             ]
             .map(|(name, value)| (name.to_owned(), value))
             .into(),
         };
-        let status = self.host.runtime.run_pod_sandbox(config).await.map_err(|e| e.to_string())?;
+        let status = security::user_namespace::run_sandbox(&self.host, &pod, config).await?;
         let pid = status.pid.ok_or("the sandbox process exited immediately")?;
         self.complete_sandbox(pid).await
     }

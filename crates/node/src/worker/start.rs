@@ -37,11 +37,13 @@ impl Worker {
         let container = self.as_allocated(container);
         // Before the data is read, so that a concurrent change is not missed.
         let started_with = fingerprints(&self.host.informers.world(), &pod, &container);
+        let sandbox_check = security::isolation::check_sandbox(&*self.host.runtime, &pod, &container).await;
         // Resolving a subPath blocks for as long as its volume does not respond.
         let config = blocking({
             let (this, pod, container, id) =
                 (Arc::clone(self), Arc::clone(&pod), Container::clone(&container), id.clone());
             move || {
+                sandbox_check?;
                 log_history::record_pod(&this.host, &pod);
                 this.recheck_images(&pod, &container)
                     .and_then(|()| this.configure(&pod, &container, &id, backoff_step))
@@ -202,6 +204,7 @@ impl Worker {
         all_mounts.push(Mount { source, destination, ..Mount::default() });
         let pid_target = self.pid_target(pod, id);
         let mut security = security::security(pod, container, user)?;
+        security.app_armor_profile = security::app_armor::profile(pod, container)?;
         if let Some(file) = security::localhost_profile(pod, container) {
             security.seccomp_profile = Some(self.host.seccomp_profile(file)?);
         }

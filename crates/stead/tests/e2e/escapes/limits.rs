@@ -16,7 +16,7 @@ fn unenforceable_and_unbounded_pods_are_refused_with_an_explanation() {
     let volumes =
         format!(", volumes: [{{name: a, {map}}}, {{name: b, projected: {{sources: [{{{map}}}]}}}}]");
     let cases = [
-        ("users", "", ", hostUsers: false", "spec.hostUsers"),
+        ("users", "", ", hostUsers: false, securityContext: {fsGroup: 65536}", "group ID 65536"),
         ("armor", armor, "", "AppArmor profile \"missing\""),
         ("env", env.as_str(), "", "env V21: the environment exceeds"),
         ("cpu", ", resources: {requests: {cpu: 1m}, limits: {cpu: '9e18'}}", "", "resources.limits.cpu 9e18"),
