@@ -255,8 +255,11 @@ fn is_start_error(termination: &ContainerStateTerminated) -> bool {
     matches!(termination.reason.as_deref(), Some(START_ERROR | "ContainerCannotRun"))
 }
 
-/// Returns advice for a start error whose message does not include any.
-fn start_fix(detail: &str) -> Option<&'static str> {
+/// Returns advice for a start error.
+fn start_fix(detail: &str) -> Option<&str> {
+    if let Some((_, advice)) = unsupported_feature(detail) {
+        return Some(advice);
+    }
     Some(match start_failure(detail)? {
         StartFailure::NotFound => {
             "set the container's command to an executable in the image, or use another image"

@@ -135,6 +135,10 @@ impl<'w> Explainer<'w> {
                 Cause::new(format!("node/{node_name} is cordoned: it takes no new pods (spec.unschedulable)"))
                     .fix(node::uncordon(node_name))
             }
+            FilterFailure::NoUserNamespaces => Cause::new(format!(
+                "node/{node_name} runs an older release, without support for spec.hostUsers: false"
+            ))
+            .fix("upgrade stead on that node"),
             FilterFailure::Csi(failure) => super::csi::filter_failure(failure, node_name),
             FilterFailure::NotReady => self.explain_object("Node", "", node_name),
             FilterFailure::NodeAffinity => node_affinity_mismatch(pod, node),

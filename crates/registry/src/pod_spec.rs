@@ -5,6 +5,7 @@ mod containers;
 mod defaults;
 mod env;
 mod ephemeral;
+mod isolation;
 mod pod_level_resources;
 mod probes;
 mod qos;
@@ -21,6 +22,7 @@ mod warnings;
 
 pub(crate) use defaults::{default_claim_spec, default_pod, default_pod_spec, default_volume_source};
 pub(crate) use ephemeral::validate_ephemeral_containers_update;
+pub(crate) use isolation::{check_node_release, validate_app_armor_annotations, validate_app_armor_update};
 pub(crate) use qos::qos_class;
 pub(crate) use resize::{copy_resize_fields, resized, validate_resize};
 pub(crate) use resources::{

@@ -25,6 +25,8 @@ pub enum FilterFailure<'w> {
     NodeAffinity,
     /// The node has a taint that the pod does not tolerate.
     Taint(&'w Taint),
+    /// The pod has `hostUsers: false`, which the node's release of stead may ignore.
+    NoUserNamespaces,
     /// The pod's CSI volumes do not fit the node.
     Csi(super::CsiFailure<'w>),
     /// This host port is taken.
@@ -80,6 +82,7 @@ impl fmt::Display for FilterFailure<'_> {
                 let value = taint.value.as_deref().unwrap_or_default();
                 return write!(f, "node(s) had untolerated taint {{{}: {value}}}", taint.key);
             }
+            Self::NoUserNamespaces => "node(s) didn't support user namespaces",
             Self::Csi(failure) => return failure.fmt(f),
             Self::HostPort(_) => "node(s) didn't have free ports for the requested pod ports",
             Self::InsufficientResource(shortage) => return shortage.fmt(f),
@@ -120,6 +123,10 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
     if !is_ready(node) {
         return vec![FilterFailure::NotReady];
     }
+    if pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false)) && predates_user_namespaces(node)
+    {
+        return vec![FilterFailure::NoUserNamespaces];
+    }
     if let Some(port) = info.port_conflict(pod) {
         return vec![FilterFailure::HostPort(port)];
     }
@@ -139,6 +146,14 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
         return disks;
     }
     spread.filter(node).or_else(|| pod_affinity.filter(node)).into_iter().collect()
+}
+
+fn predates_user_namespaces(node: &Node) -> bool {
+    let Some(status) = &node.status else { return false };
+    let mut features =
+        status.runtime_handlers.iter().flatten().filter_map(|handler| handler.features.as_ref());
+    status.node_info.as_ref().is_some_and(|info| info.container_runtime_version.starts_with("stead://"))
+        && !features.any(|features| features.user_namespaces == Some(true))
 }
 
 /// Returns each node's filter failures, counting the pods in `assumed` as placed. Empty if the problem does not depend

@@ -92,7 +92,10 @@ impl Strategy for Rules {
         referenced: &dyn ClusterView,
         suffix: &str,
     ) -> Result<(), Status> {
-        copy_topology_labels(pod, referenced.list(node::KIND.plural).first().copied());
+        let node = referenced.list(node::KIND.plural).first().copied();
+        pod_spec::check_node_release(pod, node)
+            .map_err(|error| Status::forbidden("pods", pod.name(), &error))?;
+        copy_topology_labels(pod, node);
         service_account::admit(pod, referenced.list(SERVICE_ACCOUNTS).first().copied(), suffix)?;
         priority::admit(pod, &referenced.list(priority_class::PLURAL))?;
         runtime_class::admit(pod, referenced.list(runtime_class::PLURAL).first().copied())
@@ -133,6 +136,11 @@ impl Strategy for Rules {
         let mut errors = Vec::new();
         pod_spec::validate_pod_spec(&mut errors, &Path::new("spec"), &pod["spec"], SpecOwner::Pod);
         pod_spec::validate_claim_names(&mut errors, &Path::new("spec").child("volumes"), pod);
+        pod_spec::validate_app_armor_annotations(
+            &mut errors,
+            &Path::new("metadata").child("annotations"),
+            pod,
+        );
         errors
     }
 
@@ -170,6 +178,7 @@ impl Strategy for Rules {
             let detail = format!("may not {verb} mirror pod annotation");
             errors.add(FieldError::forbidden(&mirror_annotation_path(), detail));
         }
+        pod_spec::validate_app_armor_update(&mut errors, new, old);
         pod_spec::validate_pod_spec_update(&mut errors, &new["spec"], &old["spec"]);
         errors
     }
@@ -300,6 +309,7 @@ impl PodSubresourceStrategy for Rules {
         if !matches!(text(&target["kind"]), "" | "Node") || text(&target["name"]).is_empty() {
             return Err("a binding's target must be a Node, by name".to_owned());
         }
+        pod_spec::check_node_release(pod, node)?;
         for map in ["annotations", "labels"] {
             for (key, value) in binding.meta_map(map).into_iter().flatten() {
                 if let Some(pod_entries) = object_in(pod.meta_mut(), map) {

@@ -113,6 +113,13 @@ fn validate_profiles(errors: &mut Errors, path: &Path, context: &Value) {
             (true, false) if field == "seccompProfile" => {
                 check::local_descending_path(errors, &field_path, text(file));
             }
+            (true, false) if text(file).trim() != text(file) => {
+                errors.add(FieldError::invalid(
+                    &field_path,
+                    file.clone(),
+                    "must not be padded with whitespace",
+                ));
+            }
             _ => {}
         }
     }

@@ -8,7 +8,7 @@ use apimachinery::names;
 use serde_json::{Value, json};
 
 use super::containers::{self, PodContext};
-use super::{env, ephemeral, pod_level_resources, resize, scheduling, security, volumes};
+use super::{env, ephemeral, isolation, pod_level_resources, resize, scheduling, security, volumes};
 use crate::check::{self, ErrorList, Errors};
 use crate::meta::validate_annotations;
 use crate::value::{boolean, is_empty, items, number, text};
@@ -39,6 +39,7 @@ pub(crate) fn validate_pod_template(errors: &mut Errors, path: &Path, template: 
     let meta = &template["metadata"];
     check::labels(errors, &path.child("labels"), &meta["labels"]);
     validate_annotations(errors, &path.child("annotations"), &meta["annotations"]);
+    isolation::validate_app_armor_annotations(errors, &path.child("annotations"), template);
     validate_pod_spec(errors, &path.child("spec"), &template["spec"], SpecOwner::Template { claims });
     if !is_empty(&template["spec"]["ephemeralContainers"]) {
         errors.add(FieldError::forbidden(
@@ -112,16 +113,7 @@ fn validate_policies(errors: &mut Errors, path: &Path, spec: &Value) {
             "ShareProcessNamespace and HostPID cannot both be enabled",
         ));
     }
-    if spec["hostUsers"] == false {
-        for (field, display_name) in
-            [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")]
-        {
-            if boolean(&spec[field]) {
-                let message = "when `pod.Spec.HostUsers` is false";
-                errors.add(FieldError::forbidden(&path.child(display_name), message));
-            }
-        }
-    }
+    isolation::validate_host_users(errors, path, spec);
 }
 
 /// Checks that `hostPort` equals `containerPort` with `hostNetwork` (`validatePodHostNetworkDeps`). Templates may omit

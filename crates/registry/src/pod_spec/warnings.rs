@@ -9,6 +9,7 @@ use apimachinery::names;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
+use super::isolation::CONTAINER_APP_ARMOR;
 use super::scheduling::{PREFERRED, REQUIRED};
 use super::volumes::sources;
 use crate::value::{entries, is_empty, items, number, text};
@@ -35,9 +36,6 @@ const SUPPORTED_PROJECTIONS: &[&str] = &["configMap", "downwardAPI", "secret", "
 const POD_SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 /// The deprecated annotation prefix for a container's seccomp profile, followed by the container name.
 const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
-
-/// The deprecated annotation prefix for a container's AppArmor profile, followed by the container name.
-const CONTAINER_APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Returns a warning if the object has this annotation, which `field` has replaced.
 pub(crate) fn deprecated_annotation_warning(
@@ -315,13 +313,8 @@ fn duplicate_port_warning(
     (are_same || overlap).then(|| format!("{field_path}: {conflict} port definition with {other}"))
 }
 
-/// Warns about isolation that nodes cannot provide, and for which they refuse to start the pod.
+/// Warns about security settings that nodes ignore, or for which they refuse to start the pod.
 fn unenforceable_fields(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
-    if spec["hostUsers"] == false {
-        let field_path = path.child("hostUsers");
-        warnings
-            .push(format!("{field_path}: stead does not create user namespaces, so the pod will not start"));
-    }
     let containers = ["initContainers", "containers", "ephemeralContainers"].into_iter().flat_map(|list| {
         items(&spec[list])
             .iter()
@@ -330,10 +323,10 @@ fn unenforceable_fields(warnings: &mut Vec<String>, path: &Path, spec: &Value) {
     });
     for (field_path, owner) in std::iter::once((path.clone(), spec)).chain(containers) {
         let context = &owner["securityContext"];
-        if matches!(text(&context["appArmorProfile"]["type"]), "Localhost" | "RuntimeDefault") {
-            warnings.push(format!(
-                "{field_path}.securityContext.appArmorProfile: stead does not apply AppArmor profiles, so the pod will not start"
-            ));
+        // Upstream rejects this, but older releases of stead accepted it.
+        if context["procMount"] == "Unmasked" && spec["hostUsers"] != false {
+            warnings
+                .push(format!("{field_path}.securityContext.procMount: ignored unless `hostUsers` is false"));
         }
         if !is_empty(&context["seLinuxOptions"]) {
             warnings.push(format!(
@@ -358,8 +351,5 @@ fn container_fields(ignored: &mut Vec<Path>, path: &Path, container: &Value) {
 fn security_fields(ignored: &mut Vec<Path>, path: &Path, context: &Value) {
     if !is_empty(&context["windowsOptions"]) {
         ignored.push(path.child("windowsOptions"));
-    }
-    if context["procMount"] == "Unmasked" {
-        ignored.push(path.child("procMount"));
     }
 }

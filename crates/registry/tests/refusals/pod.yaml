@@ -264,7 +264,18 @@ made:
   - "metadata.labels: Invalid value: \"a b\": name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')"
   - "metadata.annotations: Invalid value: \"\": name part must be non-empty; name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')"
   - "metadata.finalizers: Invalid value: \"no/such/thing\": a qualified name must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]') with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')"
+- when: {spec: {hostUsers: false, hostPID: true, volumes: [{name: v, persistentVolumeClaim: {claimName: v}}], containers: [{name: c, image: x, volumeDevices: [{name: v, devicePath: /dev/v}]}]}}
+  then: ["spec.HostPID: Forbidden: when `hostUsers` is false", "spec.containers[0].volumeDevices: Forbidden: when `hostUsers` is false"]
+- when: {metadata: {annotations: {container.apparmor.security.beta.kubernetes.io/c: strict}}, spec: {securityContext: {appArmorProfile: {type: Localhost, localhostProfile: " p"}}}}
+  then:
+  - 'spec.securityContext.appArmorProfile.localhostProfile: Invalid value: " p": must not be padded with whitespace'
+  - 'metadata.annotations[container.apparmor.security.beta.kubernetes.io/c]: Invalid value: "strict": invalid AppArmor profile name: "strict"'
 changed:
+- given: {metadata: {annotations: {container.apparmor.security.beta.kubernetes.io/a: runtime/default}}}
+  when: {metadata: {annotations: {container.apparmor.security.beta.kubernetes.io/a: unconfined, container.apparmor.security.beta.kubernetes.io/b: unconfined}}}
+  then:
+  - "metadata.annotations[container.apparmor.security.beta.kubernetes.io/a]: Forbidden: may not remove or update AppArmor annotations"
+  - "metadata.annotations[container.apparmor.security.beta.kubernetes.io/b]: Forbidden: may not add AppArmor annotations"
 - when: [{op: replace, path: /spec/containers/0/image, value: "nginx:1.28"}]
   then: []
 - when: {spec: {activeDeadlineSeconds: 60}}
@@ -313,7 +324,9 @@ changed:
   then: ["metadata.finalizers: Forbidden: no new finalizers can be added if the object is being deleted, found new finalizers [\"d.e/f\"]"]
 warned:
 - when: {spec: {securityContext: {appArmorProfile: {type: Unconfined}}, containers: [{name: c, image: x, securityContext: {appArmorProfile: {type: RuntimeDefault}}}]}}
-  then: ["spec.containers[0].securityContext.appArmorProfile: stead does not apply AppArmor profiles, so the pod will not start"]
+  then: []
+- when: {spec: {hostUsers: false, containers: [{name: c, image: x, securityContext: {procMount: Unmasked}}]}}
+  then: []
 - when: {}
   then: []
 - when:
@@ -353,7 +366,7 @@ warned:
   then:
   - "spec.volumes[0].fc: stead does not act on this field yet"
   - "spec.volumes[1].projected.sources[1].clusterTrustBundle: stead does not act on this field yet"
-  - "spec.containers[0].securityContext.procMount: stead does not act on this field yet"
+  - "spec.containers[0].securityContext.procMount: ignored unless `hostUsers` is false"
 - when: {spec: {hostNetwork: true, schedulingGates: [{name: example.com/later}], ephemeralContainers: [{name: look, image: x}]}}
   then: []
 - when:

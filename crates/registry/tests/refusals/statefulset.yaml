@@ -137,7 +137,7 @@ warned:
 - when: {spec: {template: {spec: {terminationGracePeriodSeconds: -1}}}}
   then: ["spec.template.spec.terminationGracePeriodSeconds: must be >= 0; negative values are invalid and will be treated as 1"]
 - when: {spec: {template: {spec: {hostUsers: false}}}}
-  then: ["spec.template.spec.hostUsers: stead does not create user namespaces, so the pod will not start"]
+  then: []
 - when: {metadata: {name: abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghi}, spec: {replicas: 10}}
   then: []
 - when: {metadata: {name: abcdefghijklmnopqrstuvwxyzabcdefghijklmnopqrstuvwxyzabcdefghi}, spec: {replicas: 11}}
