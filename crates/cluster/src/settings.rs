@@ -101,6 +101,9 @@ pub struct Settings {
     /// Kernel parameters that pods may set besides the safe ones; a trailing * matches any ending (kernel.msg*)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
+    /// Start on a host that enforces SELinux, although containers and volumes get no labels
+    #[arg(long, value_name = "MODE", value_parser = ["unconfined"])]
+    pub selinux: Option<String>,
     /// Stop this node's pods when it has been out of contact with the API this long (e.g. 30s), so that they can run
     /// elsewhere
     #[arg(long, value_name = "TIME", value_parser = fence_after)]

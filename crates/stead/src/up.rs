@@ -7,6 +7,7 @@ mod links;
 mod memory;
 mod outage;
 pub(crate) mod preflight;
+mod selinux;
 mod servers;
 mod standalone;
 mod worker;
@@ -132,10 +133,11 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
     }
     let cidr_check = if is_member { Ok(()) } else { check_cidrs(&effective.settings, &instance) };
     let checked = cidr_check.and_then(|()| check_addresses(up, &effective.settings, &instance, join_config));
+    let checked = checked.and_then(|()| selinux::check(&effective.settings, &instance));
     if checked.is_err() && is_new {
         instance.remove_if_unused();
     }
-    checked?;
+    let warning = checked?;
     if up.detach {
         let outcome = detach::run(up, &effective, &instance);
         if outcome.is_err() && is_new {
@@ -154,6 +156,9 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
         .init();
     let _lock = instance.lock()?;
     prepare_data_dir(up, &instance)?;
+    if let Some(warning) = warning {
+        warn_user(up.in_background, &warning);
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         // The same size as the main thread's. The default 2 MiB is too small for an HA server in a debug build. Only
