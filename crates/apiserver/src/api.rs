@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::admission::{AdmissionChain, AdmissionState};
 use crate::aggregation::Aggregator;
+use crate::audit::{AuditLog, Auditor};
 use crate::authn::{Authenticator, TokenKey};
 use crate::authz::Authorizer;
 use crate::blocking::BlockingExecutor;
@@ -74,6 +75,7 @@ struct Inner {
     admission: Arc<AdmissionChain>,
     writer: Arc<Writer>,
     aggregator: Aggregator,
+    auditor: Auditor,
     shutdown: CancellationToken,
     queue: FairQueue,
     /// The queue for the nodes' Lease renewals, which must not wait behind other requests.
@@ -125,6 +127,7 @@ impl ApiServer {
         ));
         let aggregator =
             Aggregator::new(reader.clone(), storage.clone(), writer.clone(), outbound, clock.clone());
+        let auditor = Auditor::new(store.clone(), clock.clone(), random.clone());
         let inner = Inner {
             config,
             reader,
@@ -135,6 +138,7 @@ impl ApiServer {
             admission,
             writer,
             aggregator,
+            auditor,
             shutdown: CancellationToken::new(),
             queue: FairQueue::new(),
             lease_queue: FairQueue::new(),
@@ -152,6 +156,15 @@ impl ApiServer {
     /// Registers an additional source for `/metrics` and metrics.k8s.io. Only the first call has an effect.
     pub fn set_metrics_source(&self, source: Arc<dyn MetricsSource>) {
         self.inner.metrics.set_source(source);
+    }
+
+    /// Starts auditing requests. Only the first call has an effect.
+    pub fn set_audit_log(&self, log: AuditLog) {
+        self.inner.auditor.set_log(log);
+    }
+
+    pub(crate) fn auditor(&self) -> &Auditor {
+        &self.inner.auditor
     }
 
     /// Returns a handle that opens streams to the services of nodes.

@@ -9,7 +9,6 @@ use http::Method;
 use registry::{Subresource, reviews};
 
 use crate::api::ApiServer;
-use crate::authn;
 use crate::endpoints::negotiate::ResponseShape;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
@@ -18,6 +17,7 @@ use crate::endpoints::timeout;
 use crate::handlers;
 use crate::joining::servers;
 use crate::objects::rest::UpdateScope;
+use crate::{audit, authn};
 use crate::{discovery, openapi};
 
 /// Bodies of at least this size are slow to parse and validate, so they are handled as blocking work.
@@ -38,6 +38,9 @@ impl ApiServer {
             Ok(Err(status)) => respond::error_response(&status),
             Err(_) => {
                 tracing::error!(path, "a handler panicked");
+                if let Some(record) = audit::current() {
+                    record.set_panicked();
+                }
                 respond::error_response(&Status::internal("the request handler panicked; see the server log"))
             }
         }
@@ -90,6 +93,11 @@ impl ApiServer {
 
     async fn resource(&self, mut request: Request, target: Target) -> Result<ApiResponse, Status> {
         request.version = route::version_at(&request.path, target.kind);
+        if request.method == Method::PATCH
+            && let Some(record) = audit::current()
+        {
+            record.set_patch(&request.body);
+        }
         // Reject a write before applying it if the client accepts no available response format.
         if !matches!(request.method, Method::GET | Method::HEAD) {
             let is_create_only = reviews::review_type(target.kind).is_some()

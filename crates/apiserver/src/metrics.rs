@@ -21,6 +21,7 @@ pub use tunnel::metrics::{MetricsSource, Usage, UsageSample};
 
 use self::exposition::Format;
 use crate::api::ApiServer;
+use crate::audit::AuditLog;
 use crate::endpoints::query::Query;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
@@ -159,7 +160,8 @@ pub(crate) async fn handle(api: &ApiServer, request: &Request) -> ApiResponse {
         return format.respond(process::HEALTH_CHECKS.to_owned());
     }
     let mut text = String::new();
-    for registry in [&aggregator_metrics(api).await, &api.metrics().registry] {
+    let audit = api.auditor().log().map(AuditLog::metrics).unwrap_or_default();
+    for registry in [&aggregator_metrics(api).await, &audit, &api.metrics().registry] {
         // Writing to a string does not fail.
         let _ = encode_registry(&mut text, registry);
     }

@@ -1,7 +1,8 @@
-//! The per-client request pipeline: authentication, authorization, queuing and handling.
+//! The per-client request pipeline: authentication, auditing, authorization, queuing and handling.
 
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -15,8 +16,10 @@ use hyper::upgrade::OnUpgrade;
 use registry::{Catalogue, Subresource};
 
 use crate::api::ApiServer;
+use crate::audit::{self, AUDIT_ID, Received};
 use crate::authn::{self, Client};
 use crate::authz::RequestInfo;
+use crate::connections::fairness::RequestPermit;
 use crate::connections::revocation;
 use crate::endpoints::body::RequestBody;
 use crate::endpoints::legacy_watch;
@@ -92,68 +95,98 @@ impl ApiService {
         B: http_body::Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        let Self { api, client, origin } = self;
-        let has_yielded = origin.record_activity() >= MIN_IDLE_PERIOD;
-        let response_origin = origin.clone();
+        let has_yielded = self.origin.record_activity() >= MIN_IDLE_PERIOD;
         let (mut parts, body) = request.into_parts();
-        if let Some(uri) = legacy_watch::rewrite_uri(&parts.method, &parts.uri) {
-            parts.uri = uri;
-        }
+        let legacy_uri = legacy_watch::rewrite_uri(&parts.method, &parts.uri)
+            .map(|uri| std::mem::replace(&mut parts.uri, uri));
         let format = ResponseFormat::negotiate(&parts.uri, &parts.headers);
-        let expiry = client.expiry_warning(|| api.clock().now());
-        let metrics_api = api.clone();
-        let class = Arc::new(OnceLock::new());
         let (start, method) = (Instant::now(), parts.method.clone());
-        let class_slot = Arc::clone(&class);
-        let response = async move {
-            // Reject unauthorized requests before reading the body.
-            let (user, route) = match authorize_and_route(&api, &client, &parts).await {
-                Ok(admitted) => admitted,
-                Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
-            };
-            revocation::track(&api, &origin, &user);
-            authn::strip_token_protocol(&mut parts.headers);
-            let _ = class_slot.set(RequestClass::from_route(&route, &parts.method, parts.uri.query()));
-            let acquired = match route {
-                // Health checks bypass the queue, because they matter most under load.
-                Route::Health => Ok(None),
-                // The duration of a proxied request depends on the backend (upstream: `longRunningRequestCheck`).
-                _ if is_proxied(&route) => Ok(None),
-                _ => api.acquire_permit(&user, parts.uri.path(), &origin, has_yielded).await,
-            };
-            let permit = match acquired {
-                Ok(permit) => permit,
-                Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
-            };
-            let (body, stream) = if is_proxied(&route) {
-                (Bytes::new(), Some(Mutex::new(body.map_err(Into::into).boxed_unsync())))
-            } else {
-                match collect(body).await {
-                    Ok(body) => (body, None),
-                    Err(status) => return (respond::error_response(&status), None),
-                }
-            };
-            let request = build_request(&api, parts, (body, stream), (user, origin));
-            (api.handle_request(route, request).await, permit)
-        };
         Box::pin(async move {
-            let (response, permit) = response.await;
-            let class = class.get_or_init(|| RequestClass::unrouted(&method));
-            metrics_api.metrics().record(class, response.status(), start.elapsed());
+            let Self { api, client, origin } = &self;
+            let expiry = client.expiry_warning(|| api.clock().now());
+            let user = api.authenticator().authenticate(client, &parts.headers).await;
+            let uri = legacy_uri.as_ref().unwrap_or(&parts.uri);
+            let received = Received { parts: &parts, uri, origin, user: user.as_deref().ok() };
+            let record = api.auditor().begin(received).await;
+            let audit_id = match (&record, origin) {
+                (Some(record), _) => Some(record.id.clone()),
+                (None, Origin::Connection(_)) => Some(audit::request_id(&parts.headers, api.random())),
+                (None, Origin::Process) => None,
+            };
+            // Aggregated servers log the same ID.
+            if let Some(id) = &audit_id {
+                parts.headers.insert(AUDIT_ID, id.clone());
+            }
+            let mut class = RequestClass::unrouted(&method);
+            let (mut response, permit) = {
+                let handled = pin!(self.respond(user, (parts, body), has_yielded, &mut class));
+                audit::scope(record.clone(), handled).await
+            };
+            api.metrics().record(&class, response.status(), start.elapsed());
+            if let Some(record) = record {
+                response = record.set_response(response);
+            }
             let mut response = respond::with_warnings(format.apply(response).await, expiry.as_slice());
+            if let Some(id) = audit_id {
+                response.headers_mut().insert(AUDIT_ID, id);
+            }
             // Intermediaries must not cache responses, which may contain Secrets (upstream: `WithCacheControl`).
             let caching = response.headers_mut().entry(CACHE_CONTROL);
             caching.or_insert(HeaderValue::from_static("no-cache, private"));
-            if let (Origin::Connection(connection), Some(permit)) = (&response_origin, permit) {
+            if let (Origin::Connection(connection), Some(permit)) = (origin, permit) {
                 response = response.map(|body| body.into_chunked(connection, permit));
             }
-            response_origin.record_activity();
-            if matches!(response_origin, Origin::Process) && !method.is_safe() {
+            origin.record_activity();
+            if matches!(origin, Origin::Process) && !method.is_safe() {
                 // Let informers see the write before the controller that made it reconciles again.
                 tokio::task::yield_now().await;
             }
             Ok(if method == Method::HEAD { respond::without_body(response) } else { response })
         })
+    }
+
+    /// Authorizes, queues and handles a request. Sets `class` once its route is known.
+    async fn respond<B>(
+        &self,
+        user: Result<Arc<UserInfo>, Status>,
+        (mut parts, body): (http::request::Parts, B),
+        has_yielded: bool,
+        class: &mut RequestClass,
+    ) -> (ApiResponse, Option<RequestPermit>)
+    where
+        B: http_body::Body<Data = Bytes> + Send + 'static,
+        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
+    {
+        let Self { api, client, origin } = self;
+        // Reject unauthorized requests before reading the body.
+        let (user, route) = match authorize_and_route(api, client, user, &parts).await {
+            Ok(admitted) => admitted,
+            Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
+        };
+        revocation::track(api, origin, &user);
+        authn::strip_token_protocol(&mut parts.headers);
+        *class = RequestClass::from_route(&route, &parts.method, parts.uri.query());
+        let acquired = match route {
+            // Health checks bypass the queue, because they matter most under load.
+            Route::Health => Ok(None),
+            // The duration of a proxied request depends on the backend (upstream: `longRunningRequestCheck`).
+            _ if is_proxied(&route) => Ok(None),
+            _ => api.acquire_permit(&user, parts.uri.path(), origin, has_yielded).await,
+        };
+        let permit = match acquired {
+            Ok(permit) => permit,
+            Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
+        };
+        let (body, stream) = if is_proxied(&route) {
+            (Bytes::new(), Some(Mutex::new(body.map_err(Into::into).boxed_unsync())))
+        } else {
+            match collect(body).await {
+                Ok(body) => (body, None),
+                Err(status) => return (respond::error_response(&status), None),
+            }
+        };
+        let request = build_request(api, parts, (body, stream), (user, origin.clone()));
+        (api.handle_request(route, request).await, permit)
     }
 }
 
@@ -180,26 +213,27 @@ fn build_request(
     }
 }
 
-/// Authenticates and authorizes a request, and returns its user and route.
+/// Applies impersonation and authorizes a request, and returns its user and route.
 async fn authorize_and_route(
     api: &ApiServer,
     client: &Client,
+    authenticated: Result<Arc<UserInfo>, Status>,
     parts: &http::request::Parts,
 ) -> Result<(Arc<UserInfo>, Route), Status> {
-    let user = api.authenticator().authenticate(client, &parts.headers).await?;
+    let (mut user, record) = (authenticated?, audit::current());
+    if let Some(impersonated) = api.authenticator().impersonated(&user, &parts.headers).await? {
+        if let Some(record) = &record {
+            record.set_impersonated(&impersonated);
+        }
+        user = Arc::new(impersonated);
+    }
     if let Some(expires_at) = client.certificate_expiry() {
         api.metrics().record_client_certificate(expires_at.duration_since(api.clock().now()));
     }
     let path = parts.uri.path();
-    if !user.is_master() {
+    if !user.is_master() || record.is_some() {
         let info = RequestInfo::new(&parts.method, path, parts.uri.query().unwrap_or_default());
-        let allowed = api.authorizer().authorize(&user, &info.attributes()).await;
-        match (allowed, info.fine_grained_attributes()) {
-            (Err(denied), Some(narrower)) => {
-                api.authorizer().authorize(&user, &narrower).await.map_err(|_| denied)?;
-            }
-            (allowed, _) => allowed?,
-        }
+        api.authorizer().authorize_request(&user, &info).await?;
     }
     // Route after authorization, so that unauthorized clients cannot discover which paths exist.
     let parsed = route::parse(path, &Catalogue::default());

@@ -2,6 +2,7 @@
 //! classes (`Strategy::admit`, `Strategy::apply_references`), upstream's admission plugins (`registry::admission`), and
 //! resource quotas.
 
+mod annotations;
 mod node_restriction;
 mod plugins;
 mod policies;

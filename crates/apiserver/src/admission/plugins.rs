@@ -7,6 +7,7 @@ use registry::nodes::Write;
 use serde_json::Value;
 
 use super::{AdmissionChain, AdmissionView, admission_attributes};
+use crate::audit;
 use crate::endpoints::route::Target;
 
 impl AdmissionChain {
@@ -34,10 +35,16 @@ impl AdmissionChain {
         let (mut warnings, resource) = (Vec::new(), write.kind.resource());
         for plugin in PLUGINS {
             let Some(view) = self.plugin_view(*plugin, write).await? else { continue };
+            let record = audit::current();
+            if let Some(record) = &record {
+                for (key, value) in plugin.audit_annotations(write, &view) {
+                    record.annotate(key, &value);
+                }
+            }
             let outcome = plugin
                 .validate(write, &view)
                 .map_err(|reason| Status::forbidden(&resource, write.name, &reason))?;
-            for message in &outcome.audit {
+            for message in outcome.audit.iter().filter(|_| record.is_none()) {
                 tracing::warn!(resource, namespace = write.namespace, name = write.name, "{message}");
             }
             warnings.extend(outcome.warnings);

@@ -15,6 +15,8 @@ use registry::policies::{
 use serde_json::{Value, json};
 
 use super::AdmissionChain;
+use super::annotations::PolicyAnnotations;
+use crate::audit;
 use crate::authz::AuthorizerSnapshot;
 use crate::endpoints::options::DeleteOptions;
 use crate::endpoints::route::{self, Target};
@@ -286,7 +288,7 @@ impl PolicyRequest<'_> {
         }
         let (rules, request) =
             (AuthorizerSnapshot::for_user(&chain.authorizer, self.user).await?, self.request(new));
-        let mut rejection = None;
+        let (mut rejection, mut annotations) = (None, PolicyAnnotations::default());
         for matched in &bindings {
             let mut denials = Vec::new();
             if let Some(reason) = matched.config_error.as_ref().filter(|_| !matched.policy.ignores_failures) {
@@ -302,12 +304,15 @@ impl PolicyRequest<'_> {
                     params,
                     authorizer: &rules,
                 };
-                denials.extend(matched.policy.validate(&activation));
+                let result = matched.policy.validate(&activation);
+                denials.extend(result.denials);
+                annotations.add_values(&matched.policy, result.audit_annotations);
             }
             for denial in denials {
-                self.apply_validation_actions(matched, &denial, &mut rejection, warnings);
+                self.apply_validation_actions(matched, &denial, &mut rejection, warnings, &mut annotations);
             }
         }
+        annotations.record();
         rejection.map_or(Ok(()), Err)
     }
 
@@ -318,6 +323,7 @@ impl PolicyRequest<'_> {
         denial: &Denial,
         rejection: &mut Option<Status>,
         warnings: &mut Vec<String>,
+        annotations: &mut PolicyAnnotations,
     ) {
         for action in &matched.binding.actions {
             if action == "Deny" {
@@ -331,7 +337,7 @@ impl PolicyRequest<'_> {
             );
             if action == "Warn" {
                 warnings.push(message);
-            } else {
+            } else if !annotations.add_failure(&matched.policy, &matched.binding, denial) {
                 tracing::warn!(name = self.target.name, user = self.user.name, "{message}");
             }
         }
@@ -402,6 +408,11 @@ impl PolicyRequest<'_> {
                 let message = "failed to find resource referenced by paramKind";
                 return Ok(Err(format!("{message}: '{api_version}, Kind={name}'")));
             }
+        }
+        if kind.is_some_and(|kind| audit::is_confidential(kind.group, kind.plural, ""))
+            && let Some(record) = audit::current()
+        {
+            record.set_confidential();
         }
         let params = match (binding.params(kind, &self.target.namespace), kind) {
             (Err(reason), _) => return Ok(Err(reason)),

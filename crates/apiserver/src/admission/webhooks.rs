@@ -17,6 +17,7 @@ use registry::policies::Activation;
 use registry::{Kind, Subresource, VERSIONS};
 use serde_json::{Value, json};
 
+use super::annotations::Invocation;
 use super::{AdmissionChain, AdmissionGuard};
 use crate::authz::AuthorizerSnapshot;
 use crate::endpoints::content;
@@ -233,8 +234,11 @@ impl WebhookRequest<'_> {
                 let Some(versioned_kind) = self.match_webhook(chain, webhook, new, old).await? else {
                     continue;
                 };
+                let call = Invocation { webhook, mutates: true, is_reinvocation: is_second, index };
                 let changed =
-                    self.call_mutating_webhook(chain, webhook, versioned_kind, new, old, warnings).await?;
+                    self.call_mutating_webhook(chain, call, versioned_kind, new, old, warnings).await;
+                call.record_mutation(matches!(changed, Ok(true)));
+                let changed = changed?;
                 reinvocation.record_invocation(index, webhook.is_reinvoked, changed);
                 has_changed |= changed;
             }
@@ -272,8 +276,9 @@ impl WebhookRequest<'_> {
             return Ok(false);
         }
         let had_guard = guard.take().is_some();
-        let responses = matched.into_iter().map(|(webhook, versioned_kind)| {
-            self.call_webhook(chain, webhook, versioned_kind, new, old, false)
+        let responses = matched.into_iter().enumerate().map(|(index, (webhook, versioned_kind))| {
+            let call = Invocation { webhook, mutates: false, is_reinvocation: false, index };
+            self.call_webhook(chain, call, versioned_kind, new, old)
         });
         let mut rejection = None;
         for response in join_all(responses).await {
@@ -341,19 +346,21 @@ impl WebhookRequest<'_> {
     async fn call_mutating_webhook(
         &self,
         chain: &AdmissionChain,
-        webhook: &Webhook,
+        call: Invocation<'_>,
         versioned_kind: &'static Kind,
         new: &mut Value,
         old: &Value,
         warnings: &mut Vec<String>,
     ) -> Result<bool, Status> {
-        let Some(response) = self.call_webhook(chain, webhook, versioned_kind, new, old, true).await? else {
+        let webhook = call.webhook;
+        let Some(response) = self.call_webhook(chain, call, versioned_kind, new, old).await? else {
             return Ok(false);
         };
         warnings.extend(response.warnings);
         let Some(patch) = response.verdict? else { return Ok(false) };
         let converted = self.convert_for_webhook(chain, versioned_kind, new).await?;
         let mut patched = webhooks::apply_patch(webhook, &converted, &patch)?;
+        call.record_patch(&patch);
         if patched == converted {
             return Ok(false);
         }
@@ -436,12 +443,12 @@ impl WebhookRequest<'_> {
     async fn call_webhook(
         &self,
         chain: &AdmissionChain,
-        webhook: &Webhook,
+        call: Invocation<'_>,
         versioned_kind: &'static Kind,
         new: &Value,
         old: &Value,
-        mutates: bool,
     ) -> Result<Option<AdmissionResponse>, Status> {
+        let Invocation { webhook, mutates, .. } = call;
         if self.dry_run && !webhook.supports_dry_run {
             return Err(webhooks::denied_dry_run(webhook));
         }
@@ -457,11 +464,13 @@ impl WebhookRequest<'_> {
         let response =
             result.map_err(|cause| format!("failed to call webhook: {cause}")).and_then(|response| {
                 AdmissionResponse::parse(webhook, &uid, mutates, &response)
+                    .inspect(|_| call.record_response(&response))
                     .map_err(|cause| format!("received invalid webhook response: {cause}"))
             });
         match response {
             Ok(response) => Ok(Some(response)),
             Err(cause) if webhook.ignores_failure => {
+                call.record_ignored_failure();
                 tracing::warn!(
                     webhook = webhook.name,
                     "webhook call failed; continuing because failurePolicy is Ignore: {cause}"

@@ -61,7 +61,7 @@ impl Authenticator {
     ///
     /// # Errors
     ///
-    /// 401 for invalid credentials, 403 if impersonation is not allowed.
+    /// 401 for invalid credentials.
     pub(crate) async fn authenticate(
         &self,
         client: &Client,
@@ -82,9 +82,22 @@ impl Authenticator {
         } else {
             Arc::clone(&client.user)
         };
+        Ok(user)
+    }
+
+    /// Returns the user that the headers impersonate, if any.
+    ///
+    /// # Errors
+    ///
+    /// 403 if `user` may not impersonate it.
+    pub(crate) async fn impersonated(
+        &self,
+        user: &UserInfo,
+        headers: &HeaderMap,
+    ) -> Result<Option<UserInfo>, Status> {
         match impersonation::parse_headers(headers)? {
-            None => Ok(user),
-            Some(impersonated) => self.impersonate(&user, impersonated).await.map(Arc::new),
+            None => Ok(None),
+            Some(impersonated) => self.impersonate(user, impersonated).await.map(Some),
         }
     }
 }

@@ -15,6 +15,7 @@ use registry::rbac::{Attributes, Decision, Policy};
 use serde_json::Value;
 use store::Store;
 
+use crate::audit;
 use crate::endpoints::route::{self, Target};
 use crate::objects::index_cache::Cache;
 use crate::objects::ownership::Author;
@@ -53,6 +54,25 @@ impl Authorizer {
     pub(crate) async fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Result<(), Status> {
         let decision = self.decide(user, attributes).await?;
         if decision.allowed { Ok(()) } else { Err(forbidden(user, attributes, &decision.reason)) }
+    }
+
+    /// Authorizes a request as a whole, and adds the decision to its audit record.
+    ///
+    /// # Errors
+    ///
+    /// 403 if denied.
+    pub(crate) async fn authorize_request(&self, user: &UserInfo, info: &RequestInfo) -> Result<(), Status> {
+        let mut decision = self.decide(user, &info.attributes()).await?;
+        if let Some(narrower) = info.fine_grained_attributes().filter(|_| !decision.allowed) {
+            let narrower = self.decide(user, &narrower).await?;
+            if narrower.allowed {
+                decision = narrower;
+            }
+        }
+        if let Some(record) = audit::current() {
+            record.set_decision(&decision);
+        }
+        if decision.allowed { Ok(()) } else { Err(forbidden(user, &info.attributes(), &decision.reason)) }
     }
 
     /// Requires the `create` permission for a PUT or PATCH that creates a missing object.

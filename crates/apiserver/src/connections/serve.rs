@@ -27,6 +27,7 @@ use crate::api::ApiServer;
 use crate::authn::Client;
 use crate::connections::client_limit::ClientLimit;
 use crate::connections::drain::{DRAIN_TIMEOUT, Drain, Registration};
+use crate::connections::forwarded;
 use crate::connections::handshakes::{Handshake, HandshakeLimit};
 use crate::connections::incoming::Incoming;
 use crate::connections::write_timeout::WriteTimeoutStream;
@@ -100,6 +101,9 @@ impl ApiServer {
         if tokio::time::timeout(DRAIN_TIMEOUT + FLUSH_TIMEOUT, tasks.wait()).await.is_err() {
             tracing::info!("some connections were still open when the shutdown timeout expired");
         }
+        if let Some(log) = self.auditor().log() {
+            log.flush_for_shutdown().await;
+        }
     }
 }
 
@@ -121,18 +125,19 @@ impl Connection {
         });
     }
 
-    async fn run(self, stream: TcpStream, mut handshake_guard: Handshake) {
+    async fn run(self, mut stream: TcpStream, mut handshake_guard: Handshake) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY on a connection");
         }
-        let handshake = tokio::time::timeout(
-            HANDSHAKE_TIMEOUT,
-            TlsAcceptor::from(Arc::clone(&self.certificates.server)).accept(KeepAlive::new(stream)),
-        );
-        let tls = tokio::select! {
+        let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
+            let source_ips = forwarded::read_source_ips(&mut stream, self.address).await?;
+            let acceptor = TlsAcceptor::from(Arc::clone(&self.certificates.server));
+            acceptor.accept(KeepAlive::new(stream)).await.map(|tls| (tls, source_ips))
+        });
+        let (tls, source_ips) = tokio::select! {
             biased;
             done = handshake => match done {
-                Ok(Ok(tls)) => tls,
+                Ok(Ok(accepted)) => accepted,
                 Ok(Err(error)) => return tracing::debug!(%error, "a TLS handshake failed"),
                 Err(_) => return,
             },
@@ -151,6 +156,7 @@ impl Connection {
             return tracing::warn!(client_key, "too many connections from one client");
         };
         let (origin, service) = self.api.connection(client);
+        let _ = origin.source_ips.set(source_ips);
         let is_h2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
         let drain = Arc::clone(&self.registration.drain);
         drain.handshake_done();

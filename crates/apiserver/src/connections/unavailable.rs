@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use crate::connections::forwarded;
 use crate::endpoints::respond::error_response;
 use crate::pki::Pki;
 
@@ -21,8 +22,12 @@ use crate::pki::Pki;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Responds to the requests on a new connection with status 503 and `message`, without authenticating the client.
-pub async fn respond_unavailable(stream: TcpStream, pki: &Pki, message: &str) {
-    let handshake = TlsAcceptor::from(Arc::clone(&pki.certificates().server)).accept(stream);
+pub async fn respond_unavailable(mut stream: TcpStream, pki: &Pki, message: &str) {
+    let handshake = async {
+        let peer = stream.peer_addr()?.ip();
+        forwarded::read_source_ips(&mut stream, peer).await?;
+        TlsAcceptor::from(Arc::clone(&pki.certificates().server)).accept(stream).await
+    };
     let Ok(Ok(tls)) = timeout(TIMEOUT, handshake).await else { return };
     let status = Status::new(503, "ServiceUnavailable", message);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {

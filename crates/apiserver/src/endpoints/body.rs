@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::stream::BoxStream;
 use http_body::{Frame, SizeHint};
 
@@ -57,6 +58,19 @@ impl Body {
             }),
             _ => self,
         }
+    }
+
+    /// Keeps `guard` for as long as a streamed body. Any other body drops it at once.
+    pub(crate) fn holding(self, guard: impl Send + 'static) -> Self {
+        let Content::Stream(stream) = self.0 else { return self };
+        Self::stream(Box::pin(stream.inspect(move |_| {
+            let _held = &guard;
+        })))
+    }
+
+    /// Returns the bytes of a buffered body, and none of a stream.
+    pub(crate) fn buffered(&self) -> &[u8] {
+        if let Content::Full(Some(bytes)) = &self.0 { bytes } else { &[] }
     }
 
     /// Takes the bytes of a buffered body.

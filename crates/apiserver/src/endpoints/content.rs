@@ -14,6 +14,7 @@ use http::header::CONTENT_TYPE;
 use registry::Kind;
 use serde_json::{Value, json};
 
+use crate::audit;
 use crate::endpoints::options::FieldValidation;
 use crate::endpoints::request::Request;
 
@@ -53,6 +54,9 @@ fn read(request: &Request, api_version: &str, kind: &str) -> Result<(Value, Vec<
         )));
     }
     expect_type(&mut object, api_version, kind)?;
+    if let Some(record) = audit::current() {
+        record.set_request_object(&object);
+    }
     Ok((object, duplicates))
 }
 
@@ -104,6 +108,9 @@ pub(crate) fn decode_applied(
             "the body of the request is not an object: send the fields to apply",
         ));
     }
+    if let Some(record) = audit::current() {
+        record.set_request_body(&object);
+    }
     let field = |name: &str| object[name].as_str().unwrap_or_default();
     if let Some(type_id) = Schema::builtin().gvk(field("apiVersion"), field("kind")) {
         normalize::check_size(&object, type_id).map_err(|error| Status::bad_request(error.to_string()))?;
@@ -129,6 +136,9 @@ pub(crate) fn decode_options(request: &Request) -> Result<Value, Status> {
     let (options, _) = parse(request, "v1", "DeleteOptions")?;
     if !options.is_object() {
         return Err(Status::bad_request("the body of the request is not an object: send v1 DeleteOptions"));
+    }
+    if let Some(record) = audit::current() {
+        record.set_request_body(&options);
     }
     match options.get("kind").and_then(Value::as_str) {
         None | Some("" | "DeleteOptions") => Ok(options),

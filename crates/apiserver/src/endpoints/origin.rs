@@ -1,8 +1,9 @@
 //! Request origins and per-connection state.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use apimachinery::status::Status;
@@ -43,6 +44,8 @@ impl Origin {
 pub(crate) struct Connection {
     /// A unique connection ID.
     pub(crate) id: u64,
+    /// The client's address, followed by those of the servers that forward the connection.
+    pub(crate) source_ips: OnceLock<Vec<IpAddr>>,
     /// The number of open watches.
     watches: AtomicUsize,
     /// The deadlines of streams whose last chunk is not consumed yet. At most one entry per watch or large response.
@@ -60,6 +63,7 @@ impl Connection {
     pub(crate) fn new(id: u64) -> Self {
         Self {
             id,
+            source_ips: OnceLock::new(),
             watches: AtomicUsize::new(0),
             write_deadlines: Mutex::default(),
             chunk_sent: Notify::new(),

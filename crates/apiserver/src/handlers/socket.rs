@@ -101,7 +101,7 @@ impl Handshake {
             headers.insert(SEC_WEBSOCKET_PROTOCOL, protocol);
         }
         let upgrade = self.upgrade;
-        tokio::spawn(async move {
+        crate::audit::spawn_session(async move {
             let Ok(connection) = upgrade.await else { return };
             let config = WebSocketConfig::default()
                 .max_message_size(Some(MAX_MESSAGE_BYTES))

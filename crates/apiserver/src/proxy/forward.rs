@@ -138,7 +138,7 @@ fn splice_upgraded(
 ) -> ApiResponse {
     let pod = hyper::upgrade::on(&mut response);
     let (parts, _) = response.into_parts();
-    tokio::spawn(async move {
+    crate::audit::spawn_session(async move {
         let copy = async {
             let (Some(client), pod) = (client, pod) else { return };
             let (Ok(client), Ok(pod)) = tokio::join!(client, pod) else { return };

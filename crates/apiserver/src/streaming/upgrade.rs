@@ -129,7 +129,7 @@ impl Upgrade {
             }
         }
         let connection = self.connection;
-        tokio::spawn(async move {
+        crate::audit::spawn_session(async move {
             let run = async {
                 if let Ok(connection) = connection.await {
                     run(TokioIo::new(connection)).await;

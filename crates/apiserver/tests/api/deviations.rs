@@ -13,13 +13,6 @@ async fn create_sample(api: &Harness, kind: &str) -> Value {
 }
 
 #[tokio::test]
-async fn responses_have_no_audit_id() {
-    let api = Harness::start().await;
-    let response = api.raw("GET", CONFIG_MAPS, &[], "").await;
-    assert!(response.status() == 200 && !response.headers().contains_key("audit-id"));
-}
-
-#[tokio::test]
 async fn unpaired_surrogate_is_rejected() {
     let api = Harness::start().await;
     let body = r#"{"metadata": {"name": "a"}, "data": {"a": "\ud800"}}"#;

@@ -20,7 +20,12 @@ fn deployment(name: &str, replicas: i64) -> Value {
 }
 
 /// Creates a policy named `few` and its binding.
-async fn create_bound_policy(api: &Harness, policy_type: &str, policy: &Value, binding: &Value) -> Value {
+pub(crate) async fn create_bound_policy(
+    api: &Harness,
+    policy_type: &str,
+    policy: &Value,
+    binding: &Value,
+) -> Value {
     let mut spec = json!({"matchConstraints": rules(&json!(["CREATE", "UPDATE"]))});
     merge(&mut spec, policy);
     let kind = format!("{policy_type}AdmissionPolicy");

@@ -10,7 +10,7 @@ use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest};
 use crate::harness::{Harness, PODS, pod};
 use crate::tls::Server;
 
-async fn bound_pod(api: &Harness, name: &str) {
+pub(crate) async fn bound_pod(api: &Harness, name: &str) {
     api.post(PODS, &pod(name)).await.expect(201);
     let binding = json!({"metadata": {"name": name}, "target": {"name": "n1"}});
     api.post(&format!("{PODS}/{name}/binding"), &binding).await.expect(201);

@@ -156,7 +156,7 @@ impl Server {
     }
 }
 
-fn drop_certificate(kubeconfig: &mut Kubeconfig) {
+pub(crate) fn drop_certificate(kubeconfig: &mut Kubeconfig) {
     let info = kubeconfig.auth_infos[0].auth_info.as_mut().expect("a user");
     info.client_certificate_data = None;
     info.client_key_data = None;

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use crate::harness::{CONFIG_MAPS, Harness, PODS, STATEFUL_SETS, config_map, pod};
 use crate::hook_server::HookServer;
 
-const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
-const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+pub(crate) const MUTATING: &str = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
+pub(crate) const VALIDATING: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
 
 /// A configuration with one webhook.
-fn configuration(name: &str, client: &Value, resources: &[&str], overrides: &Value) -> Value {
+pub(crate) fn configuration(name: &str, client: &Value, resources: &[&str], overrides: &Value) -> Value {
     let mut webhook = json!({
         "name": format!("{name}.example.com"), "clientConfig": client, "sideEffects": "None",
         "admissionReviewVersions": ["v1"],
@@ -26,7 +26,7 @@ fn configuration(name: &str, client: &Value, resources: &[&str], overrides: &Val
     json!({"metadata": {"name": name}, "webhooks": [webhook]})
 }
 
-fn review_response(review: &Value, response: &Value) -> Value {
+pub(crate) fn review_response(review: &Value, response: &Value) -> Value {
     let mut review = json!({"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview",
         "response": {"uid": review["request"]["uid"]}});
     for (field, value) in response.as_object().into_iter().flatten() {

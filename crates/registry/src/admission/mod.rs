@@ -18,7 +18,7 @@ pub static PLUGINS: &[&dyn Plugin] = &[&limit_ranger::LimitRanger, &pod_security
 pub struct AdmissionWarnings {
     /// Sent to the client as `Warning:` headers.
     pub warnings: Vec<String>,
-    /// For the server's log.
+    /// For the server's log, if the write is not audited.
     pub audit: Vec<String>,
 }
 
@@ -36,6 +36,15 @@ pub trait Plugin: Sync {
 
     /// Mutates a new object before validation.
     fn mutate(&self, _new: &mut Value, _cluster: &dyn ClusterView) {}
+
+    /// Returns the annotations of an audited write, whether or not it is admitted.
+    fn audit_annotations(
+        &self,
+        _write: &Write<'_>,
+        _cluster: &dyn ClusterView,
+    ) -> Vec<(&'static str, String)> {
+        Vec::new()
+    }
 
     /// Admits or denies a write that has passed validation.
     ///

@@ -23,7 +23,7 @@ pub use binding::{Binding, Params};
 pub(crate) use check::{check_binding, check_policy};
 pub use conditions::{MatchConditions, check_match_conditions};
 pub use matching::MatchAttributes;
-pub use policy::{Denial, Policy};
+pub use policy::{Denial, Policy, ValidationResult};
 pub(crate) use type_check::type_checking;
 
 /// The API group of admission policies.

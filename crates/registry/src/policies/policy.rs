@@ -13,6 +13,8 @@ use crate::value::{items, text};
 
 /// The maximum length of a `messageExpression` result, in bytes.
 const MAX_MESSAGE_BYTES: usize = 5 * 1024;
+/// A longer `valueExpression` result is truncated.
+const MAX_ANNOTATION_BYTES: usize = 10 * 1024;
 
 /// A ValidatingAdmissionPolicy or a MutatingAdmissionPolicy.
 #[derive(Debug)]
@@ -29,6 +31,7 @@ pub struct Policy {
     conditions: MatchConditions,
     variables: Vec<(String, Program)>,
     validations: Vec<Validation>,
+    audit_annotations: Vec<AuditAnnotation>,
     mutations: Vec<Mutation>,
     /// The error if an expression does not compile. Only an older release can have stored such a policy.
     compile_error: Option<String>,
@@ -43,6 +46,22 @@ struct Validation {
     reason: String,
 }
 
+#[derive(Debug)]
+struct AuditAnnotation {
+    key: String,
+    expression: String,
+    program: Program,
+}
+
+/// The outcome of a validating policy.
+#[derive(Debug, Default)]
+pub struct ValidationResult<'a> {
+    /// The failed validations and policy errors.
+    pub denials: Vec<Denial>,
+    /// The keys and values of the `auditAnnotations` that are not null or empty.
+    pub audit_annotations: Vec<(&'a str, String)>,
+}
+
 /// A policy's rejection of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Denial {
@@ -52,12 +71,14 @@ pub struct Denial {
     pub reason: String,
     /// Whether the cause is a policy error rather than a failed validation.
     pub is_failure: bool,
+    /// The index in `validations`; zero for other causes.
+    pub expression_index: usize,
 }
 
 impl Denial {
     /// Creates a denial caused by a policy error.
     pub fn new(message: String) -> Self {
-        Self { message, reason: "Invalid".to_owned(), is_failure: true }
+        Self { message, reason: "Invalid".to_owned(), is_failure: true, expression_index: 0 }
     }
 }
 
@@ -77,6 +98,7 @@ impl Policy {
             conditions: MatchConditions::parse(&spec["matchConditions"], &env(&Type::Dyn, params.clone())),
             variables: Vec::new(),
             validations: Vec::new(),
+            audit_annotations: Vec::new(),
             mutations: Vec::new(),
             compile_error: None,
         };
@@ -108,6 +130,15 @@ impl Policy {
                 reason: text(&validation["reason"]).to_owned(),
             });
         }
+        for annotation in items(&spec["auditAnnotations"]) {
+            let expression = text(&annotation["valueExpression"]).trim().to_owned();
+            let program = compile(&expression, &env, &[Type::String, Type::Null])?;
+            self.audit_annotations.push(AuditAnnotation {
+                key: text(&annotation["key"]).to_owned(),
+                expression,
+                program,
+            });
+        }
         for mutation in items(&spec["mutations"]) {
             self.mutations.push(Mutation::parse(mutation, &env)?);
         }
@@ -123,29 +154,42 @@ impl Policy {
         self.conditions.evaluate(activation)
     }
 
-    /// Evaluates the validations and returns the denials.
-    pub fn validate(&self, activation: &Activation<'_>) -> Vec<Denial> {
+    /// Evaluates the validations and audit annotations.
+    pub fn validate(&self, activation: &Activation<'_>) -> ValidationResult<'_> {
         let on_failure = |cause: String| if self.ignores_failures { None } else { Some(Denial::new(cause)) };
-        match self.conditions_match(activation) {
-            Ok(true) => {}
-            Ok(false) => return Vec::new(),
-            Err(cause) => return on_failure(cause).into_iter().collect(),
-        }
-        if let Some(cause) = &self.compile_error {
-            return on_failure(cause.clone()).into_iter().collect();
+        let mut result = ValidationResult::default();
+        match (self.conditions_match(activation), self.compile_error.clone()) {
+            (Ok(true), None) => {}
+            (Ok(false), _) => return result,
+            (Err(cause), _) | (_, Some(cause)) => {
+                result.denials.extend(on_failure(cause));
+                return result;
+            }
         }
         let (mut scope, mut budget) = (activation.scope().with_variables(&self.variables), BUDGET);
-        let mut denials = Vec::new();
-        for validation in &self.validations {
-            match validation.program.is_true(&mut scope, &mut budget) {
-                Ok(true) => {}
-                Ok(false) => denials.push(validation.denial(&mut scope, &mut budget)),
+        for (expression_index, validation) in self.validations.iter().enumerate() {
+            let denial = match validation.program.is_true(&mut scope, &mut budget) {
+                Ok(true) => None,
+                Ok(false) => Some(validation.denial(&mut scope, &mut budget)),
+                Err(error) => on_failure(evaluation_error(&validation.expression, &error.to_string())),
+            };
+            result.denials.extend(denial.map(|denial| Denial { expression_index, ..denial }));
+        }
+        let mut budget = BUDGET;
+        for AuditAnnotation { key, expression, program } in &self.audit_annotations {
+            match program.evaluate(&mut scope, &mut budget) {
+                Ok(Cel::String(text)) if !text.trim().is_empty() => {
+                    let text = text.trim();
+                    let value = &text[..text.floor_char_boundary(MAX_ANNOTATION_BYTES)];
+                    result.audit_annotations.push((key, value.to_owned()));
+                }
+                Ok(_) => {}
                 Err(error) => {
-                    denials.extend(on_failure(evaluation_error(&validation.expression, &error.to_string())));
+                    result.denials.extend(on_failure(evaluation_error(expression, &error.to_string())))
                 }
             }
         }
-        denials
+        result
     }
 
     /// Returns the mutated object.
@@ -194,6 +238,6 @@ impl Validation {
             message => message.to_owned(),
         });
         let reason = if self.reason.is_empty() { "Invalid" } else { &self.reason };
-        Denial { message, reason: reason.to_owned(), is_failure: false }
+        Denial { message, reason: reason.to_owned(), is_failure: false, expression_index: 0 }
     }
 }

@@ -50,7 +50,12 @@ fn request() -> Value {
 
 fn denials(spec: &Value, object: &Value, params: &Value) -> Vec<String> {
     let (policy, request) = (Policy::parse(&policy(spec)), request());
-    policy.validate(&activation(&request, object, params)).into_iter().map(|denial| denial.message).collect()
+    policy
+        .validate(&activation(&request, object, params))
+        .denials
+        .into_iter()
+        .map(|denial| denial.message)
+        .collect()
 }
 
 #[test]

@@ -41,6 +41,23 @@ impl Plugin for PodSecurity {
         }
     }
 
+    fn audit_annotations(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Vec<(&'static str, String)> {
+        let Some(pod) = pod_of(write).filter(|_| write.kind.plural != NAMESPACES) else { return Vec::new() };
+        let Some(namespace) = cluster.list(NAMESPACES).into_iter().next() else { return Vec::new() };
+        let policy = Policy::from_namespace(namespace).0;
+        let annotations = [
+            (
+                "pod-security.kubernetes.io/enforce-policy",
+                (write.kind.plural == PODS).then(|| policy.enforce.to_string()),
+            ),
+            (
+                "pod-security.kubernetes.io/audit-violations",
+                violation_message(pod, "would violate", policy.audit),
+            ),
+        ];
+        annotations.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
     fn validate(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Result<AdmissionWarnings, String> {
         if write.kind.plural == NAMESPACES {
             let standard = Policy::from_namespace(write.new).0.enforce;
@@ -51,18 +68,10 @@ impl Plugin for PodSecurity {
             return Ok(AdmissionWarnings::default());
         };
         let policy = Policy::from_namespace(namespace).0;
-        let template = pod_template_pointer(write.kind.group, write.kind.plural);
-        let subject = template.map_or(Some(write.new), |pointer| write.new.pointer(pointer));
-        let Some(pod) = subject.filter(|pod| pod.is_object()).map(Pod::from_object) else {
-            return Ok(AdmissionWarnings::default());
-        };
-        let violation_message = |verb: &str, standard: Standard| {
-            let violations = evaluate(standard, pod);
-            (!violations.is_empty())
-                .then(|| format!("{verb} PodSecurity \"{standard}\": {}", format_violations(&violations)))
-        };
+        let Some(pod) = pod_of(write) else { return Ok(AdmissionWarnings::default()) };
+        let violation_message = |verb: &str, standard: Standard| violation_message(pod, verb, standard);
         // Workloads only get a warning; enforcement applies to the pods themselves.
-        if template.is_none()
+        if write.kind.plural == PODS
             && let Some(message) = violation_message("violates", policy.enforce)
         {
             return Err(message);
@@ -77,6 +86,18 @@ impl Plugin for PodSecurity {
 /// Validates a namespace's Pod Security labels.
 pub(crate) fn validate_labels(namespace: &Value) -> Vec<FieldError> {
     Policy::from_namespace(namespace).1
+}
+
+/// Returns the pod or pod template that is written.
+fn pod_of<'a>(write: &Write<'a>) -> Option<Pod<'a>> {
+    let pointer = pod_template_pointer(write.kind.group, write.kind.plural).unwrap_or_default();
+    write.new.pointer(pointer).filter(|pod| pod.is_object()).map(Pod::from_object)
+}
+
+fn violation_message(pod: Pod<'_>, verb: &str, standard: Standard) -> Option<String> {
+    let violations = evaluate(standard, pod);
+    (!violations.is_empty())
+        .then(|| format!("{verb} PodSecurity \"{standard}\": {}", format_violations(&violations)))
 }
 
 /// Returns the JSON pointer to the pod template of a workload kind.
