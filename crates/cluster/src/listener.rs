@@ -296,12 +296,22 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&received), expected);
     }
 
+    /// Accepts a connection that a follower forwards for a client on loopback.
+    async fn accept_forwarded(listener: &TcpListener) -> TcpStream {
+        let (mut stream, peer) = timeout(LEADER_TIMEOUT, listener.accept()).await.unwrap().unwrap();
+        let mut header = [0; 17];
+        timeout(LEADER_TIMEOUT, stream.read_exact(&mut header)).await.unwrap().unwrap();
+        assert_eq!(header[..], apiserver::forwarded::header(peer.ip()));
+        stream
+    }
+
     /// A client of a follower. The leader has received the client's hello and has not replied.
     struct Forwarded {
         follower: ConnectionRouter,
         election: watch::Sender<Option<Candidate>>,
         client: TcpStream,
         leader: TcpStream,
+        leader_listener: TcpListener,
     }
 
     async fn forwarded() -> Forwarded {
@@ -310,12 +320,23 @@ mod tests {
         let follower = ConnectionRouter::new("a", election.subscribe(), Path::new(""), stop.clone());
         tokio::spawn(follower.clone().listen(listener, stop));
         let mut client = TcpStream::connect(local.address).await.unwrap();
-        let (mut leader, _) = first.accept().await.unwrap();
-        for segment in ["hel", "lo"] {
-            client.write_all(segment.as_bytes()).await.unwrap();
-            expect(&mut leader, segment).await;
-        }
-        Forwarded { follower, election, client, leader }
+        client.write_all(b"hel").await.unwrap();
+        let mut leader = accept_forwarded(&first).await;
+        expect(&mut leader, "hel").await;
+        client.write_all(b"lo").await.unwrap();
+        expect(&mut leader, "lo").await;
+        Forwarded { follower, election, client, leader, leader_listener: first }
+    }
+
+    #[tokio::test]
+    async fn leader_that_rejects_the_address_header_gets_the_connection_without_it() {
+        let mut test = forwarded().await;
+        test.leader.write_all(&[forward::TLS_ALERT]).await.unwrap();
+        let accepted = timeout(LEADER_TIMEOUT, TcpListener::accept(&test.leader_listener));
+        let (mut leader, _) = accepted.await.unwrap().unwrap();
+        expect(&mut leader, "hello").await;
+        leader.write_all(b"welcome").await.unwrap();
+        expect(&mut test.client, "welcome").await;
     }
 
     #[tokio::test]
@@ -327,7 +348,7 @@ mod tests {
             }
             let (next, elected) = candidate("c").await;
             test.election.send_replace(Some(elected));
-            let (mut next, _) = timeout(LEADER_TIMEOUT, next.accept()).await.unwrap().unwrap();
+            let mut next = accept_forwarded(&next).await;
             expect(&mut next, "hello").await;
             next.write_all(b"welcome").await.unwrap();
             expect(&mut test.client, "welcome").await;

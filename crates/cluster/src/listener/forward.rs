@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use apiserver::ApiServer;
+use apiserver::{ApiServer, forwarded};
 use http::Method;
 use proxy::KeepAlive;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -21,6 +21,8 @@ use crate::join::{self, Servers, enable_keepalive};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest TLS record, which holds any usual ClientHello.
 const MAX_HELLO_BYTES: usize = 16 << 10;
+/// The content type of a TLS alert record.
+pub(super) const TLS_ALERT: u8 = 21;
 /// The interval for checking the client's socket for more bytes. Peeking cannot wait for them.
 const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 /// A little longer than the leader takes to drain a connection at worst.
@@ -57,7 +59,24 @@ impl Upstream {
     ///
     /// The bytes stay in the client's socket, so after an error or cancellation the client can be handed to another
     /// server. They are a TLS ClientHello, which is safe to send twice.
-    pub(super) async fn open(client: &TcpStream, mut stream: TcpStream, address: String) -> io::Result<Self> {
+    pub(super) async fn open(client: &TcpStream, stream: TcpStream, address: String) -> io::Result<Self> {
+        let header = forwarded::header(client.peer_addr()?.ip());
+        match Self::send_hello(client, stream, address, header).await? {
+            // A leader of an older release rejects the header. If the hello caused the alert, it will again.
+            (Self { address, .. }, TLS_ALERT) => {
+                Ok(Self::send_hello(client, connect(&address).await?, address, Vec::new()).await?.0)
+            }
+            (upstream, _) => Ok(upstream),
+        }
+    }
+
+    /// Sends `header` and the client's first bytes. Also returns the first byte of the reply.
+    async fn send_hello(
+        client: &TcpStream,
+        mut stream: TcpStream,
+        address: String,
+        mut header: Vec<u8>,
+    ) -> io::Result<(Self, u8)> {
         let (mut hello, mut reply, mut peeked) = (vec![0; MAX_HELLO_BYTES], [0], 0);
         while peeked < MAX_HELLO_BYTES {
             let more = async {
@@ -79,10 +98,10 @@ impl Upstream {
             if is_closed(client) {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
-            stream.write_all(&hello[peeked..available]).await?;
+            stream.write_all(&[&std::mem::take(&mut header), &hello[peeked..available]].concat()).await?;
             peeked = available;
         }
-        Ok(Self { stream, address, peeked })
+        Ok((Self { stream, address, peeked }, reply[0]))
     }
 
     /// Copies in both directions until one side closes, the leader is `replaced`, or the connection has drained after

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use apiserver::forwarded;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
@@ -18,6 +19,8 @@ const RELAY_DELAY: Duration = Duration::from_millis(300);
 
 /// The start of a ClientHello up to the end of its random bytes, which identify the connection (RFC 8446, 4.1.2).
 type HelloId = [u8; 43];
+/// Enough for a [`HelloId`] after the headers of all servers.
+const PEEK_BYTES: usize = 256;
 
 /// The servers that can relay, and the connections that are being offered to them.
 pub(super) struct Relays {
@@ -73,9 +76,11 @@ impl Relays {
     }
 
     async fn relay(&self, client: &TcpStream, leader: &str) -> Option<Upstream> {
-        let mut id: HelloId = [0; _];
+        let mut first = [0; PEEK_BYTES];
+        let available = client.peek(&mut first).await.ok()?;
+        let id: HelloId = *forwarded::skip_headers(&first[..available]).first_chunk()?;
         // A connection that has come back to this server is not relayed again, which would be a loop.
-        if client.peek(&mut id).await.ok()? < id.len() || !self.offered().insert(id) {
+        if !self.offered().insert(id) {
             return None;
         }
         let _offer = Offer(self, id);
