@@ -62,6 +62,14 @@
 # Time for which a problem must persist before its alert fires.
 #alert-delay: 1m
 
+# This server's audit log (default: audit/audit.log in the data directory). "" disables it. Example:
+#audit-log-path: /var/log/stead/audit.log
+
+# The size in MiB at which the audit log is rotated, and the number and age in days of the files to keep. 0 is no limit.
+#audit-log-maxsize: 20
+#audit-log-maxbackup: 4
+#audit-log-maxage: 0
+
 # Evict pods when free memory or disk space falls below these thresholds. "" disables eviction.
 #eviction-hard: memory.available<100Mi,nodefs.available<500Mi,nodefs.inodesFree<5%
 

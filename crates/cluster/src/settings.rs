@@ -4,6 +4,7 @@
 //! starts, and the defaults. All use the flags' names and values, so one parser reads them, and a new setting is one
 //! field of [`Settings`].
 
+mod audit;
 mod effective;
 mod file;
 mod pressure;
@@ -21,6 +22,7 @@ use network::{Ipv4Cidr, Transport};
 use planner::scheduler::SysctlPattern;
 use planner::volume_binder::parameters::normalize_path;
 
+use self::audit::AuditSettings;
 pub use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
 pub use self::restore::{export, import};
@@ -98,6 +100,9 @@ pub struct Settings {
     /// The eviction and image garbage collection thresholds.
     #[command(flatten)]
     pub pressure: Pressure,
+    /// The location and limits of the audit log.
+    #[command(flatten)]
+    pub audit: AuditSettings,
     /// Kernel parameters that pods may set besides the safe ones; a trailing * matches any ending (kernel.msg*)
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,

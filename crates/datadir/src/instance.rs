@@ -33,6 +33,8 @@ const ETCD: &str = "etcd";
 const STATE_SNAPSHOTS: &str = "state-snapshots";
 /// The timeline and the usage history. Exists only on servers.
 const HISTORY: &str = "history";
+/// The audit log and its rotated files. Exists only on servers that have led.
+const AUDIT: &str = "audit";
 /// The sockets and mounts of CSI drivers. Exists only once a pod has used it.
 const KUBELET: &str = "kubelet";
 /// Files below the data directory.
@@ -178,7 +180,7 @@ impl Instance {
         let files = files.flat_map(files::with_leftovers);
         for path in SUBDIRS
             .iter()
-            .chain([&ETCD, &STATE_SNAPSHOTS, &HISTORY, &KUBELET])
+            .chain([&ETCD, &STATE_SNAPSHOTS, &HISTORY, &AUDIT, &KUBELET])
             .map(|name| self.dir.join(name))
             .chain(files)
         {
@@ -404,6 +406,11 @@ impl Instance {
     /// Returns the directory of the cluster's history.
     pub fn history(&self) -> PathBuf {
         self.dir.join(HISTORY)
+    }
+
+    /// Returns the default path of the audit log.
+    pub fn audit_log(&self) -> PathBuf {
+        self.dir.join(AUDIT).join("audit.log")
     }
 
     /// Removes this node's cluster credentials, its server list and its copy of the cluster's history.

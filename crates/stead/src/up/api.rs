@@ -8,6 +8,7 @@ use anyhow::{Context, Result, anyhow};
 use apimachinery::inject::{Clock, Random};
 use apimachinery::status::Status;
 use apiserver::ApiServer;
+use apiserver::audit::AuditLog;
 use apiserver::pki::Pki;
 use cluster::state::State;
 use datadir::Instance;
@@ -28,6 +29,7 @@ pub(super) async fn open(
     (state, pki): (&Arc<State>, &Pki),
     components: &Components,
     link: &NodeLink,
+    audit_log: Option<AuditLog>,
 ) -> Result<(ApiServer, Arc<Encrypted>)> {
     let encrypted =
         Encrypted::open(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
@@ -40,6 +42,9 @@ pub(super) async fn open(
         clock: Clock::new(Timestamp::now),
         random: Random::new(rand::random),
     });
+    if let Some(log) = audit_log {
+        api.set_audit_log(log);
+    }
     let _ = components.api.set((api.clone(), Arc::clone(state)));
     components.server.spawn_until_stop(state.maintain(instance.clone()));
     api.bootstrap().await.map_err(|status| anyhow!("cannot create the bootstrap objects: {status}"))?;

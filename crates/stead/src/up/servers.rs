@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use apimachinery::status::Status;
+use apiserver::audit::AuditLog;
 use apiserver::{ApiServer, Server, Witness};
 use cluster::addresses::{self, ClusterAddresses};
 use cluster::admission::{Leader, Peers};
@@ -70,6 +71,7 @@ pub(super) async fn run(
 ) -> Result<ExitAction> {
     let settings = &effective.settings;
     let name = datadir::node_name(settings.node_name.as_deref(), instance)?;
+    let audit = settings.audit.start(instance)?;
     let listener = apiserver::bind(settings.listen).await?;
     let address = listener.local_addr()?;
     let server =
@@ -96,7 +98,7 @@ pub(super) async fn run(
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy = {
         let (instance, alert_delay) = (instance.clone(), settings.alert_delay);
-        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, alert_delay }
+        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, alert_delay, audit }
     };
     let (router, admin) = (candidacy.router.clone(), Arc::clone(&candidacy.admin));
     candidacy.spawn(Arc::clone(&shared_store), &components.server);
@@ -205,6 +207,7 @@ struct Candidacy {
     /// Reports why this server can never lead, if there is no other leader.
     fatal_tx: mpsc::Sender<anyhow::Error>,
     alert_delay: Duration,
+    audit: Option<AuditLog>,
 }
 
 /// The reason that a leadership term ended.
@@ -278,9 +281,10 @@ impl Candidacy {
 
     /// Starts and runs the leader's components.
     async fn lead(&self, state: &Arc<State>, components: &Components) -> Result<RoleChange> {
-        let link = NodeLink::default();
+        let (link, audit) = (NodeLink::default(), self.audit.clone());
         let (api, encrypted) =
-            api::open(&self.instance, self.services, (state, &self.admin.pki), components, &link).await?;
+            api::open(&self.instance, self.services, (state, &self.admin.pki), components, &link, audit)
+                .await?;
         api::start_aggregator_and_signer(&api, &self.admin.pki, components);
         if let Some(role_change) = self.check_membership(&api).await? {
             return Ok(role_change);

@@ -59,10 +59,11 @@ async fn start(
     let services = settings.service_cidr;
     let listener = apiserver::bind(settings.listen).await?;
     let address = listener.local_addr()?;
+    let audit_log = settings.audit.start(instance)?;
     let state = State::open(instance, Some(&settings.store)).await?;
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
     let pki = addresses::load_pki(instance, settings, &names)?;
-    let (api, _) = api::open(instance, services, (&state, &pki), components, link).await?;
+    let (api, _) = api::open(instance, services, (&state, &pki), components, link, audit_log).await?;
     let client = Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
     addresses::publish_new_range(instance, settings, &client).await;
     components::start(effective, instance, (&api, address), components, link).await?;
