@@ -85,6 +85,12 @@ fn selects_single_pod(selector: &Value, set: &str, labels: Option<&Map<String, V
             .all(|(key, value)| labels.and_then(|labels| labels.get(key)) == Some(value))
 }
 
+/// Returns whether a Service selects some of the StatefulSet's pods by a label that they get later, such as a role.
+fn selects_by_role(selector: &Value, set: &Value) -> bool {
+    let labels = set["spec"]["selector"]["matchLabels"].as_object().filter(|labels| !labels.is_empty());
+    labels.is_some_and(|labels| labels.iter().all(|(key, value)| selector[key] == *value))
+}
+
 /// Returns whether the selector of a Service, PodDisruptionBudget or NetworkPolicy matches `labels`.
 fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
     let Some(fields) = selector.as_object().filter(|fields| !fields.is_empty()) else { return false };
@@ -133,7 +139,9 @@ pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
         let is_token = object["type"] == "kubernetes.io/service-account-token";
         let targets_set = match kind {
             "Service" => {
-                selects(&spec["selector"], labels) || selects_single_pod(&spec["selector"], set_name, labels)
+                selects(&spec["selector"], labels)
+                    || selects_single_pod(&spec["selector"], set_name, labels)
+                    || selects_by_role(&spec["selector"], set)
             }
             "PodDisruptionBudget" => selects(&spec["selector"], labels),
             "NetworkPolicy" => selects(&spec["podSelector"], labels),
@@ -164,7 +172,8 @@ mod tests {
     }
 
     fn stateful_set() -> Value {
-        json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db-pods", "template": {
+        json!({"metadata": {"name": "db"}, "spec": {"serviceName": "db-pods",
+        "selector": {"matchLabels": {"app": "db"}}, "template": {
         "metadata": {"labels": {"app": "db", "tier": "x"}},
         "spec": {
             "serviceAccountName": "db",
@@ -218,6 +227,7 @@ mod tests {
             named("Service", "db", json!({"spec": {"selector": app}})),
             named("Service", "web", json!({"spec": {"selector": {"app": "web"}}})),
             named("Service", "primary", json!({"spec": {"selector": {PER_POD_LABELS[0]: "db-1"}}})),
+            named("Service", "read", json!({"spec": {"selector": {"app": "db", "role": "replica"}}})),
             named("Service", "db-web", json!({"spec": {"selector": {PER_POD_LABELS[0]: "db-web-1"}}})),
             named("Service", "by-hand", json!({"spec": {}})),
             named("PodDisruptionBudget", "db", json!({"spec": {"selector": {"matchLabels": app}}})),
@@ -248,6 +258,7 @@ mod tests {
                 "Service/db-pods",
                 "Service/db",
                 "Service/primary",
+                "Service/read",
                 "PodDisruptionBudget/db",
                 "NetworkPolicy/db",
                 "HorizontalPodAutoscaler/db",

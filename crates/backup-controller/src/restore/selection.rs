@@ -70,7 +70,6 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
             let workload = of_pod.as_ref().unwrap_or(workload);
             members.extend(mover::dependencies::dependencies(workload, objects));
             members.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)));
-            members.extend(objects.iter().filter(|object| is_role_service(object, workload)));
         }
         // An operator recreates its pods, Services and roles.
         members.retain(|member| built_in.is_some() || is_restorable(member));
@@ -123,15 +122,6 @@ pub(super) fn without_reissued(mut objects: Vec<Value>, is_copy: bool) -> Vec<Va
 fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
     let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
-}
-
-/// Returns whether a Service selects some of the workload's pods by a label that they get later, such as a role.
-fn is_role_service(service: &Value, workload: &Value) -> bool {
-    let labels = workload["spec"]["selector"]["matchLabels"].as_object().filter(|labels| !labels.is_empty());
-    kind(service) == "Service"
-        && labels.is_some_and(|labels| {
-            labels.iter().all(|(key, value)| service["spec"]["selector"][key] == *value)
-        })
 }
 
 /// Returns whether the restore of a whole namespace includes the object.
