@@ -8,10 +8,12 @@ use planner::World;
 use planner::backup::EXCLUDE_ANNOTATION;
 use planner::objects::{annotation, is_terminating, name, uid};
 use planner::operator::{api_group, custom_controller};
+use planner::stateful_set::ordinal_of_claim;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::adapt::{CLAIM, api_version, id, is_built_in, kind};
+use super::selection::select;
 use super::source::Source;
 
 /// Returns the only custom resource that matches `KIND[.GROUP]/NAME`.
@@ -73,41 +75,74 @@ pub(super) fn live_owner(world: &World, saved: &Value, namespace: &str) -> Optio
     Some(json!({"apiVersion": api_version, "kind": kind, "name": name, "uid": uid(meta), "controller": true}))
 }
 
-/// Returns the restored custom resource that controls an existing object.
-pub(super) fn restored_owner<'o>(objects: &'o [Value], meta: &ObjectMeta) -> Option<&'o Value> {
-    let owner = custom_controller(meta)?;
+/// Returns the restored custom resource that an existing object refers to.
+fn restored_owner<'o>(objects: &'o [Value], owner: &OwnerReference) -> Option<&'o Value> {
     find(objects, &format!("{}.{}/{}", owner.kind, api_group(&owner.api_version), owner.name))
 }
 
-/// Returns the warnings about existing custom resources whose PVCs are replaced. Fails if one has a PVC that is newer
-/// than the backup. Unlike a StatefulSet's, it cannot be emptied, because operators initialize a PVC only once.
-pub(super) fn check(world: &World, namespace: &str, source: &Source) -> Result<BTreeSet<String>, String> {
+/// Fails if `only` names a custom resource without PVCs. That is merely a warning if `only` also names a workload or
+/// a PVC with data, because some operators set no owner references.
+pub(super) fn check_has_claims(objects: &[Value], only: &[String]) -> Result<Vec<String>, String> {
+    let has_claims = |entry: &String| {
+        select(objects, std::slice::from_ref(entry)).is_ok_and(|all| all.iter().any(|o| kind(o) == CLAIM))
+    };
+    let (resources, others): (Vec<_>, Vec<_>) =
+        only.iter().partition(|entry| registry::names_custom_resource(entry));
+    let mut warnings = Vec::new();
+    for entry in resources.into_iter().filter(|entry| !has_claims(entry)) {
+        let problem = format!("{entry} owns no PVC in the backup");
+        if !others.iter().copied().any(has_claims) {
+            return Err(format!("{problem}: also select its data with --only sts/NAME or --only pvc/NAME"));
+        }
+        warnings.push(problem);
+    }
+    Ok(warnings)
+}
+
+/// Returns the warnings about existing custom resources whose PVCs are replaced. Fails if `only` selects one that has
+/// a PVC newer than the backup. Such a PVC is never emptied: the resource keeps its spec, so the PVC stays in use, and
+/// operators initialize it only once.
+pub(super) fn check(
+    world: &World,
+    namespace: &str,
+    source: &Source,
+    only: &[String],
+) -> Result<BTreeSet<String>, String> {
     let claims = world.claims.in_namespace(namespace).map(|claim| &claim.metadata);
     let claims = claims.filter(|meta| annotation(meta, EXCLUDE_ANNOTATION) != Some("true"));
+    let owner_of_set = |claim: &str| {
+        let mut sets = world.stateful_sets.in_namespace(namespace);
+        custom_controller(&sets.find(|set| ordinal_of_claim(set, claim).is_some())?.metadata)
+    };
     let (replaced, kept): (Vec<_>, Vec<_>) = claims
-        .filter_map(|meta| Some((meta, custom_controller(meta)?)))
-        .partition(|(meta, _)| source.data.contains_key(name(meta)));
+        .filter_map(|meta| Some((name(meta), custom_controller(meta).or_else(|| owner_of_set(name(meta)))?)))
+        .partition(|(claim, _)| source.data.contains_key(*claim));
     let mut warnings = BTreeSet::new();
-    for (meta, owner) in kept {
-        let claim = name(meta);
+    for (claim, owner) in kept {
         if source.objects.iter().any(|object| kind(object) == CLAIM && object.name() == claim) {
             continue;
         }
         let display_name = format!("{}/{}", owner.kind.to_lowercase(), owner.name);
-        if restored_owner(&source.objects, meta).is_some() {
-            return Err(format!(
-                "pvc/{claim} of {display_name} did not exist at the time of the backup and would be ahead of the \
-                 others: remove that replica, or delete {display_name}, and restore again"
+        if restored_owner(&source.objects, owner).is_some() {
+            let problem = format!("pvc/{claim} of {display_name} did not exist at the time of the backup");
+            if !only.is_empty() {
+                return Err(format!(
+                    "{problem} and would be ahead of the others: remove that replica and its PVC, or delete \
+                     {display_name}, and restore again"
+                ));
+            }
+            // The restore of a namespace keeps all newer objects.
+            warnings.insert(format!(
+                "{problem} and keeps its newer data, which can break replication: remove that replica and its PVC"
             ));
-        }
-        if replaced.iter().any(|(_, other)| other.uid == owner.uid) {
+        } else if replaced.iter().any(|(_, other)| other.uid == owner.uid) {
             warnings.insert(format!(
                 "only some PVCs of {display_name} are restored, which can break replication: select \
                  {display_name} to restore all of them"
             ));
         }
     }
-    let owners = replaced.iter().filter_map(|(meta, _)| restored_owner(&source.objects, meta));
+    let owners = replaced.iter().filter_map(|(_, owner)| restored_owner(&source.objects, owner));
     warnings.extend(owners.map(|owner| format!("{} keeps its current spec and status", id(owner))));
     Ok(warnings)
 }

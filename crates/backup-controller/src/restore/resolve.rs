@@ -74,7 +74,7 @@ fn plan(
     }
     let volumes = source.data.iter().map(|(claim, data)| plan_volume(world, restore, claim, data));
     let mut warnings = source.warnings.clone();
-    warnings.extend(custom::check(world, &namespace, source)?);
+    warnings.extend(custom::check(world, &namespace, source, &restore.spec.only)?);
     for set in world.stateful_sets.in_namespace(restore.source_namespace()).filter(|set| replicas(set) > 1) {
         let set_name = name(&set.metadata);
         let claims = world.claims.in_namespace(restore.source_namespace()).map(|claim| name(&claim.metadata));

@@ -63,6 +63,7 @@ struct SelectedBackup {
     claims_by_pod: Vec<Vec<String>>,
     /// The PVs whose data is in the backup.
     volumes: Vec<Value>,
+    warnings: Vec<String>,
 }
 
 impl Search {
@@ -118,16 +119,18 @@ impl Search {
         }
         let matches =
             !namespace.is_null() && (any_uid || self.namespace_uid.as_deref() == Some(namespace.uid()));
-        let selected = selection::select(&objects, &self.restore.spec.only).ok().filter(|_| matches);
-        let selected = selected.map(|objects| selection::without_reissued(objects, self.restore.is_copy()));
-        let claims_by_pod = custom::claims_by_pod(&objects);
-        Ok(selected.map(|selected| SelectedBackup {
+        let only = &self.restore.spec.only;
+        let Some(selected) = selection::select(&objects, only).ok().filter(|_| matches) else {
+            return Ok(None);
+        };
+        Ok(Some(SelectedBackup {
             backup,
             contents,
             namespace,
-            selected,
-            claims_by_pod,
+            selected: selection::without_reissued(selected, self.restore.is_copy()),
+            claims_by_pod: custom::claims_by_pod(&objects),
             volumes,
+            warnings: custom::check_has_claims(&objects, only).map_err(Fatal)?,
         }))
     }
 }
@@ -198,12 +201,7 @@ impl SelectedBackup {
                 ));
             }
         }
-        let named = restore.spec.only.iter().find(|entry| registry::names_custom_resource(entry));
-        if let Some(entry) = named.filter(|_| !self.selected.iter().any(|object| kind(object) == CLAIM)) {
-            source.warnings.push(format!(
-                "{entry} owns no PVC in the backup, so no data is restored: also select its StatefulSet or PVCs"
-            ));
-        }
+        source.warnings.extend(self.warnings);
         source.claims_by_pod = self.claims_by_pod;
         source.empty_newer_replicas(world, &target);
         Ok(Source { backup: Some((self.backup, lock)), namespace: self.namespace, ..source })
@@ -211,17 +209,14 @@ impl SelectedBackup {
 }
 
 impl Source {
-    /// A replica that was added after the backup would be ahead of the restored ones.
-    fn empty_newer_replicas(&mut self, world: &World, namespace: &str) {
+    /// A replica that was added after the backup would be ahead of the restored ones. [`custom::check`] handles the
+    /// StatefulSets of operators, which are not among the restored objects.
+    pub(super) fn empty_newer_replicas(&mut self, world: &World, namespace: &str) {
         let saved = selection::world_of(&self.objects);
-        let operated = world.stateful_sets.in_namespace(namespace).filter(|set| {
-            custom::restored_owner(&self.objects, &set.metadata).is_some()
-                && self.data.keys().any(|claim| ordinal_of_claim(set, claim).is_some())
-        });
-        let sets: Vec<_> = saved.stateful_sets.iter().chain(operated).collect();
         for claim in world.claims.in_namespace(namespace) {
             let claim_name = name(&claim.metadata);
-            let is_replica = sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
+            let is_replica =
+                saved.stateful_sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
             let is_excluded =
                 planner::objects::annotation(&claim.metadata, planner::backup::EXCLUDE_ANNOTATION)
                     == Some("true");

@@ -1,7 +1,9 @@
 use serde_json::{Value, json};
 
 use super::adapt::{CLAIM, adapt, host_access, id, revert};
-use super::selection::select;
+use super::custom;
+use super::selection::{select, world_of};
+use super::source::{Data, Source};
 
 fn object(kind: &str, name: &str, spec: &Value) -> Value {
     let version = match kind {
@@ -122,4 +124,57 @@ fn a_custom_resource_is_selected_with_the_objects_that_its_operator_cannot_recre
     cluster["apiVersion"] = "example.org/v1".into();
     objects.push(cluster);
     assert_eq!(selected(&objects, "cluster/pg"), None, "the kind is ambiguous");
+}
+
+fn cluster(name: &str) -> Value {
+    let mut cluster = object("Cluster", name, &json!({}));
+    cluster["apiVersion"] = "example.com/v1".into();
+    cluster
+}
+
+fn claim(name: &str) -> Value {
+    object(CLAIM, name, &json!({}))
+}
+
+fn owned_by_pg(mut object: Value) -> Value {
+    object["metadata"]["ownerReferences"] = json!([{"apiVersion": "example.com/v1", "kind": "Cluster",
+        "name": "pg", "uid": "pg", "controller": true}]);
+    object
+}
+
+fn entries(only: &str) -> Vec<String> {
+    only.split_whitespace().map(str::to_owned).collect()
+}
+
+#[test]
+fn a_newer_claim_of_a_custom_resource_is_kept_and_fails_only_a_restore_of_that_resource() {
+    let saved = [cluster("pg"), owned_by_pg(set("db", "a")), claim("data-db-0")];
+    let restore = |newer: &Value, only: &str| {
+        let (world, only) = (world_of(saved.iter().chain([newer])), entries(only));
+        let data = [("data-db-0".to_owned(), Data::Snapshot("saved".into()))].into();
+        let mut source = Source { objects: select(&saved, &only).unwrap(), data, ..Source::default() };
+        source.empty_newer_replicas(&world, "ns");
+        let warnings = custom::check(&world, "ns", &source, &only);
+        warnings.map(|warnings| (source.data.contains_key("data-db-1"), Vec::from_iter(warnings).join("\n")))
+    };
+    let problem = "pvc/data-db-1 of cluster/pg did not exist at the time of the backup";
+    for newer in [claim("data-db-1"), owned_by_pg(claim("data-db-1"))] {
+        assert!(restore(&newer, "cluster/pg").unwrap_err().starts_with(problem));
+        let (is_emptied, warnings) = restore(&newer, "").unwrap();
+        assert!(!is_emptied && warnings.contains(problem), "{warnings}");
+        assert_eq!(restore(&newer, "sts/db").unwrap(), (true, String::new()));
+    }
+    restore(&claim("unrelated"), "cluster/pg").unwrap();
+}
+
+#[test]
+fn a_custom_resource_without_claims_must_be_selected_with_its_data() {
+    let saved =
+        [cluster("pg"), owned_by_pg(claim("pg-1")), cluster("bare"), set("db", "a"), claim("data-db-0")];
+    let check = |only| custom::check_has_claims(&saved, &entries(only));
+    assert_eq!(check("cluster/pg"), Ok(Vec::new()));
+    for only in ["cluster/bare", "cluster/pg cluster/bare"] {
+        assert!(check(only).unwrap_err().starts_with("cluster/bare owns no PVC in the backup: also select"));
+    }
+    assert_eq!(check("cluster/bare sts/db").unwrap(), ["cluster/bare owns no PVC in the backup"]);
 }

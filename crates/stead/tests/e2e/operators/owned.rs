@@ -54,6 +54,7 @@ fn custom_resource_is_explained_drained_and_restored() {
     stead.run(&format!("apply -f '{MODULE_DIR}/chart/crds/caches.yaml'"));
     stead.wait("condition=Established", "crd/caches.example.com");
     stead.apply("{apiVersion: example.com/v1, kind: Cache, metadata: {name: db}}");
+    stead.apply("{apiVersion: example.com/v1, kind: Cache, metadata: {name: bare}}");
     for pod in REPLICAS {
         ["data", "wal"].iter().for_each(|volume| create_claim(&stead, &format!("{pod}-{volume}")));
         create_pod(&stead, pod);
@@ -109,6 +110,10 @@ fn restore_in_place(stead: &Stead) {
     create_claim(stead, "db-3-data");
     let error = stead.expect_failure(RESTORE);
     assert!(error.contains("pvc/db-3-data of cache/db did not exist at the time of the backup"), "{error}");
+    let plan = stead.try_run("backup restore --only ns/default --dry-run");
+    assert!(plan.status.success() && format!("{plan:?}").contains("keeps its newer data"), "{plan:?}");
+    let error = stead.expect_failure("backup restore --only cache/bare --yes");
+    assert!(error.contains("cache/bare owns no PVC in the backup"), "{error}");
     let error = stead.expect_failure("backup restore --only secret/login --yes");
     assert!(error.contains("KIND/NAME of a custom resource"), "{error}");
     stead.run("backup restore --only pvc/db-1-data --yes");
