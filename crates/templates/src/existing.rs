@@ -28,8 +28,8 @@ pub struct Existing {
 }
 
 impl Existing {
-    /// Reads the database's Secret. The replicas and volume size of its StatefulSet take precedence over the recorded
-    /// ones, because other commands change them.
+    /// Reads the database's Secret. The replicas, volume size and StorageClass of its StatefulSet take precedence over
+    /// the recorded ones, because other commands change them.
     ///
     /// # Errors
     ///
@@ -43,9 +43,11 @@ impl Existing {
         let (options, spec) = (&mut record.options, set.map_or(&Value::Null, |set| &set["spec"]));
         let replicas = spec["replicas"].as_u64().and_then(|replicas| u32::try_from(replicas).ok());
         options.replicas = replicas.filter(|replicas| *replicas > 0).or(options.replicas);
-        if let Some(size) =
-            spec["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"].as_str()
-        {
+        let claim = &spec["volumeClaimTemplates"][0]["spec"];
+        if let Some(class) = claim["storageClassName"].as_str() {
+            options.storage_class = Some(class.to_owned());
+        }
+        if let Some(size) = claim["resources"]["requests"]["storage"].as_str() {
             options.size = Some(size.to_owned());
         }
         Ok(Self { record, secret: secret_values(secret)? })

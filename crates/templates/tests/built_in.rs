@@ -81,6 +81,16 @@ fn rendering_again_changes_nothing() {
 }
 
 #[test]
+fn the_storage_class_that_a_move_has_set_is_kept() {
+    let objects = render("redis", "shop", json!({}), None).unwrap().objects;
+    let mut moved = find(&objects, "StatefulSet", "shop").clone();
+    moved["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = json!("standard");
+    let existing = Existing::read(&objects[0], Some(&moved)).unwrap();
+    let again = render("redis", "shop", json!({}), Some(&existing)).unwrap().objects;
+    assert_eq!(find(&again, "StatefulSet", "shop"), &moved);
+}
+
+#[test]
 fn changed_and_added_secret_values_are_kept_as_text() {
     let mut secret = render("redis", "shop", json!({}), None).unwrap().objects.remove(0);
     for text in [
