@@ -73,9 +73,12 @@ pub fn offered_by(node: &Node) -> Vec<SharedImage> {
 }
 
 /// Returns the other Ready nodes that can supply a pod's image, in order of preference: trusted before untrusted,
-/// imports before copies, and newest first. `reference` is normalized.
+/// imports before copies, and newest first. `reference` is normalized. A node stores only its own platform of an image,
+/// so nodes of another architecture are left out.
 pub fn sources(world: &World, pod: &Pod, reference: &str) -> Vec<ImageSource> {
-    let is_peer = |node: &Node| is_ready(node) && crate::pods::node_name(pod) != Some(name(&node.metadata));
+    let is_local = |node: &Node| crate::pods::node_name(pod) == Some(name(&node.metadata));
+    let wanted = world.nodes.iter().find(|node| is_local(node)).and_then(|node| architecture(node));
+    let is_peer = |node: &Node| is_ready(node) && !is_local(node) && architecture(node) == wanted;
     let offers = world.nodes.iter().filter(|node| is_peer(node)).filter_map(|node| {
         let image = offered_by(node).into_iter().find(|image| image.matches(reference))?;
         Some(ImageSource { node: name(&node.metadata).to_owned(), image })
@@ -86,6 +89,10 @@ pub fn sources(world: &World, pod: &Pod, reference: &str) -> Vec<ImageSource> {
         (image.is_untrusted, image.is_copy, Reverse(image.added_at))
     });
     sources
+}
+
+fn architecture(node: &Node) -> Option<&str> {
+    Some(&node.status.as_ref()?.node_info.as_ref()?.architecture)
 }
 
 /// Returns the source that supersedes a local copy: a different import, or a trusted one in place of an untrusted one.
@@ -165,6 +172,17 @@ mod tests {
         let nodes = nodes.map(|(name, added_at, is_copy)| node(name, "1", added_at, is_copy)).to_vec();
         assert_eq!(names(&sources_for(nodes.clone(), json!({}), APP)), ["second", "first", "copy", "worker"]);
         assert_eq!(sources_for(nodes, json!({}), "docker.io/library/app:2"), []);
+    }
+
+    #[test]
+    fn images_are_copied_only_within_an_architecture() {
+        let nodes =
+            [("local", "arm64"), ("same", "arm64"), ("other", "amd64")].map(|(name, architecture)| {
+                let mut node = node(name, "1", 1, false);
+                node["status"]["nodeInfo"] = json!({"architecture": architecture});
+                node
+            });
+        assert_eq!(names(&sources_for(nodes.to_vec(), json!({}), APP)), ["same"]);
     }
 
     #[test]
