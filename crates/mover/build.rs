@@ -6,6 +6,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::{env, fs, io};
 
+/// The variable with the path of a copier for another architecture, which may need another toolchain.
+const FOREIGN_COPIER: &str = "STEAD_FOREIGN_COPIER";
+
 fn main() -> io::Result<()> {
     for input in ["../copier", "../blocks", "../../Cargo.toml", "../../Cargo.lock"] {
         println!("cargo::rerun-if-changed={input}");
@@ -13,6 +16,7 @@ fn main() -> io::Result<()> {
     let out_dir = env_var("OUT_DIR");
     let out_dir = Path::new(&out_dir);
     let binary = out_dir.join("copier");
+    fs::write(out_dir.join("foreign-copier"), foreign_copier()?)?;
 
     let mut output = cargo_install(out_dir).arg("--locked").output()?;
     if !output.status.success() {
@@ -29,6 +33,14 @@ fn main() -> io::Result<()> {
     // Some distributions package the static C library separately. The rest of stead does not need it.
     println!("cargo::warning=`stead move` will not work: cannot link a static binary; install libc.a");
     fs::write(binary, [])
+}
+
+/// Returns the copier that `cargo xtask package` supplies, or no bytes.
+fn foreign_copier() -> io::Result<Vec<u8>> {
+    println!("cargo::rerun-if-env-changed={FOREIGN_COPIER}");
+    let Ok(path) = env::var(FOREIGN_COPIER) else { return Ok(Vec::new()) };
+    println!("cargo::rerun-if-changed={path}");
+    fs::read(path)
 }
 
 fn env_var(name: &str) -> String {

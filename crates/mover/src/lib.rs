@@ -6,6 +6,7 @@
 //! that runs in a pod with access to the data. **Invariant: this crate never contacts a cluster.** The command (`cli`)
 //! does that; it connects the streams of two copiers and may be interrupted at any time.
 
+pub mod binaries;
 pub mod claims;
 pub mod clean;
 pub mod dependencies;
@@ -16,6 +17,3 @@ pub mod set;
 pub mod state;
 
 pub use copier;
-
-/// The static copier binary, which runs in any image. Empty if stead was built without the static C library.
-pub static COPIER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/copier"));

@@ -6,6 +6,7 @@ use apimachinery::labels::Selector;
 use apimachinery::meta::ObjectExt;
 use serde_json::{Map, Value, json};
 
+use crate::binaries;
 use crate::clean::sanitize;
 use crate::state::{ANNOTATION, State};
 
@@ -79,7 +80,6 @@ pub fn copier_pod(
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
         "terminationGracePeriodSeconds": 5,
-        "nodeSelector": {ARCH_LABEL: architecture()},
         "containers": [{
             "name": "copier",
             "image": image,
@@ -113,6 +113,7 @@ pub fn copier_pod(
         Placement::LikeStatefulSet => copy_scheduling_constraints(&mut spec, template, set.name()),
         Placement::Anywhere => spec["tolerations"] = json!([{"operator": "Exists"}]),
     }
+    prefer_supported_nodes(&mut spec);
     json!({
         "apiVersion": "v1",
         "kind": "Pod",
@@ -177,13 +178,14 @@ pub fn image_check_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, ru
     })
 }
 
-/// Returns this binary's CPU architecture as it appears in node labels.
-pub fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
+/// Prefers the nodes for which there is a copier. A requirement would leave the pod Pending without an explanation.
+fn prefer_supported_nodes(spec: &mut Value) {
+    let supported = json!({"key": ARCH_LABEL, "operator": "In", "values": binaries::architectures()});
+    let terms = &mut spec["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+    if terms.is_null() {
+        *terms = json!([]);
     }
+    push(terms, json!({"weight": 100, "preference": {"matchExpressions": [supported]}}));
 }
 
 fn push(list: &mut Value, item: Value) {
@@ -196,16 +198,10 @@ fn push(list: &mut Value, item: Value) {
 /// be in different zones need copiers in different zones. Selectors that match the StatefulSet's pods are rewritten to
 /// match the copier pods.
 fn copy_scheduling_constraints(spec: &mut Value, template: &Value, set: &str) {
-    for field in ["affinity", "tolerations", "topologySpreadConstraints", "schedulerName"] {
+    for field in ["affinity", "tolerations", "nodeSelector", "topologySpreadConstraints", "schedulerName"] {
         if let Some(value) = template["spec"].get(field) {
             spec[field] = value.clone();
         }
-    }
-    if spec["nodeSelector"].is_null() {
-        spec["nodeSelector"] = json!({});
-    }
-    for (key, value) in template["spec"]["nodeSelector"].as_object().into_iter().flatten() {
-        spec["nodeSelector"][key] = value.clone();
     }
     let labels = template.meta_map("labels");
     rename_selectors(spec, labels, set);
@@ -274,7 +270,13 @@ mod tests {
         );
         assert_eq!(pod.name(), "move-db-1-x");
         assert_eq!(pod["spec"]["containers"][0]["imagePullPolicy"], "IfNotPresent", "as the set has it");
-        assert_eq!(pod["spec"]["nodeSelector"], json!({ARCH_LABEL: architecture(), "disk": "fast"}));
+        assert_eq!(pod["spec"]["nodeSelector"], json!({"disk": "fast"}));
+        let preferred =
+            &pod["spec"]["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"];
+        assert_eq!(
+            preferred[0]["preference"]["matchExpressions"][0]["values"],
+            json!(binaries::architectures())
+        );
         let terms =
             &pod["spec"]["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
         assert_eq!(
@@ -294,6 +296,9 @@ mod tests {
             Placement::OnNode("n1"),
             "x",
         );
-        assert!(pinned["spec"]["affinity"]["nodeAffinity"].is_object());
+        assert!(
+            pinned["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+                .is_object()
+        );
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
 use backoff::Backoff;
+use mover::binaries;
 use mover::claims::Claim;
 use mover::copier::Outcome;
 use mover::copier::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
@@ -52,8 +53,35 @@ impl<'p> Copier<'p> {
         Ok(copier)
     }
 
+    /// Returns the copier for the pod's architecture. It inspects a program in the pod, because the user may lack
+    /// access to Nodes and the image may lack `uname`.
+    async fn select_binary(&self) -> Result<&'static [u8], Error> {
+        let script = format!("head -c {} /proc/self/exe", binaries::ELF_PREFIX_BYTES);
+        let mut header = Vec::new();
+        let output = async |data: &[u8]| {
+            header.extend(data.iter().take(binaries::ELF_PREFIX_BYTES - header.len()));
+            Ok(())
+        };
+        let (container, command) = ((&self.pod, CONTAINER), ["sh", "-c", &script]);
+        if !remote::pipe(&self.site.session, container, &command, tokio::io::empty(), output).await? {
+            return Err(Error::plain(format!(
+                "cannot run `head` in pod/{}: choose another image with --image, for instance busybox",
+                self.pod.name()
+            )));
+        }
+        binaries::matching(&header).ok_or_else(|| {
+            Error::plain(format!(
+                "the architecture of node {} is {}, but this build of stead copies data only on {}: use stead from a \
+                 release package, which supports amd64 and arm64",
+                self.pod["spec"]["nodeName"].as_str().unwrap_or_default(),
+                binaries::architecture_of(&header).unwrap_or("unknown"),
+                binaries::architectures().join(" and ")
+            ))
+        })
+    }
+
     async fn upload(&self) -> Result<(), Error> {
-        let program = mover::COPIER;
+        let program = self.select_binary().await?;
         // Read an exact length, because some servers do not forward the end of stdin.
         let script =
             format!("head -c {} > {TOOLS_DIR}/copier && chmod 755 {TOOLS_DIR}/copier", program.len());

@@ -92,7 +92,7 @@ impl Move {
                 )));
             }
         };
-        if mover::COPIER.is_empty() {
+        if mover::binaries::architectures().is_empty() {
             return Err(Error::plain(
                 "this stead was built on a machine without the static C library, and cannot copy data: install that \
                  (libc.a) and build it again",
