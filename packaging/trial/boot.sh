@@ -13,7 +13,7 @@ starts() { cat /var/lib/stead/volumes/*/data/starts | wc -l; }
 ready() { stead rollout status statefulset/db --timeout=170s; }
 
 if [ ! -e /usr/bin/stead ]; then
-    dpkg --install /trial/stead.deb
+    dpkg --install /trial/release/stead_*_amd64.deb
     ! systemctl --quiet is-enabled stead || fail "the service is enabled by default"
     systemctl enable --now stead
     stead image import /trial/busybox.tar
@@ -32,7 +32,7 @@ ready
 [ "$(cat /var/lib/stead/volumes/*/data/stops | wc -l)" = 2 ] || fail "a preStop hook did not reach db-0 at shutdown"
 running=$(pods)
 old=$(systemctl show --property MainPID stead)
-dpkg --install /trial/upgrade.deb
+dpkg --install /trial/upgrade/stead_*.deb
 [ "$(systemctl show --property MainPID stead)" != "$old" ] || fail "the old stead still runs"
 [ "$(pods)" = "$running" ] || fail "the upgrade restarted pods"
 systemctl stop stead

@@ -1,11 +1,12 @@
 //! Installs programs from conda-forge with micromamba.
 
-use std::path::Path;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Result;
 
-use crate::shell;
+use crate::{root, shell};
 
 /// When set, xtask behaves as if micromamba were not installed.
 pub(crate) const DISABLE: &str = "STEAD_NO_CONDA";
@@ -26,7 +27,29 @@ pub(crate) fn is_available() -> bool {
 /// Installs a package into a new prefix.
 pub(crate) fn install(package: &str, prefix: &Path) -> Result<()> {
     eprintln!("installing {package} from conda-forge into {}", prefix.display());
+    shell::run(create(prefix).arg(package))
+}
+
+/// Installs relocatable packages into `target/tools/NAME`, unless it exists, and returns its `bin` directory. Their
+/// dependencies are left out, so they use the host's C compiler and libraries.
+pub(crate) fn ensure_standalone(name: &str, packages: &[String]) -> Result<PathBuf> {
+    let tools = root().join("target/tools");
+    let prefix = tools.join(name);
+    if !prefix.exists() {
+        eprintln!("installing {} from conda-forge into {}", packages.join(", "), prefix.display());
+        fs::create_dir_all(&tools)?;
+        let scratch = tempfile::tempdir_in(&tools)?;
+        let unfinished = scratch.path().join(name);
+        shell::run(create(&unfinished).arg("--no-deps").args(packages))?;
+        fs::rename(unfinished, &prefix)?;
+    }
+    Ok(prefix.join("bin"))
+}
+
+/// Returns the command that creates a prefix from the packages that the caller appends.
+pub(crate) fn create(prefix: &Path) -> Command {
     let mut create = Command::new("micromamba");
     create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
-    shell::run(create.arg("--prefix").arg(prefix).arg(package))
+    create.arg("--prefix").arg(prefix);
+    create
 }

@@ -3,6 +3,7 @@
 
 mod conda;
 mod debian;
+pub(crate) mod extracted;
 mod layout;
 mod recipe;
 mod root;

@@ -3,20 +3,25 @@
 //! Each command has its own module; this file only dispatches. They require only Rust, apt and root, and report any
 //! other tools that they install.
 
+mod architecture;
+mod arm64;
 mod bench;
 mod clients;
 mod conda_forge;
 mod demo;
+mod deny;
 mod docs;
 mod fresh;
 mod fuzz;
 mod images;
 mod instance;
 mod kernel;
+mod msrv;
 mod package;
 mod page;
 mod profile;
 mod quick_build;
+mod release;
 mod sabotage;
 mod schema;
 mod setup;
@@ -26,6 +31,7 @@ mod simulate;
 mod sweep;
 mod test;
 mod tidy;
+mod toolchain;
 mod upgrade;
 
 use std::path::{Path, PathBuf};
@@ -59,8 +65,16 @@ enum Command {
     Clients,
     /// Fetch the kernel that the tests boot in virtual machines
     Kernel,
-    /// Build the release packages: a .deb, and a .tar.gz for other distributions
+    /// Build a .deb, an .rpm and a .tar.gz for x86-64 and arm64
     Package(package::Args),
+    /// Test the arm64 archive in QEMU: PostgreSQL, a backup, a restore, a move and a mixed cluster
+    Arm64(arm64::Args),
+    /// Build and test all files of a release
+    Release(release::Args),
+    /// Check that the minimum supported Rust version compiles stead
+    Msrv,
+    /// Check the licences, bans and sources of dependencies with cargo-deny
+    Deny,
     /// Check the `stead ui` page, and that its built files match its sources
     Page(page::Args),
     /// Benchmark stead against its targets and against upstream Kubernetes
@@ -95,6 +109,10 @@ fn main() -> ExitCode {
         Command::Clients => clients::ensure(&root().join("target/tools")).map(drop),
         Command::Kernel => kernel::ensure(&root().join("target/tools")),
         Command::Package(args) => package::run(&args),
+        Command::Arm64(args) => arm64::run(&args),
+        Command::Release(args) => release::run(&args),
+        Command::Msrv => shell::Runner::new().and_then(|runner| msrv::check(&runner)),
+        Command::Deny => shell::Runner::new().and_then(|runner| deny::check(&runner)),
         Command::Page(args) => page::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Profile => profile::run(),
@@ -122,7 +140,12 @@ fn root() -> PathBuf {
 
 /// Returns a command for the cargo that runs this program.
 fn cargo() -> std::process::Command {
-    let mut command = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo_at(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()).into())
+}
+
+/// Returns a command for the given cargo, in the workspace root.
+fn cargo_at(program: PathBuf) -> std::process::Command {
+    let mut command = std::process::Command::new(program);
     command.current_dir(root());
     // Remove the variables that the parent cargo set. Some build scripts (ring's) track them, so alternating with
     // manual cargo runs would rebuild half the tree.

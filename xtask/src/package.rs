@@ -1,10 +1,15 @@
-//! `cargo xtask package`: builds a Debian package, and a tarball for other distributions.
+//! `cargo xtask package`: builds a Debian package, an RPM package and a tarball for each architecture.
 //!
-//! `contents.rs` lists the files of both. Static text files are in `packaging/`.
+//! `contents.rs` lists their files. Static text files are in `packaging/`.
 
 mod archive;
+mod checksums;
+mod components;
 mod contents;
 mod debian;
+mod licences;
+mod rpm;
+mod sbom;
 mod trial;
 mod vm;
 
@@ -13,16 +18,22 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
+pub(crate) use rpm::RPMBUILD;
+
+use crate::architecture::Architecture;
 use crate::{root, setup, shell, shipped};
 
 /// Flags of `package`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// Package this binary, with fast compression; default: build the release binary
+    /// Package this binary, with fast compression; repeat for the other architecture; default: build both
     #[arg(long, value_name = "FILE")]
-    program: Option<PathBuf>,
+    program: Vec<PathBuf>,
+    /// Build only for this machine's architecture; `stead move` then supports no other
+    #[arg(long, conflicts_with_all = ["program", "official"])]
+    native: bool,
     /// Gzipped PGO profile; default: the one that `cargo xtask profile` recorded, if any
     #[arg(long, value_name = "FILE", conflicts_with = "program")]
     profile: Option<PathBuf>,
@@ -43,7 +54,7 @@ pub(crate) struct Args {
 /// The systems on which the packages are tested.
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
 enum TrialScope {
-    /// On Debian 11, 12 and 13, and in a root without libraries
+    /// On Debian 11, 12 and 13, with rpm, and in a root without libraries
     Everywhere,
     /// On this machine's release
     Here,
@@ -52,44 +63,68 @@ enum TrialScope {
 }
 
 /// The metadata of the packages.
+#[derive(Clone)]
 struct Release {
+    architecture: Architecture,
     version: String,
     /// The time of the last commit, in Unix seconds. It caps file timestamps, so that packages are reproducible.
     time: u64,
-    /// Whether to use slower, stronger compression.
-    use_best_compression: bool,
+    compression: Compression,
 }
 
-/// Builds both packages and prints their paths.
+#[derive(Clone, Copy, PartialEq)]
+enum Compression {
+    Best,
+    Fast,
+    None,
+}
+
+/// The binaries to package.
+struct Programs {
+    native: PathBuf,
+    foreign: Option<PathBuf>,
+    /// The PGO profile that the native one was built with.
+    profile: Option<PathBuf>,
+}
+
+/// Builds the packages and prints their paths.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    setup::ensure_to_build(&[])?;
-    let (program, profile) = match &args.program {
-        Some(program) => (program.clone(), None),
-        None => (shipped::binary_path(), build(args)?),
-    };
-    let release = Release::from_args(args)?;
-    fs::create_dir_all(&args.out).with_context(|| format!("cannot create {}", args.out.display()))?;
-    let scratch = tempfile::tempdir_in(&args.out).context("cannot create a directory")?;
-    let program = stripped(&program, scratch.path())?;
-    let files = contents::files(&program)?;
-    let package = debian::pack(&files, &release, scratch.path(), &args.out)?;
-    println!("{}", package.display());
-    let archive = archive::pack(&files, &release, &args.out)?;
-    println!("{}", archive.display());
-    remove_older(&args.out, &[&package, &archive])?;
-    if let Some(profile) = profile {
-        let copy = args.out.join(format!("stead-{}.profdata.gz", release.version));
-        // `fs::copy` would truncate the profile if `--profile` names this same file.
-        fs::read(&profile)
-            .and_then(|bytes| fs::write(&copy, bytes))
-            .with_context(|| format!("cannot copy {} to {}", profile.display(), copy.display()))?;
-        println!("{}", copy.display());
+    setup::ensure_to_build(&[RPMBUILD])?;
+    let programs = if args.program.is_empty() { build(args)? } else { classify(&args.program)? };
+    let (release, out) = (Release::from_args(args), std::path::absolute(&args.out)?);
+    fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
+    let files = contents::files(&programs.native, &programs.native, &release)?;
+    let native = pack(&files, &release, &out)?;
+    let mut built = native.to_vec();
+    if let Some(program) = &programs.foreign {
+        let release = Release { architecture: Architecture::FOREIGN, ..release.clone() };
+        built.extend(pack(&contents::files(program, &programs.native, &release)?, &release, &out)?);
     }
+    let script = (root().join("packaging/install.sh"), "install.sh".to_owned(), 0o755);
+    let profile =
+        programs.profile.map(|path| (path, format!("stead-{}.profdata.gz", release.version), 0o644));
+    for (path, name, mode) in [script].into_iter().chain(profile) {
+        // `fs::copy` would truncate the profile if `--profile` names this same file.
+        contents::write(&out.join(&name), &contents::read(&path)?, mode)?;
+        built.push(out.join(name));
+    }
+    built.push(checksums::write(&out, &built)?);
+    remove_older(&out, &built)?;
+    for path in &built {
+        println!("{}", path.display());
+    }
+
     let Some(scope) = args.trial else { return Ok(()) };
+    let scratch = tempfile::tempdir_in(&out).context("cannot create a directory")?;
     let next =
-        Release { version: format!("{}+next", release.version), use_best_compression: false, ..release };
-    let upgrade = debian::pack(&files, &next, scratch.path(), scratch.path())?;
-    let packages = trial::Packages { debian: package, upgrade, archive };
+        Release { version: format!("{}+next", release.version), compression: Compression::None, ..release };
+    let mut upgrade = vec![debian::pack(&files, &next, scratch.path())?];
+    if scope == TrialScope::Everywhere {
+        upgrade.push(rpm::pack(&files, &next, scratch.path())?);
+    }
+    upgrade.push(checksums::write(scratch.path(), &upgrade)?);
+    let [_, rpm, ..] = native;
+    let packages = trial::Packages { release: built, upgrade, rpm };
     match scope {
         TrialScope::Everywhere => trial::everywhere(&packages, scratch.path()),
         TrialScope::Reboot => trial::reboot(&packages, scratch.path()),
@@ -97,25 +132,60 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     }
 }
 
-/// Builds the release binary and returns the PGO profile that it used.
-fn build(args: &Args) -> Result<Option<PathBuf>> {
+/// Writes the Debian package, the RPM package, the tarball and the SBOM of one architecture, and returns their paths.
+fn pack(files: &[contents::File], release: &Release, out: &Path) -> Result<[PathBuf; 4]> {
+    let sbom = out.join(format!("stead-{}-linux-{}.cdx.json", release.version, release.architecture.machine));
+    let file = files.iter().find(|file| file.archived == contents::SBOM).expect("every package has an SBOM");
+    contents::write(&sbom, &file.bytes, file.mode)?;
+    Ok([
+        debian::pack(files, release, out)?,
+        rpm::pack(files, release, out)?,
+        archive::pack(files, release, out)?,
+        sbom,
+    ])
+}
+
+/// Builds the release binaries. Each embeds the other's copier.
+fn build(args: &Args) -> Result<Programs> {
     let compiler = shipped::Compiler::installed()?;
     let profile = args.profile.clone().or_else(|| compiler.recorded_profile());
     if args.official {
         compiler.check_publishable(profile.as_deref())?;
     }
-    println!("building the release binary (about 20 minutes on two cores, the first time)");
-    shipped::build(&compiler, profile.as_deref(), shell::run)?;
-    Ok(profile)
+    let cross = (!args.native).then(shipped::Compiler::cross).transpose();
+    let cross = cross.context("cannot cross-compile (--native builds only for this machine)")?;
+    let build = |compiler: &shipped::Compiler, profile, other: Option<&shipped::Compiler>| {
+        println!("building for {} (about 20 minutes on two cores, the first time)", compiler.target.debian);
+        let copier = other.map(shipped::Compiler::build_copier).transpose()?;
+        let variable = copier.map(|path| ("STEAD_FOREIGN_COPIER", path));
+        shipped::build(compiler, profile, |cargo| shell::run(cargo.envs(variable)))
+    };
+    let native = build(&compiler, profile.as_deref(), cross.as_ref())?;
+    let foreign = cross.map(|cross| build(&cross, None, Some(&compiler))).transpose()?;
+    Ok(Programs { native, foreign, profile })
 }
 
-/// Removes the packages of other versions, so that `stead_*.deb` names one file.
-fn remove_older(out: &Path, built: &[&PathBuf]) -> Result<()> {
+/// Sorts the binaries of `--program` by architecture.
+fn classify(programs: &[PathBuf]) -> Result<Programs> {
+    let (mut native, mut foreign) = (None, None);
+    for program in programs {
+        let architecture = Architecture::of(program)?;
+        architecture.ensure_c_toolchain()?;
+        let slot = if architecture == Architecture::NATIVE { &mut native } else { &mut foreign };
+        ensure!(slot.is_none(), "--program names two binaries for {}: give only one", architecture.debian);
+        *slot = Some(std::path::absolute(program)?);
+    }
+    let native = native.context("add a --program that runs on this machine, to generate the man pages")?;
+    Ok(Programs { native, foreign, profile: None })
+}
+
+/// Removes the packages of earlier runs, so that `stead_*_amd64.deb` names one file.
+fn remove_older(out: &Path, built: &[PathBuf]) -> Result<()> {
     for entry in fs::read_dir(out).with_context(|| format!("cannot read {}", out.display()))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let is_package = name.starts_with("stead") && (name.ends_with(".deb") || name.ends_with(".tar.gz"));
-        if is_package && !built.contains(&&path) {
+        let has_suffix = [".deb", ".rpm", ".tar.gz", ".cdx.json"].iter().any(|suffix| name.ends_with(suffix));
+        if name.starts_with("stead") && has_suffix && !built.contains(&path) {
             fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
         }
     }
@@ -123,7 +193,7 @@ fn remove_older(out: &Path, built: &[&PathBuf]) -> Result<()> {
 }
 
 impl Release {
-    fn from_args(args: &Args) -> Result<Self> {
+    fn from_args(args: &Args) -> Self {
         let git = |format: &str| {
             let mut git = Command::new("git");
             git.args(["log", "-1", "--date=format-local:%Y%m%d.%H%M%S"]).arg(format!("--format={format}"));
@@ -137,18 +207,11 @@ impl Release {
             (None, Ok(date)) => format!("{sources}+{}", date.trim()),
             (None, Err(_)) => sources.to_owned(),
         };
-        Ok(Self { version, time: time.unwrap_or_else(now), use_best_compression: args.program.is_none() })
+        let compression = if args.program.is_empty() { Compression::Best } else { Compression::Fast };
+        Self { architecture: Architecture::NATIVE, version, time: time.unwrap_or_else(now), compression }
     }
 }
 
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
-}
-
-/// Returns a copy of the binary without symbols, which are a third of its size.
-fn stripped(program: &Path, scratch: &Path) -> Result<PathBuf> {
-    let copy = scratch.join("stead");
-    shell::run(Command::new("strip").arg("-o").arg(&copy).arg(program))
-        .with_context(|| format!("cannot pack {}", program.display()))?;
-    Ok(copy)
 }

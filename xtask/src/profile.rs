@@ -23,7 +23,7 @@ pub(crate) fn run() -> Result<()> {
     setup::require_root("cargo xtask profile")?;
     setup::ensure_to_build(&[MMDEBSTRAP])?;
     let (runner, compiler) = (Runner::new()?, Compiler::installed()?);
-    let tool = setup::ensure_profdata(&compiler.host)?;
+    let tool = setup::ensure_profdata(&compiler.target.triple())?;
     images::ensure(&["busybox:latest"], &root().join("target/images"))?;
 
     let profile = compiler.profile_path();
@@ -34,7 +34,7 @@ pub(crate) fn run() -> Result<()> {
     }
     let flags = [format!("-Cprofile-generate={}", counts.display())];
     runner.run(compiler.build_command(&flags).arg("--target-dir").arg(&dir))?;
-    let stead = dir.join(&compiler.host).join("shipped/stead");
+    let stead = dir.join(compiler.target.triple()).join("shipped/stead");
     let mut bench = bench::bench_command(&runner)?;
     bench.args(["--only", WORKLOADS, "--runs", "2", "--stead"]).arg(stead);
     // Use one file per process, so that a process killed while writing corrupts only its own counters.

@@ -2,8 +2,8 @@
 //! <https://doc.rust-lang.org/rustc/profile-guided-optimization.html>).
 //!
 //! The profile is a release artefact, recorded by `cargo xtask profile`. It identifies functions by symbol, so it is
-//! valid for one compiler version and one `Cargo.lock`. Without a profile, stead behaves the same but is slower and
-//! uses more memory.
+//! valid for one compiler version, one target and one `Cargo.lock`. Without a profile, stead behaves the same but is
+//! slower and uses more memory.
 
 mod match_rate;
 
@@ -16,7 +16,8 @@ use anyhow::{Context, Result, ensure};
 use flate2::read::GzDecoder;
 use sha2::{Digest, Sha256};
 
-use crate::{cargo, root, shell};
+use crate::architecture::Architecture;
+use crate::{cargo, root, shell, toolchain};
 
 /// Links the C library statically, so that the binary runs on any distribution, and at a fixed address (see
 /// `crates/stead/build.rs`).
@@ -25,29 +26,30 @@ const STATIC_FLAGS: [&str; 2] = ["-Ctarget-feature=+crt-static", "-Crelocation-m
 /// The Rust version for published releases. Other builds may use any supported version.
 const PINNED_RUST_VERSION: &str = include_str!("../../packaging/rust-version").trim_ascii();
 
-/// Returns the path of the built binary.
-pub(crate) fn binary_path() -> PathBuf {
-    root().join("target/stead")
-}
-
-/// The active Rust compiler.
+/// A Rust compiler and its target.
 pub(crate) struct Compiler {
+    rustc: PathBuf,
     /// The version, such as `1.95.0`.
     version: String,
-    /// The host triple, such as `x86_64-unknown-linux-gnu`.
-    pub(crate) host: String,
+    pub(crate) target: Architecture,
 }
 
 impl Compiler {
-    /// Queries `rustc` for its version and host.
+    /// Returns the active compiler, for the host's architecture.
     pub(crate) fn installed() -> Result<Self> {
-        let rustc = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-        let output = shell::output(Command::new(rustc).arg("-vV"))?;
-        let line = |name: &str| {
-            let value = output.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
-            value.map(str::to_owned).with_context(|| format!("rustc -vV did not print {name}"))
-        };
-        Ok(Self { version: line("release:")?, host: line("host:")? })
+        Self::new(toolchain::active_rustc(), Architecture::NATIVE)
+    }
+
+    /// Installs and returns a compiler for the other architecture.
+    pub(crate) fn cross() -> Result<Self> {
+        Architecture::FOREIGN.ensure_c_toolchain()?;
+        Self::new(toolchain::cross_rustc()?, Architecture::FOREIGN)
+    }
+
+    fn new(rustc: PathBuf, target: Architecture) -> Result<Self> {
+        let output = shell::output(Command::new(&rustc).arg("--version"))?;
+        let version = output.split(' ').nth(1).context("rustc did not print its version")?;
+        Ok(Self { rustc, version: version.to_owned(), target })
     }
 
     /// Returns the path at which `cargo xtask profile` stores this compiler's profile.
@@ -62,12 +64,17 @@ impl Compiler {
 
     /// Checks the requirements of a published release: the pinned compiler and a profile.
     pub(crate) fn check_publishable(&self, profile: Option<&Path>) -> Result<()> {
+        ensure!(profile.is_some(), "a release needs a PGO profile: run `cargo xtask profile`");
+        self.check_pinned()
+    }
+
+    /// Checks that this is the compiler version of published releases.
+    pub(crate) fn check_pinned(&self) -> Result<()> {
         ensure!(
             self.version == PINNED_RUST_VERSION,
             "releases are built with Rust {PINNED_RUST_VERSION}, not {}: use `cargo +{PINNED_RUST_VERSION} xtask`",
             self.version
         );
-        ensure!(profile.is_some(), "a release needs a PGO profile: run `cargo xtask profile`");
         Ok(())
     }
 
@@ -75,28 +82,51 @@ impl Compiler {
     ///
     /// Callers must not override the cargo profile: cargo hashes its settings, unlike rustflags, into every symbol.
     pub(crate) fn build_command(&self, pgo_flags: &[String]) -> Command {
-        let flags: Vec<&str> = pgo_flags.iter().map(String::as_str).chain(STATIC_FLAGS).collect();
-        let mut command = cargo();
-        command.args(["build", "--profile=shipped", "--locked", "--package=stead", "--target", &self.host]);
-        command.arg("--config").arg(format!("target.{}.rustflags={flags:?}", self.host));
+        let mut command = self.static_build("stead", "shipped", pgo_flags);
         // `stead version` reports the build type.
         command.env("STEAD_BUILD", "shipped");
         command
     }
+
+    /// Builds the copier that the other architecture's stead embeds (`crates/mover/build.rs`), and returns its path.
+    pub(crate) fn build_copier(&self) -> Result<PathBuf> {
+        shell::run(&mut self.static_build("copier", "copier", &[]))?;
+        Ok(self.output_dir().join("copier/copier"))
+    }
+
+    fn static_build(&self, package: &str, profile: &str, flags: &[String]) -> Command {
+        let flags: Vec<&str> = flags.iter().map(String::as_str).chain(STATIC_FLAGS).collect();
+        let (mut command, triple) = (cargo(), self.target.triple());
+        command.args(["build", "--locked", "--profile", profile, "--package", package, "--target", &triple]);
+        command.arg("--config").arg(format!("target.{triple}.rustflags={flags:?}"));
+        if self.target != Architecture::NATIVE {
+            command.arg("--config").arg(format!("target.{triple}.linker={:?}", self.target.cross_compiler));
+            command.env("RUSTC", &self.rustc);
+        }
+        command
+    }
+
+    fn output_dir(&self) -> PathBuf {
+        root().join("target").join(self.target.triple())
+    }
 }
 
-/// Builds stead at [`binary_path`], with the gzipped `profile` if there is one. `run` runs the cargo command.
+/// Builds stead, with the gzipped `profile` if there is one, and returns its path: `target/stead` for the host's
+/// architecture. `run` runs the cargo command.
 pub(crate) fn build(
     compiler: &Compiler,
     profile: Option<&Path>,
     run: impl FnOnce(&mut Command) -> Result<()>,
-) -> Result<()> {
+) -> Result<PathBuf> {
+    let is_native = compiler.target == Architecture::NATIVE;
     let profile = profile
         .map(|path| decompress(path).with_context(|| format!("cannot decompress {}", path.display())))
         .transpose()?;
     let flags = if let Some(profile) = &profile {
         // The match rate below replaces LLVM's warning for each changed function.
         vec![format!("-Cprofile-use={}", profile.display()), "-Cllvm-args=-no-pgo-warn-mismatch".to_owned()]
+    } else if !is_native {
+        Vec::new()
     } else {
         println!(
             "no PGO profile for Rust {}: stead will be slower and use more memory (`cargo xtask profile` records one)",
@@ -105,14 +135,18 @@ pub(crate) fn build(
         Vec::new()
     };
     run(&mut compiler.build_command(&flags))?;
-    let built = root().join("target").join(&compiler.host).join("shipped/stead");
+    let built = compiler.output_dir().join("shipped/stead");
     if let Some(profile) = &profile {
         println!("{}", match_rate::summary(&fs::read(profile)?, &fs::read(&built)?));
     }
+    if !is_native {
+        return Ok(built);
+    }
     // The previous binary may be running, so it cannot be overwritten in place.
-    let new = binary_path().with_extension("new");
+    let [new, path] = ["target/stead.new", "target/stead"].map(|path| root().join(path));
     fs::copy(&built, &new).with_context(|| format!("cannot copy {}", built.display()))?;
-    fs::rename(&new, binary_path()).with_context(|| format!("cannot write {}", binary_path().display()))
+    fs::rename(&new, &path).with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(path)
 }
 
 /// Decompresses a profile and returns its path. The file is named by its digest and written only once, because cargo
@@ -135,7 +169,11 @@ mod tests {
 
     #[test]
     fn published_release_requires_the_pinned_compiler_and_a_profile() {
-        let compiler = |version: &str| Compiler { version: version.to_owned(), host: String::new() };
+        let compiler = |version: &str| Compiler {
+            version: version.to_owned(),
+            rustc: PathBuf::new(),
+            target: Architecture::NATIVE,
+        };
         let profile = Some(Path::new("stead.profdata.gz"));
         assert!(compiler(PINNED_RUST_VERSION).check_publishable(profile).is_ok());
         assert!(compiler(PINNED_RUST_VERSION).check_publishable(None).is_err());

@@ -20,9 +20,9 @@ use crate::setup::{
     self, BUSYBOX, IPROUTE2, IPTABLES, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, NFTABLES, NODE, NPM, SYSCTL,
     WIREFILTER,
 };
-use crate::shell::{self, Runner};
+use crate::shell::Runner;
 use crate::sweep::{self, TEST_ROOT};
-use crate::{cargo, clients, demo, docs, kernel, page, root, tidy};
+use crate::{cargo, clients, demo, deny, docs, kernel, msrv, package, page, root, tidy};
 use background::BackgroundStep;
 use compile::{BuildSummary, TestBinary};
 use report::Report;
@@ -105,15 +105,18 @@ pub(crate) fn run() -> Result<()> {
 fn check_and_build(runner: &Runner, report: &mut Report, on_ready: impl FnMut(TestBinary) + Send) -> bool {
     report.step(runner, "format", || runner.run(cargo().args(["fmt", "--all", "--check"])));
     report.step(runner, "tidy", || tidy::run(&root()));
-    match shell::on_path("cargo-deny") {
-        Some(_) => report.step(runner, "advisories", || runner.run(cargo().args(["deny", "check"]))),
-        // tidy checks licences too.
-        None => report.skip("advisories", "cargo-deny is not installed (cargo install cargo-deny)"),
-    }
     let mut built = None;
     report.step(runner, "build", || compile::build(runner, on_ready).map(|all| built = Some(all)));
     // The build ran clippy, so no separate lint pass is needed.
     report.step(runner, "lints", || built.as_ref().map_or(Ok(()), BuildSummary::refuse_warnings));
+    match deny::skip_reason() {
+        Some(reason) => report.skip("cargo-deny", reason),
+        None => report.step(runner, "cargo-deny", || deny::check(runner)),
+    }
+    match msrv::skip_reason() {
+        Some(reason) => report.skip("minimum Rust", reason),
+        None => report.step(runner, "minimum Rust", || msrv::check(runner)),
+    }
     built.is_some()
 }
 
@@ -131,7 +134,7 @@ pub(crate) fn install() -> Result<()> {
     let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, IPTABLES, SYSCTL, MKFS_EXT4, MKFS_XFS, WIREFILTER];
     let needs = system
         .into_iter()
-        .chain([clients::PYTHON, NODE, NPM, page::CHROMIUM, setup::SHELLCHECK])
+        .chain([clients::PYTHON, NODE, NPM, page::CHROMIUM, setup::SHELLCHECK, package::RPMBUILD])
         .chain(kernel::emulator());
     setup::ensure(&needs.collect::<Vec<_>>())
 }

@@ -93,11 +93,10 @@ impl Conda {
 
     fn install(&self, packages: &[String], prefix: &Path) -> Result<()> {
         eprintln!("installing {} from conda-forge", packages.join(", "));
-        let mut create = Command::new("micromamba");
-        create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
+        let mut create = crate::conda_forge::create(prefix);
         // With hard links, later steps would modify micromamba's package cache.
-        create.args(["--always-copy", "--relocate-prefix", &format!("/{PREFIX}"), "--prefix"]);
-        run(create.arg(prefix).args(packages))?;
+        create.args(["--always-copy", "--relocate-prefix", &format!("/{PREFIX}")]);
+        run(create.args(packages))?;
         if self.npm.is_empty() {
             return Ok(());
         }

@@ -10,9 +10,12 @@ use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use super::recipe::Config;
+use crate::architecture::Architecture;
 
 /// An archive being written.
 pub(crate) struct Layout {
+    /// The architecture of its images; by default the host's.
+    pub(crate) architecture: Architecture,
     tar: tar::Builder<BufWriter<File>>,
     blobs: BTreeSet<String>,
     manifests: Vec<Value>,
@@ -29,7 +32,8 @@ impl Layout {
     /// Creates an archive, replacing any file at the path.
     pub(crate) fn create(path: &Path) -> Result<Self> {
         let tar = tar::Builder::new(BufWriter::new(File::create(path)?));
-        let mut layout = Self { tar, blobs: BTreeSet::new(), manifests: Vec::new() };
+        let mut layout =
+            Self { architecture: Architecture::NATIVE, tar, blobs: BTreeSet::new(), manifests: Vec::new() };
         layout.file("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#)?;
         Ok(layout)
     }
@@ -52,7 +56,7 @@ impl Layout {
         let object = |keys: &[String]| -> Value { keys.iter().map(|key| (key.clone(), json!({}))).collect() };
         let env: Vec<_> = config.env.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let config = json!({
-            "architecture": architecture(),
+            "architecture": self.architecture.debian,
             "os": "linux",
             "config": {
                 "Entrypoint": config.entrypoint,
@@ -127,14 +131,6 @@ fn header(size: u64) -> tar::Header {
     header.set_mode(0o644);
     header.set_mtime(super::root::EPOCH);
     header
-}
-
-fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    }
 }
 
 /// Adds a file or directory to a layer, owned by root and with a fixed mtime.

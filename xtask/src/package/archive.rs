@@ -14,15 +14,17 @@ use crate::root;
 /// Writes the tarball and returns its path.
 pub(super) fn pack(files: &[contents::File], release: &Release, out: &Path) -> Result<PathBuf> {
     let dir = format!("stead-{}", release.version);
-    let path = out.join(format!("{dir}-linux-{}.tar.gz", std::env::consts::ARCH));
+    let path = out.join(format!("{dir}-linux-{}.tar.gz", release.architecture.machine));
     let unfinished = path.with_extension("new");
     let archive = File::create(&unfinished).with_context(|| format!("cannot write {}", path.display()))?;
-    let effort = if release.use_best_compression { Compression::best() } else { Compression::fast() };
+    let effort = if release.compression == super::Compression::Best {
+        Compression::best()
+    } else {
+        Compression::fast()
+    };
     let mut tar = tar::Builder::new(GzEncoder::new(archive, effort));
-    for (name, from) in [("INSTALL", "packaging/INSTALL"), ("LICENSE", "LICENSE"), ("NOTICE", "NOTICE")] {
-        let text = fs::read(root().join(from)).with_context(|| format!("cannot read {from}"))?;
-        append(&mut tar, &format!("{dir}/{name}"), 0o644, &text, release)?;
-    }
+    let instructions = contents::read(&root().join("packaging/INSTALL"))?;
+    append(&mut tar, &format!("{dir}/INSTALL"), 0o644, &instructions, release)?;
     for file in files {
         append(&mut tar, &format!("{dir}/{}", file.archived), file.mode, &file.bytes, release)?;
     }

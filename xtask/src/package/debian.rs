@@ -1,14 +1,12 @@
 //! The Debian package: a tree as it will be installed, which dpkg-deb packs.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
-use super::Release;
-use super::contents::File;
+use super::contents::{File, read, write};
+use super::{Compression, Release};
 use crate::{root, shell};
 
 /// The maintainer scripts in `packaging/debian`.
@@ -17,13 +15,10 @@ const SCRIPTS: [&str; 3] = ["postinst", "postrm", "prerm"];
 const CONFFILES_DIR: &str = "etc/";
 
 /// Builds the package and returns its path.
-pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path) -> Result<PathBuf> {
-    let tree = scratch.join("tree");
-    let texts = root().join("packaging/debian");
-    let text = |name: &str| {
-        let path = texts.join(name);
-        fs::read(&path).with_context(|| format!("cannot read {}", path.display()))
-    };
+pub(super) fn pack(files: &[File], release: &Release, out: &Path) -> Result<PathBuf> {
+    let scratch = tempfile::tempdir_in(out).context("cannot create a directory")?;
+    let tree = scratch.path().join("tree");
+    let text = |name: &str| read(&root().join("packaging/debian").join(name));
     for file in files {
         write(&tree.join(&file.installed), &file.bytes, file.mode)?;
     }
@@ -37,7 +32,7 @@ pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path
         write(&tree.join("DEBIAN/conffiles"), settings.as_bytes(), 0o644)?;
     }
     let bytes: usize = files.iter().map(|file| file.bytes.len()).sum();
-    let architecture = architecture()?;
+    let architecture = release.architecture.debian;
     let control = String::from_utf8(text("control")?).context("packaging/debian/control is not text")?;
     let control = control
         .replace("@VERSION@", &release.version)
@@ -48,26 +43,12 @@ pub(super) fn pack(files: &[File], release: &Release, scratch: &Path, out: &Path
     let package = out.join(format!("stead_{}_{architecture}.deb", release.version));
     let mut dpkg = Command::new("dpkg-deb");
     // Debian 11 cannot read the compression that newer ones prefer.
-    let compression = if release.use_best_compression { ["-Zxz", "-z9"] } else { ["-Zgzip", "-z1"] };
+    let compression = match release.compression {
+        Compression::Best => ["-Zxz", "-z9"],
+        Compression::Fast => ["-Zgzip", "-z1"],
+        Compression::None => ["-Znone", "-z0"],
+    };
     dpkg.arg("--root-owner-group").args(compression).arg("--build").arg(&tree).arg(&package);
     shell::output(dpkg.env("SOURCE_DATE_EPOCH", release.time.to_string()))?;
     Ok(package)
-}
-
-fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
-    let write = || {
-        path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(path, bytes)?;
-        fs::set_permissions(path, fs::Permissions::from_mode(mode))
-    };
-    write().with_context(|| format!("cannot write {}", path.display()))
-}
-
-/// Returns Debian's name for the target architecture.
-fn architecture() -> Result<&'static str> {
-    match std::env::consts::ARCH {
-        "x86_64" => Ok("amd64"),
-        "aarch64" => Ok("arm64"),
-        other => bail!("stead is not packed for {other}"),
-    }
 }

@@ -19,31 +19,39 @@ const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 
 /// The packages under test.
 pub(super) struct Packages {
-    pub(super) debian: PathBuf,
-    /// A later version of the Debian package.
-    pub(super) upgrade: PathBuf,
-    pub(super) archive: PathBuf,
+    /// All files of the release.
+    pub(super) release: Vec<PathBuf>,
+    /// Packages of a later version, and their checksums.
+    pub(super) upgrade: Vec<PathBuf>,
+    /// The release's RPM package for the host's architecture.
+    pub(super) rpm: PathBuf,
 }
 
-/// Tests the Debian package on the host's release.
+/// Tests the install script and the Debian package on the host's release, and installs the RPM package there.
 pub(super) fn on_host_release(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
-    try_debian(packages, &images::layer("redis", &images_dir())?, scratch)
+    let system = system(packages, &images::layer("redis", &images_dir())?, scratch)?;
+    run(system.path(), &["refusals.sh"])?;
+    run(system.path(), &["lifecycle.sh", "deb"])?;
+    // This root has no rpm of its own, and no RPM package provides its shell.
+    let mut rpm = Command::new("rpm");
+    shell::output(rpm.args(["--install", "--nodeps", "--root"]).arg(system.path()).arg(&packages.rpm))?;
+    run(system.path(), &["contents.sh", "/usr"])
 }
 
-/// Tests the Debian package on every release, the archive on a system without libraries, and startup at boot with
-/// systemd.
+/// Tests the Debian package on every release, the RPM package, the archive on a system without libraries, and startup
+/// at boot with systemd.
 pub(super) fn everywhere(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
+    let try_in = |layer: PathBuf, script: &[&str]| run(system(packages, &layer, scratch)?.path(), script);
+    try_in(debian(SUITES[1], &["rpm"])?, &["lifecycle.sh", "rpm"])?;
     for suite in SUITES {
-        try_debian(packages, &debian(suite, &[])?, scratch)?;
+        try_in(debian(suite, &[])?, &["lifecycle.sh", "deb"])?;
     }
     println!("-- a root without libraries: the archive");
-    let system = system(&images::layer("busybox", &images_dir())?, scratch)?;
-    let dir = system.path().join("trial/archive");
-    fs::create_dir(&dir)?;
-    shell::run(Command::new("tar").arg("-xzf").arg(&packages.archive).arg("-C").arg(dir))?;
-    run(system.path(), &["archive.sh"])?;
+    for script in ["refusals.sh", "archive.sh"] {
+        try_in(images::layer("busybox", &images_dir())?, &[script])?;
+    }
     reboot(packages, scratch)
 }
 
@@ -51,7 +59,7 @@ pub(super) fn everywhere(packages: &Packages, scratch: &Path) -> Result<()> {
 pub(super) fn reboot(packages: &Packages, scratch: &Path) -> Result<()> {
     prepare()?;
     println!("-- a machine with systemd that is started twice (three minutes)");
-    let system = with_packages(packages, &debian(SUITES[1], &SYSTEMD)?, scratch)?;
+    let system = system(packages, &debian(SUITES[1], &SYSTEMD)?, scratch)?;
     vm::start_twice(system.path(), scratch)
 }
 
@@ -60,20 +68,8 @@ fn prepare() -> Result<()> {
     setup::ensure(&[MMDEBSTRAP, BUSYBOX, IPROUTE2])
 }
 
-fn try_debian(packages: &Packages, root: &Path, scratch: &Path) -> Result<()> {
-    run(with_packages(packages, root, scratch)?.path(), &["debian.sh", "stead.deb", "upgrade.deb"])
-}
-
-fn with_packages(packages: &Packages, root: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
-    let system = system(root, scratch)?;
-    for (package, name) in [(&packages.debian, "stead.deb"), (&packages.upgrade, "upgrade.deb")] {
-        fs::copy(package, system.path().join("trial").join(name))?;
-    }
-    Ok(system)
-}
-
-/// Unpacks a root file system, and adds the test scripts in `/trial`.
-fn system(layer: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
+/// Unpacks a root file system, and adds the packages and the test scripts in `/trial`.
+fn system(packages: &Packages, layer: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
     let system = tempfile::tempdir_in(scratch).context("cannot create a directory")?;
     shell::run(Command::new("tar").arg("-xf").arg(layer).arg("-C").arg(system.path()))?;
     let trial = system.path().join("trial");
@@ -81,6 +77,12 @@ fn system(layer: &Path, scratch: &Path) -> Result<tempfile::TempDir> {
     for entry in fs::read_dir(root().join("packaging/trial"))? {
         let path = entry?.path();
         fs::copy(&path, trial.join(path.file_name().unwrap_or_default()))?;
+    }
+    for (dir, files) in [("release", &packages.release), ("upgrade", &packages.upgrade)] {
+        fs::create_dir(trial.join(dir))?;
+        for file in files {
+            fs::hard_link(file, trial.join(dir).join(file.file_name().unwrap_or_default()))?;
+        }
     }
     for image in images::ensure(&["busybox"], &images_dir())? {
         fs::copy(image, trial.join("busybox.tar"))?;
@@ -99,7 +101,7 @@ fn run(system: &Path, script: &[&str]) -> Result<()> {
 
 /// Returns a cached tar archive of a Debian release with its essential packages and `others`.
 fn debian(suite: &str, others: &[&str]) -> Result<PathBuf> {
-    let roots = root().join("target/package/roots");
+    let roots = root().join("target/package-roots");
     fs::create_dir_all(&roots).with_context(|| format!("cannot create {}", roots.display()))?;
     let archive = roots.join(format!("{}.tar", [&[suite], others].concat().join("-")));
     if archive.exists() {

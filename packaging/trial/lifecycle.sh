@@ -1,6 +1,6 @@
 #!/bin/sh
-# Tests installing, using, upgrading (with running pods) and removing the package on Debian without systemd. /trial
-# holds the packages, an image and a manifest.
+# Tests installing, using, upgrading (with running pods) and removing the package of format $1, deb or rpm, on Debian
+# without systemd. /trial holds the packages, an image and a manifest.
 set -eu
 
 fail() {
@@ -11,15 +11,24 @@ fail() {
 pods() { stead get pods -o jsonpath='{range .items[*]}{.metadata.uid} {.status.containerStatuses[*].containerID}{"\n"}{end}'; }
 starts() { cat /var/lib/stead/volumes/*/data/starts | wc -l; }
 
-echo "-- $(. /etc/os-release && echo "$PRETTY_NAME"): install $1"
-dpkg --install "/trial/$1"
+echo "-- $(. /etc/os-release && echo "$PRETTY_NAME"): install the $1 package"
+if [ "$1" = rpm ]; then
+    # Make this root look like that of an RPM distribution.
+    rm /usr/bin/dpkg*
+    rpmbuild --quiet --define '_topdir /tmp' -bb /trial/shell.spec
+    rpm --install /tmp/RPMS/noarch/shell-*.rpm
+fi
+# The roots of container images exclude documentation.
+rm -f /etc/dpkg/dpkg.cfg.d/excluded
+sh /trial/release/install.sh /trial/release
+sh /trial/contents.sh /usr
 sh /trial/use.sh
 running=$(pods)
 [ "$(starts)" = 2 ] || fail "two containers write a line each, and there are $(starts)"
 
-echo "-- upgrade to $2"
+echo "-- upgrade"
 echo '# mine' >> /etc/stead/stead.yaml
-dpkg --install "/trial/$2" | tee /tmp/output
+sh /trial/release/install.sh /trial/upgrade | tee /tmp/output
 grep -q 'stead stop && stead up --detach' /tmp/output || fail "the upgrade printed no restart hint"
 [ "$(pods)" = "$running" ] || fail "the upgrade restarted pods"
 stead stop
@@ -29,9 +38,10 @@ stead exec db-0 -- true
 grep -q '# mine' /etc/stead/stead.yaml || fail "the upgrade has replaced settings that were changed"
 
 echo "-- remove"
-dpkg --remove stead
+if [ "$1" = rpm ]; then rpm --erase stead; else dpkg --remove stead; fi | tee /tmp/output
+[ ! -e /usr/bin/stead ] || fail "the binary was not removed"
 [ "$(starts)" = 2 ] || fail "volume data was lost"
 ! grep -l shim /proc/[0-9]*/cmdline 2> /dev/null || fail "pods are still running after removal"
-dpkg --purge stead | tee /tmp/output
+[ "$1" = rpm ] || dpkg --purge stead | tee /tmp/output
 grep -q 'rm -r /var/lib/stead' /tmp/output || fail "the purge did not print the data directory"
 [ "$(starts)" = 2 ] || fail "a purge has deleted volumes"

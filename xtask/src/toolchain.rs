@@ -1,0 +1,61 @@
+//! Installs additional Rust toolchains, from conda-forge or with rustup.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result};
+
+use crate::architecture::Architecture;
+use crate::{conda_forge, shell};
+
+/// A version for which conda-forge has the standard libraries of both architectures.
+const CONDA_CROSS_VERSION: &str = "1.94.0";
+
+/// Returns the compiler that cargo uses by default.
+pub(crate) fn active_rustc() -> PathBuf {
+    std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()).into()
+}
+
+/// Returns whether [`install`] has a source of toolchains.
+pub(crate) fn can_install() -> bool {
+    conda_forge::is_available() || shell::on_path("rustup").is_some()
+}
+
+/// Installs a Rust version and returns the directory with its `cargo` and `rustc`.
+pub(crate) fn install(version: &str) -> Result<PathBuf> {
+    if conda_forge::is_available() {
+        return from_conda_forge(version, &[Architecture::NATIVE]);
+    }
+    rustup(&["toolchain", "install", "--profile=minimal", "--no-self-update", version])?;
+    let rustc = shell::output(Command::new("rustup").args(["which", "--toolchain", version, "rustc"]))?;
+    Ok(Path::new(rustc.trim()).with_file_name(""))
+}
+
+/// Returns a compiler for the foreign architecture: the active one if its standard library is installed.
+pub(crate) fn cross_rustc() -> Result<PathBuf> {
+    let (rustc, triple) = (active_rustc(), Architecture::FOREIGN.triple());
+    let libraries = shell::output(Command::new(&rustc).args(["--print=target-libdir", "--target", &triple]))?;
+    if Path::new(libraries.trim()).is_dir() {
+        return Ok(rustc);
+    }
+    if conda_forge::is_available() {
+        eprintln!(
+            "the active Rust lacks the target {triple}; using Rust {CONDA_CROSS_VERSION} from conda-forge"
+        );
+        let targets = [Architecture::NATIVE, Architecture::FOREIGN];
+        return Ok(from_conda_forge(CONDA_CROSS_VERSION, &targets)?.join("rustc"));
+    }
+    rustup(&["target", "add", &triple]).with_context(|| format!("cannot install Rust's target {triple}"))?;
+    Ok(rustc)
+}
+
+fn rustup(args: &[&str]) -> Result<()> {
+    eprintln!("rustup {}", args.join(" "));
+    shell::output(Command::new("rustup").args(args)).map(drop)
+}
+
+fn from_conda_forge(version: &str, targets: &[Architecture]) -> Result<PathBuf> {
+    let mut packages = vec![format!("rust={version}")];
+    packages.extend(targets.iter().map(|target| format!("rust-std-{}={version}", target.triple())));
+    conda_forge::ensure_standalone(&format!("rust-{version}"), &packages)
+}
