@@ -52,6 +52,9 @@ impl Route {
 /// When the certificates or credentials cannot be used.
 pub fn kube_client(mut config: Config, route: Route) -> kube::Result<Client> {
     (config.proxy_url, config.default_retry) = (None, false);
+    let authorization = config.auth_layer()?;
+    // kube would run a credential plugin again to look for a certificate, and the user would sign in twice.
+    config.auth_info.exec.take_if(|_| authorization.is_some());
     let connector = service_fn(move |url| connect(route.clone(), url));
     let mut connector = TimeoutConnector::new(config.rustls_https_connector_with_connector(connector)?);
     connector.set_connect_timeout(config.connect_timeout);
@@ -60,7 +63,7 @@ pub fn kube_client(mut config: Config, route: Route) -> kube::Result<Client> {
     connector.set_reset_reader_on_write(config.reset_reader_on_write);
     let service = ServiceBuilder::new()
         .layer(config.base_uri_layer())
-        .option_layer(config.auth_layer()?)
+        .option_layer(authorization)
         .layer(config.extra_headers_layer()?)
         .map_err(BoxError::from)
         .service(legacy::Client::builder(TokioExecutor::new()).build::<_, Body>(connector));
