@@ -220,7 +220,9 @@ impl Writer {
         policies.validate(&self.admission, &object, None, warnings).await?;
         self.admission.reject_escalation(kind, author, &object, None).await?;
         warnings.extend(
-            self.admission.run_validating_plugins(&admission_attributes(&target, &object, None)).await?,
+            self.admission
+                .run_validating_plugins(author, &admission_attributes(&target, &object, None))
+                .await?,
         );
         let guard = hooks.validate(&self.admission, &mut object, None, guard, warnings).await?;
         let guard = self
@@ -342,7 +344,9 @@ impl Writer {
         self.admission.reject_escalation(kind, author, new, Some(old)).await?;
         if scope.affects_spec() {
             warnings.extend(
-                self.admission.run_validating_plugins(&admission_attributes(target, new, Some(old))).await?,
+                self.admission
+                    .run_validating_plugins(author, &admission_attributes(target, new, Some(old)))
+                    .await?,
             );
         }
         guard = hooks.validate(&self.admission, new, Some(old), guard, warnings).await?;

@@ -194,6 +194,10 @@ pub trait ClusterView {
         static BUILT_IN: LazyLock<Catalogue> = LazyLock::new(Catalogue::default);
         &BUILT_IN
     }
+    /// Returns the Pod Security levels for a namespace without labels.
+    fn pod_security_defaults(&self) -> crate::admission::PodSecurityDefaults {
+        Default::default()
+    }
     /// Returns the current time.
     fn now(&self) -> Timestamp {
         Timestamp::UNIX_EPOCH

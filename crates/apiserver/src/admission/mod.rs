@@ -5,6 +5,7 @@
 mod annotations;
 mod node_restriction;
 mod plugins;
+mod pod_security;
 mod policies;
 mod quota;
 mod subresources;
@@ -16,6 +17,7 @@ use apimachinery::inject::{Clock, Random};
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use jiff::Timestamp;
+use registry::admission::PodSecurityDefaults;
 use registry::admission::webhooks::Webhooks;
 use registry::nodes::{Operation, Write};
 use registry::policies::Policies;
@@ -70,6 +72,7 @@ pub(crate) struct AdmissionState {
     quota_tracker: quota::QuotaTracker,
     /// The allocated IP addresses and node ports.
     allocations: Cache<Allocations>,
+    pod_security: Cache<PodSecurityDefaults>,
     policies: Cache<Policies>,
     webhooks: Cache<Webhooks>,
 }
@@ -121,7 +124,13 @@ impl AdmissionChain {
             Arc::default()
         };
         let catalogue = if defines { self.reader.catalogue().await? } else { Arc::default() };
-        let mut view = AdmissionView { chain: self, lists: Vec::new(), allocations, catalogue };
+        let mut view = AdmissionView {
+            chain: self,
+            lists: Vec::new(),
+            allocations,
+            catalogue,
+            pod_security: PodSecurityDefaults::default(),
+        };
         for plural in reads {
             let Some(kind) = registry::KINDS.iter().find(|k| k.plural == *plural) else { continue };
             view.lists.push((plural, self.reader.list_objects(&registry::storage_prefix(kind)).await?));
@@ -212,12 +221,19 @@ struct AdmissionView<'a> {
     lists: Vec<(&'static str, Vec<Arc<Value>>)>,
     allocations: Arc<Allocations>,
     catalogue: Arc<Catalogue>,
+    pod_security: PodSecurityDefaults,
 }
 
 impl<'a> AdmissionView<'a> {
     /// Creates an empty view.
     fn empty(chain: &'a AdmissionChain) -> Self {
-        AdmissionView { chain, lists: Vec::new(), allocations: Arc::default(), catalogue: Arc::default() }
+        AdmissionView {
+            chain,
+            lists: Vec::new(),
+            allocations: Arc::default(),
+            catalogue: Arc::default(),
+            pod_security: PodSecurityDefaults::default(),
+        }
     }
 }
 
@@ -233,6 +249,10 @@ impl ClusterView for AdmissionView<'_> {
 
     fn catalogue(&self) -> &Catalogue {
         &self.catalogue
+    }
+
+    fn pod_security_defaults(&self) -> PodSecurityDefaults {
+        self.pod_security
     }
 
     fn now(&self) -> Timestamp {

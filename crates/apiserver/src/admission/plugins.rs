@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::{AdmissionChain, AdmissionView, admission_attributes};
 use crate::audit;
 use crate::endpoints::route::Target;
+use crate::objects::ownership::Author;
 
 impl AdmissionChain {
     /// Runs the mutating plugins on a new object.
@@ -31,10 +32,15 @@ impl AdmissionChain {
     /// # Errors
     ///
     /// Returns 403 if a plugin rejects the write.
-    pub(crate) async fn run_validating_plugins(&self, write: &Write<'_>) -> Result<Vec<String>, Status> {
+    pub(crate) async fn run_validating_plugins(
+        &self,
+        author: &Author,
+        write: &Write<'_>,
+    ) -> Result<Vec<String>, Status> {
         let (mut warnings, resource) = (Vec::new(), write.kind.resource());
         for plugin in PLUGINS {
-            let Some(view) = self.plugin_view(*plugin, write).await? else { continue };
+            let Some(mut view) = self.plugin_view(*plugin, write).await? else { continue };
+            view.pod_security = self.pod_security_defaults(author, write).await?;
             let record = audit::current();
             if let Some(record) = &record {
                 for (key, value) in plugin.audit_annotations(write, &view) {

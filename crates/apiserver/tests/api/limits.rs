@@ -78,3 +78,60 @@ async fn namespace_enforces_pod_security_level() {
         .expect_error(403);
     assert!(error.contains("violates PodSecurity"), "{error}");
 }
+
+#[tokio::test]
+async fn default_pod_security_level_applies_without_a_label() {
+    let api = Harness::start().await;
+    let set = async |namespace: &str, field: &str, values: Value| {
+        api.patch("merge", &format!("{NAMESPACES}/{namespace}"), &json!({"metadata": {field: values}})).await
+    };
+    let label = |level: Value| set("default", "labels", json!({"pod-security.kubernetes.io/enforce": level}));
+    set("kube-system", "annotations", json!({"stead.dev/pod-security": "severe"})).await.expect(422);
+    set("kube-system", "annotations", json!({"stead.dev/pod-security": "baseline:v1.30"})).await.expect(200);
+    let privileged = pod("a", &json!({"securityContext": {"privileged": true}}));
+    let error = api.post(PODS, &privileged).await.expect_error(403);
+    assert!(
+        error.contains(r#"violates PodSecurity "baseline:v1.30" (the cluster's default): privileged"#),
+        "{error}"
+    );
+    let template = json!({"metadata": {"name": "a"}, "template": privileged});
+    let warnings = api.post(&format!("{NAMESPACES}/default/podtemplates"), &template).await.warnings;
+    assert!(warnings.concat().contains("(the cluster's default)"), "{warnings:?}");
+
+    label(json!("privileged")).await.expect(200);
+    for namespace in ["default", "kube-system"] {
+        let created = api.post(&format!("{NAMESPACES}/{namespace}/pods"), &privileged).await;
+        assert_eq!((created.code, created.warnings), (201, vec![]), "{namespace}");
+    }
+    assert!(label(Value::Null).await.warnings.concat().contains("a: privileged"));
+
+    set("kube-system", "annotations", json!({"stead.dev/pod-security-warn": "restricted"})).await.expect(200);
+    let created = api.post(PODS, &pod("b", &json!({}))).await;
+    assert!(created.warnings.concat().contains("restricted:latest"), "{:?}", created.warnings);
+    created.expect(201);
+}
+
+#[tokio::test]
+async fn move_label_lowers_only_the_default_and_only_for_administrators() {
+    let api = Harness::start().await;
+    let default = json!({"metadata": {"annotations": {"stead.dev/pod-security": "restricted"}}});
+    api.patch("merge", &format!("{NAMESPACES}/kube-system"), &default).await.expect(200);
+    let mut helper = pod("a", &json!({}));
+    let path = format!("{PODS}?dryRun=All");
+    api.post(&path, &helper).await.expect(403);
+    helper["metadata"]["labels"] = json!({"stead.dev/move": "db"});
+    api.post(&path, &helper).await.expect(201);
+
+    let controller = "system:serviceaccount:kube-system:job-controller";
+    let error = api.send_as_component(controller, "POST", &path, &helper).await.expect_error(403);
+    assert!(error.contains("restricted:latest"), "{error}");
+    let (mut owned, mut privileged) = (helper.clone(), helper.clone());
+    owned["metadata"]["ownerReferences"] =
+        json!([{"apiVersion": "a.org/v1", "kind": "Db", "name": "a", "uid": "1"}]);
+    assert!(api.post(&path, &owned).await.expect_error(403).contains("restricted:latest"));
+    privileged["spec"]["hostPID"] = true.into();
+    assert!(api.post(&path, &privileged).await.expect_error(403).contains("baseline:latest"));
+    let label = json!({"metadata": {"labels": {"pod-security.kubernetes.io/enforce": "restricted"}}});
+    api.patch("merge", &format!("{NAMESPACES}/default"), &label).await.expect(200);
+    api.post(&path, &helper).await.expect(403);
+}

@@ -87,14 +87,14 @@ impl Planner for NamespacePlanner {
         }
     }
 
-    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+    fn status_summary(&self, world: &World, object: &Object, _now: Timestamp) -> Option<String> {
         let Object::Namespace(namespace) = object else { return None };
         let phase = namespace.status.as_ref()?.phase.as_deref()?;
         let modes = [("enforce", "refuses"), ("warn", "warns of"), ("audit", "logs")];
         let standards = modes.into_iter().filter_map(|(mode, verb)| {
-            let level = namespace.metadata.labels.as_ref()?.get(&format!("{POD_SECURITY_PREFIX}{mode}"))?;
+            let (level, origin) = pod_security_level(world, namespace, mode)?;
             (level != "privileged")
-                .then(|| format!("; it {verb} pods that violate the Pod Security Standard {level}"))
+                .then(|| format!("; it {verb} pods that violate the Pod Security Standard {level}{origin}"))
         });
         Some(format!("is {phase}{}", standards.collect::<String>()))
     }
@@ -123,6 +123,19 @@ impl Planner for NamespacePlanner {
         }
         plan
     }
+}
+
+/// Returns a namespace's level for a Pod Security mode, and a note if it is the cluster's default.
+fn pod_security_level<'a>(world: &'a World, ns: &'a Namespace, mode: &str) -> Option<(&'a str, String)> {
+    let label = format!("{POD_SECURITY_PREFIX}{mode}");
+    if let Some(level) = ns.metadata.labels.as_ref().and_then(|labels| labels.get(&label)) {
+        return Some((level, String::new()));
+    }
+    let system =
+        world.namespaces.get("", SYSTEM_NAMESPACE).filter(|_| name(&ns.metadata) != SYSTEM_NAMESPACE)?;
+    let flag = if mode == "enforce" { "pod-security".to_owned() } else { format!("pod-security-{mode}") };
+    let standard = system.metadata.annotations.as_ref()?.get(&format!("stead.dev/{flag}"))?;
+    Some((standard.split(':').next()?, format!(" (the cluster's default, from --{flag})")))
 }
 
 /// Creates or repairs the default objects of a namespace.

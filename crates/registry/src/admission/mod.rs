@@ -7,6 +7,7 @@ pub mod webhooks;
 
 use serde_json::Value;
 
+pub use self::pod_security::defaults::PodSecurityDefaults;
 use crate::kind::ClusterView;
 use crate::nodes::Write;
 

@@ -99,7 +99,7 @@ impl Strategy for Rules {
     }
 
     fn validate(&self, namespace: &Value) -> Vec<FieldError> {
-        pod_security::validate_labels(namespace)
+        pod_security::validate_namespace(namespace)
     }
 
     /// Requires a DNS label, because namespaces are part of DNS names.

@@ -2,6 +2,7 @@
 
 mod baseline;
 mod checks;
+pub(super) mod defaults;
 mod messages;
 mod policy;
 mod restricted;
@@ -19,7 +20,7 @@ use crate::value::{boolean, items, text};
 use checks::{Pod, Violation, evaluate};
 use policy::{Level, Policy, Standard};
 
-/// The `PodSecurity` plugin. There are no exemptions.
+/// The `PodSecurity` plugin. Nothing is exempt from a namespace's labels.
 pub(super) struct PodSecurity;
 
 const NAMESPACES: &str = "namespaces";
@@ -44,7 +45,7 @@ impl Plugin for PodSecurity {
     fn audit_annotations(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Vec<(&'static str, String)> {
         let Some(pod) = pod_of(write).filter(|_| write.kind.plural != NAMESPACES) else { return Vec::new() };
         let Some(namespace) = cluster.list(NAMESPACES).into_iter().next() else { return Vec::new() };
-        let policy = Policy::from_namespace(namespace).0;
+        let policy = Policy::with_defaults(namespace, cluster.pod_security_defaults()).0;
         let annotations = [
             (
                 "pod-security.kubernetes.io/enforce-policy",
@@ -60,14 +61,14 @@ impl Plugin for PodSecurity {
 
     fn validate(&self, write: &Write<'_>, cluster: &dyn ClusterView) -> Result<AdmissionWarnings, String> {
         if write.kind.plural == NAMESPACES {
-            let standard = Policy::from_namespace(write.new).0.enforce;
+            let standard = Policy::with_defaults(write.new, cluster.pod_security_defaults()).0.enforce;
             let warnings = existing_pod_warnings(write.name, standard, cluster.list(PODS));
             return Ok(AdmissionWarnings { warnings, audit: Vec::new() });
         }
         let Some(namespace) = cluster.list(NAMESPACES).into_iter().next() else {
             return Ok(AdmissionWarnings::default());
         };
-        let policy = Policy::from_namespace(namespace).0;
+        let policy = Policy::with_defaults(namespace, cluster.pod_security_defaults()).0;
         let Some(pod) = pod_of(write) else { return Ok(AdmissionWarnings::default()) };
         let violation_message = |verb: &str, standard: Standard| violation_message(pod, verb, standard);
         // Workloads only get a warning; enforcement applies to the pods themselves.
@@ -83,9 +84,9 @@ impl Plugin for PodSecurity {
     }
 }
 
-/// Validates a namespace's Pod Security labels.
-pub(crate) fn validate_labels(namespace: &Value) -> Vec<FieldError> {
-    Policy::from_namespace(namespace).1
+/// Validates a namespace's Pod Security labels and annotations.
+pub(crate) fn validate_namespace(namespace: &Value) -> Vec<FieldError> {
+    Policy::from_namespace(namespace).1.into_iter().chain(defaults::validate_annotations(namespace)).collect()
 }
 
 /// Returns the pod or pod template that is written.
@@ -96,8 +97,9 @@ fn pod_of<'a>(write: &Write<'a>) -> Option<Pod<'a>> {
 
 fn violation_message(pod: Pod<'_>, verb: &str, standard: Standard) -> Option<String> {
     let violations = evaluate(standard, pod);
+    let origin = if standard.is_default { " (the cluster's default)" } else { "" };
     (!violations.is_empty())
-        .then(|| format!("{verb} PodSecurity \"{standard}\": {}", format_violations(&violations)))
+        .then(|| format!("{verb} PodSecurity \"{standard}\"{origin}: {}", format_violations(&violations)))
 }
 
 /// Returns the JSON pointer to the pod template of a workload kind.
@@ -116,9 +118,8 @@ fn pod_template_pointer(group: &str, plural: &str) -> Option<&'static str> {
 fn becomes_stricter(write: &Write<'_>) -> bool {
     let (old, new) =
         (Policy::from_namespace(write.old).0.enforce, Policy::from_namespace(write.new).0.enforce);
-    write.operation == Operation::Update
-        && new.level != Level::Privileged
-        && (new.version != old.version || new.level > old.level)
+    let is_raised = new.level != Level::Privileged && (new.version != old.version || new.level > old.level);
+    write.operation == Operation::Update && (is_raised || new.is_default && !old.is_default)
 }
 
 /// Returns whether containers were added or images changed, the only pod updates relevant to the standards

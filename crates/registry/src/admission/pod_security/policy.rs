@@ -6,6 +6,7 @@ use apimachinery::field::{FieldError, Path};
 use apimachinery::labels::POD_SECURITY_PREFIX;
 use serde_json::Value;
 
+use super::defaults::PodSecurityDefaults;
 use crate::check::ErrorList;
 use crate::value::text;
 
@@ -25,6 +26,8 @@ pub(super) type Version = Option<u32>;
 pub(super) struct Standard {
     pub(super) level: Level,
     pub(super) version: Version,
+    /// Whether the level is the cluster's default, as opposed to a label's.
+    pub(super) is_default: bool,
 }
 
 impl fmt::Display for Standard {
@@ -49,15 +52,20 @@ pub(super) struct Policy {
     pub(super) warn: Standard,
 }
 
-const PRIVILEGED_LATEST: Standard = Standard { level: Level::Privileged, version: None };
+const PRIVILEGED_LATEST: Standard = Standard { level: Level::Privileged, version: None, is_default: true };
 
 impl Policy {
     /// Parses a namespace's labels into a policy and any errors. An invalid level falls back to Restricted for
     /// `enforce` and to Privileged for `audit` and `warn` (`PolicyToEvaluate`).
     pub(super) fn from_namespace(namespace: &Value) -> (Self, Vec<FieldError>) {
+        Self::with_defaults(namespace, PodSecurityDefaults::default())
+    }
+
+    /// Like [`Policy::from_namespace`], with the cluster's defaults for missing labels.
+    pub(super) fn with_defaults(namespace: &Value, defaults: PodSecurityDefaults) -> (Self, Vec<FieldError>) {
         let labels = &namespace["metadata"]["labels"];
         let mut errors = Vec::new();
-        let mut parse_mode = |mode: &str, fallback: Level| {
+        let mut parse_mode = |mode: &str, default: Option<Standard>, fallback: Level| {
             let (name, version) =
                 (format!("{POD_SECURITY_PREFIX}{mode}"), format!("{POD_SECURITY_PREFIX}{mode}-version"));
             let raw = (labels.get(&name), labels.get(&version));
@@ -68,7 +76,8 @@ impl Policy {
                 errors.add(FieldError::invalid(&path, value.clone(), detail));
             };
             let (has_level, has_version) = (level.is_some(), version.is_some());
-            let (mut standard, mut is_valid) = (PRIVILEGED_LATEST, true);
+            let (mut standard, mut is_valid) = (default.unwrap_or(PRIVILEGED_LATEST), true);
+            standard.is_default = !has_level;
             match level {
                 Some(Ok(level)) => standard.level = level,
                 Some(Err(error)) => {
@@ -84,12 +93,16 @@ impl Policy {
             }
             (standard, has_level && is_valid, has_level, has_version)
         };
-        let (enforce, is_enforced, ..) = parse_mode("enforce", Level::Restricted);
-        let (audit, ..) = parse_mode("audit", Level::Privileged);
-        let (mut warn, _, has_level, has_version) = parse_mode("warn", Level::Privileged);
+        let [enforce, audit, warn] = defaults.for_namespace(namespace);
+        let (enforce, is_enforced, ..) = parse_mode("enforce", enforce, Level::Restricted);
+        // An enforced default covers the other modes, so that one label exempts a namespace from all three.
+        let implied =
+            Some(enforce).filter(|enforce| enforce.is_default && enforce.level != Level::Privileged);
+        let (audit, ..) = parse_mode("audit", audit.or(implied), Level::Privileged);
+        let (mut warn, _, has_level, has_version) = parse_mode("warn", warn.or(implied), Level::Privileged);
         // `warn` defaults to the enforced level, because workloads are accepted even if their pods will be rejected.
         if !has_level && is_enforced && enforce.level > warn.level {
-            warn.level = enforce.level;
+            (warn.level, warn.is_default) = (enforce.level, false);
             if !has_version {
                 warn.version = enforce.version;
             }
@@ -98,7 +111,7 @@ impl Policy {
     }
 }
 
-fn parse_level(text: &str) -> Result<Level, &'static str> {
+pub(super) fn parse_level(text: &str) -> Result<Level, &'static str> {
     match text {
         "privileged" => Ok(Level::Privileged),
         "baseline" => Ok(Level::Baseline),
@@ -107,7 +120,7 @@ fn parse_level(text: &str) -> Result<Level, &'static str> {
     }
 }
 
-fn parse_version(text: &str) -> Result<Version, &'static str> {
+pub(super) fn parse_version(text: &str) -> Result<Version, &'static str> {
     let error = r#"must be "latest" or "v1.x""#;
     if text == "latest" {
         return Ok(None);
