@@ -8,8 +8,7 @@
 //! [`ApiServer::service`] exposes the API without a socket, for a `kube::Client` in the same process;
 //! [`ApiServer::serve`] serves it on a TLS listener.
 //!
-//! Routing is hand-written because CRDs add and remove routes at run time, and JWTs because they use one algorithm and
-//! `jsonwebtoken` does not support ring.
+//! Routing is hand-written because CRDs add and remove routes at run time.
 //!
 //! # Design choices
 //!
@@ -50,7 +49,7 @@ mod user;
 mod writer;
 
 pub use api::{ApiServer, Config};
-pub use authn::{CERTIFICATE_EXPIRED, KeyError, TokenKey};
+pub use authn::{AuthenticationConfig, CERTIFICATE_EXPIRED, KeyError, TokenKey};
 pub use connections::bind::{BindError, bind};
 pub use connections::forwarded;
 pub use connections::incoming::Incoming;

@@ -104,7 +104,7 @@ impl ApiService {
         Box::pin(async move {
             let Self { api, client, origin } = &self;
             let expiry = client.expiry_warning(|| api.clock().now());
-            let user = api.authenticator().authenticate(client, &parts.headers).await;
+            let user = api.authenticator().authenticate(client, &parts).await;
             let uri = legacy_uri.as_ref().unwrap_or(&parts.uri);
             let received = Received { parts: &parts, uri, origin, user: user.as_deref().ok() };
             let record = api.auditor().begin(received).await;

@@ -66,7 +66,7 @@ impl<T> Clone for Parsed<T> {
 
 impl<T: SettingsFile> Index for Parsed<T> {
     fn prefixes() -> Vec<String> {
-        vec![registry::namespace_prefix(&registry::SECRET, SYSTEM_NAMESPACE)]
+        vec![registry::key(&registry::SECRET, SYSTEM_NAMESPACE, SECRET_NAME)]
     }
 
     fn apply(&mut self, _plural: &str, _namespace: &str, name: &str, object: Option<(&Value, Revision)>) {

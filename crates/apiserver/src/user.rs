@@ -23,7 +23,7 @@ pub(crate) const UNAUTHENTICATED: &str = "system:unauthenticated";
 const UID_OID: Oid<'_> = oid!(1.3.6.1.4.1.57683.2);
 
 /// The `extra` key that identifies the certificate or token used to authenticate (KEP-4193).
-const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
+pub(crate) const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 
 /// The user making a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -39,7 +39,8 @@ impl Authenticator {
                 .ok_or_else(|| "invalid bearer token".to_owned()));
         }
         let Some(claims) = self.token_key.verify(token).filter(|claims| claims["iss"] == ISSUER) else {
-            return Ok(Err("invalid bearer token".to_owned()));
+            // Boxed, so that the future of every other request stays small.
+            return Box::pin(self.verify_oidc(token, audiences)).await;
         };
         let is_token_audience = |audience: &&&str| match &claims["aud"] {
             Value::Array(all) => all.iter().any(|one| one == *audience),
@@ -62,6 +63,25 @@ impl Authenticator {
             }
         }
         Ok(Ok(VerifiedToken { user: user_from_claims(&bound_refs[0], &claims), audiences }))
+    }
+
+    /// Verifies a provider's token, which is valid only for the API's own audience, as in upstream.
+    async fn verify_oidc(
+        &self,
+        token: &str,
+        audiences: &[&str],
+    ) -> Result<Result<VerifiedToken, String>, Status> {
+        let user = match self.config.current(self.reader.store()).await? {
+            Some(Ok(config)) if audiences.contains(&ISSUER) => {
+                self.providers.authenticate(&config.jwt, token, &self.clock).await
+            }
+            Some(Err(error)) => {
+                Some(Err(format!("the cluster's AuthenticationConfiguration is invalid: {error}")))
+            }
+            _ => None,
+        };
+        let user = user.unwrap_or_else(|| Err("invalid bearer token".to_owned()));
+        Ok(user.map(|user| VerifiedToken { user, audiences: vec![ISSUER.to_owned()] }))
     }
 
     async fn get_bound_object(&self, bound_ref: &BoundObjectRef) -> Result<Option<Value>, Status> {

@@ -3,8 +3,10 @@
 
 mod bearer;
 mod certificate;
+mod config;
 mod impersonation;
 mod key;
+mod oidc;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -23,11 +25,13 @@ use crate::joining::members::{self, Members};
 use crate::objects::index_cache::Cache;
 use crate::objects::reader::Reader;
 use crate::objects::storage::Storage;
+use crate::settings::Published;
 use crate::streaming::protocols;
 use crate::user::UserInfo;
 
 pub use certificate::CERTIFICATE_EXPIRED;
 pub(crate) use certificate::{Client, DeferredCertVerifier};
+pub use config::AuthenticationConfig;
 pub use key::{KeyError, TokenKey};
 
 /// The token issuer, which is also the audience of tokens for this API (kubeadm's default).
@@ -44,6 +48,8 @@ pub(crate) struct Authenticator {
     token_key: Arc<TokenKey>,
     clock: Clock,
     members: Cache<Members>,
+    config: Published<AuthenticationConfig>,
+    providers: oidc::Providers,
 }
 
 impl Authenticator {
@@ -54,7 +60,25 @@ impl Authenticator {
         token_key: Arc<TokenKey>,
         clock: Clock,
     ) -> Self {
-        Self { reader, storage, authorizer, token_key, clock, members: Cache::default() }
+        Self {
+            reader,
+            storage,
+            authorizer,
+            token_key,
+            clock,
+            members: Cache::default(),
+            config: Published::default(),
+            providers: oidc::Providers::default(),
+        }
+    }
+
+    async fn allows_anonymous(&self, path: &str) -> Result<bool, Status> {
+        Ok(match self.config.current(self.reader.store()).await? {
+            None => true,
+            Some(Ok(config)) => config.allows_anonymous(path),
+            // Load balancers must keep forwarding, so that an administrator can repair the configuration.
+            Some(Err(_)) => ["/healthz", "/livez", "/readyz"].contains(&path),
+        })
     }
 
     /// Returns the user identified by the client certificate and the request headers.
@@ -65,8 +89,9 @@ impl Authenticator {
     pub(crate) async fn authenticate(
         &self,
         client: &Client,
-        headers: &HeaderMap,
+        request: &http::request::Parts,
     ) -> Result<Arc<UserInfo>, Status> {
+        let headers = &request.headers;
         let is_rejected = client.is_rejected(self.clock.now());
         let user = if !is_rejected && !client.user.is_anonymous() {
             members::check(&self.members, self.reader.store(), &client.user).await?;
@@ -79,6 +104,8 @@ impl Authenticator {
             Arc::new(verified.user)
         } else if is_rejected {
             return Err(client.rejection_status(self.clock.now()));
+        } else if !self.allows_anonymous(request.uri.path()).await? {
+            return Err(Status::unauthorized());
         } else {
             Arc::clone(&client.user)
         };

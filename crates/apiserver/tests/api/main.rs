@@ -22,6 +22,7 @@ mod lists;
 mod metrics;
 mod node_tunnels;
 mod nodes;
+mod oidc;
 mod policies;
 mod priorities;
 mod protobuf;
