@@ -70,6 +70,17 @@
 #audit-log-maxbackup: 4
 #audit-log-maxage: 0
 
+# The cluster's audit Policy. An example:
+#audit-policy-file: /etc/stead/audit-policy.yaml
+
+# The cluster's OIDC providers, as an AuthenticationConfiguration. An example:
+#authentication-config: /etc/stead/authentication.yaml
+
+# The cluster's Pod Security levels for namespaces without such labels, except kube-system. Examples:
+#pod-security: baseline
+#pod-security-warn: restricted
+#pod-security-audit: restricted
+
 # Evict pods when free memory or disk space falls below these thresholds. "" disables eviction.
 #eviction-hard: memory.available<100Mi,nodefs.available<500Mi,nodefs.inodesFree<5%
 

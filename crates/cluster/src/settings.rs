@@ -9,10 +9,11 @@ mod effective;
 mod file;
 mod pressure;
 mod restore;
+mod shared;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::parser::ValueSource;
@@ -26,6 +27,7 @@ use self::audit::AuditSettings;
 pub use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
 pub use self::restore::{export, import};
+pub use self::shared::{Publisher, SharedFlags};
 use crate::addresses::AddressSettings;
 use crate::state;
 
@@ -94,6 +96,9 @@ pub struct Settings {
     /// The names and floating addresses of the cluster.
     #[command(flatten)]
     pub addresses: AddressSettings,
+    /// The other settings that apply to the whole cluster.
+    #[command(flatten)]
+    pub shared: SharedFlags,
     /// The location of the state.
     #[command(flatten)]
     pub store: state::Flags,
@@ -236,6 +241,17 @@ impl RawSettings {
             self.0.iter().flat_map(|(name, values)| values.iter().map(move |value| flag(name, value)));
         let command = Settings::augment_args(clap::Command::new("up").no_binary_name(true));
         Settings::from_arg_matches(&command.try_get_matches_from(flags)?)
+    }
+
+    /// Resolves the paths of files against `base`, because the next start may have a different working directory.
+    fn make_paths_absolute(&mut self, base: &Path) -> std::io::Result<()> {
+        let files = shared::SETTINGS.iter().filter(|setting| setting.is_file()).map(|setting| setting.flag);
+        for name in files.chain([CONFIG]) {
+            for path in self.0.get_mut(name).into_iter().flatten() {
+                *path = std::path::absolute(base.join(&path))?.display().to_string();
+            }
+        }
+        Ok(())
     }
 
     /// Sets `name`, replacing any earlier value.

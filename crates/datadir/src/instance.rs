@@ -25,6 +25,7 @@ const SERVICE_CIDR: &str = "service-cidr";
 const NODE_NAME: &str = "node-name";
 /// The file in the data directory that stores the remaining flags of `stead up`.
 const SETTINGS: &str = "settings.yaml";
+const PUBLISHED_SETTINGS: &str = "published-settings.json";
 /// Subdirectories of the data directory. Only root may access them: they hold Secrets, keys and setuid binaries.
 const SUBDIRS: [&str; 6] = ["images", "network", "pki", "pods", "sandboxes", "volumes"];
 /// The data directory of the managed etcd. Exists only while the state is stored there.
@@ -49,6 +50,7 @@ const FILES: &[&str] = &[
     POD_CIDR,
     SERVICE_CIDR,
     SETTINGS,
+    PUBLISHED_SETTINGS,
     LOG,
     PREVIOUS_LOG,
     STATE,
@@ -391,6 +393,11 @@ impl Instance {
     /// Returns the path of the flags saved by earlier starts.
     pub fn settings(&self) -> PathBuf {
         self.dir.join(SETTINGS)
+    }
+
+    /// The digests of the cluster-wide settings that this server last published.
+    pub fn published_settings(&self) -> PathBuf {
+        self.dir.join(PUBLISHED_SETTINGS)
     }
 
     /// Returns whether this is a worker node of a remote server: it has a kubeconfig but no state.

@@ -23,7 +23,7 @@ use cli::outln;
 use cluster::addresses::{self, AddressSettings};
 use cluster::join::{self, JoinConfig};
 use cluster::lost_keys;
-use cluster::settings::{self, EffectiveSettings, Settings};
+use cluster::settings::{self, EffectiveSettings, Publisher, Settings, SharedFlags};
 use cluster::state::recovery::{self, Control, Pause, Source};
 use cluster::state::{self, SharedStore, State};
 use cluster::tasks::TaskGroup;
@@ -132,7 +132,7 @@ pub(crate) fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) ->
         );
     }
     let cidr_check = if is_member { Ok(()) } else { check_cidrs(&effective.settings, &instance) };
-    let checked = cidr_check.and_then(|()| check_addresses(up, &effective.settings, &instance, join_config));
+    let checked = cidr_check.and_then(|()| check_cluster_flags(up, &effective, &instance, join_config));
     let checked = checked.and_then(|()| selinux::check(&effective.settings, &instance));
     if checked.is_err() && is_new {
         instance.remove_if_unused();
@@ -205,17 +205,23 @@ fn check(up: &Up, settings: &Settings) -> Result<()> {
     Ok(())
 }
 
-/// Validates the flags for the cluster's addresses, which only servers take.
-fn check_addresses(
+/// Validates the flags for the whole cluster, which only servers take.
+fn check_cluster_flags(
     up: &Up,
-    settings: &Settings,
+    effective: &EffectiveSettings,
     instance: &Instance,
     join: Option<&JoinConfig>,
 ) -> Result<()> {
     if instance.is_ha_server() || join.map_or(!instance.has_joined(), |join| join.as_server) {
-        return if up.for_shutdown { Ok(()) } else { addresses::check(instance, settings) };
+        let check =
+            || addresses::check(instance, &effective.settings).and(Publisher::check(instance, effective));
+        return if up.for_shutdown { Ok(()) } else { check() };
     }
-    match AddressSettings::FLAG_NAMES.into_iter().find(|name| up.settings.raw.has(name)) {
+    match AddressSettings::FLAG_NAMES
+        .into_iter()
+        .chain(SharedFlags::names())
+        .find(|name| up.settings.raw.has(name))
+    {
         Some(flag) => bail!("--{flag} is a flag for servers: omit it here, and pass it to one of them"),
         None => Ok(()),
     }

@@ -26,6 +26,8 @@ pub struct EffectiveSettings {
     flags: RawSettings,
     file: Option<(PathBuf, RawSettings)>,
     saved: RawSettings,
+    /// The values of `--forget`.
+    pub(super) forgotten: Vec<String>,
 }
 
 impl EffectiveSettings {
@@ -36,10 +38,7 @@ impl EffectiveSettings {
     /// Fails if a file is invalid, reporting the line, the value and the fix.
     pub fn resolve(flags: &RawSettings, data_dir: &Path, forget: &[String]) -> Result<Self> {
         let mut flags = flags.clone();
-        if let Some(path) = flags.0.get_mut(CONFIG).and_then(|path| path.first_mut()) {
-            // The next start may have a different working directory.
-            *path = std::path::absolute(&path)?.display().to_string();
-        }
+        flags.make_paths_absolute(Path::new(""))?;
         // A missing or inaccessible directory is reported later, when it is opened.
         let mut saved = Instance::find(data_dir)
             .map_or_else(|_| Ok(RawSettings::default()), |instance| load_saved(&instance))?;
@@ -47,7 +46,7 @@ impl EffectiveSettings {
         let explicit = flags.0.get(CONFIG).or_else(|| saved.0.get(CONFIG)).and_then(|path| path.first());
         let default_path = cli::is_default_data_dir(data_dir).then_some(Path::new(DEFAULT_FILE));
         let file = settings_file(explicit.map(Path::new), default_path)?;
-        Self::merge(flags, file, saved)
+        Ok(Self { forgotten: forget.to_vec(), ..Self::merge(flags, file, saved)? })
     }
 
     fn merge(flags: RawSettings, file: Option<(PathBuf, RawSettings)>, saved: RawSettings) -> Result<Self> {
@@ -56,7 +55,7 @@ impl EffectiveSettings {
         merged.0.extend(flags.0.clone());
         // Every value was validated earlier, so an error means that this release no longer accepts it.
         let settings = merged.parse().map_err(|error| anyhow::anyhow!("{}", file::reason(&error)))?;
-        Ok(Self { settings, flags, file, saved })
+        Ok(Self { settings, flags, file, saved, forgotten: Vec::new() })
     }
 
     /// Returns whether a flag or the file sets the service CIDR, as opposed to a saved value.
@@ -67,9 +66,13 @@ impl EffectiveSettings {
 
     /// Returns whether `name` is the only flag that differs from the last start.
     pub fn changes_only(&self, name: &str) -> bool {
-        let previous = |flag: &String| self.saved.0.get(flag).or_else(|| self.file.as_ref()?.1.0.get(flag));
-        let changed = self.flags.0.iter().filter(|(flag, values)| previous(flag) != Some(values));
-        changed.map(|(flag, _)| flag.as_str()).eq([name])
+        self.flags.0.keys().filter(|flag| self.is_changed_flag(flag)).eq([name])
+    }
+
+    /// Returns whether the flag `name` is given, and differs from the last start.
+    pub(super) fn is_changed_flag(&self, name: &str) -> bool {
+        let previous = self.saved.0.get(name).or_else(|| self.file.as_ref()?.1.0.get(name));
+        self.flags.has(name) && previous != self.flags.0.get(name)
     }
 
     /// Returns whether the pod CIDR was set, now or at an earlier start.
@@ -158,7 +161,9 @@ fn settings_file(
             path.display()
         );
     }
-    Ok(raw.map(|raw| (path.to_owned(), raw)))
+    let Some(mut raw) = raw else { return Ok(None) };
+    raw.make_paths_absolute(path.parent().unwrap_or(path))?;
+    Ok(Some((path.to_owned(), raw)))
 }
 
 /// Loads the flags saved by earlier starts.

@@ -6,7 +6,9 @@ use anyhow::Result;
 use datadir::{Instance, files};
 
 use super::file::{self, UnknownSettings};
-use super::{CONFIG, EffectiveSettings, NODE_NAME, POD_CIDR, RawSettings, SERVICE_CIDR, setting_names};
+use super::{
+    CONFIG, EffectiveSettings, NODE_NAME, POD_CIDR, RawSettings, SERVICE_CIDR, SharedFlags, setting_names,
+};
 use crate::state;
 
 /// The settings that a restore reports instead of applying. They belong to the old machine, or are floating addresses
@@ -32,8 +34,12 @@ pub fn export(instance: &Instance) -> String {
 /// Fails if the text is invalid or cannot be saved.
 pub fn import(text: &str, instance: &Instance) -> Result<[Vec<String>; 2]> {
     let mut raw = file::parse(text, &setting_names(), UnknownSettings::Ignore)?;
-    // The restored objects have the name and the ranges, and the restored state is in a file.
-    for name in [CONFIG, NODE_NAME, POD_CIDR, SERVICE_CIDR].into_iter().chain(state::FLAG_NAMES) {
+    // The restored objects have the name, the ranges and the cluster-wide settings, and the state is in a file.
+    for name in [CONFIG, NODE_NAME, POD_CIDR, SERVICE_CIDR]
+        .into_iter()
+        .chain(state::FLAG_NAMES)
+        .chain(SharedFlags::names())
+    {
         raw.0.remove(name);
     }
     if raw.has("listen") {

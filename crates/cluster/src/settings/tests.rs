@@ -176,7 +176,7 @@ fn file_errors_include_line_number() {
         message.starts_with("line 1: unknown setting \"data-dir\": valid settings are listen, node-name, "),
         "{message}"
     );
-    assert!(!message.contains("config"), "{message}");
+    assert!(!message.contains(" config"), "{message}");
 }
 
 #[test]

@@ -18,7 +18,7 @@ use cluster::join::{self, Membership};
 use cluster::keys::{self, KeyCoordinator};
 use cluster::kubeconfig::AdminKubeconfig;
 use cluster::listener::ConnectionRouter;
-use cluster::settings::EffectiveSettings;
+use cluster::settings::{EffectiveSettings, Publisher};
 use cluster::state::{SharedStore, State};
 use cluster::store_discovery::StoreDiscovery;
 use cluster::tasks::TaskGroup;
@@ -118,6 +118,7 @@ pub(super) async fn run(
         worker::start(effective, instance, components, &membership, Some(local_api)).await?;
         let client = join::reloading_client(&admin.file, &membership.servers).await?;
         Arc::clone(&addresses).connect(client.clone(), clients, up.in_background).await;
+        Publisher::new(instance, effective).start(client.clone(), clients, up.in_background).await;
         clients.spawn_until_stop(certificates::follow(Arc::clone(&admin), name.clone(), client.clone()));
         clients.spawn_until_stop(keys::follow(instance.clone(), name.clone(), client.clone()));
         effective.save(instance)?;

@@ -11,7 +11,7 @@ use cluster::admission::StandaloneAdmission;
 use cluster::certificates::CertificateCoordinator;
 use cluster::kubeconfig::AdminKubeconfig;
 use cluster::kubelet::Issuer;
-use cluster::settings::EffectiveSettings;
+use cluster::settings::{EffectiveSettings, Publisher};
 use cluster::state::State;
 use datadir::Instance;
 use kube::Client;
@@ -66,6 +66,7 @@ async fn start(
     let (api, _) = api::open(instance, services, (&state, &pki), components, link, audit_log).await?;
     let client = Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
     addresses::publish_new_range(instance, settings, &client).await;
+    Publisher::new(instance, effective).start(client.clone(), &components.clients, up.in_background).await;
     components::start(effective, instance, (&api, address), components, link).await?;
     // Accept clients only once statuses are accurate: pods that stopped with stead are no longer Ready.
     let (api_ip, gateway_listener) = listen_for_pods(components.network.get(), address).await?;

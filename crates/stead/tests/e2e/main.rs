@@ -61,6 +61,7 @@ mod servers;
 mod services;
 mod serving_certs;
 mod settings;
+mod sign_on;
 mod soak;
 mod stateful_sets;
 mod stopping;

@@ -188,6 +188,28 @@ fn interrupted_move_can_be_resumed_and_undone() {
 }
 
 #[test]
+fn default_pod_security_level_is_explained_and_allows_a_move() {
+    let stead = Stead::start_with("move-restricted", &["busybox"], &["--pod-security=restricted"]);
+    let set = busybox_set().replace("replicas: 2", "replicas: 1");
+    stead.apply(&set);
+    stead.event("sts/db", "FailedCreate");
+    for (object, origin) in [
+        ("sts/db", r#"violates PodSecurity "restricted:latest" (the cluster's default)"#),
+        ("ns/default", "restricted (the cluster's default, from --pod-security)"),
+    ] {
+        let output = stead.try_run(&format!("why {object}"));
+        assert!(String::from_utf8_lossy(&output.stdout).contains(origin), "{output:?}");
+    }
+    let context = "securityContext: {runAsUser: 7, runAsNonRoot: true, allowPrivilegeEscalation: false, \
+                   capabilities: {drop: [ALL]}, seccompProfile: {type: RuntimeDefault}}";
+    stead.apply(&set.replace("envFrom:", &format!("{context}\n        envFrom:")));
+    stead.wait("condition=Available", "sts/db");
+    stead.shell("db-0", "echo row > /data/rows");
+    stead.run(&move_command("db", "--to", &stead, "--to-namespace test"));
+    assert_eq!(stead.run("exec -n test db-0 -- stat -c %u:%s /data/rows"), "7:4\n");
+}
+
+#[test]
 fn read_write_once_pod_volumes_are_copied_while_pods_run() {
     let (source, target) = (Stead::start("move-alone", &["busybox"]), Stead::start("move-alone-goal", &[]));
     let sidecar = format!(

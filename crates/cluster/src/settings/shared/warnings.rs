@@ -1,0 +1,71 @@
+//! Finds the problems that a new value of a setting will cause.
+
+use std::time::Duration;
+
+use apimachinery::meta::ObjectExt;
+use apiserver::AuthenticationConfig;
+use apiserver::settings::SettingsFile;
+use datadir::Instance;
+use http::Method;
+use kube::Client;
+use planner::namespace::SYSTEM_NAMESPACE;
+use planner::nodes::SERVER;
+use registry::admission::PodSecurityDefaults;
+use serde_json::Value;
+
+use super::POD_SECURITY;
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the warnings for a value that this server has just published.
+pub(super) async fn after_change(
+    flag: &str,
+    value: &str,
+    instance: &Instance,
+    client: &Client,
+) -> Vec<String> {
+    let mut warnings = match flag {
+        POD_SECURITY => violating_pods(client).await,
+        AuthenticationConfig::FLAG => match AuthenticationConfig::parse(value) {
+            Ok(config) => config.check_issuers().await,
+            Err(error) => vec![error],
+        },
+        _ => Vec::new(),
+    };
+    // This server's Node may still report the release from before an upgrade.
+    let own = instance.node_name().ok().flatten().unwrap_or_default();
+    for node in list(client, "nodes").await {
+        let version = node["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default();
+        if node.annotation(SERVER).is_some() && node.name() != own && version.contains("+stead0.1.") {
+            let name = node.name();
+            warnings.push(format!(
+                "server {name} runs stead 0.1, and ignores --{flag} while it leads: upgrade it"
+            ));
+        }
+    }
+    warnings
+}
+
+async fn violating_pods(client: &Client) -> Vec<String> {
+    let (namespaces, pods) = (list(client, "namespaces").await, list(client, "pods").await);
+    let system = namespaces.iter().find(|namespace| namespace.name() == SYSTEM_NAMESPACE);
+    let defaults = system.map(PodSecurityDefaults::from_system_namespace).unwrap_or_default();
+    let check = |namespace: &Value| {
+        defaults.existing_pod_warnings(
+            namespace,
+            pods.iter().filter(|pod| pod.namespace() == namespace.name()).collect(),
+        )
+    };
+    namespaces.iter().flat_map(check).collect()
+}
+
+/// Returns no objects on failure, because the setting is already applied.
+async fn list(client: &Client, plural: &str) -> Vec<Value> {
+    let path = format!("/api/v1/{plural}");
+    match tokio::time::timeout(LIST_TIMEOUT, client::send_json(client, Method::GET, &path, &Value::Null))
+        .await
+    {
+        Ok(Ok(mut list)) => list["items"].as_array_mut().map(std::mem::take).unwrap_or_default(),
+        _ => Vec::new(),
+    }
+}
