@@ -192,8 +192,18 @@ data:
     until load; do echo "waiting: cannot read the Service $NAME"; sleep 1; done
     primary=$(field statefulset.kubernetes.io/pod-name)
     election=$(field redis-election)
-    if [ -z "$primary" ] && [ -e /data/sentinel.conf ]; then  # The Service was deleted, but the volumes were retained
-      primary=$(sed -n 's/^sentinel monitor [^ ]* \([^.]*\).*/\1/p' /data/sentinel.conf)
+    if [ -e /data/sentinel.conf ]; then
+      saved=$(sed -n 's/^sentinel monitor [^ ]* \([^.]*\).*/\1/p' /data/sentinel.conf)
+      epoch=$(sed -n 's/^sentinel config-epoch [^ ]* //p' /data/sentinel.conf)
+      if [ -z "$primary" ]; then  # The Service was deleted, but the volumes were retained
+        primary=$saved
+      elif [ "${epoch:-0}" -lt "${election:-0}" ]; then
+        # This Sentinel missed an election. If the volumes were restored, all did, and none could correct the others
+        sed -e "/^sentinel monitor /s/ $saved\./ $primary./" -e "/^sentinel known-replica /s/ $primary\./ $saved./" \
+          -e "/^sentinel config-epoch /s/[0-9]*$/$election/" /data/sentinel.conf > /data/sentinel.new
+        sync /data/sentinel.new
+        mv /data/sentinel.new /data/sentinel.conf
+      fi
     fi
     echo "${primary:-$NAME-0}" > /run/redis/primary
     echo "${election:-0}" > /run/redis/election
@@ -236,6 +246,7 @@ data:
     }
     # Changes when a mounted Secret is updated
     secrets_version() { readlink /tls/..data /credentials/..data; }
+    is_current() { [[ /tls/..data -ef /tls/${1%$'\n'*} && /credentials/..data -ef /credentials/${1#*$'\n'} ]]; }
     quoted_password() { echo "\"$(printf %s "$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')\""; }
     listener() {
       printf '%s\n' 'port 0' "tls-port $1" 'tls-cert-file /tls/tls.crt' 'tls-key-file /tls/tls.key' \
@@ -328,8 +339,7 @@ data:
       done
     }
     while sleep 2; do
-      current=$(secrets_version)
-      if [ "$current" != "$loaded" ] && reload > /dev/null; then
+      if ! is_current "$loaded" && current=$(secrets_version) && reload > /dev/null; then
         loaded=$current
         echo "reloaded the certificate and the users"
       fi
@@ -427,7 +437,7 @@ data:
     pid=$!
     stop() { kill $pid; wait $pid; }
     trap 'while server ping > /dev/null 2>&1; do sleep 0.3; done; stop; exit' TERM  # handover.sh needs the Sentinel
-    while [ "$(secrets_version)" = "$loaded" ]; do
+    while is_current "$loaded"; do
       [ -e /proc/$pid ] || exit 1
       sleep 2 & wait $!
     done
@@ -555,7 +565,8 @@ spec:
         - {name: redis, containerPort: 6379}
         readinessProbe:
           exec: {command: [bash, /scripts/ready.sh]}
-          periodSeconds: 2
+          periodSeconds: 5
+          failureThreshold: 2
           timeoutSeconds: 5
         lifecycle:
           preStop:

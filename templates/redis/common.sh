@@ -15,6 +15,7 @@ has_eligible_replica() {
 }
 # Changes when a mounted Secret is updated
 secrets_version() { readlink /tls/..data /credentials/..data; }
+is_current() { [[ /tls/..data -ef /tls/${1%$'\n'*} && /credentials/..data -ef /credentials/${1#*$'\n'} ]]; }
 quoted_password() { echo "\"$(printf %s "$REDISCLI_AUTH" | od -An -v -tx1 | tr -d '\n' | sed 's/ /\\x/g')\""; }
 listener() {
   printf '%s\n' 'port 0' "tls-port $1" 'tls-cert-file /tls/tls.crt' 'tls-key-file /tls/tls.key' \

@@ -28,8 +28,7 @@ reload() {
   done
 }
 while sleep 2; do
-  current=$(secrets_version)
-  if [ "$current" != "$loaded" ] && reload > /dev/null; then
+  if ! is_current "$loaded" && current=$(secrets_version) && reload > /dev/null; then
     loaded=$current
     echo "reloaded the certificate and the users"
   fi

@@ -46,7 +46,7 @@ redis-server /data/sentinel.conf --sentinel &
 pid=$!
 stop() { kill $pid; wait $pid; }
 trap 'while server ping > /dev/null 2>&1; do sleep 0.3; done; stop; exit' TERM  # handover.sh needs the Sentinel
-while [ "$(secrets_version)" = "$loaded" ]; do
+while is_current "$loaded"; do
   [ -e /proc/$pid ] || exit 1
   sleep 2 & wait $!
 done
