@@ -9,6 +9,8 @@ is_new_cluster() {
   for founder in $(founders); do
     [ "$(timeout 5 wget -qO - "http://$founder.$NAME-pods:2382/state" 2> /dev/null)" = new ] || return 1
   done
+  # After `stead scale`, a cluster can be running without its initial members
+  ! timeout 3 nc "$NAME" 2379 < /dev/null > /dev/null 2>&1
 }
 
 state=existing urls=${peer_url:?}

@@ -24,6 +24,9 @@ set_user() {
   has_role "$1" "$3" || post user/grant "{\"user\": $1, \"role\": \"$3\"}"
 }
 
+for key in password admin-password; do  # etcd would accept an empty one
+  grep -qs . "/credentials/$key" || { echo "cannot apply the Secret: its key $key is empty" >&2; exit 1; }
+done
 cp /credentials/admin-password $applied.new
 if post user/list '{}' 2> /dev/null; then  # Authentication is disabled
   set_user '"root"' $applied.new root

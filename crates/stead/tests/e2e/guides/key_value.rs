@@ -94,6 +94,7 @@ fn redis_keeps_writes_through_new_credentials_and_a_handover() {
     stead.run("connect cache -- publish news x");
     assert!(stead.run("connect cache --admin -- config get maxmemory").contains("134217728"));
 
+    stead.run("volume snapshot sts/cache --name before");
     stead.run("delete pod cache-0");
     assert_ne!(
         stead.field("service/cache", r".spec.selector.statefulset\.kubernetes\.io/pod-name"),
@@ -108,6 +109,17 @@ fn redis_keeps_writes_through_new_credentials_and_a_handover() {
     for flag in ["", "--admin", "--read"] {
         wait_for_output(stead, &format!("connect cache {flag} -- get greeting"), "hello");
     }
+    roll_back_across_an_election(stead);
+}
+
+/// The Sentinels' files are older than the Service afterwards, and name another primary.
+fn roll_back_across_an_election(stead: &Stead) {
+    stead.run("volume rollback sts/cache before --yes");
+    wait_for_output(stead, "connect cache -- getset greeting hello", "hello");
+    let primary = stead.field("service/cache", r".spec.selector.statefulset\.kubernetes\.io/pod-name");
+    let elected =
+        stead.shell(&primary, "redis-cli -s /run/redis/sentinel.sock sentinel get-master-addr-by-name cache");
+    assert!(elected.starts_with(&primary), "the Service selects {primary}, and its Sentinel {elected}");
 }
 
 #[test]
@@ -152,6 +164,10 @@ fn etcd_keeps_writes_through_new_credentials_and_scaling() {
     assert_no_lost_writes(new.finish(), &stead.run("connect store -- get --prefix app2/"));
     assert_eq!(stead.run("connect store -- member list").lines().count(), 3);
     guide.run(stead, "Free space");
+
+    stead.run(r#"patch secret store-credentials -p '{"data": {"password": null}}'"#);
+    wait_for_output(stead, "logs store-0 -c manage", "its key password is empty");
+    wait_for_output(stead, &format!("{get} --user app2:my-new-password"), "hello");
 
     set_special_passwords(guide, stead, "store");
     wait_for_output(stead, &format!("{get} --user app2:my-new-password"), "authentication failed");
