@@ -171,7 +171,7 @@ data:
     const host = n => `${NAME}-${n}.${NAME}-pods.${NAMESPACE}.svc`;
     const member = n => ({_id: n, host: `${host(n)}:27017`});
 
-    let connection, hello, released, joined, loadedCertificate, appliedUsers;
+    let connection, hello, released, joined, loadedCertificate, appliedUsers, checkedSize;
 
     async function run(command, database = "admin") {
       if (!connection) throw new Error("mongod is not running yet");
@@ -240,10 +240,15 @@ data:
 
     // MongoDB accepts one change of the voting members at a time.
     async function scale() {
+      const size = `${ordinals().length} in version ${hello.setVersion}`;
+      if (size === checkedSize) return;
       const {config} = await run({replSetGetConfig: 1});
       const surplus = config.members.find(m => !ordinals().includes(m._id) && m._id !== ordinal);
       const missing = ordinals().find(n => !config.members.some(m => m._id === n));
-      if (!surplus && missing === undefined) return;
+      if (!surplus && missing === undefined) {
+        checkedSize = size;
+        return;
+      }
       const members = surplus ? config.members.filter(m => m !== surplus) : [...config.members, member(missing)];
       await run({replSetReconfig: {...config, members, version: config.version + 1}, maxTimeMS: 20000});
       console.log(`The set has ${members.length} members`);
@@ -285,8 +290,10 @@ data:
       connection ??= await connect(`mongodb://__system:${read("/run/mongodb/key").trim()}@127.0.0.1/local`
         + "?directConnection=true&readPreference=nearest&tls=true&tlsAllowInvalidCertificates=true&socketTimeoutMS=30000");
       try {
-        for (;;) {  // The server responds early when a role changes
-          hello = await run({hello: 1, ...hello && {topologyVersion: hello.topologyVersion, maxAwaitTimeMS: 2000}});
+        // The server responds early when its own role changes or an election starts, but not when another member wins
+        for (let wait = 50; ; wait = hello.primary ? 50 : Math.min(wait + 10, 1000)) {
+          const maxAwaitTimeMS = hello?.setName && !hello.primary ? wait : 2000;
+          hello = await run({hello: 1, ...hello && {topologyVersion: hello.topologyVersion, maxAwaitTimeMS}});
           proxy.setPrimary(hello.primary);
         }
       } finally {
@@ -311,12 +318,16 @@ data:
     // Forwards the write Service's connections to the primary, without decrypting them. A Service that selected the
     // primary's pod would not suffice: mongod keeps its connections open when it becomes a secondary.
     const net = require("net");
+    const {setTimeout: sleep} = require("timers/promises");
     const sockets = new Set();
     let primary;
 
     const options = {noDelay: true, keepAlive: true, keepAliveInitialDelay: 60000};
-    const server = net.createServer(options, client => {
-      if (!primary) return client.destroy();
+    const server = net.createServer(options, async client => {
+      client.on("error", () => {});
+      // A handover takes less time than drivers wait after a failed connection
+      for (let attempt = 0; !primary && attempt < 40; attempt++) await sleep(50);
+      if (!primary || client.destroyed) return client.destroy();
       const member = net.connect({...options, host: primary.split(":")[0], port: 27017});
       for (const [from, to] of [[client, member], [member, client]]) {
         sockets.add(from);
@@ -470,7 +481,8 @@ spec:
         - {name: mongodb, containerPort: 27017}
         readinessProbe:  # The agent queries mongod. There is no liveness probe, which could interrupt a long recovery
           httpGet: {path: /ready, port: 8080}
-          periodSeconds: 2
+          periodSeconds: 5
+          failureThreshold: 2
           timeoutSeconds: 5
         env:
         - {name: NAME, value: mongodb}

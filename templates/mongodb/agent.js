@@ -13,7 +13,7 @@ const ordinals = () => [...Array(Number(read("/scripts/replicas"))).keys()];
 const host = n => `${NAME}-${n}.${NAME}-pods.${NAMESPACE}.svc`;
 const member = n => ({_id: n, host: `${host(n)}:27017`});
 
-let connection, hello, released, joined, loadedCertificate, appliedUsers;
+let connection, hello, released, joined, loadedCertificate, appliedUsers, checkedSize;
 
 async function run(command, database = "admin") {
   if (!connection) throw new Error("mongod is not running yet");
@@ -82,10 +82,15 @@ async function configureSet() {
 
 // MongoDB accepts one change of the voting members at a time.
 async function scale() {
+  const size = `${ordinals().length} in version ${hello.setVersion}`;
+  if (size === checkedSize) return;
   const {config} = await run({replSetGetConfig: 1});
   const surplus = config.members.find(m => !ordinals().includes(m._id) && m._id !== ordinal);
   const missing = ordinals().find(n => !config.members.some(m => m._id === n));
-  if (!surplus && missing === undefined) return;
+  if (!surplus && missing === undefined) {
+    checkedSize = size;
+    return;
+  }
   const members = surplus ? config.members.filter(m => m !== surplus) : [...config.members, member(missing)];
   await run({replSetReconfig: {...config, members, version: config.version + 1}, maxTimeMS: 20000});
   console.log(`The set has ${members.length} members`);
@@ -127,8 +132,10 @@ async function watchMember(connect) {
   connection ??= await connect(`mongodb://__system:${read("/run/mongodb/key").trim()}@127.0.0.1/local`
     + "?directConnection=true&readPreference=nearest&tls=true&tlsAllowInvalidCertificates=true&socketTimeoutMS=30000");
   try {
-    for (;;) {  // The server responds early when a role changes
-      hello = await run({hello: 1, ...hello && {topologyVersion: hello.topologyVersion, maxAwaitTimeMS: 2000}});
+    // The server responds early when its own role changes or an election starts, but not when another member wins
+    for (let wait = 50; ; wait = hello.primary ? 50 : Math.min(wait + 10, 1000)) {
+      const maxAwaitTimeMS = hello?.setName && !hello.primary ? wait : 2000;
+      hello = await run({hello: 1, ...hello && {topologyVersion: hello.topologyVersion, maxAwaitTimeMS}});
       proxy.setPrimary(hello.primary);
     }
   } finally {

@@ -23,6 +23,8 @@ fn start_client(stead: &Stead) {
         "hostNetwork": true, "terminationGracePeriodSeconds": 1, "restartPolicy": "Never",
         "containers": [{"name": "client", "image": "mongo:7", "command": ["sh", "-c", script],
             "env": [{"name": "URL", "value": stead.run("connect my-db --url").trim()}],
+            // Without a request, the client would measure its own waits for the CPU.
+            "resources": {"requests": {"cpu": "100m"}},
             "startupProbe": {"exec": {"command": ["test", "-p", "/tmp/results"]},
                 "periodSeconds": 1, "timeoutSeconds": 30, "failureThreshold": 100},
             "volumeMounts": [{"name": "client", "mountPath": "/client"}]}],
