@@ -186,6 +186,9 @@ data:
       done
       members=$(< /scripts/members)
       [ "$members" -ge "$pods" ] || members=$pods
+      # After `stead scale`, new members must not form a cluster while an earlier one is absent
+      highest=$(sed 's/.*-//' /tmp/waiting | sort -n | tail -n 1)
+      [ "$members" -gt "$highest" ] || members=$((highest + 1))
       count=$(wc -l < /tmp/waiting)
       first=$(sort -k 2 /tmp/waiting | head -n 1)
       newest=$(sort -k 1,1nr -k 2 /tmp/waiting | head -n 1)
@@ -288,9 +291,13 @@ data:
       cat /tmp/status 2> /dev/null || echo 'the server is starting'
       exit 1
     fi
+    # Starting the client costs more CPU time than the idle server, so the liveness probe reuses a recent success
+    if [ "$1" = live ] && read -r synced 2> /dev/null < /tmp/synced && ((synced <= EPOCHSECONDS && EPOCHSECONDS <= synced + 4)); then
+      exit 0
+    fi
     status=$(mariadb -NBe "SHOW STATUS LIKE 'wsrep_local_state'")
     case ${status##*$'\t'} in
-      2 | 4) ;;  # Donor or synced: a donor keeps serving clients
+      2 | 4) echo "$EPOCHSECONDS" > /tmp/synced || true ;;  # Donor or synced: a donor keeps serving clients
       0) echo 'this member is not connected to a majority'; exit 1 ;;
       *) [ "$1" = live ] || { echo 'this member is not synced'; exit 1; } ;;
     esac
@@ -452,7 +459,8 @@ spec:
         readinessProbe:
           exec:
             command: [bash, /scripts/probe.sh, ready]
-          periodSeconds: 2
+          periodSeconds: 3
+          failureThreshold: 2
           timeoutSeconds: 10
         livenessProbe:  # Restarts a partitioned member, which then waits for the others
           exec:

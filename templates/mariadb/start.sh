@@ -50,6 +50,9 @@ while sleep 0.5; do
   done
   members=$(< /scripts/members)
   [ "$members" -ge "$pods" ] || members=$pods
+  # After `stead scale`, new members must not form a cluster while an earlier one is absent
+  highest=$(sed 's/.*-//' /tmp/waiting | sort -n | tail -n 1)
+  [ "$members" -gt "$highest" ] || members=$((highest + 1))
   count=$(wc -l < /tmp/waiting)
   first=$(sort -k 2 /tmp/waiting | head -n 1)
   newest=$(sort -k 1,1nr -k 2 /tmp/waiting | head -n 1)
