@@ -764,7 +764,8 @@ spec:
         readinessProbe:  # Fails with the cause while archiving or base backups fail, which raises an alert
           exec:
             command: [sh, -c, 'read -r status < /tmp/status; echo "$status"; test "$status" = ok']
-          periodSeconds: 2
+          periodSeconds: 5
+          failureThreshold: 2
           timeoutSeconds: 5
         volumeMounts:
         - {name: archive, mountPath: /archive}
@@ -1709,7 +1710,8 @@ spec:
         readinessProbe:  # reconcile.py creates the file once this server is the primary or could replace it
           exec:
             command: [sh, -c, test -e /tmp/joined && exec pg_isready -q]
-          periodSeconds: 2
+          periodSeconds: 5
+          failureThreshold: 2
           timeoutSeconds: 5
         livenessProbe:
           exec:
