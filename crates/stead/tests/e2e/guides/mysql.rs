@@ -26,7 +26,7 @@ fn check(app: &str, tls_flag: &str, members: usize) {
     let guide = Guide::open(&format!("guides/{app}.md"))
         .replace("shop --apply", "shop --memory 512Mi --apply")
         .replace("\"new-password\"", &escape(&serde_json::json!(PASSWORD).to_string()))
-        .replace("=new-password", &format!("='{}'", escape(PASSWORD)));
+        .replace("<<< new-password", &format!("<<< '{}'", escape(PASSWORD)));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/guides/mysql.sh");
     let step = |name: &str| guide.shell(stead, &format!("source '{script}' {app} {members}; {name}"));
     guide.run(stead, "Create a database");
