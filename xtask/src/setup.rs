@@ -35,6 +35,9 @@ pub(crate) const BUSYBOX: Requirement = Requirement {
     packages: &["busybox-static"],
     purpose: "tests of the runtime run it in containers",
 };
+/// For tests of OCI runtimes. runc is only unpacked, because its package conflicts with Docker's.
+pub(crate) const CRUN: Requirement =
+    Requirement { program: "crun", packages: &["crun"], purpose: "tests run containers with it" };
 /// For tests that look at links and addresses.
 pub(crate) const IPROUTE2: Requirement = Requirement {
     program: "ip",
@@ -218,7 +221,8 @@ pub(crate) fn path_with(programs: &[(&str, &str, &str)], tools: &Path) -> Result
     let mut dirs = Vec::new();
     for (program, package, purpose) in programs {
         if shell::on_path(program).is_none() {
-            dirs.push(unpack(package, purpose, tools)?.join("usr/bin"));
+            let root = unpack(package, purpose, tools)?;
+            dirs.extend(["usr/bin", "usr/sbin"].map(|dir| root.join(dir)));
         }
     }
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -90,6 +90,7 @@ fn sandbox(id: &str) -> SandboxConfig {
         host_ipc: false,
         pid_namespace: PidNamespaceMode::Container,
         user_namespace: None,
+        oci_runtime: None,
         sysctls: BTreeMap::new(),
         cgroup_parent: format!("burstable/{id}"),
         resources: Resources::default(),

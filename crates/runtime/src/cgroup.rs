@@ -12,6 +12,7 @@ mod limits;
 mod metrics;
 mod usage;
 
+pub(crate) use devices::oci_device_rules;
 pub use host::HostCgroups;
 pub use huge_pages::huge_page_pools;
 pub use limits::host_pid_limit;
@@ -226,6 +227,26 @@ impl Hierarchies {
     /// Moves the single-threaded calling process into a container's v1 cgroups.
     pub(crate) fn join_v1(&self, path: &str) -> io::Result<()> {
         self.per_pod_v1().try_for_each(|hierarchy| hierarchy.join(path))
+    }
+
+    /// Moves `pid`, and every process that is in `path` in some hierarchy, into `path` in all of them. Limits, freezing
+    /// and fencing must not depend on which hierarchies an OCI runtime has joined.
+    pub(crate) fn adopt(&self, path: &str, pid: i32) -> io::Result<()> {
+        let mut processes = self.processes(path)?;
+        processes.insert(pid);
+        for mount in self.per_pod_v1().map(|hierarchy| &hierarchy.mount).chain(&self.v2) {
+            let file = cgroup_dir(mount, path).join("cgroup.procs");
+            let members = fs::read_to_string(&file).map_err(|e| path_error(&file, &e))?;
+            for process in processes.iter().map(i32::to_string) {
+                if members.lines().all(|member| member != process)
+                    && let Err(e) = fs::write(&file, process)
+                    && e.raw_os_error() != Some(libc::ESRCH)
+                {
+                    return Err(path_error(&file, &e));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Removes `path` and its descendants from every hierarchy. They must have no processes.

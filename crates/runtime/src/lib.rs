@@ -5,7 +5,7 @@
 //! state always comes from the kernel: a container has exited only when all its processes have.**
 //!
 //! The native backend is hand-written because it starts containers faster than `libcontainer`, at the cost of not
-//! receiving that project's security fixes.
+//! receiving that project's security fixes. A pod can have its containers created by an [`OciRuntime`] instead.
 //!
 //! # Design choices
 //!
@@ -17,6 +17,7 @@ mod binary_pages;
 mod cgroup;
 pub mod fake;
 pub mod fence;
+mod handler;
 pub mod metrics;
 mod mountpoints;
 pub mod native;
@@ -37,6 +38,7 @@ use serde::{Deserialize, Serialize};
 
 pub use binary_pages::release_binary_pages;
 pub use cgroup::{HostCgroups, host_pid_limit, huge_page_pools};
+pub use handler::OciRuntime;
 pub use rlimits::raise_soft_limits;
 
 /// Limits for a cgroup, of a container or of a whole pod. `None` means no limit.
@@ -104,6 +106,9 @@ pub struct SandboxConfig {
     /// The host IDs of the pod's user namespace, or `None` to share the host's users.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_namespace: Option<IdRange>,
+    /// The runtime that creates the containers, or `None` for the built-in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oci_runtime: Option<OciRuntime>,
     /// `net.core.somaxconn` and so on.
     pub sysctls: BTreeMap<String, String>,
     /// The cgroup of the pod, relative to the runtime's own: `burstable/pod<uid>`.

@@ -329,6 +329,13 @@ impl Inner {
                 format!("{:?} is not a valid cgroup path", config.cgroup_parent),
             ));
         }
+        if let (Some(runtime), Some(_)) = (&config.oci_runtime, config.user_namespace) {
+            let cause = format!(
+                "stead creates no user namespaces with the handler {}; remove spec.hostUsers or spec.runtimeClassName",
+                runtime.handler
+            );
+            return Err(system_error("cannot enforce spec.hostUsers: false", cause));
+        }
         let socket = self.config.run_dir.join(format!("{}.sock", config.id));
         if socket.as_os_str().len() > SOCKET_PATH_LIMIT {
             let cause = format!("the path of its socket is too long: {}", socket.display());
@@ -402,6 +409,7 @@ fn remove_sandbox_state(hierarchies: &Hierarchies, dir: &Path, record: &SandboxR
         hierarchies.remove(&record.pod_cgroup())?;
         hierarchies.remove(&record.shim_cgroup())?;
         ignore_missing(fs::remove_file(&record.socket))?;
+        ignore_missing(fs::remove_dir_all(record.bundles_dir()))?;
         ignore_missing(fs::remove_dir_all(dir.join("containers")))?;
         ignore_missing(fs::remove_file(dir.join("shim.log")))?;
         ignore_missing(fs::remove_file(sandbox_file(dir)))

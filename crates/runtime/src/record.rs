@@ -9,6 +9,7 @@
 //! <root>/<sandbox>/containers/<id>/exit.json         written by the shim, durably, before anybody is told
 //! <root>/.mountpoints/                               see [`crate::mountpoints`]
 //! <run>/<sandbox>.sock                               the shim's socket
+//! <run>/<sandbox>.oci/<id>/                          the bundle and the state of an OCI runtime
 //! ```
 
 use std::fs;
@@ -51,6 +52,11 @@ fn first_protocol() -> u32 {
 }
 
 impl SandboxRecord {
+    /// The parent of the containers' OCI bundles. It is in memory, so execs work on a full disk.
+    pub(crate) fn bundles_dir(&self) -> PathBuf {
+        self.socket.with_extension("oci")
+    }
+
     /// The pod's cgroup.
     pub(crate) fn pod_cgroup(&self) -> String {
         format!("{}/{}", self.cgroup_root, self.config.cgroup_parent)

@@ -10,10 +10,12 @@ use std::collections::BTreeMap;
 use seccompiler::BpfProgram;
 
 mod compat;
+mod oci;
 mod profile;
 mod program;
 mod syscalls;
 
+pub(crate) use oci::default_oci_profile;
 pub(crate) use profile::profile;
 use program::{Argument, SyscallAction, Table, program};
 

@@ -22,6 +22,7 @@ mod idmap;
 mod log;
 mod mount_diagnosis;
 mod mount_namespace;
+pub(crate) mod oci;
 mod overlay;
 mod pause;
 mod pid_namespace;
@@ -59,7 +60,7 @@ use title::ProcessTitle;
 /// remaining connections are reserved for probes, hooks and control requests. This must fit released shims too.
 pub const SESSION_LIMIT: usize = server::CONNECTION_LIMIT - 56;
 
-/// The shim entry point. The last argument, which [`crate::oci`] appends to `shim_command`, reserves space for each
+/// The shim entry point. The last argument, which [`crate::native`] appends to `shim_command`, reserves space for each
 /// shim's process title: its sandbox directory and pod name.
 ///
 /// Call this first in `main`, while the process is single-threaded.

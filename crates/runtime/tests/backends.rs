@@ -32,7 +32,7 @@ macro_rules! contract {
                 super::$name(&machine, &*super::fake()).await;
             })*
         }
-        mod oci_backend {
+        mod real_backend {
             $(#[tokio::test] async fn $name() {
                 let machine = super::TestHost::new();
                 let runtime = machine.daemon();

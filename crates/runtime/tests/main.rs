@@ -3,6 +3,8 @@
 mod attach;
 mod backends;
 mod common;
+mod containers;
+mod differential;
 mod escapes;
 mod fence;
 mod files;
@@ -10,7 +12,8 @@ mod freeze;
 mod isolation;
 mod mounts;
 mod namespaces;
-mod oci;
+mod oci_runtimes;
 mod recovery;
+mod resize;
 mod unified;
 mod user_namespaces;

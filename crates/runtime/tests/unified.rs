@@ -10,7 +10,7 @@ fn tests_pass_with_only_cgroup_v2() {
     let output = Command::new("unshare")
         .args(["--mount", "sh", "-c", script, "sh"])
         .arg(std::env::current_exe().unwrap())
-        .args(["backends::", "namespaces::", "oci::", "recovery::", "--skip", "limits"])
+        .args(["backends::", "namespaces::", "containers::", "recovery::", "--skip", "limits"])
         .output()
         .unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);

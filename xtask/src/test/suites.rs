@@ -175,6 +175,7 @@ impl<'a> TestEnv<'a> {
             ("etcd", "etcd-server", "tests keep state in it"),
             ("prometheus", "prometheus", "a test scrapes metrics with it"),
             ("restic", "restic", "tests compare backups with its own"),
+            ("runc", "runc", "tests run containers with it"),
         ];
         let path = setup::path_with(&programs, &paths.tools)?;
         let path =

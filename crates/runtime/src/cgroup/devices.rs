@@ -8,6 +8,8 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::Path;
 
+use serde_json::{Value, json};
+
 use super::{Hierarchies, path_error};
 use crate::Device;
 
@@ -37,6 +39,25 @@ impl Hierarchies {
         let Some(dir) = self.v1_dir("devices", path) else { return Ok(()) };
         restrict_v1(&dir, &blocks)
     }
+}
+
+/// Returns the allowlist as OCI's `linux.resources.devices`, since an OCI runtime replaces a cgroup's rules.
+pub(crate) fn oci_device_rules(blocks: &[Device]) -> io::Result<Value> {
+    let mut rules = vec![json!({"allow": false, "access": "rwm"})];
+    rules.extend(["c", "b"].map(|kind| json!({"allow": true, "type": kind, "access": "m"})));
+    for (major, minor) in ALLOWED {
+        let mut rule = json!({"allow": true, "type": "c", "major": major, "access": "rwm"});
+        if let Some(minor) = minor {
+            rule["minor"] = minor.into();
+        }
+        rules.push(rule);
+    }
+    for block in blocks {
+        let BlockDevice { major, minor, read_only } = BlockDevice::from_device(block)?;
+        let access = if read_only { "rm" } else { "rwm" };
+        rules.push(json!({"allow": true, "type": "b", "major": major, "minor": minor, "access": access}));
+    }
+    Ok(rules.into())
 }
 
 /// A block device that may be opened.

@@ -68,7 +68,14 @@ impl Process {
     /// Returns the session leader among `pids`, which is the shim, or `None` if there is no live one.
     pub(super) fn session_leader(pids: &BTreeSet<i32>) -> io::Result<Option<Self>> {
         let is_leader = |pid: &Pid| getsid(Some(*pid)).is_ok_and(|session| session == *pid);
-        let Some(pid) = pids.iter().filter_map(|pid| Pid::from_raw(*pid)).find(is_leader) else {
+        // The workers of an OCI runtime have sessions too.
+        let is_worker = |pid: i32| {
+            let name = std::fs::read(format!("/proc/{pid}/comm"));
+            name.is_ok_and(|name| name.trim_ascii_end() == crate::shim::oci::WORKER_NAME.to_bytes())
+        };
+        let Some(pid) =
+            pids.iter().filter(|pid| !is_worker(**pid)).filter_map(|pid| Pid::from_raw(*pid)).find(is_leader)
+        else {
             return Ok(None);
         };
         match Self::open(pid) {

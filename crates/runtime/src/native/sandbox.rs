@@ -467,11 +467,13 @@ impl Sandbox {
     async fn discard(&self, id: &str) -> Result<(), Error> {
         let (hierarchies, cgroup) = (self.hierarchies.clone(), self.record.container_cgroup(id));
         let dir = container_dir(&self.dir, id);
+        let bundle = self.record.bundles_dir().join(id);
         let operation = format!("removing container {id}");
         blocking(move || {
             hierarchies
                 .kill_and_wait(&cgroup, cleanup::KILL_TIMEOUT)
                 .and_then(|()| hierarchies.remove(&cgroup))
+                .and_then(|()| remove_dir_if_exists(&bundle))
                 .and_then(|()| remove_dir_if_exists(&dir))
                 .map_err(|e| system_error(operation, e))
         })

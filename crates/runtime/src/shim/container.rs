@@ -1,8 +1,8 @@
 //! The lifecycle of one container in the shim.
 
 use std::fs::File;
-use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -198,8 +198,9 @@ impl Container {
                 self.phase = Phase::Starting(pid, status);
                 Ok(())
             }
-            // The process has died; its exit is reported when it is reaped.
+            // The process or its OCI worker has died. The exit is reported when the process is reaped.
             Err(e) => {
+                super::server::send_signal(pid, nix::sys::signal::Signal::SIGKILL);
                 self.phase = Phase::Running(pid, Timestamp::now());
                 Err(ShimError::system("starting the container", e))
             }
@@ -210,11 +211,13 @@ impl Container {
     pub(super) fn read_start_result(&mut self) -> Result<(), ShimError> {
         let Phase::Starting(pid, status) = &self.phase else { return Ok(()) };
         let pid = *pid;
-        let report = status
-            .as_fd()
-            .try_clone_to_owned()
-            .and_then(|fd| io::read_to_string(File::from(fd)))
-            .map_err(|e| ShimError::system("starting the container", e))?;
+        let mut report = String::new();
+        // An OCI worker may still hold the pipe when the program has already exited.
+        if let Err(e) = status.try_clone().and_then(|fd| File::from(fd).read_to_string(&mut report))
+            && e.kind() != io::ErrorKind::WouldBlock
+        {
+            return Err(ShimError::system("starting the container", e));
+        }
         if !report.is_empty() {
             let fault = serde_json::from_str(&report);
             return Err(fault.unwrap_or_else(|_| ShimError::system("starting the container", report)));

@@ -20,7 +20,7 @@ use crate::cgroup::{Hierarchies, path_error};
 use crate::{ContainerConfig, IdRange, Propagation};
 
 /// The masked paths, from containerd's list.
-const MASKED: [&str; 12] = [
+pub(super) const MASKED: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
     "/proc/interrupts",
@@ -36,7 +36,8 @@ const MASKED: [&str; 12] = [
 ];
 
 /// The read-only paths, from containerd's list.
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+pub(super) const READ_ONLY: [&str; 5] =
+    ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 /// The symlinks in `/dev` and their targets.
 const LINKS: [(&str, &str); 5] = [
@@ -97,7 +98,7 @@ impl HostResources {
 }
 
 /// Returns whether a volume is mounted at or above `path`.
-fn is_covered_by_volume(config: &ContainerConfig, path: &str) -> bool {
+pub(super) fn is_covered_by_volume(config: &ContainerConfig, path: &str) -> bool {
     config.mounts.iter().any(|volume| Path::new(path).starts_with(&volume.destination))
 }
 
@@ -149,13 +150,13 @@ impl RootfsBuilder<'_> {
         nix::sys::stat::umask(umask);
         let Some(dev) = dev else { return Ok(()) };
         if statat(proc, "kcore", AtFlags::empty()).is_ok() {
-            symlinkat("/proc/kcore", &dev, "kcore")?;
+            symlinkat("/proc/kcore", &dev, "core")?;
         }
         Ok(LINKS.iter().try_for_each(|(name, destination)| symlinkat(*destination, &dev, *name))?)
     }
 
     /// Rejects a symlink with which the image could redirect a kernel file system, for example into a volume.
-    fn reject_symlink(&self, name: &str) -> io::Result<()> {
+    pub(super) fn reject_symlink(&self, name: &str) -> io::Result<()> {
         match statat(self.root, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink => {
                 Err(io::Error::other(format!("/{name} of the image is a symbolic link")))
@@ -290,7 +291,7 @@ impl RootfsBuilder<'_> {
     }
 
     /// Lists each CPU's throttling counters, a side channel that the kubelet masks (`defaultMaskedPaths`).
-    fn thermal_throttle_paths(&self) -> io::Result<Vec<String>> {
+    pub(super) fn thermal_throttle_paths(&self) -> io::Result<Vec<String>> {
         const CPUS: &str = "/sys/devices/system/cpu";
         let entries =
             match safe_path::open_in_root(self.root, Path::new(CPUS), OFlags::RDONLY | OFlags::DIRECTORY) {

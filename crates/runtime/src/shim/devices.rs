@@ -19,11 +19,11 @@ const DEFAULT_DEVICES: [(&str, u32, u32); 6] =
 
 /// A device node to create.
 pub(super) struct DeviceNode {
-    path: PathBuf,
-    kind: FileType,
-    device: Dev,
-    mode: Mode,
-    owner: Option<(Uid, Gid)>,
+    pub(super) path: PathBuf,
+    pub(super) kind: FileType,
+    pub(super) device: Dev,
+    pub(super) mode: Mode,
+    pub(super) owner: Option<(Uid, Gid)>,
 }
 
 /// Returns a container's device nodes. With `has_dev_mount`, a volume provides `/dev` and the default devices.

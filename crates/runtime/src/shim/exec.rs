@@ -96,6 +96,11 @@ impl Shim {
     pub(super) fn abandon_exec(&mut self, connection: u64) {
         self.read_exec_status(connection);
         if let Some(exec) = self.execs.iter_mut().find(|exec| exec.connection_id == connection) {
+            if self.record.config.oci_runtime.is_some() {
+                // The worker kills the command when this pipe closes.
+                exec.status = None;
+                return;
+            }
             exec.abandoned = true;
             // Connections that close together share one scan of the processes.
             self.kill_timer = sys::timer(Duration::ZERO).ok();

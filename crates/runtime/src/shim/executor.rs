@@ -100,7 +100,7 @@ impl Launcher {
 }
 
 /// Parses names such as `CAP_CHOWN` into a set, ignoring unknown ones.
-fn capability_set(names: &[String]) -> CapabilitySet {
+pub(super) fn capability_set(names: &[String]) -> CapabilitySet {
     names
         .iter()
         .filter_map(|name| CapabilitySet::from_name(name.strip_prefix("CAP_").unwrap_or(name)))
@@ -108,7 +108,7 @@ fn capability_set(names: &[String]) -> CapabilitySet {
 }
 
 /// Resolves the executable as runc does (Go's `exec.LookPath`), with the same error messages.
-fn look_path(name: &str, path: &str) -> Result<String, String> {
+pub(super) fn look_path(name: &str, path: &str) -> Result<String, String> {
     if name.contains('/') {
         return match executable(Path::new(name)) {
             Ok(()) => Ok(name.to_owned()),

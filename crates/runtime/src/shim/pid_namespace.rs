@@ -21,7 +21,7 @@ pub(super) struct Join {
 }
 
 /// The shim's side: receives the PID of the process that replaces the worker.
-pub(super) struct JoinedPid(OwnedFd);
+pub(super) struct JoinedPid(pub(super) OwnedFd);
 
 /// Prepares to join the PID namespace of `pid`, a child of the shim that has not been reaped.
 pub(super) fn open(pid: i32) -> io::Result<(Join, JoinedPid)> {

@@ -11,6 +11,7 @@ use super::container::{Container, Phase, pipes};
 use super::exec::Exec;
 use super::exiting::is_exiting;
 use super::log::Log;
+use super::oci::OciContainer;
 use super::pause;
 use super::protocol::{Reply, Request, ShimError};
 use super::server::Shim;
@@ -107,8 +108,13 @@ impl Shim {
             shared_memory: &self.shared_memory,
             empty_mounts: &self.empty_mounts,
         };
-        let worker =
-            worker::create(&context, pids, &child_fds).map_err(|e| ShimError::system("forking", e))?;
+        let worker = match OciContainer::new(&self.record, &id) {
+            Some(oci) => rustix::io::ioctl_fionbio(&gate.status, true)
+                .map_err(Into::into)
+                .and_then(|()| oci.create(&context, pids, &child_fds)),
+            None => worker::create(&context, pids, &child_fds),
+        };
+        let worker = worker.map_err(|e| ShimError::system("forking", e))?;
         let phase = Phase::Creating(worker, gate);
         let (waiters, removing) = (vec![connection_id], false);
         let container = Container { id: id.clone(), dir, cgroup, log, input, phase, waiters, removing };
@@ -166,8 +172,15 @@ impl Shim {
             super::server::send_signal(pid, Signal::SIGKILL);
             return Ok(());
         }
-        super::sys::kill(pid, signal)
+        self.signal_main_process(id, pid, signal)
             .map_err(|e| ShimError::system(format!("sending signal {signal} to container {id}"), e))
+    }
+
+    /// Sends a signal that the container's program may handle.
+    pub(super) fn signal_main_process(&self, id: &str, pid: i32, signal: i32) -> std::io::Result<()> {
+        let through_runtime =
+            OciContainer::new(&self.record, id).and_then(|oci| oci.signal(pid, signal).ok());
+        through_runtime.map_or_else(|| super::sys::kill(pid, signal), Ok)
     }
 
     fn remove(&mut self, connection_id: u64, id: &str) -> Result<Option<Reply>, ShimError> {
@@ -214,7 +227,10 @@ impl Shim {
         let (exit_code, status) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)
             .map_err(|e| ShimError::system("creating a pipe", e))?;
         let work = ExecParams { argv, stdio: [input?, output?, errors?], tty, init, status };
-        let worker = worker::exec(&context, &work)?;
+        let worker = match OciContainer::new(&self.record, id) {
+            Some(oci) => oci.exec(&context, &work)?,
+            None => worker::exec(&context, &work)?,
+        };
         self.execs.push(Exec::new(connection_id, worker, exit_code, tty));
         Ok(())
     }

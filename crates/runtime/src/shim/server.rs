@@ -274,7 +274,7 @@ impl Shim {
         self.thaw_all();
         for container in self.containers.values() {
             match container.phase {
-                Phase::Running(pid, _) => send_signal(pid, Signal::SIGTERM),
+                Phase::Running(pid, _) => drop(self.signal_main_process(&container.id, pid, libc::SIGTERM)),
                 _ => self.kill(container),
             }
         }
@@ -285,8 +285,12 @@ impl Shim {
         if let Some(pid) = container.pid() {
             send_signal(pid, Signal::SIGKILL);
         }
-        if matches!(container.phase, Phase::Creating(..)) {
-            // Kill the worker and its children.
+        if let Phase::Creating(worker, _) = &container.phase {
+            // Kill the worker and its children. An OCI worker is outside the cgroup, and leads a process group.
+            if self.record.config.oci_runtime.is_some() {
+                send_signal(worker.pid, Signal::SIGKILL);
+                send_signal(-worker.pid, Signal::SIGKILL);
+            }
             let _ = self.hierarchies.kill(&container.cgroup);
         }
     }

@@ -33,10 +33,10 @@ use crate::record::{self, ContainerRecord};
 use crate::{ContainerConfig, IdRange, Mount, seccomp};
 
 /// The operation named in exec errors.
-const EXEC_OPERATION: &str = "running a command in the container";
+pub(super) const EXEC_OPERATION: &str = "running a command in the container";
 
 /// The message that a main process sends when it is ready to start. It may carry the pty master.
-const CREATED: &[u8] = b"made";
+pub(super) const CREATED: &[u8] = b"made";
 
 /// The maximum size of a serialized error, in bytes.
 const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -44,13 +44,13 @@ const MAX_ERROR_BYTES: usize = 64 << 10;
 /// A forked process that is setting itself up before exec.
 pub(super) struct Worker {
     /// The worker's PID.
-    pid: i32,
+    pub(super) pid: i32,
     /// Set if it forks again to join a PID namespace.
-    joined: Option<JoinedPid>,
+    pub(super) joined: Option<JoinedPid>,
     /// Readable once setup has finished or failed.
     pub(super) outcome: OwnedFd,
     /// For an exec, the PID of the container's main process.
-    target_pid: Option<i32>,
+    pub(super) target_pid: Option<i32>,
 }
 
 /// The PID namespace of a container.
@@ -392,7 +392,7 @@ fn become_user(config: &ContainerConfig) -> Result<(), ShimError> {
     .map_err(|e| ShimError::system(operation(), e))
 }
 
-fn load(dir: &Path) -> Result<ContainerConfig, ShimError> {
+pub(super) fn load(dir: &Path) -> Result<ContainerConfig, ShimError> {
     let loaded: io::Result<Option<ContainerRecord>> = record::read(&dir.join("container.json"));
     match loaded {
         Ok(Some(record)) => Ok(record.config),
@@ -417,7 +417,7 @@ fn launcher(config: &ContainerConfig, controlling_terminal: bool) -> Result<Laun
 
 /// Chowns a stream to the container's user, so that non-root programs can reopen /dev/stdout (runc's
 /// fixStdioPermissions). Skips /dev/null and regular files, which are shared.
-fn chown_stdio(config: &ContainerConfig, users: Option<IdRange>, fd: &OwnedFd) {
+pub(super) fn chown_stdio(config: &ContainerConfig, users: Option<IdRange>, fd: &OwnedFd) {
     let Ok(stat) = rustix::fs::fstat(fd) else { return };
     let null = stat.st_rdev == rustix::fs::makedev(1, 3);
     let file = rustix::fs::FileType::from_raw_mode(stat.st_mode).is_file();

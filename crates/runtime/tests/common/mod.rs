@@ -11,8 +11,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use runtime::native::{NativeConfig, NativeRuntime};
 use runtime::{
-    ContainerConfig, ContainerState, PidNamespaceMode, Resources, Runtime, SandboxConfig, Security,
+    ContainerConfig, ContainerState, OciRuntime, PidNamespaceMode, Resources, Runtime, SandboxConfig,
+    Security,
 };
+
+/// The variable that runs the tests with an OCI runtime, in the format `NAME=PATH`.
+pub const HANDLER_VARIABLE: &str = "STEAD_TEST_RUNTIME_HANDLER";
 
 static NEXT: AtomicU32 = AtomicU32::new(0);
 
@@ -20,12 +24,15 @@ static NEXT: AtomicU32 = AtomicU32::new(0);
 pub struct TestHost {
     dir: tempfile::TempDir,
     number: u32,
+    /// The runtime of new sandboxes.
+    pub oci_runtime: Option<OciRuntime>,
 }
 
 impl TestHost {
     pub fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("stead-rt-").tempdir().unwrap();
-        let host = Self { dir, number: NEXT.fetch_add(1, Ordering::Relaxed) };
+        let oci_runtime = std::env::var(HANDLER_VARIABLE).ok().map(|text| text.parse().unwrap());
+        let host = Self { dir, number: NEXT.fetch_add(1, Ordering::Relaxed), oci_runtime };
         host.create_image();
         host
     }
@@ -88,6 +95,7 @@ impl TestHost {
             host_ipc: false,
             pid_namespace: PidNamespaceMode::Container,
             user_namespace: None,
+            oci_runtime: self.oci_runtime.clone(),
             sysctls: BTreeMap::new(),
             cgroup_parent: format!("burstable/pod{name}-uid"),
             resources: Resources::default(),
@@ -171,6 +179,14 @@ impl Drop for TestHost {
             remove_cgroup(&dir);
         }
     }
+}
+
+/// Finds an OCI runtime on the `PATH`, where `cargo xtask test` provides it.
+pub fn installed_runtime(name: &str) -> OciRuntime {
+    let dirs = std::env::var_os("PATH").unwrap();
+    let path = std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|file| file.exists());
+    let path = path.unwrap_or_else(|| panic!("{name} is needed: apt-get install -y {name}"));
+    OciRuntime { handler: name.to_owned(), path, args: Vec::new() }
 }
 
 fn remove_cgroup(dir: &Path) {
