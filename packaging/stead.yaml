@@ -53,6 +53,10 @@
 #- net.core.somaxconn
 #- kernel.msg*
 
+# OCI runtimes for RuntimeClass handlers; runc and crun are found on the PATH. An example:
+#runtime-handler:
+#- runsc=/usr/bin/runsc --network=host
+
 # Stop this node's pods after this long without contact with the API server, so they can fail over. An example:
 #fence-after: 30s
 

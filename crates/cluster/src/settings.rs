@@ -114,6 +114,10 @@ pub struct Settings {
     /// Start on a host that enforces SELinux, although containers and volumes get no labels
     #[arg(long, value_name = "MODE", value_parser = ["unconfined"])]
     pub selinux: Option<String>,
+    /// OCI runtime for a RuntimeClass handler, with any arguments after the path; can be repeated (default: runc and
+    /// crun, if they are on the PATH)
+    #[arg(long, value_name = "NAME=PATH")]
+    pub runtime_handler: Vec<node::OciRuntime>,
     /// Stop this node's pods when it has been out of contact with the API this long (e.g. 30s), so that they can run
     /// elsewhere
     #[arg(long, value_name = "TIME", value_parser = fence_after)]

@@ -1,7 +1,7 @@
 //! Describes the effect of LimitRanges, PriorityClasses and RuntimeClasses on other objects.
 
 use node_plan::network_policy::join_list;
-use planner::nodes::RUNTIME_HANDLER;
+use planner::World;
 use serde_json::Value;
 
 use super::{Cause, Explainer};
@@ -13,7 +13,7 @@ impl Explainer<'_> {
         match kind {
             "LimitRange" => Some(limit_range(display_name, object)),
             "PriorityClass" => Some(priority_class(display_name, object)),
-            "RuntimeClass" => Some(runtime_class(display_name, object)),
+            "RuntimeClass" => Some(runtime_class(self.world, display_name, object)),
             _ => None,
         }
     }
@@ -64,20 +64,33 @@ fn priority_class(display_name: &str, class: &Value) -> Cause {
     ))
 }
 
-fn runtime_class(display_name: &str, class: &Value) -> Cause {
+fn runtime_class(world: &World, display_name: &str, class: &Value) -> Cause {
     let handler = class["handler"].as_str().unwrap_or_default();
-    if handler != RUNTIME_HANDLER {
+    let lacking = world.nodes.iter().filter(|node| {
+        let handlers = node.status.as_ref().and_then(|status| status.runtime_handlers.as_ref());
+        handlers.is_some_and(|handlers| handlers.iter().all(|entry| entry.name.as_deref() != Some(handler)))
+    });
+    let selected = lacking.filter(|node| {
+        let label = |key: &String| Some(node.metadata.labels.as_ref()?.get(key)?.as_str());
+        let mut selector = class["scheduling"]["nodeSelector"].as_object().into_iter().flatten();
+        selector.all(|(key, value)| label(key) == value.as_str())
+    });
+    let nodes: Vec<String> = selected.filter_map(|node| node.metadata.name.clone()).collect();
+    if !nodes.is_empty() {
+        let nodes = join_list(&nodes, "and");
+        let setup = match handler {
+            "crun" | "runc" => format!("install {handler} there"),
+            _ => format!("start stead there with --runtime-handler {handler}=PATH"),
+        };
         return Cause::new(format!(
-            "{display_name} uses the handler {handler}, which stead does not support: its pods do not start"
+            "{display_name} uses the handler {handler}, which is missing on {nodes}: its pods do not start there"
         ))
-        .fix(format!(
-            "remove spec.runtimeClassName, or use a RuntimeClass with the handler {RUNTIME_HANDLER}"
-        ));
+        .fix(format!("{setup}, or select other nodes with scheduling.nodeSelector"));
     }
     let overhead = format_resources(&class["overhead"]["podFixed"]);
     let overhead = overhead
         .map_or(String::new(), |quantities| format!(", and adds {quantities} to each pod's requests"));
-    Cause::healthy(format!("{display_name} runs its pods with the default runtime{overhead}"))
+    Cause::healthy(format!("{display_name} runs its pods with the handler {handler}{overhead}"))
 }
 
 /// Formats a resource list, such as `cpu 1 and memory 1Gi`. Returns `None` if it is empty.

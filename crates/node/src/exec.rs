@@ -13,7 +13,7 @@ use runtime::{AttachConfig, ContainerState, ExecConfig, Runtime};
 use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::pipe::{PipeFlags, pipe_with};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, unlockpt};
-use rustix::termios::{Winsize, tcsetwinsize};
+use rustix::termios::{OptionalActions, Winsize, tcgetattr, tcsetattr, tcsetwinsize};
 use tokio::io::AsyncWrite;
 use tokio::net::unix::pipe;
 use tokio::sync::{mpsc, oneshot};
@@ -241,6 +241,11 @@ fn resizer(terminal: OwnedFd) -> mpsc::Sender<(u16, u16)> {
 
 /// Allocates a terminal in the container's own devpts, where programs look up its name.
 async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) -> Result<OwnedFd, Error> {
+    let status = runtime.pod_sandbox_status(sandbox).await.map_err(Error::Runtime)?;
+    if status.is_some_and(|status| status.config.oci_runtime.is_some()) {
+        return open_relayed_terminal()
+            .map_err(|source| Error::Io { doing: "cannot allocate a terminal", source });
+    }
     let containers = runtime.containers(sandbox).await.map_err(Error::Runtime)?;
     let pid =
         containers.iter().filter(|status| status.config.id == container).find_map(|status| {
@@ -260,6 +265,16 @@ async fn open_terminal(runtime: &dyn Runtime, sandbox: &str, container: &str) ->
         Ok(master)
     };
     open().map_err(|source| Error::Io { doing: "cannot allocate a terminal in the container", source })
+}
+
+/// Allocates a terminal that the shim relays to the one of an OCI runtime. It is raw, so early input is echoed once.
+fn open_relayed_terminal() -> io::Result<OwnedFd> {
+    let master = rustix::pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
+    unlockpt(&master)?;
+    let mut settings = tcgetattr(&master)?;
+    settings.make_raw();
+    tcsetattr(&master, OptionalActions::Now, &settings)?;
+    Ok(master)
 }
 
 /// Connects the command to the terminal's slave side and the client to its master side.

@@ -72,6 +72,8 @@ pub struct Config {
     pub pressure: PressureConfig,
     /// Kernel parameters that pods may set besides the safe ones.
     pub allowed_unsafe_sysctls: Vec<SysctlPattern>,
+    /// The configured OCI runtimes.
+    pub runtime_handlers: Vec<runtime::OciRuntime>,
     /// The overlay transport; `None` follows the other nodes. See [`planner::overlay::TRANSPORT`].
     pub overlay_transport: Option<Transport>,
     /// The time out of contact after which the node stops its pods, so that they can run elsewhere. `None` disables

@@ -57,6 +57,7 @@ mod replace;
 mod required_images;
 mod resolver;
 mod resources;
+mod runtime_handlers;
 mod security;
 mod services;
 mod sessions;
@@ -94,6 +95,7 @@ pub use pressure::PressureConfig;
 pub use provisioning::TRASH_TTL;
 pub use references::referenced_config_objects;
 pub use registration::wait_for_pod_cidr;
+pub use runtime::OciRuntime;
 pub use security::isolation::host_enforces_selinux;
 
 use crate::host::Host;

@@ -17,16 +17,14 @@ use network::Ipv4Cidr;
 use node_plan::network_policy::failures;
 use node_plan::node_pressure::Condition;
 use planner::Object;
-use planner::nodes::{
-    FIREWALL_CONDITION, KUBELET_PORT_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION, RUNTIME_HANDLER,
-};
+use planner::nodes::{FIREWALL_CONDITION, KUBELET_PORT_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION};
 use planner::overlay::{POD_CIDR, TRANSPORT, pod_cidr_of};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::host::{Host, now};
 use crate::host_network::{firewall_message, routing_message};
-use crate::{Error, kubelet_port, lease};
+use crate::{Error, kubelet_port, lease, runtime_handlers};
 
 /// The interval between checks for changes that have no notification.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -159,7 +157,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
         ],
         "conditions": conditions,
         "images": images(host),
-        "runtimeHandlers": [{"name": "", "features": {"userNamespaces": true}}, {"name": RUNTIME_HANDLER}],
+        "runtimeHandlers": runtime_handlers::status(host),
         "daemonEndpoints": {"kubeletEndpoint": {"Port": kubelet_port::published(host)}},
         "nodeInfo": {
             "architecture": architecture(), "operatingSystem": "linux", "osImage": os,
@@ -336,15 +334,16 @@ pub(crate) async fn heartbeat(host: Arc<Host>) {
     let is_healthy = |node: &Arc<_>| !planner::nodes::is_marked_not_ready(node);
     let mut registered = host.informers.world().nodes.get("", &host.config.name).is_some_and(is_healthy);
     let mut reported = Instant::now();
-    let mut huge_pages = runtime::huge_page_pools();
+    let poll_host = || (runtime::huge_page_pools(), runtime_handlers::status(&host));
+    let mut polled = poll_host();
     loop {
         let interval = if registered { CHECK_INTERVAL } else { RETRY_INTERVAL };
         tokio::select! {
             () = host.status_changed.notified() => registered = false,
             () = tokio::time::sleep(interval) => {}
         }
-        let before = std::mem::replace(&mut huge_pages, runtime::huge_page_pools());
-        registered &= before == huge_pages;
+        let before = std::mem::replace(&mut polled, poll_host());
+        registered &= before == polled;
         // A fenced node must not report Ready until its pods have terminated.
         let is_due = (!registered || reported.elapsed() >= STATUS_REPORT_INTERVAL) && !host.fence.is_fenced();
         if !is_due {

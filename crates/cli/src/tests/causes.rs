@@ -123,7 +123,12 @@ const RULES: &str = "\
 ---
 {apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: dear}, handler: runc, overhead: {podFixed: {cpu: 100m}}}
 ---
-{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: boxed}, handler: runsc}
+{apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: boxed}, handler: runsc,
+  scheduling: {nodeSelector: {sandbox: gvisor}}}
+---
+{apiVersion: v1, kind: Node, metadata: {name: n1, labels: {sandbox: gvisor}}, status: {runtimeHandlers: [{name: runc}]}}
+---
+{apiVersion: v1, kind: Node, metadata: {name: n2}, status: {runtimeHandlers: [{name: runc}]}}
 ---
 {apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {
   pod-security.kubernetes.io/enforce: baseline, pod-security.kubernetes.io/audit: privileged}}}
@@ -145,9 +150,9 @@ async fn why_describes_effect_of_policies() {
     └ a container's limit of cpu may be at most 10 times its request
     └ a PVC must request at least storage 1Gi
     priorityclass/high gives its pods the priority 1000: they preempt lower-priority pods if no node has capacity
-    runtimeclass/dear runs its pods with the default runtime, and adds cpu 100m to each pod's requests
-    runtimeclass/boxed uses the handler runsc, which stead does not support: its pods do not start
-    → remove spec.runtimeClassName, or use a RuntimeClass with the handler runc
+    runtimeclass/dear runs its pods with the handler runc, and adds cpu 100m to each pod's requests
+    runtimeclass/boxed uses the handler runsc, which is missing on n1: its pods do not start there
+    → start stead there with --runtime-handler runsc=PATH, or select other nodes with scheduling.nodeSelector
     namespace/shop is Active; it refuses pods that violate the Pod Security Standard baseline
     "#);
 }

@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::PodSpec;
 use network::PodRef;
 use node_plan::pod_actions::{ContainerId, PodAction, Volumes};
 use planner::EventType;
-use planner::nodes::check_runtime_class;
 use runtime::{PidNamespaceMode, SandboxConfig};
 
 use super::{RetryableError, SandboxPhase, Worker, lock};
@@ -17,7 +16,7 @@ use crate::container_config::{DEFAULT_GRACE_SECONDS, annotation_keys, runtime_id
 use crate::host::{host_name, now};
 use crate::pod_volumes::{self, PodMounts, SetUpError};
 use crate::required_images::ImageConsumer;
-use crate::{claims, etc_files, pod_files, policies, resources, security};
+use crate::{claims, etc_files, pod_files, policies, resources, runtime_handlers, security};
 
 /// The cap on the backoff after a failed sandbox creation, which grows linearly: 1 s, 2 s, … 10 s.
 const MAX_SANDBOX_BACKOFF_SECONDS: i64 = 10;
@@ -136,7 +135,7 @@ impl Worker {
 
     async fn create_sandbox(&self) -> Result<IpAddr, String> {
         let pod = self.handle.pod();
-        check_runtime_class(&self.host.informers.world(), &pod)?;
+        let oci_runtime = runtime_handlers::select(&self.host, &pod)?;
         planner::state_restore::check_start(&self.host.informers.world(), &pod)?;
         security::isolation::check_pod(&pod)?;
         let spec = pod.spec.as_ref();
@@ -155,6 +154,7 @@ impl Worker {
             host_ipc: spec.and_then(|s| s.host_ipc).unwrap_or(false),
             pid_namespace: pid_namespace_mode(spec),
             user_namespace: None,
+            oci_runtime,
             sysctls,
             cgroup_parent: resources::cgroup_parent(&pod),
             resources: resources::pod_resources(&pod),

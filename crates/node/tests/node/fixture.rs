@@ -122,6 +122,7 @@ impl TestNode {
             max_pods: 110,
             registry_certs: self.dir.path().join("certs.d"),
             allowed_unsafe_sysctls: Vec::new(),
+            runtime_handlers: Vec::new(),
             overlay_transport: None,
             fence_after: self.fence_after,
             fence_file: self.dir.path().join("fence"),

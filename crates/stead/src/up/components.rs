@@ -293,6 +293,7 @@ async fn start_node(
         max_pods: MAX_PODS,
         pressure: settings.pressure.config(),
         allowed_unsafe_sysctls: settings.allowed_unsafe_sysctls.clone(),
+        runtime_handlers: settings.runtime_handler.clone(),
         overlay_transport: settings.links,
         fence_after: settings.fence_after,
         fence_file: instance.runtime().run_dir.join(runtime::fence::FILE),

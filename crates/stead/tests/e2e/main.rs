@@ -55,6 +55,7 @@ mod reboot;
 mod recovery;
 mod resize;
 mod runbook;
+mod runtime_classes;
 mod scheduling;
 mod seccomp;
 mod servers;

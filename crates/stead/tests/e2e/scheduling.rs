@@ -107,7 +107,10 @@ fn check_runtime_classes(stead: &Stead) {
     assert_eq!(stead.field("pod/plain", ".spec.overhead.cpu"), "10m");
     stead.apply(&pod("gvisor", "gvisor"));
     let event = stead.event("pod/gvisor", "FailedCreatePodSandBox");
-    let expect = "RuntimeClass gvisor requires the handler runsc, but this node supports only runc";
-    assert!(event.contains(expect), "{event}");
+    let expect = "RuntimeClass gvisor requires the handler runsc, but this node supports only ";
+    assert!(
+        event.contains(expect) && event.contains("runc: start stead with --runtime-handler runsc=PATH"),
+        "{event}"
+    );
     assert!(stead.run("why pod/gvisor").contains(expect));
 }
