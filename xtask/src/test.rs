@@ -134,7 +134,15 @@ pub(crate) fn install() -> Result<()> {
     let system = [MMDEBSTRAP, BUSYBOX, IPROUTE2, NFTABLES, IPTABLES, SYSCTL, MKFS_EXT4, MKFS_XFS, WIREFILTER];
     let needs = system
         .into_iter()
-        .chain([clients::PYTHON, NODE, NPM, page::CHROMIUM, setup::SHELLCHECK, package::RPMBUILD, setup::CRUN])
+        .chain([
+            clients::PYTHON,
+            NODE,
+            NPM,
+            page::CHROMIUM,
+            setup::SHELLCHECK,
+            package::RPMBUILD,
+            setup::CRUN,
+        ])
         .chain(kernel::emulator());
     setup::ensure(&needs.collect::<Vec<_>>())
 }

@@ -145,7 +145,7 @@ async fn a_hung_runtime_does_not_delay_fencing() {
 
 #[tokio::test]
 async fn isolation_that_the_runtime_does_not_apply_is_refused() {
-    let host = host_with_wrapper("sed -i s/apparmorProfile/ignored/ $9/config.json");
+    let host = host_with_wrapper(r#"echo '{"linux": {"apparmor": {"enabled": false}}}'; exit"#);
     let runtime = host.daemon();
     let config = SandboxConfig { user_namespace: Some(IdRange { first: 1 << 20 }), ..host.sandbox("a") };
     let error = runtime.run_pod_sandbox(config).await.unwrap_err().to_string();

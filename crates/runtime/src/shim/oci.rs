@@ -7,6 +7,7 @@
 //! Each call is made by a forked worker, so a slow runtime cannot block the shim. Workers stay in the shim's cgroup,
 //! where they do not count towards a container's limits.
 
+mod app_armor;
 mod command;
 mod create;
 mod exec;

@@ -67,6 +67,7 @@ impl OciContainer<'_> {
         let config = load(context.dir)?;
         // `config.json` has the environment, and so the values of Secrets.
         DirBuilder::new().recursive(true).mode(0o700).create(&self.bundle).map_err(create_error)?;
+        self.check_app_armor(&config)?;
         let mount_error = |e| ShimError::system("mounting the container's root file system", e);
         let mut mounts = Mounts::open(context, &config).map_err(mount_error)?;
         // The namespace ends with this call, so it neither leaks mounts nor keeps other pods' volumes busy.
@@ -89,28 +90,7 @@ impl OciContainer<'_> {
         });
         let created = created.map_err(mount_error)??;
         context.hierarchies.adopt(context.cgroup, created.pid).map_err(create_error)?;
-        self.check_app_armor(&config, created.pid)?;
         Ok(created)
-    }
-
-    /// Checks that the process has its profile or gets it on exec. Some runtimes ignore the field without an error.
-    fn check_app_armor(&self, config: &ContainerConfig, pid: i32) -> Result<(), ShimError> {
-        let Some(profile) = &config.security.app_armor_profile else { return Ok(()) };
-        let has_profile = |attribute| {
-            let label =
-                fs::read_to_string(format!("/proc/{pid}/attr/apparmor/{attribute}")).unwrap_or_default();
-            // For example `first//&second (enforce)`.
-            label.rsplit_once(" (").is_some_and(|(stack, _)| stack.split("//&").any(|name| name == profile))
-        };
-        if has_profile("exec") || has_profile("current") {
-            return Ok(());
-        }
-        let cause = format!(
-            "the handler {} does not apply it; set securityContext.appArmorProfile.type to Unconfined, or remove \
-             spec.runtimeClassName",
-            self.runtime.handler
-        );
-        Err(ShimError::system(format!("cannot enforce the AppArmor profile {profile}"), cause))
     }
 }
 
