@@ -22,6 +22,8 @@ const POSTGRES_PACKAGES: [&str; 8] =
 /// Files that would only slow down the import under emulation.
 const UNUSED: &str = "/usr/share/doc /usr/share/i18n /usr/share/locale /usr/share/man /usr/share/perl \
                       /usr/lib/*/gconv /usr/lib/*/perl* /dev/* /var/cache";
+/// The installation script of base-files would create this link.
+const LINK_RUN: &str = "rm -rf \"$1/var/run\" && ln -s /run \"$1/var/run\"";
 
 /// Extracts Debian packages and their dependencies into the new directory `dir`.
 pub(crate) fn root(architecture: Architecture, packages: &[&str], dir: &Path) -> Result<()> {
@@ -51,7 +53,7 @@ pub(crate) fn postgres(architecture: Architecture, cache: &Path) -> Result<PathB
     root(architecture, &POSTGRES_PACKAGES, &dir)?;
     let excluded = debian.exclude.iter().map(String::as_str).chain(UNUSED.split(' '));
     let remove: String = excluded.map(|pattern| format!("rm -rf \"$1\"{pattern}\n")).collect();
-    for script in [&debian.before, &debian.after, &remove] {
+    for script in [debian.before.as_str(), &debian.after, &remove, LINK_RUN] {
         run(Command::new("bash").args(["-euc", script, "hook"]).arg(&dir))?;
     }
     run(Command::new("tar").args(["--numeric-owner", "-cf"]).arg(&layer).arg(".").current_dir(&dir))?;
