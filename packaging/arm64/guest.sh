@@ -16,7 +16,7 @@ expect_rows() { expect 50005000 "$(sql "$1" "$2" 'select sum(n) from numbers')";
 await_postgres() {
     "$1" rollout status statefulset/postgres --timeout=10m
     for pod in postgres-0 postgres-1 postgres-2; do
-        "$1" exec postgres-1 -- timeout 900 sh -c "until pg_isready -q -h $pod.database; do sleep 5; done"
+        "$1" exec postgres-1 -- timeout 900 sh -c "until pg_isready -q -U postgres -h $pod.database; do sleep 5; done"
     done
 }
 
