@@ -58,7 +58,7 @@ pub(crate) async fn gather(target: &Target, api: Option<Observed<Api>>) -> Facts
         start_errors: target.start_errors.clone(),
         pid: target.pid,
         kernel: kernel::examine(),
-        accepts_unconfined: settings.raw.has("selinux"),
+        accepts_unconfined: settings.selinux.is_some(),
         thresholds: settings.pressure.config().thresholds,
         disks: join_all(disks).await,
         ports: config().map(|_| ports::examine(target)),

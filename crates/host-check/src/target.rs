@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use cli::console::format_error;
 use cluster::advertise::advertise_ip;
 use cluster::settings::{EffectiveSettings, Settings};
@@ -12,6 +12,8 @@ use cluster::{lost_keys, state};
 use datadir::{Instance, data_disk};
 use kube::config::Kubeconfig;
 use network::Protocol;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 
 use crate::facts::{NEEDS_ROOT, Observed, Role};
 use crate::gather::with_timeout;
@@ -128,6 +130,7 @@ impl Target {
         let results = [
             data_disk::check(&instance.dir),
             instance.reject_incomplete_restore(),
+            if is_worker { Ok(()) } else { check_audit_log(settings) },
             lost_keys::check(instance, false).map(drop),
             // A running stead may have another PATH.
             if needs_etcd && !(self.pid.is_some() && instance.etcd_data().exists()) {
@@ -156,4 +159,23 @@ impl Target {
             None => server.and_then(network::address_towards).or_else(network::default_route_address),
         })
     }
+}
+
+/// Fails if root could not write the file of `--audit-log-path`. Unlike a start, this does not create it.
+fn check_audit_log(settings: &Settings) -> Result<()> {
+    let paths = settings.raw.values().get("audit-log-path").into_iter().flatten().map(Path::new);
+    for path in paths.filter(|path| path.is_absolute()) {
+        let nearest = path
+            .ancestors()
+            .map(|path| access(path, Access::WRITE_OK))
+            .find(|result| *result != Err(Errno::NOENT));
+        let error = if path.is_dir() { Some(Errno::ISDIR) } else { nearest.and_then(Result::err) };
+        if let Some(error) = error.filter(|error| *error != Errno::ACCESS) {
+            bail!(
+                "cannot write the audit log {}: {error}; choose another file with --audit-log-path",
+                path.display()
+            );
+        }
+    }
+    Ok(())
 }

@@ -17,7 +17,9 @@ const STEAD: &str = "/proc/self/exe";
 const SETTINGS: &str = "alert-delay allowed-unsafe-sysctls api-address config dns-listen election-timeout eviction-hard \
     eviction-pressure-transition-period fence-after image-gc-high-threshold image-gc-low-threshold kubelet-port links \
     listen load-balancer-range no-node node-ip node-name pod-cidr registry-mirror service-cidr store store-cafile \
-    store-certfile store-keyfile store-prefix tls-san volume-path";
+    store-certfile store-keyfile store-prefix tls-san volume-path audit-log-maxage audit-log-maxbackup \
+    audit-log-maxsize audit-log-path audit-policy-file authentication-config pod-security pod-security-audit \
+    pod-security-warn selinux";
 const FILES: [&str; 9] = [
     "/etc/os-release",
     "/proc/version",
@@ -45,8 +47,10 @@ pub(super) async fn collect(target: &Target, has_api: bool) -> Vec<Part> {
     if std::fs::read("/proc/net/ip_tables_names").is_ok_and(|names| !names.is_empty()) {
         commands.push(("network/iptables-legacy.txt", "iptables-legacy-save", Vec::new()));
     }
-    if has_api && target.role != Role::Worker {
+    if target.role != Role::Worker {
         commands.push(("store.txt", STEAD, vec![&data_dir, "store", "show"]));
+    }
+    if has_api && target.role != Role::Worker {
         commands.push(("why.yaml", STEAD, vec![&data_dir, "why", "--all-namespaces", "--output=json"]));
     }
     let outputs = commands.into_iter().map(|(name, program, args)| async move {

@@ -16,7 +16,7 @@ use super::TIMEOUT;
 use crate::facts::{Api, Observed};
 use crate::target::Target;
 
-/// Returns a client of the first server that responds, and the facts about it.
+/// Returns the facts about the first server that responds, and a client of it unless it responded with an error.
 pub(crate) async fn connect(target: &Target) -> (Option<Client>, Option<Observed<Api>>) {
     let kubeconfig = match &target.kubeconfig {
         None => return (None, None),
@@ -25,7 +25,7 @@ pub(crate) async fn connect(target: &Target) -> (Option<Client>, Option<Observed
     };
     let servers = std::iter::once(None).chain(target.servers.iter().map(Some));
     match timeout(TIMEOUT, select_ok(servers.map(|server| Box::pin(query(kubeconfig, server))))).await {
-        Ok(Ok(((client, api), _))) => (Some(client), Some(Ok(api))),
+        Ok(Ok(((client, api), _))) => (api.error.is_none().then_some(client), Some(Ok(api))),
         Ok(Err(error)) => (None, Some(Err(error.root_cause().to_string()))),
         Err(_) => (None, Some(Err(format!("timed out after {} s", TIMEOUT.as_secs())))),
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
-use cluster::settings::EffectiveSettings;
+use cluster::settings::{EffectiveSettings, Publisher};
 use datadir::Instance;
 use host_check::kernel::{self, BRIDGE_NETFILTER};
 
@@ -36,10 +36,12 @@ pub(crate) fn check_settings(
         datadir::node_name(settings.node_name.as_deref(), instance).map(drop),
     ];
     if !is_worker {
+        results.push(Publisher::check(instance, effective));
         results.push(cluster::addresses::check(instance, settings));
         results.extend((!instance.is_ha_server()).then(|| super::check_cidrs(settings, instance)));
     }
     if !settings.no_node {
+        results.push(super::selinux::check(settings, instance).map(drop));
         results.push(super::components::check_pod_cidr(instance, settings.pod_cidr));
     }
     results.into_iter().filter_map(Result::err).collect()

@@ -119,11 +119,6 @@ fn problems_of_kernel_disk_and_settings_are_reported() {
             "failed cgroups",
             "read-only",
         ),
-        (
-            "mount -t tmpfs fs /sys/fs; mkdir /sys/fs/selinux; echo 1 > /sys/fs/selinux/enforce; check",
-            "warning selinux",
-            "enforcing",
-        ),
         ("mount -t tmpfs -o ro disk disk; check", "failed disk", "Read-only file system"),
         ("mount -t tmpfs -o size=4k disk disk; echo > disk/file; check", "failed disk", "is full"),
         ("mount -t tmpfs -o size=100m disk disk; check", "warning disk", "only 100Mi free"),
@@ -150,6 +145,9 @@ fn problems_of_kernel_disk_and_settings_are_reported() {
             "ok ports",
             "10.0.0.1:2 ",
         ),
+        ("echo 'kind: Pod' > file; check --audit-policy-file file", "failed settings", "/run/stead/file"),
+        ("touch file; check --audit-log-path $PWD/file/log", "failed settings", "Not a directory"),
+        ("check --audit-log-path $PWD/new/log; [ ! -e new ]", "ok settings", ""),
         ("check --service-cidr 10.42.1.0/24", "failed settings", "overlaps service range"),
         ("check --pod-cidr 10.0.0.0/16", "failed routes", "of interface eth0"),
         ("PATH=/nonexistent; check --role server", "failed settings", "no etcd on the PATH"),
@@ -157,6 +155,26 @@ fn problems_of_kernel_disk_and_settings_are_reported() {
         Report::parse(&script(&hosts[0], text)).has(start, expected);
     }
     Report::parse(&script(&hosts[0], "umount -l /sys/fs/cgroup; check --no-node")).lacks("failed");
+}
+
+#[test]
+fn security_modules_are_reported() {
+    let hosts = Hosts::new(1);
+    let check = |text: String| Report::parse(&script(&hosts[0], &text));
+    let selinux = "mount -t tmpfs sys /sys; mkdir -p /sys/fs/selinux; printf 1 > /sys/fs/selinux/enforce";
+    check(format!("{selinux}; check"))
+        .has("failed settings", "--selinux unconfined")
+        .has("warning selinux", "enforcing")
+        .has("info apparmor", "not enabled");
+    check(format!("{selinux}; check --selinux unconfined"))
+        .has("ok settings", "")
+        .has("info selinux", "unconfined");
+    let apparmor =
+        "mount -t tmpfs sys /sys; mkdir -p /sys/module/apparmor/parameters /sys/kernel/security/apparmor
+        echo Y > /sys/module/apparmor/parameters/enabled; touch /sys/kernel/security/apparmor/profiles
+        mount -t tmpfs empty /sbin";
+    check(format!("{apparmor}; check")).has("warning apparmor", "apparmor_parser");
+    check(format!("{apparmor}; touch /sbin/apparmor_parser; check")).has("ok apparmor", "");
 }
 
 #[test]
