@@ -13,6 +13,7 @@ use apiserver::audit::AuditLog;
 use apiserver::{ApiServer, Server, Witness};
 use cluster::addresses::{self, ClusterAddresses};
 use cluster::admission::{Leader, Peers};
+use cluster::advertise::advertise_address;
 use cluster::certificates::{self, CertificateCoordinator};
 use cluster::join::{self, Membership};
 use cluster::keys::{self, KeyCoordinator};
@@ -74,8 +75,7 @@ pub(super) async fn run(
     let audit = settings.audit.start(instance)?;
     let listener = apiserver::bind(settings.listen).await?;
     let address = listener.local_addr()?;
-    let server =
-        Server { name: name.clone(), address: advertise::advertise_address(address)?, is_ready: true };
+    let server = Server { name: name.clone(), address: advertise_address(address)?, is_ready: true };
     let candidate = Candidate { name: name.clone(), address: server.address.to_string() };
     let shared_store = SharedStore::connect(instance, candidate.clone(), settings.election_timeout).await?;
     let shared_store = Arc::new(shared_store.context("the state is in a local file")?);
