@@ -53,6 +53,9 @@
 #- net.core.somaxconn
 #- kernel.msg*
 
+# Start on a host that enforces SELinux, although containers and volumes get no labels. An example:
+#selinux: unconfined
+
 # OCI runtimes for RuntimeClass handlers; runc and crun are found on the PATH. An example:
 #runtime-handler:
 #- runsc=/usr/bin/runsc --network=host
