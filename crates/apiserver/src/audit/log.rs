@@ -30,6 +30,8 @@ const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 pub enum Destination {
     /// Standard output.
     Stdout,
+    /// Standard error.
+    Stderr,
     /// A file. It and its directory are created for the first event.
     File(PathBuf, Rotation),
 }
@@ -140,8 +142,9 @@ impl AuditLog {
 }
 
 fn write_events(destination: Destination, receiver: &mpsc::Receiver<Message>, counters: &Counters) {
+    let is_stderr = matches!(destination, Destination::Stderr);
     let mut file = match destination {
-        Destination::Stdout => None,
+        Destination::Stdout | Destination::Stderr => None,
         Destination::File(path, rotation) => Some(LogFile::new(path, rotation)),
     };
     while let Ok(first) = receiver.recv() {
@@ -152,6 +155,7 @@ fn write_events(destination: Destination, receiver: &mpsc::Receiver<Message>, co
                 Message::Line(line, _permit) => {
                     let written = match &mut file {
                         Some(file) => file.append(&line),
+                        None if is_stderr => io::stderr().write_all(&line),
                         None => io::stdout().write_all(&line),
                     };
                     written.unwrap_or_else(|error| counters.record_drop(&error));

@@ -37,7 +37,7 @@ fn parse_limit(text: &str) -> Result<u32, &'static str> {
 
 impl AuditSettings {
     /// Starts the audit log, unless it is disabled.
-    pub fn start(&self, instance: &Instance) -> Result<Option<AuditLog>> {
+    pub fn start(&self, instance: &Instance, in_background: bool) -> Result<Option<AuditLog>> {
         let rotation = Rotation {
             max_bytes: u64::from(self.audit_log_maxsize) << 20,
             max_backups: self.audit_log_maxbackup as usize,
@@ -45,6 +45,8 @@ impl AuditSettings {
         };
         let destination = match self.audit_log_path.as_deref() {
             Some("") => return Ok(None),
+            // With `--detach`, standard output only reports readiness, and standard error is stead's log.
+            Some("-") if in_background => Destination::Stderr,
             Some("-") => Destination::Stdout,
             Some(path) => Destination::File(check_writable(Path::new(path))?, rotation),
             None => Destination::File(instance.audit_log(), rotation),

@@ -72,7 +72,7 @@ pub(super) async fn run(
 ) -> Result<ExitAction> {
     let settings = &effective.settings;
     let name = datadir::node_name(settings.node_name.as_deref(), instance)?;
-    let audit = settings.audit.start(instance)?;
+    let audit = settings.audit.start(instance, up.in_background)?;
     let listener = apiserver::bind(settings.listen).await?;
     let address = listener.local_addr()?;
     let server = Server { name: name.clone(), address: advertise_address(address)?, is_ready: true };

@@ -59,7 +59,7 @@ async fn start(
     let services = settings.service_cidr;
     let listener = apiserver::bind(settings.listen).await?;
     let address = listener.local_addr()?;
-    let audit_log = settings.audit.start(instance)?;
+    let audit_log = settings.audit.start(instance, up.in_background)?;
     let state = State::open(instance, Some(&settings.store)).await?;
     let names = api::server_names(settings.pod_cidr, services, address.ip())?;
     let pki = addresses::load_pki(instance, settings, &names)?;
