@@ -9,6 +9,7 @@ mod access;
 mod addresses;
 mod advice;
 mod alerts;
+mod audit;
 mod autoscaling;
 mod backups;
 mod browser;
