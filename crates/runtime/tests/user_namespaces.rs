@@ -33,7 +33,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
         chown(host.path(path), Some(1000), Some(7)).unwrap();
     }
     let script = "set -e; cat /proc/self/uid_map /proc/self/gid_map; echo >> /etc/data; touch /v/new; \
-                  stat -c %u:%g /etc/data /v /v/image/etc/data $(tty); \
+                  stat -c %u:%g /etc/data /v /v/image/etc/data $(busybox readlink /proc/1/fd/0); \
                   stat -c %u:%g / /bin /dev /dev/null /dev/shm /dev/mqueue /new/dir | grep -c ^0:0";
     let mut container = ContainerConfig { tty: true, cwd: "/new/dir".into(), ..host.shell("c.0", script) };
     (container.security.uid, container.security.gid) = (1000, 65535);
@@ -44,7 +44,7 @@ async fn files_have_the_same_owners_inside_and_on_disk() {
     let map = format!("0 {} 65536", RANGE.first);
     assert_eq!(
         output(&host, sandbox(&host), container).await,
-        format!("{map} {map} 1000:7 1000:7 1000:7 1000:0 7")
+        format!("{map} {map} 1000:7 1000:7 1000:7 1000:5 7")
     );
     let owner = |path| fs::metadata(host.path(path)).map(|meta| (meta.uid(), meta.gid())).unwrap();
     assert_eq!(["volume", "volume/new", "volume/image"].map(owner), [(1000, 7), (1000, 65535), (0, 0)]);

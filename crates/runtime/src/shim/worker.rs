@@ -241,7 +241,15 @@ fn set_up_container(
     let users = open_user_namespace(context)?;
     let error_context = |operation: &'static str| move |e: io::Error| ShimError::system(operation, e);
     let launcher = launcher(&config, false)?;
-    let root = mount(context, &config, join, users.as_ref())?;
+    let mut root = mount(context, &config, join, users.as_ref())?;
+    for pipe in fds.output.iter().flatten().chain(&fds.input) {
+        chown_stdio(&config, context.user_namespace, pipe);
+    }
+    if let Some(users) = users {
+        // Before the terminal and /dev/null are opened, which would otherwise have no path in the container.
+        root = enter_user_namespace(users, &RootfsBuilder { root: &root, config: &config })
+            .map_err(error_context("entering the pod's user namespace"))?;
+    }
     rustix::process::setsid().map_err(|e| ShimError::system("creating a session", e))?;
     let terminal = config.tty.then(|| Terminal::open(&root)).transpose();
     let terminal = terminal.map_err(error_context("creating a terminal"))?;
@@ -250,7 +258,7 @@ fn set_up_container(
     builder.enter().map_err(error_context("entering the container's root file system"))?;
     drop(root);
     if let Some(Terminal { slave, .. }) = &terminal {
-        chown_stdio(&config, context.user_namespace, slave);
+        chown_stdio(&config, None, slave);
     }
     let streams = || -> io::Result<()> {
         if let Some(terminal) = &terminal {
@@ -258,22 +266,24 @@ fn set_up_container(
         }
         let output = fds.output.iter().flatten();
         for (stream, to) in fds.input.iter().map(|input| (input, 0)).chain(output.zip(1..)) {
-            chown_stdio(&config, context.user_namespace, stream);
             sys::redirect(stream, to)?;
         }
         default_mounts::reopen_null()
     };
     streams().map_err(error_context("connecting the container's streams"))?;
-    if let Some(users) = users {
-        // The pod owns the copy of the mount namespace, so CAP_SYS_ADMIN allows new mounts. The kernel locks the
-        // existing ones, which stay read-only and keep masking their paths.
-        let entered = users.enter().and_then(|()| Ok(nix::sched::unshare(CloneFlags::CLONE_NEWNS)?));
-        entered.map_err(error_context("entering the pod's user namespace"))?;
-    }
     become_user(&config)?;
     let env = complete_env(&config.env, home.as_deref(), context.hostname, config.tty);
     let program = Program { argv: config.argv, env };
     Ok((launcher, program, terminal.map(|terminal| terminal.master)))
+}
+
+/// Enters the user namespace and a copy of the mount namespace, whose root it returns. The pod owns the copy, so
+/// CAP_SYS_ADMIN allows new mounts. The kernel locks the existing ones, which stay read-only and keep masking paths.
+fn enter_user_namespace(users: UserNamespace, builder: &RootfsBuilder<'_>) -> io::Result<OwnedFd> {
+    builder.enter()?;
+    users.enter()?;
+    nix::sched::unshare(CloneFlags::CLONE_NEWNS)?;
+    default_mounts::root()
 }
 
 /// Creates all of the container's mounts in a new namespace and returns its root.
