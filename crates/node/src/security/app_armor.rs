@@ -115,13 +115,17 @@ fn load_default() -> Result<(), String> {
 }
 
 fn run_parser() -> io::Result<std::process::Output> {
-    let path = std::env::var("PATH").unwrap_or_else(|_| "/usr/bin".to_owned());
+    // On a host without the parser this runs for every container, so it must not fork.
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let dirs = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
+    let program =
+        dirs.map(|dir| dir.join("apparmor_parser")).find(|file| file.is_absolute() && file.is_file());
+    let mut parser = Command::new(program.ok_or(io::ErrorKind::NotFound)?);
     // The profile fits in the pipe's buffer.
     let (input, mut writer) = io::pipe()?;
     writer.write_all(DEFAULT_PROFILE.as_bytes())?;
     drop(writer);
-    let mut parser = Command::new("apparmor_parser");
-    parser.env("PATH", format!("/usr/sbin:/sbin:{path}")).args(["--replace", "--skip-cache", "--quiet"]);
+    parser.args(["--replace", "--skip-cache", "--quiet"]);
     parser.stdin(input).stdout(Stdio::null()).output()
 }
 
