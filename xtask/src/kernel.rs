@@ -75,6 +75,7 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     for package in NFS_PACKAGES {
         setup::unpack(package, "tests use NFS in a virtual machine", tools)?;
     }
+    setup::unpack("apparmor", "tests load profiles in a virtual machine", tools)?;
     let kernel = setup::unpack(package, "tests boot it in virtual machines", tools)?;
     let kernel = kernel.canonicalize().with_context(|| format!("cannot access {}", kernel.display()))?;
     if !["vmlinuz", "initrd"].iter().all(|name| kernel.join(name).exists()) {

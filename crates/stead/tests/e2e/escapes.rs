@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use crate::harness::{IDLE_SCRIPT, Stead};
 
 /// Returns a sleeping pod. `container` and `spec` are extra fields in flow YAML.
-fn pod(name: &str, container: &str, spec: &str) -> String {
+pub(crate) fn pod(name: &str, container: &str, spec: &str) -> String {
     format!(
         "---\n{{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{terminationGracePeriodSeconds: 1{spec}, \
          containers: [{{name: main, image: busybox{container}, \

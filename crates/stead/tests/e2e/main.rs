@@ -73,6 +73,7 @@ mod templates;
 mod ui;
 mod upgrades;
 mod uptime;
+mod user_namespaces;
 mod users;
 mod virtual_machine;
 mod volumes;

@@ -1,6 +1,7 @@
-//! Tests that need a virtual machine: a kernel with only cgroup v2, project quotas, and power loss.
+//! Tests that need a virtual machine: a kernel with only cgroup v2, AppArmor, project quotas, and power loss.
 
 mod huge_pages;
+mod isolation;
 mod quotas;
 
 use crate::harness::{Hosts, StreamingCommand, VirtualMachine};
@@ -50,10 +51,16 @@ fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
     let socket = hosts.vm_port();
     let up_command =
         format!("up --listen={}:6443 --pod-cidr={} {}", socket.address(), socket.pod_cidr(), quotas::FLAGS);
-    let Some(mut vm) = VirtualMachine::new(socket, &["mkfs.xfs"], &["busybox"], &up_command) else { return };
+    let Some(mut vm) =
+        VirtualMachine::with_packages(socket, &["mkfs.xfs"], &["apparmor"], &["busybox"], &up_command)
+    else {
+        return;
+    };
     let (console, kubeconfig) = vm.boot();
     let mut stead = hosts.connect(0, &kubeconfig);
     vm.shell(&hosts, quotas::CREATE_DISKS);
+    // The later pods of this boot run under the default AppArmor profile.
+    isolation::check(&stead, |script| vm.shell(&hosts, script));
     lifecycle::assert_oom_kills_reported(&stead, true);
     lifecycle::assert_pid_limits(&stead);
     resize::assert_resize_works(&mut stead, |_| ());
