@@ -340,7 +340,11 @@ fn restart_blocked_reason(
         {
             Some((reason.clone(), Some(message.clone())))
         }
-        _ => backoff_reason(snapshot, container, record, now),
+        _ => backoff_reason(snapshot, container, record, now).or_else(|| {
+            let error = snapshot.config_errors.get(&container.name)?;
+            will_restart(snapshot, container, record)
+                .then(|| ("CreateContainerConfigError".to_owned(), Some(error.clone())))
+        }),
     }
 }
 
