@@ -202,7 +202,6 @@ impl Worker {
         let path = container.termination_message_path.as_deref().unwrap_or("/dev/termination-log");
         let (source, destination) = (message_file.clone(), PathBuf::from(path));
         all_mounts.push(Mount { source, destination, ..Mount::default() });
-        let pid_target = self.pid_target(pod, id);
         let mut security = security::security(pod, container, user)?;
         security.app_armor_profile = security::app_armor::profile(pod, container)?;
         if let Some(file) = security::localhost_profile(pod, container) {
@@ -210,7 +209,7 @@ impl Worker {
         }
         container_config(ContainerInputs {
             devices,
-            pid_namespace_target: pid_target,
+            pid_namespace_target: self.pid_target(pod, id),
             pod,
             container,
             id,
