@@ -26,31 +26,6 @@ pub const KUBELET_PORT_CONDITION: &str = "KubeletPortUnavailable";
 /// and its name, the cause, `: `, and the fix.
 pub const OVERLAY_CONDITION: &str = "MachinesUnreachable";
 
-/// The only supported RuntimeClass `handler`, named as the OCI runtime is on most clusters. Pods whose class has
-/// another handler are not started.
-pub const RUNTIME_HANDLER: &str = "runc";
-
-/// Checks that the pod's RuntimeClass is supported.
-///
-/// # Errors
-///
-/// Returns a message if the class is missing or has another handler.
-pub fn check_runtime_class(world: &World, pod: &Pod) -> Result<(), String> {
-    let class_name = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref());
-    let Some(class_name) = class_name.filter(|class_name| !class_name.is_empty()) else { return Ok(()) };
-    let Some(class) = world.runtime_classes.get("", class_name) else {
-        return Err(format!("RuntimeClass {class_name} does not exist any more"));
-    };
-    let handler = &class.handler;
-    if handler == RUNTIME_HANDLER {
-        return Ok(());
-    }
-    Err(format!(
-        "RuntimeClass {class_name} requires the handler {handler}, but this node supports only \
-         {RUNTIME_HANDLER}: remove spec.runtimeClassName, or use a RuntimeClass with the supported handler"
-    ))
-}
-
 /// The annotation of a joined node that names the request for its certificate.
 pub const JOINED: &str = "stead.dev/certificate-request";
 
