@@ -33,6 +33,19 @@ fn uses_built_in_runtime(stead: &Stead, pod: &str) -> bool {
     stead.shell(pod, "cat /proc/[0-9]*/comm; true").contains("stead-exec")
 }
 
+/// Checks runc and crun on a node with AppArmor and only cgroup v2, which the host of the tests may lack.
+pub(crate) fn assert_runtimes_confine_containers(stead: &Stead) {
+    for handler in ["crun", "runc"] {
+        stead.apply(&(manifest(handler, handler) + "    resources: {limits: {memory: 64Mi}}\n"));
+        stead.wait("condition=Ready", &format!("pod/{handler}"));
+        assert!(!uses_built_in_runtime(stead, handler));
+        let facts = stead
+            .shell(handler, "cat /proc/1/attr/current /proc/self/attr/current /sys/fs/cgroup/memory.max");
+        assert_eq!(facts, "stead-default (enforce)\nstead-default (enforce)\n67108864\n", "{handler}");
+    }
+    stead.run("delete pod crun runc");
+}
+
 #[test]
 fn handlers_select_runtimes_and_runc_falls_back_until_it_is_installed() {
     let path = std::env::var_os("PATH").unwrap();

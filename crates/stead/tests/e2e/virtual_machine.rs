@@ -5,7 +5,7 @@ mod isolation;
 mod quotas;
 
 use crate::harness::{Hosts, StreamingCommand, VirtualMachine};
-use crate::{lifecycle, resize};
+use crate::{lifecycle, resize, runtime_classes};
 
 /// A workload that appends lines to an image volume and logs each once it is synced.
 const LEDGER: &str = r#"
@@ -51,8 +51,9 @@ fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
     let socket = hosts.vm_port();
     let up_command =
         format!("up --listen={}:6443 --pod-cidr={} {}", socket.address(), socket.pod_cidr(), quotas::FLAGS);
+    let programs = ["mkfs.xfs", "runc", "crun"];
     let Some(mut vm) =
-        VirtualMachine::with_packages(socket, &["mkfs.xfs"], &["apparmor"], &["busybox"], &up_command)
+        VirtualMachine::with_packages(socket, &programs, &["apparmor"], &["busybox"], &up_command)
     else {
         return;
     };
@@ -61,6 +62,7 @@ fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
     vm.shell(&hosts, quotas::CREATE_DISKS);
     // The later pods of this boot run under the default AppArmor profile.
     isolation::check(&stead, |script| vm.shell(&hosts, script));
+    runtime_classes::assert_runtimes_confine_containers(&stead);
     lifecycle::assert_oom_kills_reported(&stead, true);
     lifecycle::assert_pid_limits(&stead);
     resize::assert_resize_works(&mut stead, |_| ());
