@@ -177,6 +177,13 @@ impl Daemon {
         Ok(String::from_utf8(output.stdout)?)
     }
 
+    /// Applies an object with `stead apply`.
+    pub(crate) fn apply(&self, object: &serde_json::Value) -> Result<()> {
+        let file = tempfile::NamedTempFile::with_suffix(".json")?;
+        std::fs::write(&file, object.to_string())?;
+        self.run_cli(&["apply", "-f", &file.path().to_string_lossy()]).map(drop)
+    }
+
     fn command(&self, args: &[&str]) -> Command {
         let mut command = match &self.host {
             Some(host) => host.command(&self.stead),

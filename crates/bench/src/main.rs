@@ -9,6 +9,7 @@
 mod api;
 mod backup;
 mod daemon;
+mod database;
 mod disk;
 mod fake_nodes;
 mod idle;
@@ -65,7 +66,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup and move parts
+    /// backup, move and database parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -113,18 +114,18 @@ enum Part {
     Backup,
     /// Volume moves, compared with rsync, and standby copies
     Move,
+    /// PostgreSQL in a pod, compared with the bare host
+    Database,
 }
+
+/// The parts that `--quick` runs.
+const QUICK_PARTS: [Part; 7] =
+    [Part::Start, Part::Idle, Part::Scrape, Part::Api, Part::Sets, Part::Services, Part::Scale];
 
 impl Args {
     fn is_selected(&self, part: Part) -> bool {
         match self.only.as_slice() {
-            [] => {
-                !(self.quick
-                    && matches!(
-                        part,
-                        Part::Backup | Part::Crowd | Part::Jobs | Part::Machines | Part::Move | Part::Node
-                    ))
-            }
+            [] => !self.quick || QUICK_PARTS.contains(&part),
             only => only.contains(&part),
         }
     }
@@ -198,13 +199,10 @@ async fn run(args: &Args) -> Result<()> {
         moves::measure(&paths, &args.images, args.backup.pgbench_scale, args.runs.min(3), &mut report)
             .await?;
     }
-    let text = if args.json {
-        report.json()?
-            + "
-"
-    } else {
-        report.table()
-    };
+    if args.is_selected(Part::Database) {
+        database::measure(&paths, &args.images, args.runs, &mut report).await?;
+    }
+    let text = if args.json { report.json()? + "\n" } else { report.table() };
     print!("{text}");
     Ok(())
 }
@@ -300,12 +298,14 @@ async fn measure_sets(
 async fn twenty_replicas(daemon: &Daemon, runs: u32, report: &mut Report) -> Result<()> {
     let goal = Goal::target(0.3);
     let row = report.row("20 replicas, Parallel: created → all Ready", Unit::Seconds, goal);
+    let update = report.row("rolling update of those 20", Unit::Seconds, Goal::NONE);
     let client = daemon.client().await?;
     for run in 1..=runs {
         eprintln!("20 replicas, {run} of {runs}");
         let set =
             StatefulSetRun::create(&client, &format!("twenty-{run}"), &Workload::minimal(20, true)).await?;
         report.add(row, set.ready_after.as_secs_f64());
+        report.add(update, set.rolling_update().await?.as_secs_f64());
         set.remove().await?;
     }
     Ok(())

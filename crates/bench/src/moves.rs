@@ -73,7 +73,7 @@ impl Database<'_> {
         let mut set = database_set("postgres:17", &["postgres", "-c", "autovacuum=off"]);
         set["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 120.into();
         set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] = "database".into();
-        self.apply(&set)?;
+        self.nodes[0].apply(&set)?;
         self.wait_until_ready()?;
         self.shell(&format!("pgbench -i -q -s {} && psql -c checkpoint", self.scale)).map(drop)
     }
@@ -176,8 +176,7 @@ impl Database<'_> {
     /// Returns the transactions per second of pgbench at full speed.
     fn throughput(&self) -> Result<f64> {
         let output = self.shell(&format!("pgbench -n -c 4 -T {}", INTERVAL.as_secs()))?;
-        let tps = output.lines().find_map(|line| line.strip_prefix("tps = ")?.split(' ').next());
-        Ok(tps.context("pgbench reported no throughput")?.parse()?)
+        crate::database::throughput(&output)
     }
 
     /// Starts 100 transactions per second on random rows, until the pod stops.
@@ -207,16 +206,10 @@ impl Database<'_> {
 
     fn set_class(&self, parameters: &Value) -> Result<()> {
         self.stead(&["delete", "storageclass/database", "--ignore-not-found"])?;
-        self.apply(&json!({
+        self.nodes[0].apply(&json!({
             "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "database"},
             "provisioner": "stead.dev/local", "volumeBindingMode": "WaitForFirstConsumer", "parameters": parameters,
         }))
-    }
-
-    fn apply(&self, object: &Value) -> Result<()> {
-        let path = self.scratch.join("object.json");
-        fs::write(&path, object.to_string())?;
-        self.stead(&["apply", "-f", &path.to_string_lossy()]).map(drop)
     }
 
     /// Returns a status field of the only object of a kind.
