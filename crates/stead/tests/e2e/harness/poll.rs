@@ -7,13 +7,18 @@ use super::TIMEOUT_SECS;
 /// The backoff between attempts. Without it, a few polling tests would starve the others of CPU.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
+/// A slow attempt indicates an expensive client or a busy machine, so the next one waits longer, up to this limit.
+const MAX_SLOW_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Retries `attempt` until it succeeds, or returns its last error once `timeout` has elapsed.
 pub(crate) fn poll_for<T, E>(timeout: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> Result<T, E> {
     let (deadline, mut delay) = (Instant::now() + timeout, INITIAL_BACKOFF);
     loop {
+        let start = Instant::now();
         match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(delay),
+            Err(_) if Instant::now() < deadline => {
+                std::thread::sleep(MAX_SLOW_BACKOFF.min(start.elapsed() * 3).max(delay));
+            }
             result => return result,
         }
         delay = MAX_BACKOFF.min(delay * 2);
