@@ -35,6 +35,18 @@ pub const GROW_UP_TO: &str = "stead.dev/grow-up-to";
 pub const STATEFUL_SET_ANNOTATIONS: [&str; 6] =
     [RESERVE_ORDINALS, PAUSED, WHEN_NODE_LOST, GROW_UP_TO, RESTART_ON_CHANGE, CONNECT];
 
+/// On a StatefulSet: the state of a `stead move`. Also the label of the pods that copy its data.
+pub const MOVE: &str = "stead.dev/move";
+
+/// On a StatefulSet: its most recent backup.
+pub const LAST_BACKUP: &str = "stead.dev/last-backup";
+
+/// The annotations that stead itself writes to a StatefulSet.
+pub const STATEFUL_SET_STATE: [&str; 2] = [MOVE, LAST_BACKUP];
+
+/// The template and options with which `stead new` generated a database.
+pub const TEMPLATE: &str = "stead.dev/template";
+
 /// The manifest most recently applied by client-side apply (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 

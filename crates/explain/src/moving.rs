@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Cause;
 
 /// The annotation in which `stead move` records its progress.
-pub const MOVE_ANNOTATION: &str = "stead.dev/move";
+pub const MOVE_ANNOTATION: &str = apimachinery::annotations::MOVE;
 
 /// The advice for an interrupted move.
 const RESUME_ADVICE: &str = "if the move command has exited, run it again to resume; with --undo, the StatefulSet restarts at the \

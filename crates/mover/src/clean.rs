@@ -8,7 +8,7 @@ use registry::serving_cert::{NAMES_ANNOTATION, SECRET_ANNOTATION};
 use serde_json::{Map, Value};
 
 /// The options in the Secret of a generated database, which `stead new` needs at the destination.
-const TEMPLATE_ANNOTATION: &str = "stead.dev/template";
+const TEMPLATE_ANNOTATION: &str = apimachinery::annotations::TEMPLATE;
 /// Prefixes of annotations that cluster components set for their own use.
 const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
     PREFIX,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The annotation that holds the state. Also the label key of copier pods.
-pub const ANNOTATION: &str = "stead.dev/move";
+pub const ANNOTATION: &str = apimachinery::annotations::MOVE;
 
 /// The phase of a StatefulSet in a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

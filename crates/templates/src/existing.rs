@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{Error, Options, from_yaml};
 
-const RECORD_ANNOTATION: &str = "stead.dev/template";
+const RECORD_ANNOTATION: &str = apimachinery::annotations::TEMPLATE;
 const APP_LABEL: &str = "app.kubernetes.io/name";
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 

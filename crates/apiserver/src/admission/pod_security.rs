@@ -13,7 +13,7 @@ use crate::objects::index_cache::Index;
 use crate::objects::ownership::Author;
 
 /// The label of the pods of `stead move`, which run as root to preserve the owners of files.
-const MOVE_LABEL: &str = "stead.dev/move";
+const MOVE_LABEL: &str = apimachinery::annotations::MOVE;
 
 impl AdmissionChain {
     /// Returns the cluster's defaults. A pod of `stead move` needs only `baseline` if its creator could relabel the

@@ -12,7 +12,8 @@ pub(super) const CLAIM: &str = "PersistentVolumeClaim";
 /// The type of the Secrets that hold the previous contents of reverted objects.
 pub(super) const UNDO_TYPE: &str = "stead.dev/restore-undo";
 /// The prefixes of stead's annotations that record the state of an operation.
-const STATE_ANNOTATIONS: [&str; 3] = [HOLD, "stead.dev/move", "stead.dev/last-backup"];
+const STATE_ANNOTATIONS: [&str; 3] =
+    [HOLD, apimachinery::annotations::MOVE, apimachinery::annotations::LAST_BACKUP];
 
 pub(super) fn kind(object: &Value) -> &str {
     object["kind"].as_str().unwrap_or_default()

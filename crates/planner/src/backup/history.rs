@@ -13,7 +13,7 @@ use crate::world::{Key, KindName, Object, World};
 use crate::{Plan, Planner, SuggestedFix};
 
 /// The annotation of a StatefulSet that holds its [`LastBackup`] as JSON.
-pub const LAST_BACKUP_ANNOTATION: &str = "stead.dev/last-backup";
+pub const LAST_BACKUP_ANNOTATION: &str = apimachinery::annotations::LAST_BACKUP;
 /// The number of finished Backup objects that are kept of each schedule, and of those with generated names.
 const HISTORY_LIMIT: usize = 10;
 

@@ -193,7 +193,10 @@ impl Strategy for Rules {
         let annotations = Path::new("metadata").child("annotations");
         let unknown = entries(&set["metadata"]["annotations"])
             .map(|(key, _)| key.as_str())
-            .filter(|key| key.starts_with(annotations::PREFIX) && !STATEFUL_SET_ANNOTATIONS.contains(key));
+            .filter(|key| {
+                key.starts_with(annotations::PREFIX) && !annotations::STATEFUL_SET_STATE.contains(key)
+            })
+            .filter(|key| !STATEFUL_SET_ANNOTATIONS.contains(key));
         warnings.extend(unknown.map(|key| {
             format!(
                 "{}: unknown annotation; StatefulSets support only {}",
