@@ -185,7 +185,7 @@ impl Policy {
                 }
                 Ok(_) => {}
                 Err(error) => {
-                    result.denials.extend(on_failure(evaluation_error(expression, &error.to_string())))
+                    result.denials.extend(on_failure(evaluation_error(expression, &error.to_string())));
                 }
             }
         }
