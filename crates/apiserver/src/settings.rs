@@ -83,3 +83,15 @@ impl<T: SettingsFile> Index for Parsed<T> {
         });
     }
 }
+
+/// Removes the null fields of a configuration file, which Go decodes like absent ones.
+pub(crate) fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}

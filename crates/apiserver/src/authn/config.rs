@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::oidc::{JwtAuthenticator, JwtSpec, require, require_unique};
-use crate::settings::SettingsFile;
+use crate::settings::{SettingsFile, remove_nulls};
 
 const API_VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1beta1"];
 const KIND: &str = "AuthenticationConfiguration";
@@ -79,17 +79,5 @@ impl AuthenticationConfig {
         self.anonymous.as_ref().is_none_or(|Anonymous { enabled, conditions }| {
             *enabled && (conditions.is_empty() || conditions.iter().any(|condition| condition.path == path))
         })
-    }
-}
-
-/// Go decodes a null like a missing field.
-fn remove_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, field| !field.is_null());
-            fields.values_mut().for_each(remove_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
-        _ => {}
     }
 }

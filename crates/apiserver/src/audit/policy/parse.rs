@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Policy, Rule, Stage};
 use crate::audit::event::API_VERSION;
-use crate::settings::SettingsFile;
+use crate::settings::{SettingsFile, remove_nulls};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase", expecting = "a Policy")]
@@ -49,18 +49,6 @@ impl SettingsFile for Policy {
             Ok(rule)
         };
         Ok(Self { rules: rules.iter().enumerate().map(parse_rule).collect::<Result<_, String>>()? })
-    }
-}
-
-/// Go decodes a null like an absent field.
-fn remove_nulls(value: &mut Value) {
-    match value {
-        Value::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(remove_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
-        _ => {}
     }
 }
 
