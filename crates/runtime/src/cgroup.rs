@@ -21,6 +21,7 @@ pub(crate) use metrics::MetricsReader;
 use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -305,15 +306,11 @@ fn init_cpuset(mount: &Path, path: &str) -> io::Result<()> {
 }
 
 fn remove_tree(dir: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(dir) {
+    let children = match child_cgroups(dir) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other.map_err(|e| path_error(dir, &e))?,
     };
-    for entry in entries.flatten() {
-        if entry.file_type().is_ok_and(|t| t.is_dir()) {
-            remove_tree(&entry.path())?;
-        }
-    }
+    children.iter().try_for_each(|child| remove_tree(child))?;
     // Retry for up to 2 s: a dead process leaves its cgroup some time after its parent is notified, and only v2 reports
     // when.
     for attempt in 0..MAX_REMOVE_ATTEMPTS {
@@ -327,6 +324,16 @@ fn remove_tree(dir: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the directories of a cgroup's children.
+fn child_cgroups(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    // A cgroup's link count is 2 plus its number of children, so a leaf's many control files need not be listed.
+    if fs::metadata(dir)?.nlink() == 2 {
+        return Ok(Vec::new());
+    }
+    let children = fs::read_dir(dir)?.flatten().filter(|entry| entry.file_type().is_ok_and(|t| t.is_dir()));
+    Ok(children.map(|entry| entry.path()).collect())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use super::{Hierarchies, path_error};
+use super::{Hierarchies, child_cgroups, path_error};
 
 /// The number of killed processes to wait for at a time, with one pidfd each. A container may have more processes than
 /// the shim's open file limit, so the rest are listed again afterwards.
@@ -90,12 +90,7 @@ fn collect(dir: &Path, pids: &mut BTreeSet<i32>) -> io::Result<()> {
         Err(e) => return Err(path_error(dir, &e)),
     };
     pids.extend(procs.lines().filter_map(|line| line.parse::<i32>().ok()));
-    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        if entry.file_type().is_ok_and(|t| t.is_dir()) {
-            collect(&entry.path(), pids)?;
-        }
-    }
-    Ok(())
+    child_cgroups(dir).unwrap_or_default().iter().try_for_each(|child| collect(child, pids))
 }
 
 #[cfg(test)]
