@@ -214,9 +214,11 @@ impl EvictionManager {
     async fn clean_up_terminated(&self) {
         let terminated: Vec<_> =
             self.manager.all().into_iter().filter(|handle| handle.has_terminated()).collect();
-        let cleanup = futures::future::join_all(
-            terminated.iter().map(|handle| handle.wait_for_cleanup(Footprint::Nothing)),
-        );
+        let cleanup = async {
+            let pods = terminated.iter().map(|handle| handle.wait_for_cleanup(Footprint::Nothing));
+            futures::future::join_all(pods).await;
+            self.host.runtime.wait_for_deletions().await;
+        };
         // The next check accounts for any cleanup that takes longer.
         let _ = timeout(POD_CLEANUP_TIMEOUT, cleanup).await;
         for handle in terminated.into_iter().chain(self.manager.retired()) {

@@ -107,6 +107,7 @@ async fn stop_all(
         unmount_csi_volumes(runtime, host, volumes).await?;
     }
     stop(others).await;
+    runtime.wait_for_deletions().await;
     Ok(())
 }
 

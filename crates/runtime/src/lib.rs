@@ -424,8 +424,10 @@ pub trait Runtime: Send + Sync + 'static {
     async fn run_pod_sandbox(&self, config: SandboxConfig) -> Result<SandboxStatus, Error>;
     /// Kills all processes in the sandbox and stops its shim. Returns once they have exited.
     async fn stop_pod_sandbox(&self, sandbox: &str) -> Result<(), Error>;
-    /// Removes every trace of a stopped sandbox: files, mounts, cgroups.
+    /// Removes a stopped sandbox with its files, mounts and cgroups. Writable layers may be deleted in the background.
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error>;
+    /// Waits until the writable layers of all removed sandboxes are deleted.
+    async fn wait_for_deletions(&self) {}
     /// Lists all sandboxes, including those recovered after a restart of stead or a reboot.
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error>;
     /// Returns the status of a sandbox, or `None` if it does not exist.

@@ -6,6 +6,7 @@
 
 mod cleanup;
 mod client;
+mod deletions;
 mod dial;
 mod fork_server;
 mod sandbox;
@@ -34,6 +35,7 @@ use crate::{
     AttachConfig, AttachSession, ContainerConfig, ContainerStatus, Error, ExecConfig, FreezeGuard, PodUsage,
     Resources, Runtime, RuntimeEvent, SandboxConfig, SandboxStatus,
 };
+use deletions::Deletions;
 use fork_server::ForkServer;
 use sandbox::{Sandbox, blocking, system_error};
 use shares::CpuShares;
@@ -79,6 +81,7 @@ struct Inner {
     cgroup_tree: RwLock<()>,
     shares: CpuShares,
     shims: ForkServer,
+    deletions: Arc<Deletions>,
     events: broadcast::Sender<RuntimeEvent>,
 }
 
@@ -87,6 +90,7 @@ impl NativeRuntime {
     #[must_use]
     pub fn new(config: NativeConfig) -> Arc<Self> {
         let inner = Inner {
+            deletions: Arc::new(Deletions::new(config.root.clone())),
             config,
             sandboxes: Mutex::new(BTreeMap::new()),
             locks: Mutex::new(BTreeMap::new()),
@@ -124,11 +128,13 @@ impl Inner {
 
     async fn load(&self) -> Result<Hierarchies, Error> {
         let (root, run_dir) = (self.config.root.clone(), self.config.run_dir.clone());
+        let deletions = Arc::clone(&self.deletions);
         let (hierarchies, recovered) = blocking(move || {
             let find = || -> io::Result<_> {
                 fs::create_dir_all(&run_dir)?;
                 let recovered = find_sandboxes(&root)?;
                 mountpoints::create(&root)?;
+                deletions.resume()?;
                 Ok((Hierarchies::detect()?, recovered))
             };
             find().map_err(|e| system_error("looking for sandboxes", e))
@@ -286,9 +292,10 @@ impl Inner {
         let (tree, dir, record) = (hierarchies.clone(), sandbox.dir.clone(), sandbox.record.clone());
         // A cleanup that failed on a full disk is retried, and must not write exit records during the removal.
         let mut cleaned_up = sandbox.cleaned_up.lock().await;
+        let deletions = Arc::clone(&self.deletions);
         blocking(move || {
             cleanup::kill_processes(&tree, &record)?;
-            remove_sandbox_state(&tree, &dir, &record)
+            cleanup::remove_sandbox_state(&tree, &deletions, &dir, &record)
         })
         .await?;
         *cleaned_up = true;
@@ -398,30 +405,6 @@ pub fn has_sandboxes(root: &Path) -> bool {
     entries.map(|entry| sandbox_file(&entry.path())).any(|file| file.exists())
 }
 
-/// Deletes a stopped sandbox's cgroups and files. The record is deleted last, so that an interrupted removal is found
-/// again.
-fn remove_sandbox_state(hierarchies: &Hierarchies, dir: &Path, record: &SandboxRecord) -> Result<(), Error> {
-    let ignore_missing = |result: io::Result<()>| match result {
-        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
-        other => other,
-    };
-    let remove = || -> io::Result<()> {
-        hierarchies.remove(&record.pod_cgroup())?;
-        hierarchies.remove(&record.shim_cgroup())?;
-        ignore_missing(fs::remove_file(&record.socket))?;
-        ignore_missing(fs::remove_dir_all(record.bundles_dir()))?;
-        ignore_missing(fs::remove_dir_all(dir.join("containers")))?;
-        ignore_missing(fs::remove_file(dir.join("shim.log")))?;
-        ignore_missing(fs::remove_file(sandbox_file(dir)))
-    };
-    let operation =
-        || format!("removing the sandbox of pod {}/{}", record.config.namespace, record.config.name);
-    remove().map_err(|e| system_error(operation(), e))?;
-    // The directory remains if it still contains the caller's logs or volumes.
-    let _ = fs::remove_dir(dir);
-    Ok(())
-}
-
 #[async_trait]
 impl Runtime for NativeRuntime {
     async fn run_pod_sandbox(&self, config: SandboxConfig) -> Result<SandboxStatus, Error> {
@@ -436,6 +419,10 @@ impl Runtime for NativeRuntime {
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error> {
         let id = sandbox.to_owned();
         self.run_to_completion(|inner| async move { inner.remove(&id).await }).await
+    }
+
+    async fn wait_for_deletions(&self) {
+        self.inner.deletions.wait().await;
     }
 
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error> {

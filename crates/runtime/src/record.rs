@@ -7,6 +7,7 @@
 //! <root>/<sandbox>/containers/<id>/{upper,work}
 //! <root>/<sandbox>/containers/<id>/running.json      written by the shim when it starts
 //! <root>/<sandbox>/containers/<id>/exit.json         written by the shim, durably, before anybody is told
+//! <root>/.deleted-<sandbox>/                         the containers of a removed sandbox, until they are deleted
 //! <root>/.mountpoints/                               see [`crate::mountpoints`]
 //! <run>/<sandbox>.sock                               the shim's socket
 //! <run>/<sandbox>.oci/<id>/                          the bundle and the state of an OCI runtime

@@ -39,11 +39,24 @@ async fn nothing_is_left_of_a_removed_sandbox() {
     runtime.remove_pod_sandbox("a-uid").await.unwrap();
     assert!(host.shims().is_empty());
     assert_eq!(host.cgroups(), Vec::<std::path::PathBuf>::new());
+    runtime.wait_for_deletions().await;
     let remaining: Vec<_> =
         fs::read_dir(host.path("pods")).unwrap().map(|e| e.unwrap().file_name()).collect();
     assert_eq!(remaining, [".mountpoints"], "the layer that all containers share");
     assert_eq!(fs::read_dir(host.path("run")).unwrap().count(), 0);
     assert!(!mounts().contains(host.path("").to_str().unwrap()));
+}
+
+#[tokio::test]
+async fn interrupted_deletion_resumes_at_the_next_start() {
+    let host = TestHost::new();
+    running(&host, &host.daemon(), FOREVER).await;
+    fs::create_dir_all(host.path("pods/.deleted-b-uid/c.0/upper")).unwrap();
+    let runtime = host.daemon();
+    assert_eq!(runtime.list_pod_sandboxes().await.unwrap().len(), 1);
+    runtime.wait_for_deletions().await;
+    assert!(!host.path("pods/.deleted-b-uid").exists());
+    assert!(host.path("pods/a-uid/containers/c.0/upper").exists());
 }
 
 #[tokio::test]

@@ -39,6 +39,8 @@ pub(crate) struct TestNode {
     stalled_kinds: &'static [&'static str],
     /// The fencing timeout for the next start.
     pub(crate) fence_after: Option<Duration>,
+    /// The eviction thresholds for the next start. Empty by default, so that the host's free resources do not matter.
+    pub(crate) eviction_hard: &'static str,
     stead: Option<tokio::runtime::Runtime>,
     node: Option<(oneshot::Sender<()>, tokio::task::JoinHandle<()>)>,
     pub(crate) agent: Option<Node>,
@@ -58,7 +60,18 @@ impl TestNode {
 
     /// Starts a node whose watches of some kinds deliver no events, as on an overloaded host.
     pub(crate) fn start_with_stalled_watches(clock: Clock, stalled_kinds: &'static [&'static str]) -> Self {
+        Self::start_in(tempfile::tempdir().unwrap(), clock, stalled_kinds)
+    }
+
+    /// Starts a node whose data directory is a file system of 16 MiB.
+    pub(crate) fn start_on_small_disk() -> Self {
         let dir = tempfile::tempdir().unwrap();
+        rustix::mount::mount("tmpfs", dir.path(), "tmpfs", rustix::mount::MountFlags::empty(), c"size=16m")
+            .unwrap();
+        Self::start_in(dir, Clock::new(Timestamp::now), &[])
+    }
+
+    fn start_in(dir: tempfile::TempDir, clock: Clock, stalled_kinds: &'static [&'static str]) -> Self {
         let test = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let api = ApiServer::new(apiserver::Config {
             store: Arc::new(store::Memory::new()),
@@ -80,6 +93,7 @@ impl TestNode {
             dir,
             stalled_kinds,
             fence_after: None,
+            eviction_hard: "",
             stead: None,
             node: None,
             agent: None,
@@ -117,8 +131,10 @@ impl TestNode {
             cluster_dns: self.network.gateway(),
             cluster_domain: "cluster.local".to_owned(),
             mirrors: Vec::new(),
-            // Disable eviction, so that the real host's free resources do not matter.
-            pressure: node::PressureConfig { thresholds: "".parse().unwrap(), ..Default::default() },
+            pressure: node::PressureConfig {
+                thresholds: self.eviction_hard.parse().unwrap(),
+                ..Default::default()
+            },
             max_pods: 110,
             registry_certs: self.dir.path().join("certs.d"),
             allowed_unsafe_sysctls: Vec::new(),
@@ -470,6 +486,8 @@ impl Drop for TestNode {
         }
         // The network namespace needs no cleanup, but volumes may still be mounted on the host.
         let result = volumes::tear_down(&self.dir.path().join("pods"));
+        // Only a small disk is a mount point.
+        let _ = rustix::mount::unmount(self.dir.path(), rustix::mount::UnmountFlags::DETACH);
         assert!(result.is_ok() || std::thread::panicking(), "{result:?}");
     }
 }

@@ -22,6 +22,8 @@ pub(crate) enum FailPoint {
     /// Simulates a crash between creating and starting a container.
     StartContainer,
     Containers,
+    /// Background deletions last until the fail point is changed.
+    SlowDeletions,
 }
 
 /// The fake runtime, with injectable failures.
@@ -84,6 +86,16 @@ impl Runtime for FlakyRuntime {
 
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error> {
         self.fake.remove_pod_sandbox(sandbox).await
+    }
+
+    async fn wait_for_deletions(&self) {
+        if self.check_fail_point(FailPoint::SlowDeletions).is_err() {
+            self.failing
+                .subscribe()
+                .wait_for(|point| *point != Some(FailPoint::SlowDeletions))
+                .await
+                .unwrap();
+        }
     }
 
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error> {

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
+use super::deletions::Deletions;
+use super::sandbox::system_error;
 use crate::cgroup::Hierarchies;
 use crate::record::{self, ContainerRecord, SandboxRecord};
 use crate::{ContainerState, Error};
@@ -61,6 +63,35 @@ pub(super) fn kill_processes(hierarchies: &Hierarchies, record: &SandboxRecord) 
             cause: e.to_string(),
         })?;
     }
+    Ok(())
+}
+
+/// Deletes a stopped sandbox's cgroups and files. The record is deleted last, so that an interrupted removal is found
+/// again.
+pub(super) fn remove_sandbox_state(
+    hierarchies: &Hierarchies,
+    deletions: &Deletions,
+    dir: &Path,
+    record: &SandboxRecord,
+) -> Result<(), Error> {
+    let ignore_missing = |result: io::Result<()>| match result {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    };
+    let remove = || -> io::Result<()> {
+        hierarchies.remove(&record.pod_cgroup())?;
+        hierarchies.remove(&record.shim_cgroup())?;
+        ignore_missing(fs::remove_file(&record.socket))?;
+        ignore_missing(fs::remove_dir_all(record.bundles_dir()))?;
+        ignore_missing(deletions.delete(&record.config.id, &dir.join("containers")))?;
+        ignore_missing(fs::remove_file(dir.join("shim.log")))?;
+        ignore_missing(fs::remove_file(record::sandbox_file(dir)))
+    };
+    let operation =
+        || format!("removing the sandbox of pod {}/{}", record.config.namespace, record.config.name);
+    remove().map_err(|e| system_error(operation(), e))?;
+    // The directory remains if it still contains the caller's logs or volumes.
+    let _ = fs::remove_dir(dir);
     Ok(())
 }
 
