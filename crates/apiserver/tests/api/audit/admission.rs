@@ -104,3 +104,16 @@ async fn pod_security_annotates_its_level_and_violations() {
     let violations = annotations["pod-security.kubernetes.io/audit-violations"].as_str().unwrap();
     assert!(violations.starts_with("would violate PodSecurity \"restricted:latest\""), "{violations}");
 }
+
+#[tokio::test]
+async fn default_pod_security_audit_level_is_annotated() {
+    let api = Harness::start().await;
+    let mut audit = Audit::with_policy(&api, EVERYTHING).await;
+    let default = json!({"metadata": {"annotations": {"stead.dev/pod-security-audit": "restricted"}}});
+    api.patch("merge", "/api/v1/namespaces/kube-system", &default).await.expect(200);
+    let created = api.post(PODS, &pod("p")).await;
+    assert_eq!((created.code, created.warnings), (201, vec![]));
+    let annotations = &audit.last().await["annotations"];
+    let violations = annotations["pod-security.kubernetes.io/audit-violations"].as_str().unwrap();
+    assert!(violations.starts_with("would violate PodSecurity \"restricted:latest\""), "{violations}");
+}
