@@ -145,6 +145,16 @@ fn containers(server: &Stead) -> BTreeMap<&'static str, String> {
     PODS.map(container).into()
 }
 
+/// Returns the UID, restart count and start time of each replica, which identify its container in every release.
+fn container_runs(server: &Stead) -> [[String; 3]; 4] {
+    let fields = [
+        ".metadata.uid",
+        ".status.containerStatuses[0].restartCount",
+        ".status.containerStatuses[0].state.running.startedAt",
+    ];
+    PODS.map(|pod| fields.map(|field| server.field(&format!("pod/{pod}"), field)))
+}
+
 /// Returns the name of the node annotated as leader.
 fn leader(server: &Stead) -> String {
     let nodes: Value = serde_json::from_str(&server.run("get nodes -o json")).expect("JSON");
@@ -252,9 +262,12 @@ fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
     scenario.replace(3, &mut d, newer);
     assert_cluster_works(&a, "all are new", &mut running);
     if older != newer {
+        let runs = container_runs(&a);
         let nodes = [(3, &mut d), (0, &mut a), (1, &mut b), (2, &mut c)];
         nodes.into_iter().for_each(|(node, stead)| scenario.replace(node, stead, older));
-        assert_cluster_works(&b, "all are as they were", &mut running);
+        // An older release reports the same containers with IDs in its own format.
+        assert_eq!(container_runs(&b), runs, "the downgrade restarts no container");
+        assert_cluster_works(&b, "all are as they were", &mut containers(&b));
     }
     // Tear down with the new binary: an older one leaves behind an etcd that exits too late.
     (0..4).for_each(|node| scenario.hosts[node].install(newer));
