@@ -1,7 +1,9 @@
 // The client of mongodb.rs. It writes continuously, and evaluates the expressions that it reads from a FIFO, because
 // mongosh takes seconds to start.
+const {once} = require("events");
 const fs = require("fs/promises");
 const {setTimeout: sleep} = require("timers/promises");
+const tls = require("tls");
 
 module.exports = async connect => {
   const open = (username, password, options = "tlsCAFile=/client/ca.crt") => {
@@ -11,8 +13,17 @@ module.exports = async connect => {
   };
   const login = async (...args) => (await open(...args)).getMongo().close().then(() => "ok");
   const plaintext = () => connect(process.env.URL.replace("tls=true", "tls=false&serverSelectionTimeoutMS=2000"));
+  // Returns how a connection ends that is idle during `action`.
+  const disconnectionBy = async action => {
+    const {hostname: host, port} = new URL(process.env.URL);
+    const socket = tls.connect({host, port, ca: await fs.readFile("/client/ca.crt")});
+    await once(socket, "secureConnect");
+    const ended = once(socket.resume(), "end").then(() => "orderly close", error => error.code);
+    await action().catch(String);  // Its own connection may end, too
+    return ended;
+  };
   const acknowledged = [];
-  let db = await open(), admin, failures = 0, longestPause = 0;
+  let db = await open(), admin, failures = 0, lastFailure, longestPause = 0;
   const lost = async () => {
     const expected = [...acknowledged], stored = new Set(await db.written.distinct("_id"));
     return expected.filter(id => !stored.has(id)).length;
@@ -23,7 +34,7 @@ module.exports = async connect => {
         acknowledged.push(_id);
         longestPause = Math.max(longestPause, Date.now() - last);
         last = Date.now();
-      }, error => console.log(`failure ${++failures}: ${error}`));
+      }, error => console.log(lastFailure = `failure ${++failures}: ${error}`));
     }
   })();
   for (;;) {

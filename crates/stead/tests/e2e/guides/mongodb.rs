@@ -41,6 +41,7 @@ fn eval(stead: &Stead, expression: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+#[track_caller]
 fn wait_for_text(expected: &str, read: impl Fn() -> String) {
     poll(|| {
         let text = read();
@@ -52,10 +53,15 @@ fn wait_for_text(expected: &str, read: impl Fn() -> String) {
     });
 }
 
+#[track_caller]
 fn wait_until(stead: &Stead, condition: &str) {
-    wait_for_text("is true", || format!("{condition} is {}", eval(stead, condition)));
+    wait_for_text("is true", || {
+        let state = eval(stead, &format!("`${{{condition}}} (last failed write: ${{lastFailure}})`"));
+        format!("{condition} is {state}")
+    });
 }
 
+#[track_caller]
 fn wait_for_writes(stead: &Stead) {
     wait_until(stead, &format!("acknowledged.length > {} + 3", eval(stead, "acknowledged.length")));
 }
@@ -104,7 +110,8 @@ fn renew_certificate(stead: &Stead, guide: &Guide) {
 fn hand_over(stead: &Stead) {
     let primary = || eval(stead, "(await db.hello()).me.split('.')[0]");
     let first = primary();
-    eval(stead, "(longestPause = 0, admin.adminCommand({replSetStepDown: 15}))");
+    eval(stead, "longestPause = 0");
+    assert_eq!(eval(stead, "disconnectionBy(() => admin.adminCommand({replSetStepDown: 15}))"), "ECONNRESET");
     wait_for_writes(stead);
     let second = primary();
     assert_ne!(first, second);
