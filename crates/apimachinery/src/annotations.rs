@@ -17,6 +17,14 @@ pub const CONNECT: &str = "stead.dev/connect";
 /// On a pod template: the time of the last `rollout restart`.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 
+/// On a pod, followed by a container's name: its AppArmor profile. Deprecated in favour of `appArmorProfile`.
+pub const CONTAINER_APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
+
+/// Returns whether `value` is valid for a [`CONTAINER_APP_ARMOR`] annotation.
+pub fn is_app_armor_profile(value: &str) -> bool {
+    matches!(value, "" | "runtime/default" | "unconfined") || value.starts_with("localhost/")
+}
+
 /// On a StatefulSet: the policy for a replica whose node and volumes are lost. By default the replica waits for them to
 /// return.
 pub const WHEN_NODE_LOST: &str = "stead.dev/when-node-lost";

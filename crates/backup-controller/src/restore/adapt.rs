@@ -49,7 +49,7 @@ fn remove(object: &mut Value, fields: &[&str]) {
     }
 }
 
-fn items<'v>(object: &'v mut Value, field: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
+pub(super) fn items<'v>(object: &'v mut Value, field: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
     object.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
 }
 

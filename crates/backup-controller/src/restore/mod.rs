@@ -7,6 +7,7 @@ mod access;
 mod adapt;
 mod cleanup;
 mod custom;
+mod migrate;
 mod objects;
 mod rehearsal;
 mod resolve;

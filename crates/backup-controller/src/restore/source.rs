@@ -14,6 +14,7 @@ use planner::stateful_set::ordinal_of_claim;
 use serde_json::Value;
 
 use super::adapt::{self, CLAIM, id, kind};
+use super::migrate::migrate;
 use super::{Fatal, Job, custom, selection};
 use crate::blocking;
 use crate::layout::{OBJECTS_PATH, VOLUMES_PATH};
@@ -184,6 +185,7 @@ impl SelectedBackup {
                 continue;
             }
             let mut adapted = adapt::adapt(object, &target, &node_ports);
+            source.warnings.extend(migrate(&mut adapted));
             if let Some(owner) = custom::live_owner(world, object, &target).filter(|_| !restore.is_copy()) {
                 adapted["metadata"]["ownerReferences"] = vec![owner].into();
             }

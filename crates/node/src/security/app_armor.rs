@@ -4,9 +4,9 @@ use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, Once, PoisonError};
 
+use apimachinery::annotations::CONTAINER_APP_ARMOR;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
-const ANNOTATION_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 const DEFAULT_NAME: &str = "stead-default";
 const DEFAULT_PROFILE: &str = include_str!("stead-default.apparmor");
 /// Lists the loaded profiles as `NAME (MODE)`. It exists only if AppArmor is enabled.
@@ -25,7 +25,7 @@ enum Profile<'a> {
 fn requested<'a>(pod: &'a Pod, container: &'a Container) -> (Profile<'a>, String) {
     let context = container.security_context.as_ref();
     let own = context.and_then(|context| context.app_armor_profile.as_ref());
-    let key = format!("{ANNOTATION_PREFIX}{}", container.name);
+    let key = format!("{CONTAINER_APP_ARMOR}{}", container.name);
     let annotation = pod.metadata.annotations.as_ref().and_then(|all| all.get(&key));
     let (profile, field) = if let Some(value) = annotation.filter(|value| own.is_none() && !value.is_empty())
     {
@@ -150,7 +150,7 @@ mod tests {
             (&field("RuntimeDefault"), "", privileged, Profile::Unconfined),
             (&field("Localhost"), "", privileged, Profile::Localhost("field")),
         ] {
-            let value = json!({"metadata": {"annotations": {format!("{ANNOTATION_PREFIX}c"): annotation}},
+            let value = json!({"metadata": {"annotations": {format!("{CONTAINER_APP_ARMOR}c"): annotation}},
                 "spec": {"securityContext": pod_level, "containers": [{"name": "c", "securityContext": container_level}]}});
             let pod: Pod = serde_json::from_value(value.clone()).unwrap();
             assert_eq!(requested(&pod, &pod.spec.as_ref().unwrap().containers[0]).0, expected, "{value}");

@@ -1,14 +1,12 @@
 //! Rules for user namespaces and for the deprecated AppArmor annotations.
 
+use apimachinery::annotations::{CONTAINER_APP_ARMOR, is_app_armor_profile};
 use apimachinery::field::{FieldError, Path};
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 use crate::check::{ErrorList, Errors};
 use crate::value::{boolean, entries, is_empty, items, text};
-
-/// The deprecated annotation prefix for a container's AppArmor profile, followed by the container name.
-pub(super) const CONTAINER_APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Rejects the fields that do not work in a user namespace (`validateHostUsers`).
 pub(super) fn validate_host_users(errors: &mut Errors, path: &Path, spec: &Value) {
@@ -53,7 +51,7 @@ fn app_armor_annotations(object: &Value) -> impl Iterator<Item = (&String, &Valu
 pub(crate) fn validate_app_armor_annotations(errors: &mut Errors, path: &Path, pod: &Value) {
     for (key, value) in app_armor_annotations(pod) {
         let value = text(value);
-        if !matches!(value, "" | "runtime/default" | "unconfined") && !value.starts_with("localhost/") {
+        if !is_app_armor_profile(value) {
             errors.add(FieldError::invalid(
                 &path.key(key),
                 value,

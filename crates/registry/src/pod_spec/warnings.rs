@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::annotations::CONTAINER_APP_ARMOR;
 use apimachinery::field::Path;
 use apimachinery::meta::ObjectExt;
 use apimachinery::names;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
-use super::isolation::CONTAINER_APP_ARMOR;
 use super::scheduling::{PREFERRED, REQUIRED};
 use super::volumes::sources;
 use crate::value::{entries, is_empty, items, number, text};

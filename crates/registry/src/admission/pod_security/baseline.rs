@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use apimachinery::annotations::CONTAINER_APP_ARMOR;
 use serde_json::Value;
 
 use super::checks::{CheckResult, Pod, Violation};
@@ -45,7 +46,6 @@ const SE_LINUX_TYPES: [&str; 5] =
     ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
 /// The allowed seccomp and AppArmor profile types.
 pub(super) const PROFILES: [&str; 2] = ["RuntimeDefault", "Localhost"];
-const APP_ARMOR_ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
 const SECCOMP_ANNOTATION: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const CONTAINER_SECCOMP_PREFIX: &str = "container.seccomp.security.alpha.kubernetes.io/";
 
@@ -62,7 +62,7 @@ pub(super) fn app_armor(pod: Pod<'_>) -> CheckResult {
         profile.is_empty() || profile == "runtime/default" || profile.starts_with("localhost/")
     };
     let annotations = entries(pod.annotations)
-        .filter(|(key, value)| key.starts_with(APP_ARMOR_ANNOTATION) && !is_allowed(text(value)))
+        .filter(|(key, value)| key.starts_with(CONTAINER_APP_ARMOR) && !is_allowed(text(value)))
         .map(|(key, value)| format!("{key}={value}"));
     let annotations: BTreeSet<String> = annotations.collect();
     let annotated =
