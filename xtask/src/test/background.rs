@@ -81,9 +81,12 @@ impl BackgroundStep {
         let results = self.results();
         if results.only_timed_out() {
             let retry = retry(&results.timed_out);
-            if retry.is_ok() {
-                self.result = Ok(());
-            }
+            self.result = match &retry.result {
+                Ok(()) => Ok(()),
+                Err(second) => {
+                    self.result.map_err(|first| anyhow!("{first}\nthe retry failed too: {second}"))
+                }
+            };
             self.retry = Some(Box::new(retry));
         }
         self

@@ -55,7 +55,11 @@ fn end_to_end(
 ) -> BackgroundStep {
     let run = |name, command: &mut Command| environment.run(runner, name, command.arg("--show-output"));
     run(name, program.command().args(arguments)).with_failure_summary(failure_summary).retry_timeouts(
-        |tests| run("retry", program.command().args(["--exact", "--test-threads=1"]).args(tests)).buffered(),
+        |tests| {
+            run("retry", program.command().args(["--exact", "--test-threads=1"]).args(tests))
+                .with_failure_summary(failure_summary)
+                .buffered()
+        },
     )
 }
 
