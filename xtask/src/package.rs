@@ -89,6 +89,8 @@ struct Programs {
 
 /// Builds the packages and prints their paths.
 pub(crate) fn run(args: &Args) -> Result<()> {
+    // Directories are packaged with the mode that they were created with.
+    rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     setup::ensure_to_build(&[RPMBUILD])?;
     let programs = if args.program.is_empty() { build(args)? } else { classify(&args.program)? };
     let (release, out) = (Release::from_args(args), std::path::absolute(&args.out)?);
