@@ -71,7 +71,7 @@ pub struct ImageStore {
 /// A callback that releases reserved space on a full disk, and the path to call it with.
 #[derive(Debug)]
 struct DiskReserve {
-    release: fn(&Path),
+    release: fn(&Path) -> Option<File>,
     path: PathBuf,
 }
 
@@ -192,25 +192,30 @@ impl ImageStore {
         names: Vec<String>,
         in_use: &HashSet<PathBuf>,
     ) -> Result<Vec<String>, StoreError> {
-        self.release_reserve();
         refs.names.retain(|name, _| !names.contains(name));
-        self.write_refs(&refs)?;
-        let retired = self.sweep(&refs, in_use)?;
+        let retired = self.commit_removal(&refs, in_use)?;
         // Release the lock before the slow deletion of layers.
         drop(lock);
         drop(retired);
         Ok(names)
     }
 
-    /// Registers `release` to be called with `path` before each removal. Removal needs some free space, so on a full
-    /// disk reserved space must be released first.
-    pub fn set_disk_reserve(&self, release: fn(&Path), path: PathBuf) {
+    /// Registers `release` to be called with `path` when a removal, which needs a little space, finds the disk full.
+    /// It returns a lock that keeps the released space available.
+    pub fn set_disk_reserve(&self, release: fn(&Path) -> Option<File>, path: PathBuf) {
         let _ = self.reserve.set(DiskReserve { release, path });
     }
 
-    fn release_reserve(&self) {
-        if let Some(DiskReserve { release, path }) = self.reserve.get() {
-            release(path);
+    /// Writes the remaining `refs` and sweeps. On a full disk, retries with reserved space. Only an attempt can detect
+    /// that: a full ext4 still reports free blocks, which it keeps for its own metadata.
+    fn commit_removal(&self, refs: &Refs, in_use: &HashSet<PathBuf>) -> Result<Vec<Retired>, StoreError> {
+        let attempt = || self.write_refs(refs).and_then(|()| self.sweep(refs, in_use));
+        match attempt() {
+            Err(StoreError::Io { cause, .. }) if cause.kind() == io::ErrorKind::StorageFull => {
+                let _lock = self.reserve.get().and_then(|reserve| (reserve.release)(&reserve.path));
+                attempt()
+            }
+            result => result,
         }
     }
 
@@ -235,10 +240,8 @@ impl ImageStore {
             refs.names.iter().filter(|(name, target)| (also_imported || !target.imported) && !is_used(name));
         let names: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
         drop(cache);
-        self.release_reserve();
         refs.names.retain(|name, _| !names.contains(name));
-        self.write_refs(&refs)?;
-        let retired = self.sweep(&refs, in_use)?;
+        let retired = self.commit_removal(&refs, in_use)?;
         drop(lock);
         Ok(Pruned { names, layers: retired.len() })
     }

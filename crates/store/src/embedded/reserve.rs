@@ -9,7 +9,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
 /// The suffix appended to the database's file name for the ballast file.
@@ -27,7 +27,7 @@ pub(super) trait Reserve: Send {
     fn release_part(&mut self) -> bool;
 }
 
-/// A file that only occupies space. Another process may release part of it.
+/// A file that only occupies space. Another process may release part of it, and locks it while it uses that space.
 pub(super) struct Ballast(PathBuf);
 
 impl Ballast {
@@ -46,8 +46,11 @@ impl Ballast {
         OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&self.0)
     }
 
-    fn fill(&self, length: u64) -> io::Result<()> {
+    fn fill(&self) -> io::Result<()> {
         let mut file = self.open()?;
+        // Even an allocation that fails takes all free space for a moment.
+        file.try_lock()?;
+        let length = self.length();
         let filled = match fallocate(&file, FallocateFlags::empty(), 0, RESERVE_BYTES) {
             // Some file systems allocate only the blocks that are written.
             Err(Errno::OPNOTSUPP) => io::copy(&mut io::repeat(1).take(RESERVE_BYTES), &mut file).map(drop),
@@ -57,14 +60,14 @@ impl Ballast {
             // Undo a partial allocation.
             file.set_len(length)?;
         }
-        filled
+        // A child process that was forked meanwhile would otherwise hold the lock until it executes its program.
+        file.unlock().and(filled)
     }
 }
 
 impl Reserve for Ballast {
     fn replenish(&mut self) -> bool {
-        let length = self.length();
-        length >= RESERVE_BYTES || self.fill(length).is_ok()
+        self.length() >= RESERVE_BYTES || self.fill().is_ok()
     }
 
     fn release_part(&mut self) -> bool {
@@ -74,13 +77,15 @@ impl Reserve for Ballast {
     }
 }
 
-/// Releases part of the store's reserve if the disk is nearly full, because freeing space elsewhere needs a little
-/// space first. The store replenishes it when it can.
-pub fn release_reserve(store: &Path) {
-    let stats = store.parent().and_then(|dir| statvfs(dir).ok());
-    if stats.is_some_and(|stats| stats.f_bfree * stats.f_frsize < RESERVE_BYTES) {
-        Ballast::for_store(store).release_part();
-    }
+/// Releases part of the store's reserve, if it has one, because freeing space elsewhere needs a little space first.
+/// The store does not take the space back until the returned lock is dropped.
+#[must_use]
+pub fn release_reserve(store: &Path) -> Option<File> {
+    let mut ballast = Ballast::for_store(store);
+    let file = OpenOptions::new().write(true).open(&ballast.0).ok()?;
+    file.lock().ok()?;
+    ballast.release_part();
+    Some(file)
 }
 
 #[cfg(test)]
@@ -102,7 +107,18 @@ mod tests {
         }
         assert_eq!((releases, allocated()), (6, 0));
         assert!(reserve.replenish() && allocated() >= RESERVE_BYTES);
-        release_reserve(&dir.path().join("state"));
-        assert_eq!(reserve.length(), RESERVE_BYTES, "the disk has room");
+    }
+
+    #[test]
+    fn released_space_is_not_taken_back_while_it_is_in_use() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join("state");
+        assert!(release_reserve(&store).is_none());
+        let mut reserve = Ballast::for_store(&store);
+        assert!(reserve.replenish());
+        let lock = release_reserve(&store).unwrap();
+        assert_eq!((reserve.replenish(), reserve.length()), (false, RESERVE_BYTES / 2));
+        lock.unlock().unwrap();
+        assert_eq!((reserve.replenish(), reserve.length()), (true, RESERVE_BYTES));
     }
 }

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
@@ -20,6 +21,19 @@ impl Disk {
         let dir = tempfile::tempdir_in(parent).expect("a folder");
         let options = std::ffi::CString::new(format!("size={size}")).expect("a text");
         mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), Some(options.as_c_str())).expect("a mount");
+        Self(dir)
+    }
+
+    /// An ext4 file system of a size like `512m`, on a loop device. The mount hides its image file.
+    pub(crate) fn ext4(size: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a folder");
+        let image = dir.path().join("image");
+        let run = |command: &mut Command| {
+            let output = command.output().expect("the program is installed");
+            assert!(output.status.success(), "{command:?}: {output:?}");
+        };
+        run(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).arg(size));
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir.path()));
         Self(dir)
     }
 

@@ -1,5 +1,10 @@
 //! Tests volumes on a full disk: failed operations are reported, and complete once space is free.
 
+use std::fs::File;
+
+use rustix::fs::{FallocateFlags, fallocate};
+use rustix::io::Errno;
+
 use super::{consumer_pod_yaml, pvc_yaml, wait_for_bound_volume};
 use crate::harness::{Disk, Stead};
 
@@ -73,6 +78,20 @@ fn operations_that_free_space_work_on_full_disk() {
     assert!(removed.contains("removed docker.io/library/myapp:latest"), "{removed}");
     // Removing stead itself must also work on a full disk; the test's teardown checks that.
     disk.fill(0);
+}
+
+#[test]
+fn images_are_pruned_on_full_ext4() {
+    let disk = Disk::ext4("1g");
+    let mut stead = Stead::start_in(disk.path(), "volumes-full-ext4", &["busybox"], &[]);
+    stead.stop();
+    let filler = File::create(disk.path().join("filler")).expect("a file");
+    // ext4 keeps the blocks that it could allocate.
+    assert_eq!(fallocate(filler, FallocateFlags::empty(), 0, 1 << 30), Err(Errno::NOSPC));
+    assert!(std::fs::write(disk.path().join("probe"), "x").is_err(), "the disk must be full");
+
+    let removed = stead.run("image prune --all");
+    assert!(removed.contains("removed docker.io/library/busybox:latest"), "{removed}");
 }
 
 #[test]
