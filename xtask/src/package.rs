@@ -157,7 +157,7 @@ fn build(args: &Args) -> Result<Programs> {
     let cross = (!args.native).then(shipped::Compiler::cross).transpose();
     let cross = cross.context("cannot cross-compile (--native builds only for this machine)")?;
     let build = |compiler: &shipped::Compiler, profile, other: Option<&shipped::Compiler>| {
-        println!("building for {} (about 20 minutes on two cores, the first time)", compiler.target.debian);
+        println!("building for {} (about 30 minutes on two cores, the first time)", compiler.target.debian);
         let copier = other.map(shipped::Compiler::build_copier).transpose()?;
         let variable = copier.map(|path| ("STEAD_FOREIGN_COPIER", path));
         shipped::build(compiler, profile, |cargo| shell::run(cargo.envs(variable)))
