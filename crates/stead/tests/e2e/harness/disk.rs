@@ -7,11 +7,11 @@ use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-/// A small tmpfs for one test.
+/// A small file system for one test.
 pub(crate) struct Disk(tempfile::TempDir);
 
 impl Disk {
-    /// A disk of a size like `384m`.
+    /// A tmpfs of a size like `384m`.
     pub(crate) fn new(size: &str) -> Self {
         Self::new_in(&std::env::temp_dir(), size)
     }
