@@ -41,6 +41,7 @@ mod refs;
 mod registry;
 mod repack;
 mod repository;
+mod reserve;
 mod response;
 mod retry;
 mod rootfs;

@@ -3,6 +3,8 @@
 //! Several processes may have the store open. Any operation that changes names or deletes data locks the file `lock`.
 //! Readers detect changes by other processes when `refs.json` is replaced.
 
+mod removal;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -13,14 +15,16 @@ use std::time::SystemTime;
 
 use rustix::fs::{FlockOperation, flock};
 
+use self::removal::StateReserve;
 use crate::Image;
 use crate::access::Origin;
 use crate::digest::Digest;
-use crate::layers::{Layers, Retired};
+use crate::layers::Layers;
 use crate::manifest::{Configuration, MAX_DOCUMENT, Manifest, ManifestError};
 use crate::pull::Flights;
 use crate::reference::Reference;
 use crate::refs::{CopyRecord, Refs, Stamp, Target};
+use crate::reserve::Reserve;
 
 /// An image store error.
 #[derive(Debug, thiserror::Error)]
@@ -65,14 +69,8 @@ pub struct ImageStore {
     pub(crate) layers: Layers,
     cache: Mutex<ImageCache>,
     pub(crate) flights: Flights,
-    reserve: OnceLock<DiskReserve>,
-}
-
-/// A callback that releases reserved space on a full disk, and the path to call it with.
-#[derive(Debug)]
-struct DiskReserve {
-    release: fn(&Path) -> Option<File>,
-    path: PathBuf,
+    reserve: Reserve,
+    state_reserve: OnceLock<StateReserve>,
 }
 
 /// The images in `refs.json` as of the last read.
@@ -101,14 +99,18 @@ impl ImageStore {
         };
         let (dir, layers) = open().map_err(|cause| io_error(dir, cause))?;
         let store = Self {
+            reserve: Reserve::new(&dir),
             dir,
             layers,
             cache: Mutex::default(),
             flights: Flights::default(),
-            reserve: OnceLock::new(),
+            state_reserve: OnceLock::new(),
         };
         let lock = store.lock()?;
         store.layers.remove_leftovers().map_err(|cause| io_error(store.layers.tmp(), cause))?;
+        if store.refs_path().exists() {
+            store.reserve.replenish();
+        }
         drop(lock);
         Ok(Arc::new(store))
     }
@@ -149,101 +151,10 @@ impl ImageStore {
         Ok(images.map(|image| Image::clone(image)).collect())
     }
 
-    /// Removes a name, or all names of an image ID, and returns the removed names. Deletes layers that no other image
-    /// references and that are not in `in_use` (the [`Image::layers`] of existing containers). Blocks.
-    pub fn remove(&self, name: &str, in_use: &HashSet<PathBuf>) -> Result<Vec<String>, StoreError> {
-        let lock = self.lock()?;
-        let refs = self.read_refs()?;
-        let names: Vec<String> = if Digest::try_from(name.to_owned()).is_ok() {
-            let cache = self.cache()?;
-            let matching = cache.images.iter().filter(|(_, image)| image.id == name);
-            matching.map(|(name, _)| name.clone()).collect()
-        } else {
-            let key = Reference::parse(name).map(|reference| reference.key()).unwrap_or_default();
-            refs.names.contains_key(&key).then_some(key).into_iter().collect()
-        };
-        if names.is_empty() {
-            return Err(StoreError::NotFound(name.to_owned()));
-        }
-        self.remove_names(lock, refs, names, in_use)
-    }
-
-    /// Like [`ImageStore::remove`], but removes only those names of an image ID that can be pulled again. Returns the
-    /// removed names. Blocks.
-    pub fn remove_pulled(&self, id: &str, in_use: &HashSet<PathBuf>) -> Result<Vec<String>, StoreError> {
-        let lock = self.lock()?;
-        let refs = self.read_refs()?;
-        let cache = self.cache()?;
-        let has_id = |name: &String| cache.images.get(name).is_some_and(|image| image.id == id);
-        let pulled = refs.names.iter().filter(|(name, target)| !target.imported && has_id(name));
-        let names: Vec<String> = pulled.map(|(name, _)| name.clone()).collect();
-        drop(cache);
-        if names.is_empty() {
-            return Ok(names);
-        }
-        self.remove_names(lock, refs, names, in_use)
-    }
-
-    /// Removes `names` and any data that becomes unreferenced. Returns the names.
-    fn remove_names(
-        &self,
-        lock: Lock,
-        mut refs: Refs,
-        names: Vec<String>,
-        in_use: &HashSet<PathBuf>,
-    ) -> Result<Vec<String>, StoreError> {
-        refs.names.retain(|name, _| !names.contains(name));
-        let retired = self.commit_removal(&refs, in_use)?;
-        // Release the lock before the slow deletion of layers.
-        drop(lock);
-        drop(retired);
-        Ok(names)
-    }
-
-    /// Registers `release` to be called with `path` when a removal, which needs a little space, finds the disk full.
-    /// It returns a lock that keeps the released space available.
-    pub fn set_disk_reserve(&self, release: fn(&Path) -> Option<File>, path: PathBuf) {
-        let _ = self.reserve.set(DiskReserve { release, path });
-    }
-
-    /// Writes the remaining `refs` and sweeps. On a full disk, retries with reserved space. Only an attempt can detect
-    /// that: a full ext4 still reports free blocks, which it keeps for its own metadata.
-    fn commit_removal(&self, refs: &Refs, in_use: &HashSet<PathBuf>) -> Result<Vec<Retired>, StoreError> {
-        let attempt = || self.write_refs(refs).and_then(|()| self.sweep(refs, in_use));
-        match attempt() {
-            Err(StoreError::Io { cause, .. }) if cause.kind() == io::ErrorKind::StorageFull => {
-                let _lock = self.reserve.get().and_then(|reserve| (reserve.release)(&reserve.path));
-                attempt()
-            }
-            result => result,
-        }
-    }
-
     /// Returns the time at which the image with this ID was added to the store.
     pub fn added_at(&self, id: &str) -> Option<SystemTime> {
         let id = Digest::try_from(id.to_owned()).ok()?;
         fs::metadata(self.blob_path(&id)).ok()?.modified().ok()
-    }
-
-    /// Removes unused images and unreferenced layers. Imported images cannot be pulled again, so they are removed only
-    /// with `also_imported`. An image is in use if all of its layers are in `in_use`. Blocks.
-    pub fn prune(&self, in_use: &HashSet<PathBuf>, also_imported: bool) -> Result<Pruned, StoreError> {
-        let lock = self.lock()?;
-        let mut refs = self.read_refs()?;
-        let used = layer_names(in_use);
-        let cache = self.cache()?;
-        let is_used = |name: &String| {
-            let image = cache.images.get(name);
-            image.is_some_and(|image| layer_names(&image.layers).is_subset(&used))
-        };
-        let unused =
-            refs.names.iter().filter(|(name, target)| (also_imported || !target.imported) && !is_used(name));
-        let names: Vec<String> = unused.map(|(name, _)| name.clone()).collect();
-        drop(cache);
-        refs.names.retain(|name, _| !names.contains(name));
-        let retired = self.commit_removal(&refs, in_use)?;
-        drop(lock);
-        Ok(Pruned { names, layers: retired.len() })
     }
 
     /// Points `names` at a manifest whose layers are already on disk.
@@ -284,6 +195,7 @@ impl ImageStore {
             );
         }
         self.write_refs(&refs)?;
+        self.reserve.replenish();
         let cache = self.cache()?;
         let image = names.first().and_then(|name| cache.images.get(&name.key()));
         image.map(|image| Image::clone(image)).ok_or_else(|| StoreError::NotFound(digest.to_string()))
@@ -386,32 +298,6 @@ impl ImageStore {
             config: configuration.config,
             size: manifest.size(),
         })
-    }
-
-    /// Garbage-collects unreferenced layers and blobs. The caller must hold the lock and drop the result after
-    /// releasing it. Fails if a manifest or config is unreadable, because it might reference a layer.
-    fn sweep(&self, refs: &Refs, in_use: &HashSet<PathBuf>) -> Result<Vec<Retired>, StoreError> {
-        let mut layers: BTreeSet<String> = layer_names(in_use);
-        let mut blobs = BTreeSet::new();
-        for target in refs.names.values() {
-            let (documents, diff_ids) = self.referenced_blobs_and_layers(target)?;
-            layers.extend(diff_ids.iter().map(|diff_id| diff_id.hex().to_owned()));
-            blobs.extend(documents.map(|document| document.hex().to_owned()));
-        }
-        let sweep = || {
-            let mut retired = Vec::new();
-            for hex in self.layers.all()?.into_iter().filter(|hex| !layers.contains(hex)) {
-                retired.push(self.layers.retire(&hex)?);
-            }
-            for entry in fs::read_dir(self.dir.join("blobs/sha256"))? {
-                let entry = entry?;
-                if !entry.file_name().to_str().is_some_and(|hex| blobs.contains(hex)) {
-                    fs::remove_file(entry.path())?;
-                }
-            }
-            Ok(retired)
-        };
-        sweep().map_err(|cause| io_error(&self.dir, cause))
     }
 
     /// Returns the digests of an image's manifest and config, and of its layers.

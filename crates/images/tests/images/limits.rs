@@ -1,6 +1,9 @@
-//! Images that would exhaust the disk, the memory or the stack are refused.
+//! Images that would exhaust the disk, the memory or the stack are refused, and a full disk can be cleaned up.
 
+use std::collections::HashSet;
 use std::ffi::CStr;
+use std::fs::{self, File};
+use std::io;
 
 use images::{ImageStore, PullOptions};
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
@@ -18,6 +21,13 @@ impl SmallDisk {
         let dir = tempfile::tempdir().unwrap();
         mount("tmpfs", dir.path(), "tmpfs", MountFlags::empty(), Some(options)).unwrap();
         Self(TestStore { store: ImageStore::open(&dir.path().join("images")).unwrap(), dir })
+    }
+
+    fn fill(&self) {
+        let mut filler =
+            File::options().create(true).append(true).open(self.0.dir.path().join("filler")).unwrap();
+        let error = io::copy(&mut io::repeat(1), &mut filler).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     }
 }
 
@@ -65,6 +75,46 @@ async fn pull_stops_above_the_eviction_threshold() {
     let error = disk.0.store.pull(&name, &options(4 << 20), |_| {}).await.unwrap_err();
     check(&disk.0, &error, "5Mi must stay free");
     disk.0.store.pull(&name, &options(1 << 20), |_| {}).await.unwrap();
+}
+
+#[test]
+fn images_are_removed_each_time_the_disk_is_full() {
+    let disk = SmallDisk::new(c"size=8m");
+    let store = &disk.0;
+    for name in ["a", "b", "c"] {
+        store.import(&TestImage::small(name, name)).unwrap();
+    }
+    disk.fill();
+    assert_eq!(store.store.remove("a", &HashSet::new()).unwrap(), ["docker.io/library/a:latest"]);
+    disk.fill();
+    let pruned = store.store.prune(&HashSet::new(), true).unwrap();
+    assert_eq!((pruned.names.len(), pruned.layers, store.layer_count()), (2, 2, 0));
+}
+
+#[test]
+fn store_of_an_earlier_version_reserves_space_when_opened() {
+    let disk = SmallDisk::new(c"size=8m");
+    disk.0.import(&TestImage::small("a", "a")).unwrap();
+    fs::remove_file(disk.0.store.dir().join("reserve")).unwrap();
+    let store = ImageStore::open(disk.0.store.dir()).unwrap();
+    disk.fill();
+    assert_eq!(store.prune(&HashSet::new(), true).unwrap().layers, 1);
+}
+
+#[test]
+fn state_reserve_is_released_only_on_a_full_disk() {
+    let disk = SmallDisk::new(c"size=8m");
+    let store = &disk.0;
+    let released = store.dir.path().join("released");
+    store.store.set_disk_reserve(|path| File::create(path).ok(), released.clone());
+    for name in ["a", "b"] {
+        store.import(&TestImage::small(name, name)).unwrap();
+    }
+    store.store.remove("a", &HashSet::new()).unwrap();
+    assert!(!released.exists());
+    disk.fill();
+    store.store.remove("b", &HashSet::new()).unwrap();
+    assert!(released.exists());
 }
 
 #[test]
