@@ -67,10 +67,16 @@ impl Cluster {
             .collect()
     }
 
-    /// Restores the latest snapshot of the state.
-    fn restore_state(&mut self) {
+    /// Saves a snapshot of the state and returns its name.
+    fn save_state(&self) -> String {
+        let output = self.a.run("store snapshot");
+        output.trim_end().strip_prefix("saved snapshot ").expect("the name is printed").to_owned()
+    }
+
+    /// Restores a snapshot by name, because the latest one may be a scheduled snapshot.
+    fn restore_state(&mut self, snapshot: &str) {
         self.a.stop();
-        self.a.run("store restore --yes");
+        self.a.run(&format!("store restore {snapshot} --yes"));
         self.a.up();
     }
 }

@@ -18,7 +18,7 @@ fn move_survives_a_kill_at_every_step_and_a_restore_of_the_state() {
     let volumes =
         ["data", "wal"].map(|claim| cluster.a.field(&format!("pvc/{claim}-db-0"), ".spec.volumeName"));
     let claim_uid = cluster.a.field("pvc/data-db-0", ".metadata.uid");
-    cluster.a.run("store snapshot");
+    let snapshot = cluster.save_state();
     for (role, victim, target) in [("leader", "a", "c"), ("source", "c", "b"), ("target", "c", "c")] {
         move_with_kills(&mut cluster, &ledger, (role, victim), target, &volumes[1]);
         ledger.assert_complete(&cluster.a, 0, target);
@@ -31,7 +31,7 @@ fn move_survives_a_kill_at_every_step_and_a_restore_of_the_state() {
 
     // The snapshot has the PVs and the pod on node b.
     let pod = cluster.a.field("pod/db-0", ".metadata.uid");
-    cluster.restore_state();
+    cluster.restore_state(&snapshot);
     wait_for_output(&cluster.a, "get pod db-0 -o jsonpath=on-{.spec.nodeName}", "on-c");
     assert_ne!(cluster.a.field("pod/db-0", ".metadata.uid"), pod);
     ledger.assert_complete(&cluster.a, 0, "c");

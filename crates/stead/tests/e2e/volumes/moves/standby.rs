@@ -49,7 +49,7 @@ fn promotion_survives_kills_and_the_returning_node_overwrites_nothing() {
         &cluster.a.expect_failure("volume promote data-db-0 --yes"),
         "is not lost: move it instead",
     );
-    cluster.a.run("store snapshot");
+    let snapshot = cluster.save_state();
 
     kill_daemon_and_pods(&mut cluster.b);
     assert_contains(&cluster.a.expect_failure("volume promote data-db-0"), "confirm with --yes");
@@ -74,7 +74,7 @@ fn promotion_survives_kills_and_the_returning_node_overwrites_nothing() {
 
     // Neither the restored state nor node b knows of the promotion.
     let last_row = ledger.last_row_on("b");
-    cluster.restore_state();
+    cluster.restore_state(&snapshot);
     cluster.b.up();
     wait_for_output(&cluster.a, "get pod db-0 -o jsonpath=on-{.spec.nodeName}", "on-c");
     ledger.assert_promoted(&cluster.a, "c", "b", &sync_time);
