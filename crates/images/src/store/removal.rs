@@ -20,7 +20,7 @@ pub(super) struct StateReserve {
 
 impl ImageStore {
     /// Removes a name, or all names of an image ID, and returns the removed names. Deletes layers that no other image
-    /// references and that are not in `in_use` (the [`Image::layers`] of existing containers). Blocks.
+    /// references and that are not in `in_use` (the [`crate::Image::layers`] of existing containers). Blocks.
     pub fn remove(&self, name: &str, in_use: &HashSet<PathBuf>) -> Result<Vec<String>, StoreError> {
         let lock = self.lock()?;
         let refs = self.read_refs()?;
@@ -124,8 +124,8 @@ impl ImageStore {
         Ok(Pruned { names, layers: self.commit_removal(lock, &refs, in_use)? })
     }
 
-    /// Garbage-collects unreferenced layers and blobs. The caller must hold the lock and drop `retired` after
-    /// releasing it. Fails if a manifest or config is unreadable, because it might reference a layer.
+    /// Garbage-collects unreferenced layers and blobs. The caller must hold the lock. Dropping `retired` deletes
+    /// the layers. Fails if a manifest or config is unreadable, because it might reference a layer.
     fn sweep(
         &self,
         refs: &Refs,
