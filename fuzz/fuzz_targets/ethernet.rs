@@ -3,7 +3,7 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/network/src/floating/frames.rs"]
+#[path = "../../crates/node/network/src/floating/frames.rs"]
 mod frames;
 
 use frames::{Arp, Claim, Heartbeat, MacAddress};

@@ -3,11 +3,11 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/apiserver/src/proxy/links.rs"]
+#[path = "../../crates/api/apiserver/src/proxy/links.rs"]
 mod links;
-#[path = "../../crates/apiserver/src/endpoints/negotiate.rs"]
+#[path = "../../crates/api/apiserver/src/endpoints/negotiate.rs"]
 mod negotiate;
-#[path = "../../crates/apiserver/src/endpoints/query.rs"]
+#[path = "../../crates/api/apiserver/src/endpoints/query.rs"]
 mod query;
 
 use bytes::Bytes;

@@ -3,11 +3,11 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/copier/src/entry.rs"]
+#[path = "../../crates/storage/copier/src/entry.rs"]
 mod entry;
-#[path = "../../crates/copier/src/sys.rs"]
+#[path = "../../crates/storage/copier/src/sys.rs"]
 mod sys;
-#[path = "../../crates/copier/src/wire.rs"]
+#[path = "../../crates/storage/copier/src/wire.rs"]
 mod wire;
 
 use std::io;

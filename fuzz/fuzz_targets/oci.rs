@@ -3,17 +3,17 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/images/src/challenge.rs"]
+#[path = "../../crates/node/images/src/challenge.rs"]
 mod challenge;
-#[path = "../../crates/images/src/credentials.rs"]
+#[path = "../../crates/node/images/src/credentials.rs"]
 mod credentials;
-#[path = "../../crates/images/src/digest.rs"]
+#[path = "../../crates/node/images/src/digest.rs"]
 mod digest;
-#[path = "../../crates/images/src/manifest.rs"]
+#[path = "../../crates/node/images/src/manifest.rs"]
 mod manifest;
-#[path = "../../crates/images/src/platform.rs"]
+#[path = "../../crates/node/images/src/platform.rs"]
 mod platform;
-#[path = "../../crates/images/src/reference.rs"]
+#[path = "../../crates/node/images/src/reference.rs"]
 mod reference;
 
 use std::collections::BTreeMap;

@@ -3,11 +3,11 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/apiserver/src/spdy/dictionary.rs"]
+#[path = "../../crates/api/apiserver/src/spdy/dictionary.rs"]
 mod dictionary;
-#[path = "../../crates/apiserver/src/spdy/frame.rs"]
+#[path = "../../crates/api/apiserver/src/spdy/frame.rs"]
 mod frame;
-#[path = "../../crates/apiserver/src/spdy/headers.rs"]
+#[path = "../../crates/api/apiserver/src/spdy/headers.rs"]
 mod headers;
 
 use frame::{Decoder, Encoder, Frame};

@@ -3,25 +3,25 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/images/src/archive.rs"]
+#[path = "../../crates/node/images/src/archive.rs"]
 mod archive;
-#[path = "../../crates/images/src/attributes.rs"]
+#[path = "../../crates/node/images/src/attributes.rs"]
 mod attributes;
-#[path = "../../crates/images/src/compression.rs"]
+#[path = "../../crates/node/images/src/compression.rs"]
 mod compression;
-#[path = "../../crates/images/src/digest.rs"]
+#[path = "../../crates/node/images/src/digest.rs"]
 mod digest;
-#[path = "../../crates/images/src/disk.rs"]
+#[path = "../../crates/node/images/src/disk.rs"]
 mod disk;
-#[path = "../../crates/images/src/implicit.rs"]
+#[path = "../../crates/node/images/src/implicit.rs"]
 mod implicit;
-#[path = "../../crates/images/src/pax.rs"]
+#[path = "../../crates/node/images/src/pax.rs"]
 mod pax;
-#[path = "../../crates/images/src/rootfs.rs"]
+#[path = "../../crates/node/images/src/rootfs.rs"]
 mod rootfs;
-#[path = "../../crates/images/src/tree.rs"]
+#[path = "../../crates/node/images/src/tree.rs"]
 mod tree;
-#[path = "../../crates/images/src/unpack.rs"]
+#[path = "../../crates/node/images/src/unpack.rs"]
 mod unpack;
 
 use std::fs::{self, File};

@@ -3,11 +3,11 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/transfer/src/error.rs"]
+#[path = "../../crates/storage/transfer/src/error.rs"]
 mod error;
-#[path = "../../crates/transfer/src/index.rs"]
+#[path = "../../crates/storage/transfer/src/index.rs"]
 mod index;
-#[path = "../../crates/transfer/src/protocol.rs"]
+#[path = "../../crates/storage/transfer/src/protocol.rs"]
 mod protocol;
 
 use std::fs;

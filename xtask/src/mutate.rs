@@ -44,8 +44,10 @@ const fn of_planner(name: &'static str, shows_checker: bool) -> Suite {
 }
 
 /// The files that assert on the checker, and the output prefix of the first violated rule.
-const CHECKER_ASSERTION: ([&str; 2], &str) =
-    (["crates/planner/src/stateful_set/mod.rs", "crates/planner/src/job/mod.rs"], "left: [\"");
+const CHECKER_ASSERTION: ([&str; 2], &str) = (
+    ["crates/control/planner/src/stateful_set/mod.rs", "crates/control/planner/src/job/mod.rs"],
+    "left: [\"",
+);
 
 /// The version suffix of the copied packages, which keeps their artefacts apart from the real ones.
 const VERSION_SUFFIX: &str = "-sabotage";
@@ -133,7 +135,7 @@ impl Tree {
     }
 
     fn path(&self, edit: &Edit) -> PathBuf {
-        self.root.join("crates").join(edit.package).join("src").join(edit.file)
+        self.root.join(crate_dir(edit.package)).join("src").join(edit.file)
     }
 
     /// Returns the file's text with the edit applied.
@@ -221,7 +223,7 @@ impl Tree {
     fn test(&self, suite: &Suite, program: &Path) -> Result<Output> {
         let mut test = Command::new(program);
         test.arg("--quiet").args(suite.checker_tests.iter().flat_map(|test| ["--skip", test]));
-        test.current_dir(self.root.join("crates").join(suite.package));
+        test.current_dir(self.root.join(crate_dir(suite.package)));
         test.env("RUST_BACKTRACE", "0").env("INSTA_WORKSPACE_ROOT", &self.root).env("INSTA_UPDATE", "no");
         test.output().with_context(|| format!("cannot start {}", program.display()))
     }
@@ -278,6 +280,13 @@ fn table(suites: &[&Suite], rows: &[(&Breakage, Caught)]) -> String {
     format!("\n| what is broken | checker |{names}\n|---|---|{rule}\n{rows}")
 }
 
+/// Returns the directory of a crate, relative to the workspace.
+fn crate_dir(package: &str) -> PathBuf {
+    let groups = fs::read_dir(root().join("crates")).into_iter().flatten().flatten();
+    let mut dirs = groups.map(|group| Path::new("crates").join(group.file_name()).join(package));
+    dirs.find(|dir| root().join(dir).is_dir()).unwrap_or_else(|| Path::new("crates").join(package))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -296,7 +305,7 @@ mod tests {
     fn tests_of_the_checker_are_left_out_by_their_names() {
         for suite in SUITES {
             let Some(test) = suite.checker_tests else { continue };
-            let file = root().join("crates").join(suite.package).join(format!("tests/{}.rs", suite.test));
+            let file = root().join(crate_dir(suite.package)).join(format!("tests/{}.rs", suite.test));
             assert!(fs::read_to_string(file).unwrap().contains(&format!("fn {test}()")), "{test}");
         }
     }
@@ -310,12 +319,12 @@ mod tests {
 
     #[test]
     fn checker_violations_differ_from_test_failures() {
-        let checker = "thread 'x' panicked at crates/planner/src/stateful_set/mod.rs:108:9:\n\
+        let checker = "thread 'x' panicked at crates/control/planner/src/stateful_set/mod.rs:108:9:\n\
                        assertion `left == right` failed\n  left: [\"makes web-0 of \\\"x\\\" again\", \"more\"]\n right: []\n";
         assert_eq!(checker_violation(checker).as_deref(), Some("makes web-0 of \"x\" again"));
         let single = checker.replace(", \"more\"", "");
         assert_eq!(checker_violation(&single), checker_violation(checker));
-        let test = "thread 'x' panicked at crates/planner/tests/model/main.rs:50:1:\n  left: [\"another\"]\n";
+        let test = "thread 'x' panicked at crates/control/planner/tests/model/main.rs:50:1:\n  left: [\"another\"]\n";
         assert_eq!(checker_violation(test), None);
     }
 }

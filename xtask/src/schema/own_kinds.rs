@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 /// The modules of the planner that define the kinds.
 const MODULES: [&str; 6] = ["alert", "backup", "group", "restore", "standby", "volume_move"];
 const FILES: [&str; 2] =
-    ["crates/apimachinery/data/stead-fields.txt", "crates/apimachinery/data/stead-descriptions.txt"];
+    ["crates/api/apimachinery/data/stead-fields.txt", "crates/api/apimachinery/data/stead-descriptions.txt"];
 const HEADER: &str =
     "# Field metadata of stead.dev/v1, generated from the types in the planner crate. See CONTRIBUTING.md.\n";
 
@@ -115,7 +115,7 @@ fn camel_case(name: &str) -> String {
 fn generate(root: &Path) -> Result<[String; 2]> {
     let (mut types, mut output, mut kinds) = (Types::default(), Output::new(), BTreeSet::new());
     for module in MODULES {
-        for entry in fs::read_dir(root.join("crates/planner/src").join(module))? {
+        for entry in fs::read_dir(root.join("crates/control/planner/src").join(module))? {
             let path = entry?.path();
             if path.is_file() {
                 types.read(&fs::read_to_string(path)?);

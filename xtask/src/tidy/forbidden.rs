@@ -15,7 +15,7 @@ const SLEEPS: &[&[&str]] = &[&["thread", ":", ":", "sleep"], &["time", ":", ":",
 
 /// Shared helpers that may sleep, because they poll with a timeout for state that has no event.
 const POLLING_HELPERS: &[&str] =
-    &["crates/runtime/tests/common/mod.rs", "crates/stead/tests/e2e/harness/poll.rs"];
+    &["crates/node/runtime/tests/common/mod.rs", "crates/stead/tests/e2e/harness/poll.rs"];
 
 /// Returns the violations in a file.
 pub(crate) fn check(source: &Source) -> Vec<Finding> {

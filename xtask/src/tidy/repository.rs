@@ -107,8 +107,9 @@ impl Repository {
 
     /// Returns whether a file is source code of a pure crate.
     pub(crate) fn is_pure(&self, path: &str) -> bool {
-        let name = path.strip_prefix("crates/").and_then(|rest| rest.split_once("/src/"));
-        name.is_some_and(|(name, _)| self.layers.get(name).is_some_and(|layer| *layer <= Layer::HIGHEST_PURE))
+        let name =
+            path.strip_prefix("crates/").and_then(|rest| rest.split_once("/src/")?.0.rsplit('/').next());
+        name.is_some_and(|name| self.layers.get(name).is_some_and(|layer| *layer <= Layer::HIGHEST_PURE))
     }
 }
 
@@ -253,7 +254,7 @@ mod tests {
     #[test]
     fn only_sources_of_the_lowest_layers_are_pure() {
         let repository = Repository::with_crates(&[("a", "L0", &[]), ("b", "L4", &[])]);
-        assert!(repository.is_pure("crates/a/src/deep/er.rs"));
+        assert!(repository.is_pure("crates/group/a/src/deep/er.rs"));
         assert!(!repository.is_pure("crates/a/tests/t.rs"));
         assert!(!repository.is_pure("crates/b/src/lib.rs"));
         assert!(!repository.is_pure("xtask/src/main.rs"));

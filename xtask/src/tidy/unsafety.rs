@@ -5,20 +5,20 @@ use super::source::Source;
 
 /// Each module with unsafe code.
 const MODULES: &[&str] = &[
-    "crates/copier/src/sys.rs",
-    "crates/host-check/src/gather/clock.rs",
-    "crates/network/src/diagnosis/sys.rs",
-    "crates/node/src/async_fd.rs",
-    "crates/proxy/src/keepalive/sys.rs",
-    "crates/runtime/src/cgroup/devices.rs",
-    "crates/runtime/src/binary_pages.rs",
-    "crates/runtime/src/shim/sys.rs",
-    "crates/runtime/src/shim/title.rs",
+    "crates/storage/copier/src/sys.rs",
+    "crates/cli/host-check/src/gather/clock.rs",
+    "crates/node/network/src/diagnosis/sys.rs",
+    "crates/node/node/src/async_fd.rs",
+    "crates/util/proxy/src/keepalive/sys.rs",
+    "crates/node/runtime/src/cgroup/devices.rs",
+    "crates/node/runtime/src/binary_pages.rs",
+    "crates/node/runtime/src/shim/sys.rs",
+    "crates/node/runtime/src/shim/title.rs",
     "crates/stead/src/nss.rs",
     "crates/stead/src/up/memory.rs",
-    "crates/volumes/src/loop_device/sys.rs",
-    "crates/volumes/src/quota/sys.rs",
-    "crates/volumes/src/xfs.rs",
+    "crates/storage/volumes/src/loop_device/sys.rs",
+    "crates/storage/volumes/src/quota/sys.rs",
+    "crates/storage/volumes/src/xfs.rs",
 ];
 
 /// Unsafe code elsewhere, and modules without any.

@@ -1,6 +1,6 @@
 //! Tests that migrating between store backends loses nothing and disrupts neither pods nor clients.
 
-#[path = "../../../store/tests/common/etcd.rs"]
+#[path = "../../../api/store/tests/common/etcd.rs"]
 mod server;
 
 use std::panic::AssertUnwindSafe;
