@@ -3,11 +3,11 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/storage/copier/src/entry.rs"]
+#[path = "../../crates/storage/move-agent/src/entry.rs"]
 mod entry;
-#[path = "../../crates/storage/copier/src/sys.rs"]
+#[path = "../../crates/storage/move-agent/src/sys.rs"]
 mod sys;
-#[path = "../../crates/storage/copier/src/wire.rs"]
+#[path = "../../crates/storage/move-agent/src/wire.rs"]
 mod wire;
 
 use std::io;

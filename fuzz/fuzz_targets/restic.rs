@@ -3,7 +3,7 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/storage/backup/src/format/mod.rs"]
+#[path = "../../crates/storage/restic-repo/src/format/mod.rs"]
 mod format;
 
 use std::sync::LazyLock;

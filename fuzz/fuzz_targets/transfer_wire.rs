@@ -3,20 +3,20 @@
 #![cfg_attr(fuzzing, no_main)]
 #![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/storage/transfer/src/error.rs"]
+#[path = "../../crates/storage/volume-sync/src/error.rs"]
 mod error;
-#[path = "../../crates/storage/transfer/src/index.rs"]
+#[path = "../../crates/storage/volume-sync/src/index.rs"]
 mod index;
-#[path = "../../crates/storage/transfer/src/protocol.rs"]
+#[path = "../../crates/storage/volume-sync/src/protocol.rs"]
 mod protocol;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 
-use copier::Applier;
-use copier::change::{Decoder, Format, write_end_of_file, write_entry, write_remove, write_truncate};
-use copier::entry::{Entry, EntryKind, Meta, is_copied_xattr};
 use futures::executor::block_on;
+use move_agent::Applier;
+use move_agent::change::{Decoder, Format, write_end_of_file, write_entry, write_remove, write_truncate};
+use move_agent::entry::{Entry, EntryKind, Meta, is_copied_xattr};
 
 fuzz::target!();
 
@@ -36,8 +36,9 @@ fn apply(mut input: &[u8]) -> Option<()> {
     while !input.is_empty() && changes.len() < 64 {
         match decoder.decode(&mut input).ok()? {
             // If the applier has a bug, it must not reach beyond the temporary directory.
-            copier::change::Change::Entry {
-                entry: Entry { kind: EntryKind::Symlink(target), .. }, ..
+            move_agent::change::Change::Entry {
+                entry: Entry { kind: EntryKind::Symlink(target), .. },
+                ..
             } if target != b"../o" => return None,
             change => changes.push(change),
         }

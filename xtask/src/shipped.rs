@@ -88,10 +88,10 @@ impl Compiler {
         command
     }
 
-    /// Builds the copier that the other architecture's stead embeds (`crates/storage/mover/build.rs`), and returns its path.
+    /// Builds the copier that the other architecture's stead embeds (`crates/storage/cluster-move/build.rs`), and returns its path.
     pub(crate) fn build_copier(&self) -> Result<PathBuf> {
-        shell::run(&mut self.static_build("copier", "copier", &[]))?;
-        Ok(self.output_dir().join("copier/copier"))
+        shell::run(&mut self.static_build("move-agent", "copier", &[]))?;
+        Ok(self.output_dir().join("copier/move-agent"))
     }
 
     fn static_build(&self, package: &str, profile: &str, flags: &[String]) -> Command {

@@ -17,9 +17,9 @@ mod up;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use admin::{backup, certificate, image, secrets, volume};
 use clap::{CommandFactory, Parser, Subcommand};
 use cli::console::format_error;
+use cli_local::{backup, certificate, image, secrets, volume};
 use cluster::state;
 
 /// StatefulSets without the cluster: runs stock Kubernetes manifests of stateful workloads on one machine.

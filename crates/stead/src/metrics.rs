@@ -34,7 +34,7 @@ impl MetricsSource for Metrics {
                 let world = informers.world();
                 self.controllers.encode(&world)
                     + &alerts::encode_metrics(&world)
-                    + &backup_controller::encode_metrics(&world, jiff::Timestamp::now())
+                    + &storage_controller::encode_metrics(&world, jiff::Timestamp::now())
             });
             text.extend(self.dns.iter().map(|dns| dns.encode()));
             match &self.node {

@@ -150,7 +150,7 @@ impl NodeStreams for NodeLink {
             let connecting = async {
                 let connection = TcpStream::connect(address).await?;
                 connection.set_nodelay(true)?;
-                let connection = proxy::KeepAlive::new(connection);
+                let connection = outbound::KeepAlive::new(connection);
                 if !with_tls {
                     return Ok(Box::pin(connection) as PodConnection);
                 }

@@ -20,13 +20,13 @@ fn handler(
 ) -> Option<BoxFuture<'static, io::Result<()>>> {
     Some(match service {
         apiserver::kubelet::SERVICE => cluster::kubelet::serve_proxy(node, stream),
-        backup::folder::SERVICE => backup::folder::serve(stream).boxed(),
+        restic_repo::folder::SERVICE => restic_repo::folder::serve(stream).boxed(),
         planner::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
-        backup::remote::SERVICE => node.serve_backup_data(stream).boxed(),
+        restic_repo::remote::SERVICE => node.serve_backup_data(stream).boxed(),
         history::replication::SERVICE => history::replication::serve(history?, stream).boxed(),
         pod_logs::protocol::SERVICE => node.serve_log_history(stream).boxed(),
-        usage::SERVICE => usage::serve(node, stream).boxed(),
-        transfer::SERVICE => node.serve_transfer(stream).boxed(),
+        usage_sampler::SERVICE => usage_sampler::serve(node, stream).boxed(),
+        volume_sync::SERVICE => node.serve_transfer(stream).boxed(),
         volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),
         tunnel::group_copy::SERVICE => node.serve_group_copy(stream).boxed(),
         tunnel::freeze::SERVICE => node.serve_freeze(stream).boxed(),

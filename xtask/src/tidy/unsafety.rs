@@ -5,11 +5,11 @@ use super::source::Source;
 
 /// Each module with unsafe code.
 const MODULES: &[&str] = &[
-    "crates/storage/copier/src/sys.rs",
+    "crates/storage/move-agent/src/sys.rs",
     "crates/cli/host-check/src/gather/clock.rs",
     "crates/node/network/src/diagnosis/sys.rs",
     "crates/node/node/src/async_fd.rs",
-    "crates/util/proxy/src/keepalive/sys.rs",
+    "crates/util/outbound/src/keepalive/sys.rs",
     "crates/node/runtime/src/cgroup/devices.rs",
     "crates/node/runtime/src/binary_pages.rs",
     "crates/node/runtime/src/shim/sys.rs",

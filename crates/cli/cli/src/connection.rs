@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
-use proxy::Route;
+use outbound::Route;
 
 pub use self::local::LocalTarget;
 use crate::api::Api;
@@ -148,7 +148,7 @@ impl Connection {
         };
         let context = self.context.clone().or_else(|| kubeconfig.current_context.clone());
         let options = KubeConfigOptions { context: self.context.clone(), ..KubeConfigOptions::default() };
-        let mut config = proxy::load_kubeconfig(kubeconfig, &options)
+        let mut config = outbound::load_kubeconfig(kubeconfig, &options)
             .await
             .map_err(|e| Error::plain(format!("cannot use the kubeconfig: {e}")))?;
         if let Some(user) = &self.impersonate {
@@ -163,7 +163,7 @@ impl Connection {
         } else {
             Route::for_config(&config).map_err(|e| Error::plain(e.to_string()))?
         };
-        let client = proxy::kube_client(config, route)
+        let client = outbound::kube_client(config, route)
             .map_err(|e| Error::plain(format!("cannot use the kubeconfig: {e}")))?;
         let api = Api::new(client, server.trim_end_matches('/').to_owned(), start_command, err.clone());
         let mut session = Session::new(api, namespace, self.namespace.is_some(), flags, out, err);

@@ -21,7 +21,7 @@ impl Certificates {
     /// Builds the TLS configuration.
     pub(crate) fn into_client_config(self) -> Result<ClientConfig, String> {
         let describe = |error: rustls::Error| format!("its certificates in certs.d cannot be used: {error}");
-        let mut bundle = proxy::system_ca_bundle();
+        let mut bundle = outbound::system_ca_bundle();
         self.ca_certificates.into_iter().try_for_each(|ca| bundle.add(ca)).map_err(describe)?;
         let builder = bundle.into_client_builder().map_err(describe)?;
         let mut config = match self.identity {

@@ -45,7 +45,7 @@ impl Repository {
         let tls = certs::load(endpoint.certs.as_deref(), &endpoint.authority)
             .and_then(certs::Certificates::into_client_config)
             .map_err(|cause| Fault::Certificate(Box::new(Fault::Unreachable(cause))))?;
-        let select_proxy = |url: &Url| Some(proxy::for_url(url.as_str()).ok()??.url_with_credentials());
+        let select_proxy = |url: &Url| Some(outbound::for_url(url.as_str()).ok()??.url_with_credentials());
         let client = Client::builder()
             .proxy(reqwest::Proxy::custom(select_proxy))
             .connect_timeout(CONNECT_TIMEOUT)
@@ -54,7 +54,7 @@ impl Repository {
             .tls_backend_preconfigured(tls);
         let scheme = if endpoint.plain_http { "http" } else { "https" };
         let root = format!("{scheme}://{}/v2/", endpoint.server());
-        proxy::for_url(&root).map_err(|error| Fault::Proxy(format!("proxy settings: {error}")))?;
+        outbound::for_url(&root).map_err(|error| Fault::Proxy(format!("proxy settings: {error}")))?;
         let name = format!("{}{}", endpoint.prefix, name.repository());
         Ok(Self {
             client: client.build().map_err(|error| transport_fault(&error))?,

@@ -76,11 +76,11 @@ pub(crate) fn transport_fault(error: &reqwest::Error) -> Fault {
     let cause = if error.is_timeout() {
         "it does not answer".to_owned()
     } else {
-        single_line(&proxy::root_cause(error))
+        single_line(&outbound::root_cause(error))
     };
     let fault = error.url().and_then(|url| proxy_fault(url, &cause)).unwrap_or(Fault::Unreachable(cause));
     let is_certificate = matches!(
-        proxy::tls_error(error),
+        outbound::tls_error(error),
         Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented)
     );
     if is_certificate { Fault::Certificate(Box::new(fault)) } else { fault }
@@ -88,7 +88,7 @@ pub(crate) fn transport_fault(error: &reqwest::Error) -> Fault {
 
 /// Returns a fault that names the proxy, if requests for this URL use one.
 pub(crate) fn proxy_fault(url: &Url, cause: &str) -> Option<Fault> {
-    let proxy = proxy::for_url(url.as_str()).ok()??;
+    let proxy = outbound::for_url(url.as_str()).ok()??;
     Some(Fault::Proxy(format!("{proxy}: {cause}")))
 }
 

@@ -6,8 +6,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use backup::Error;
-use backup::remote::{self, Connection, Fill, ImportedImages, NodeStorage, Source};
+use restic_repo::Error;
+use restic_repo::remote::{self, Connection, Fill, ImportedImages, NodeStorage, Source};
 use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;

@@ -8,7 +8,7 @@ use volumes::Volumes;
 use crate::Node;
 
 impl Node {
-    /// Serves a stream of [`transfer::SERVICE`].
+    /// Serves a stream of [`volume_sync::SERVICE`].
     ///
     /// # Errors
     ///
@@ -17,7 +17,7 @@ impl Node {
         tokio::select! {
             biased;
             () = self.host.work.stopped() => Ok(()),
-            served = transfer::serve(Volumes::clone(&self.host.volumes), stream) => served,
+            served = volume_sync::serve(Volumes::clone(&self.host.volumes), stream) => served,
         }
     }
 }

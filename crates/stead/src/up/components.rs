@@ -146,7 +146,7 @@ impl ControllerContext {
         alert_delay: Duration,
         group: &TaskGroup,
     ) {
-        let sampler = usage::Sampler::new(usage::Context {
+        let sampler = usage_sampler::Sampler::new(usage_sampler::Context {
             clients: self.clients.clone(),
             informers: Arc::clone(&self.informers),
             nodes: api.node_services(),
@@ -164,7 +164,7 @@ impl ControllerContext {
         let (informers, stop) = (Arc::clone(&self.informers), group.stop.clone());
         group.spawn(alerts::run(config, &self.clients, informers, measurements, stop));
         let exported = instance.clone();
-        let backups = backup_controller::Context::new(
+        let backups = storage_controller::Context::new(
             self.clients.clone(),
             Arc::clone(&self.informers),
             api.node_services(),
@@ -172,7 +172,7 @@ impl ControllerContext {
             host.clone(),
             Box::new(move || cluster::settings::export(&exported)),
         );
-        group.spawn(backup_controller::run(backups, group.stop.clone()));
+        group.spawn(storage_controller::run(backups, group.stop.clone()));
         let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
         group.spawn_until_stop(silent_nodes::run(api.clone(), informers, clients, host.clone()));
         let stop = group.stop.clone();

@@ -1,4 +1,4 @@
-//! Replicas: volume directories in `.replicas/`, where no pod can mount them. The crate `transfer` fills them.
+//! Replicas: volume directories in `.replicas/`, where no pod can mount them. The crate `volume-sync` fills them.
 //!
 //! A replica exists only while it has a record, which is written last and removed first. The caller ensures that only
 //! one thread changes a replica.

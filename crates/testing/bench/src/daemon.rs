@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use hosts::Host;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
+use test_hosts::Host;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// The timeout for stead to report that it is ready.

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use hosts::{Host, Hosts};
 use serde_json::{Value, json};
+use test_hosts::{Host, Hosts};
 
 use crate::backup::database_set;
 use crate::daemon::{BenchPaths, Daemon};

@@ -8,8 +8,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use hosts::Hosts;
 use serde_json::{Value, json};
+use test_hosts::Hosts;
 
 use crate::backup::{database_set, seconds};
 use crate::daemon::{BenchPaths, Daemon};

@@ -60,7 +60,7 @@ async fn measure_etcd(paths: &BenchPaths, runs: u32, report: &mut Report) -> Res
 
 /// Measures the network between two hosts, and between their pods in each overlay mode.
 async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()> {
-    let hosts = hosts::Hosts::new(2, paths.work())?;
+    let hosts = test_hosts::Hosts::new(2, paths.work())?;
     network::measure_pair(
         "two hosts",
         network::net_namespace(hosts[0].process()),
@@ -117,7 +117,7 @@ async fn measure_overlays(paths: &BenchPaths, report: &mut Report) -> Result<()>
 /// Kills the leader of three servers with its etcd, and measures the time until a write through another server
 /// succeeds.
 async fn measure_failover(paths: &BenchPaths, report: &mut Report) -> Result<()> {
-    let hosts = hosts::Hosts::new(3, paths.work())?;
+    let hosts = test_hosts::Hosts::new(3, paths.work())?;
     let prepare = |number| {
         let host = hosts.share(number);
         Daemon::prepare_on(paths, &format!("server-{}", host.name()), Some(host))

@@ -15,7 +15,7 @@ use hyper::body;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use jiff::SignedDuration;
-use proxy::KeepAlive;
+use outbound::KeepAlive;
 use rustls_pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio::sync::watch;

@@ -62,7 +62,7 @@ impl Outbound {
         let host_port = HostPort::from_config(config)?;
         let stream = match &config.destination {
             Destination::Url(_) => {
-                Box::pin(::proxy::KeepAlive::new(dial(&host_port).await?)) as PodConnection
+                Box::pin(::outbound::KeepAlive::new(dial(&host_port).await?)) as PodConnection
             }
             Destination::Service { namespace, name, port, .. } => {
                 let (address, node) = self.resolve_service(namespace, name, *port).await?;

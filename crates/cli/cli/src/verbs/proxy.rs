@@ -132,7 +132,7 @@ impl Proxy {
         loop {
             let permit = Arc::clone(&permits).acquire_owned().await;
             let (connection, _) = listener.accept().await?;
-            tokio::spawn(serve(Arc::clone(&server), proxy::KeepAlive::new(connection), permit));
+            tokio::spawn(serve(Arc::clone(&server), outbound::KeepAlive::new(connection), permit));
         }
     }
 

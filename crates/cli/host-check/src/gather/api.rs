@@ -33,14 +33,14 @@ pub(crate) async fn connect(target: &Target) -> (Option<Client>, Option<Observed
 
 /// Lists the nodes at `server`, or at the kubeconfig's address.
 async fn query(kubeconfig: &Kubeconfig, server: Option<&String>) -> Result<(Client, Api)> {
-    let mut config = proxy::load_kubeconfig(kubeconfig.clone(), &KubeConfigOptions::default()).await?;
+    let mut config = outbound::load_kubeconfig(kubeconfig.clone(), &KubeConfigOptions::default()).await?;
     if let Some(server) = server {
         config.cluster_url = format!("https://{server}").parse()?;
         // Every server's certificate has this name.
         config.tls_server_name = Some("kubernetes.default.svc".to_owned());
     }
     let url = config.cluster_url.to_string().trim_end_matches('/').to_owned();
-    let client = proxy::kube_client(config, proxy::Route::within_cluster(&url))?;
+    let client = outbound::kube_client(config, outbound::Route::within_cluster(&url))?;
     let (head, body) = client.send(Request::get("/api/v1/nodes").body(Body::empty())?).await?.into_parts();
     let date = head.headers.get(DATE).and_then(|date| date.to_str().ok());
     let skew = date.and_then(|date| cluster::clock::Skew::from_date(Timestamp::now(), date));

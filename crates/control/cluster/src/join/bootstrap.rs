@@ -40,7 +40,7 @@ pub(super) fn token_client(invitation: &JoinConfig, ca: &CertificateDer<'_>) -> 
     let mut config = Config::new(invitation.server.0.clone());
     config.root_cert = Some(vec![ca.to_vec()]);
     config.auth_info.token = Some(invitation.token.clone().into());
-    Ok(proxy::kube_client(config, proxy::Route::within_cluster(&invitation.server.0.to_string()))?)
+    Ok(outbound::kube_client(config, outbound::Route::within_cluster(&invitation.server.0.to_string()))?)
 }
 
 fn explain_unauthorized(error: anyhow::Error, invitation: &JoinConfig) -> anyhow::Error {

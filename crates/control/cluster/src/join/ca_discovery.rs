@@ -33,7 +33,7 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
             server.0.authority().map_or("ADDR:PORT", |authority| authority.as_str())
         )
     };
-    let route = proxy::Route::within_cluster(&server.0.to_string());
+    let route = outbound::Route::within_cluster(&server.0.to_string());
     let address = format!("{}:{}", server.0.host().unwrap_or_default(), server.host().1);
     let connecting = tokio::time::timeout(CONNECT_TIMEOUT, route.connect(&address, |_| Ok(()))).await;
     let stream =

@@ -20,7 +20,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use kube::client::{Body, ConfigExt};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
-use proxy::{Route, Stream};
+use outbound::{Route, Stream};
 use rustix::net::sockopt;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -221,7 +221,7 @@ pub async fn reloading_client(kubeconfig: &Path, servers: &Servers) -> Result<Cl
 async fn load(kubeconfig: &Path, servers: &Servers) -> Result<Client> {
     let config = Kubeconfig::read_from(kubeconfig);
     let config = config.with_context(|| format!("cannot read {}", kubeconfig.display()))?;
-    client(proxy::load_kubeconfig(config, &KubeConfigOptions::default()).await?, servers)
+    client(outbound::load_kubeconfig(config, &KubeConfigOptions::default()).await?, servers)
 }
 
 /// Returns a client with this instance's kubeconfig that tries its own server first, then the others.

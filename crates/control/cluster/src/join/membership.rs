@@ -246,7 +246,7 @@ fn host_port(url: &str) -> String {
 
 /// Builds the client configuration from a kubeconfig.
 async fn client_config(kubeconfig: Kubeconfig) -> Result<Config> {
-    let mut config = proxy::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+    let mut config = outbound::load_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
     config.default_retry = false;
     Ok(config)
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use apiserver::{ApiServer, forwarded};
 use http::Method;
-use proxy::KeepAlive;
+use outbound::KeepAlive;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

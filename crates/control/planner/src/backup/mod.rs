@@ -1,4 +1,4 @@
-//! The backup kinds of `stead.dev/v1`, and the decisions about them. The `backup-controller` crate moves the data.
+//! The backup kinds of `stead.dev/v1`, and the decisions about them. The `storage-controller` crate moves the data.
 //!
 //! **Invariant: an object outside `kube-system` affects only its own namespace.**
 

@@ -119,7 +119,7 @@ impl GroupSnapshot {
     }
 }
 
-/// The planner of GroupSnapshot objects. The `backup-controller` crate takes the snapshots.
+/// The planner of GroupSnapshot objects. The `storage-controller` crate takes the snapshots.
 pub struct GroupSnapshotPlanner;
 
 impl Planner for GroupSnapshotPlanner {

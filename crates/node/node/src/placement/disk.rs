@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use planner::placement::{DiskStep, LocalCopy, Replica};
 use planner::volume_binder::adoption::OrphanedVolume;
-use transfer::replica;
+use volume_sync::replica;
 use volumes::Volumes;
 
 pub(super) type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;

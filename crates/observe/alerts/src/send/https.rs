@@ -1,7 +1,7 @@
 //! The formats that use HTTP.
 
+use outbound::Proxy;
 use planner::alert::{AlertReceiver, ReceiverFormat};
-use proxy::Proxy;
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder};
 use url::Url;
@@ -11,7 +11,7 @@ use crate::message::Message;
 
 pub(super) async fn send(destination: &Destination<'_>, messages: &[Message]) -> Result<(), Failure> {
     let Destination { cx, receiver, url, .. } = destination;
-    let proxy = proxy::for_url(&url.origin().ascii_serialization()).map_err(|error| error.to_string())?;
+    let proxy = outbound::for_url(&url.origin().ascii_serialization()).map_err(|error| error.to_string())?;
     let proxy = proxy.filter(|_| destination.service_address().is_none());
     let client = client(destination, proxy.as_ref()).await?;
     Endpoint { client, proxy, receiver, url, sender: &cx.config.host }.deliver(messages).await

@@ -138,7 +138,7 @@ impl<'a> Destination<'a> {
 
 /// Returns the host's CA certificates and those in `pem`.
 fn ca_bundle(pem: &[u8]) -> Result<tls::CaBundle, String> {
-    let mut bundle = proxy::system_ca_bundle();
+    let mut bundle = outbound::system_ca_bundle();
     for certificate in CertificateDer::pem_slice_iter(pem) {
         bundle.add(certificate.map_err(|_| INVALID_CA)?).map_err(|_| INVALID_CA)?;
     }
@@ -147,7 +147,7 @@ fn ca_bundle(pem: &[u8]) -> Result<tls::CaBundle, String> {
 
 /// Describes a failed connection.
 fn connection_error(error: &(dyn Error + 'static)) -> String {
-    let cause = match proxy::tls_error(error) {
+    let cause = match outbound::tls_error(error) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => format!(
             "the certificate is not trusted: specify it or its CA with --ca-file, or as {CA_KEY} in the Secret"
         ),
@@ -156,7 +156,7 @@ fn connection_error(error: &(dyn Error + 'static)) -> String {
             "the certificate is not valid for the URL's host: use one of its subject alternative names"
                 .to_owned()
         }
-        _ => proxy::root_cause(error),
+        _ => outbound::root_cause(error),
     };
     format!("the connection failed: {}", cause.split('"').next().unwrap_or_default().trim_end())
 }

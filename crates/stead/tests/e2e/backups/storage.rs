@@ -1,6 +1,6 @@
 //! Tests each kind of remote storage from the first command to a disaster recovery.
 
-#[path = "../../../../storage/backup/tests/trees/servers.rs"]
+#[path = "../../../../storage/restic-repo/tests/trees/servers.rs"]
 mod servers;
 
 use std::{fs, thread};

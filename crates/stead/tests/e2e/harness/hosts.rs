@@ -16,7 +16,7 @@ static HOST_GROUP_COUNT: AtomicU32 = AtomicU32::new(0);
 
 /// A host. Dropping the last handle removes it.
 pub(crate) struct Host {
-    host: Arc<hosts::Host>,
+    host: Arc<test_hosts::Host>,
     dir: PathBuf,
     /// The stead binary installed on this host.
     binary: Mutex<PathBuf>,
@@ -64,9 +64,9 @@ impl Host {
 }
 
 impl Deref for Host {
-    type Target = hosts::Host;
+    type Target = test_hosts::Host;
 
-    fn deref(&self) -> &hosts::Host {
+    fn deref(&self) -> &test_hosts::Host {
         &self.host
     }
 }
@@ -83,7 +83,7 @@ impl Drop for Host {
 /// Hosts that reach each other: `a`, `b`, `c`, … at 10.0.0.1, 10.0.0.2, 10.0.0.3, …
 pub(crate) struct Hosts {
     hosts: Vec<Arc<Host>>,
-    bridge: hosts::Hosts,
+    bridge: test_hosts::Hosts,
 }
 
 impl Hosts {
@@ -95,7 +95,7 @@ impl Hosts {
             HOST_GROUP_COUNT.fetch_add(1, Ordering::Relaxed)
         ));
         std::fs::create_dir_all(&dir).expect("a folder");
-        let bridge = hosts::Hosts::new(count, &root()).expect("hosts");
+        let bridge = test_hosts::Hosts::new(count, &root()).expect("hosts");
         let host = |number| {
             let binary = Mutex::new(env!("CARGO_BIN_EXE_stead").into());
             Arc::new(Host { host: bridge.share(number), dir: dir.clone(), binary })
@@ -119,7 +119,7 @@ impl Hosts {
     }
 
     /// Creates a tap device for a virtual machine, which is named and addressed like an additional host.
-    pub(crate) fn vm_port(&self) -> hosts::VmPort {
+    pub(crate) fn vm_port(&self) -> test_hosts::VmPort {
         self.bridge.add_vm_port().expect("a tap device")
     }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use hosts::VmPort;
+use test_hosts::VmPort;
 
 use super::{Hosts, StreamingCommand, qcow2};
 

@@ -75,7 +75,7 @@ impl Issuer {
     }
 
     async fn discover_keys(&self) -> Result<Vec<PublicKey>, String> {
-        let select_proxy = |url: &Url| Some(proxy::for_url(url.as_str()).ok()??.url_with_credentials());
+        let select_proxy = |url: &Url| Some(::outbound::for_url(url.as_str()).ok()??.url_with_credentials());
         // A client for each fetch, so that no connection stays open.
         let client = Client::builder()
             .tls_backend_preconfigured(self.tls()?)
@@ -83,7 +83,7 @@ impl Issuer {
             .proxy(Proxy::custom(select_proxy))
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
             .build()
-            .map_err(|error| proxy::root_cause(&error))?;
+            .map_err(|error| ::outbound::root_cause(&error))?;
         let url = match self.discovery_url.as_str() {
             "" => format!("{}/.well-known/openid-configuration", self.url.trim_end_matches('/')),
             url => url.to_owned(),
@@ -117,9 +117,9 @@ fn validate_url(field: &str, text: &str) -> Result<(), String> {
 }
 
 async fn get(client: &Client, url: &str) -> Result<Value, String> {
-    let proxy = proxy::for_url(url).map_err(|error| error.to_string())?;
+    let proxy = ::outbound::for_url(url).map_err(|error| error.to_string())?;
     let route = proxy.map(|proxy| format!(" (through {proxy})")).unwrap_or_default();
-    let describe = |error: reqwest::Error| format!("GET {url}{route}: {}", proxy::root_cause(&error));
+    let describe = |error: reqwest::Error| format!("GET {url}{route}: {}", ::outbound::root_cause(&error));
     let mut response = client.get(url).send().await.map_err(describe)?;
     if !response.status().is_success() {
         return Err(format!("{url} responded with {}", response.status()));

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
 use backoff::Backoff;
-use mover::binaries;
-use mover::claims::Claim;
-use mover::copier::Outcome;
-use mover::copier::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
-use mover::set::{TOOLS_DIR, VOLUMES_DIR};
+use cluster_move::binaries;
+use cluster_move::claims::Claim;
+use cluster_move::copier::Outcome;
+use cluster_move::copier::wire::{DATA, END, ERROR, FrameDecoder, PROGRESS};
+use cluster_move::set::{TOOLS_DIR, VOLUMES_DIR};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncSeekExt, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -130,7 +130,7 @@ impl<'p> Copier<'p> {
         let connect = async {
             let Ok(port) = port.await else { return Ok(Err("the listener did not start".to_owned())) };
             let host = self.pod["status"]["podIP"].as_str().unwrap_or_default();
-            let address = mover::peers::host_and_port(host, port);
+            let address = cluster_move::peers::host_and_port(host, port);
             let result =
                 other.exec("meet", &address, tokio::io::empty(), async |_| Ok(()), |_, _| {}).await?;
             Ok::<_, Error>(result.map(drop).map_err(|cause| format!("{address}: {cause}")))

@@ -7,8 +7,8 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use mover::estimate::{copy_time_and_downtime, local_only_images, nodes, pvc_usage};
-use mover::state::replicas;
+use cluster_move::estimate::{copy_time_and_downtime, local_only_images, nodes, pvc_usage};
+use cluster_move::state::replicas;
 use serde_json::{Value, json};
 
 use super::plan::{MoveMode, MovePlan};

@@ -1,7 +1,7 @@
 //! `move`: migrates a StatefulSet and its data between clusters.
 //!
-//! Two copiers (`mover::copier`) communicate through this command and the two API servers; nothing else needs to be
-//! reachable. Progress is recorded on the StatefulSets (`mover::state`).
+//! Two copiers (`cluster_move::copier`) communicate through this command and the two API servers; nothing else needs to be
+//! reachable. Progress is recorded on the StatefulSets (`cluster_move::state`).
 
 mod copier;
 mod estimate;
@@ -17,10 +17,10 @@ mod steps;
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
-use mover::claims::Claim;
-use mover::ordinal_split::Direction;
-use mover::set::new_set;
-use mover::state::ANNOTATION;
+use cluster_move::claims::Claim;
+use cluster_move::ordinal_split::Direction;
+use cluster_move::set::new_set;
+use cluster_move::state::ANNOTATION;
 use serde_json::json;
 
 use crate::connection::Connection;
@@ -93,7 +93,7 @@ impl Move {
                 )));
             }
         };
-        if mover::binaries::architectures().is_empty() {
+        if cluster_move::binaries::architectures().is_empty() {
             return Err(Error::plain(
                 "this stead was built on a machine without the static C library, and cannot copy data: install that \
                  (libc.a) and build it again",
@@ -279,7 +279,7 @@ fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> R
 mod tests {
     #[test]
     fn why_uses_the_move_annotation() {
-        assert_eq!(explain::MOVE_ANNOTATION, mover::state::ANNOTATION);
+        assert_eq!(explain::MOVE_ANNOTATION, cluster_move::state::ANNOTATION);
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! `--one-by-one`: moves one replica at a time while the others keep running. The `replicas` of both StatefulSets
-//! record the split (`mover::ordinal_split`), so any later command can resume.
+//! record the split (`cluster_move::ordinal_split`), so any later command can resume.
 
 use std::time::Instant;
 
+use cluster_move::ordinal_split::{Direction, OrdinalSplit, rolling_move_blocker};
+use cluster_move::peers::addresses;
+use cluster_move::set::{Placement, copier_pod, new_set};
+use cluster_move::state::{Phase, State, annotation_patch, replicas, start_patch};
 use futures::future;
-use mover::ordinal_split::{Direction, OrdinalSplit, rolling_move_blocker};
-use mover::peers::addresses;
-use mover::set::{Placement, copier_pod, new_set};
-use mover::state::{Phase, State, annotation_patch, replicas, start_patch};
 use serde_json::{Value, json};
 
 use super::copier::Copier;

@@ -5,7 +5,7 @@
 use apimachinery::annotations::LAST_APPLIED;
 use apimachinery::apply::reassign_patch;
 use apimachinery::meta::ObjectExt;
-use mover::state::{Phase, State, annotation_patch, original_owners, start_patch};
+use cluster_move::state::{Phase, State, annotation_patch, original_owners, start_patch};
 use planner::gitops::{self, Managers};
 use serde_json::Value;
 

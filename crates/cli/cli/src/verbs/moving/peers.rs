@@ -1,14 +1,14 @@
 //! Mirrors EndpointSlices between the two clusters, so that each cluster's Services include the other's pods during a
-//! move (`mover::peers`).
+//! move (`cluster_move::peers`).
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
-use mover::clean::is_subset;
-use mover::peers::{SERVICE_NAME, mirror_slice};
-use mover::state::ANNOTATION;
+use cluster_move::clean::is_subset;
+use cluster_move::peers::{SERVICE_NAME, mirror_slice};
+use cluster_move::state::ANNOTATION;
 use serde_json::{Value, json};
 
 use super::ownership::FIELD_MANAGER;

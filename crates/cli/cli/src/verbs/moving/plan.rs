@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
-use mover::claims::{
+use cluster_move::claims::{
     Claim, are_ordinals_contiguous, claims, default_class, select_storage_class, unused_claims,
 };
-use mover::clean::{is_subset, sanitize};
-use mover::dependencies::{KINDS, dependencies};
-use mover::state::{ANNOTATION, Phase, State, replicas};
+use cluster_move::clean::{is_subset, sanitize};
+use cluster_move::dependencies::{KINDS, dependencies};
+use cluster_move::state::{ANNOTATION, Phase, State, replicas};
 use serde_json::{Value, json};
 
 use super::estimate::Estimate;

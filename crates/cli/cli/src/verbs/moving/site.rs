@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
-use mover::state::{ANNOTATION, State, replicas};
+use cluster_move::state::{ANNOTATION, State, replicas};
 use serde_json::{Value, json};
 
 use super::ownership::FIELD_MANAGER;

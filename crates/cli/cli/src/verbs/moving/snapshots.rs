@@ -3,10 +3,10 @@
 use std::time::Instant;
 
 use apimachinery::size::format_bytes;
+use cluster_move::claims::Claim;
+use cluster_move::set::Placement;
+use cluster_move::state::{ANNOTATION, Phase, start_patch};
 use futures::future;
-use mover::claims::Claim;
-use mover::set::Placement;
-use mover::state::{ANNOTATION, Phase, start_patch};
 use serde_json::{Value, json};
 
 use super::progress::format_duration;

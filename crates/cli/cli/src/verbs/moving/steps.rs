@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
-use futures::{StreamExt, TryStreamExt, future};
-use mover::claims::Claim;
-use mover::set::{
+use cluster_move::claims::Claim;
+use cluster_move::set::{
     Placement, copier_pod, image_check_pod, images, mutable_fields_patch, new_set, scaled_to_zero,
 };
-use mover::state::{
+use cluster_move::state::{
     ANNOTATION, Phase, State, annotation_patch, original_owners, replicas, start_patch, stop_patch,
 };
+use futures::{StreamExt, TryStreamExt, future};
 use serde_json::{Value, json};
 
 use super::copier::{self, Copier, Volume};

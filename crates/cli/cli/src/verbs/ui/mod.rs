@@ -114,7 +114,7 @@ async fn serve(server: Rc<Server>, connection: TcpStream, permit: OwnedSemaphore
     // Disable Nagle's algorithm, which delays small responses.
     let _ = connection.set_nodelay(true);
     let Ok(local) = connection.local_addr() else { return };
-    let connection = proxy::KeepAlive::new(connection);
+    let connection = outbound::KeepAlive::new(connection);
     let service = service_fn(|request| {
         let server = Rc::clone(&server);
         async move { Ok::<_, Infallible>(server.handle(request, local.ip()).await) }

@@ -85,7 +85,7 @@ pub(super) async fn find_successor(instance: &Instance, local: Option<SocketAddr
 
 /// Waits until the host accepts or refuses a connection. The first attempts fail on a link that has just come up.
 async fn wait_for_host(peer: SocketAddr) {
-    let (route, address) = (proxy::Route::within_cluster(&format!("https://{peer}")), peer.to_string());
+    let (route, address) = (outbound::Route::within_cluster(&format!("https://{peer}")), peer.to_string());
     while route
         .connect(&address, |_| Ok(()))
         .await

@@ -1,0 +1,186 @@
+//! Runs a maintenance operation in the cluster, or in this process if no running cluster has the repository.
+
+use std::cell::RefCell;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use apimachinery::meta::ObjectExt;
+use http::Method;
+use planner::backup::maintenance::{BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus};
+use planner::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
+use planner::objects::name;
+use restic_repo::{Repository, RepositoryLocation};
+use serde_json::{Value, json};
+
+use super::cluster::{Cluster, ProgressLine};
+use super::password::Password;
+use super::registration::absolute_url;
+use super::{Env, RepositoryArgs};
+
+/// The time after which a cluster counts as down, if the repository can be opened without it.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A way to reach a repository.
+pub(super) enum Access {
+    Direct { repository: Box<Repository>, cluster_id: String, namespace: String },
+    Leader { cluster: Cluster, reference: String, location: String },
+}
+
+impl Access {
+    /// Returns the specified repository. The default is all configured ones, or for a prune the only one.
+    pub(super) fn select(
+        args: &RepositoryArgs,
+        env: &Env,
+        spec: &BackupMaintenanceSpec,
+    ) -> Result<Vec<Self>> {
+        let connect = async {
+            let cluster = env.connect().await?;
+            anyhow::Ok((cluster.repositories().await?, cluster))
+        };
+        let Some(text) = &args.repository else {
+            let (known, cluster) = env.runtime.block_on(connect)?;
+            return env.runtime.block_on(Self::configured(
+                &cluster,
+                &known.unwrap_or_default(),
+                args,
+                env,
+                spec,
+            ));
+        };
+        let has_password = args.password_file.is_some() || Password::provided(None)?.is_some();
+        let is_reachable = match RepositoryLocation::is_folder(text)? {
+            true => Path::new(text).join("config").exists(),
+            false => restic_repo::settings::has_credentials(&args.storage.settings(text)?),
+        };
+        let is_self_sufficient = has_password && is_reachable;
+        // A listing leaves no record in the cluster, so it need not wait for one.
+        if is_self_sufficient && spec.list.is_some() && env.connection.namespace().is_none() {
+            return Self::direct(None, args, env, spec);
+        }
+        let Ok(Ok((known, cluster))) =
+            env.runtime.block_on(async { tokio::time::timeout(CONNECT_TIMEOUT, connect).await })
+        else {
+            return Self::direct(None, args, env, spec);
+        };
+        let url = absolute_url(text)?;
+        if known.as_ref().map_or(!is_self_sufficient, |known| {
+            known.iter().any(|each| each.matches(text) || each.matches(&url))
+        }) {
+            return env.runtime.block_on(Self::configured(
+                &cluster,
+                &known.unwrap_or_default(),
+                args,
+                env,
+                spec,
+            ));
+        }
+        Self::direct(Some(&cluster), args, env, spec)
+    }
+
+    async fn configured(
+        cluster: &Cluster,
+        known: &[BackupRepository],
+        args: &RepositoryArgs,
+        env: &Env,
+        spec: &BackupMaintenanceSpec,
+    ) -> Result<Vec<Self>> {
+        let namespace = cluster.scope().await?.namespace;
+        let allowed = known.iter().filter(|each| each.allows(&namespace));
+        let mut references: Vec<String> = allowed.map(|each| name(&each.metadata).to_owned()).collect();
+        if args.repository.is_some() || spec.prune.is_some() || references.len() < 2 {
+            references = vec![cluster.repository(args, env, false).await?];
+        }
+        let access = |reference: String| {
+            let found = known.iter().find(|each| each.matches(&reference));
+            let location = found.map_or(&reference, |found| &found.spec.url).clone();
+            Self::Leader { cluster: Cluster::new(cluster.client.clone(), &namespace), reference, location }
+        };
+        Ok(references.into_iter().map(access).collect())
+    }
+
+    fn direct(
+        cluster: Option<&Cluster>,
+        args: &RepositoryArgs,
+        env: &Env,
+        spec: &BackupMaintenanceSpec,
+    ) -> Result<Vec<Self>> {
+        let repository = Box::new(args.open(&env.runtime, &env.data_dir())?);
+        let (mut cluster_id, mut namespace) = (String::new(), SYSTEM_NAMESPACE.to_owned());
+        if let Some(prune) = &spec.prune {
+            namespace = env.connection.namespace().map_or(namespace, str::to_owned);
+            if let Some(id) = &prune.cluster {
+                cluster_id.clone_from(id);
+            } else if !prune.retention.is_empty() || !prune.remove.is_empty() {
+                let cluster = cluster.context(
+                    "stead is not running, so it is unknown whose backups to prune: add --cluster-id with an ID from \
+                     `stead backup ls -o json`",
+                )?;
+                let path = format!("/api/v1/namespaces/{SYSTEM_NAMESPACE}");
+                cluster_id
+                    .push_str(env.runtime.block_on(cluster.send(Method::GET, &path, &Value::Null))?.uid());
+            }
+        }
+        Ok(vec![Self::Direct { repository, cluster_id, namespace }])
+    }
+
+    pub(super) fn location(&self) -> &str {
+        match self {
+            Self::Direct { repository, .. } => repository.location(),
+            Self::Leader { location, .. } => location,
+        }
+    }
+
+    /// Runs an operation, and returns its status if it has completed.
+    pub(super) fn run(&self, spec: &BackupMaintenanceSpec, env: &Env) -> Result<BackupMaintenanceStatus> {
+        let status = match self {
+            Self::Direct { repository, cluster_id, namespace } => {
+                let (line, started) = (RefCell::new(ProgressLine::new()), Instant::now());
+                let observer = |done, total| {
+                    if total > 0 {
+                        line.borrow_mut().show(&Progress::new(done, total, started.elapsed()).to_string());
+                    }
+                    ControlFlow::Continue(())
+                };
+                storage_controller::maintenance::execute(
+                    repository,
+                    spec,
+                    (cluster_id, namespace),
+                    &observer,
+                )?
+            }
+            Self::Leader { cluster, reference, .. } => {
+                let spec = BackupMaintenanceSpec { repository: reference.clone(), ..spec.clone() };
+                env.runtime.block_on(submit(cluster, &spec))?
+            }
+        };
+        if status.phase != Phase::Completed {
+            bail!("{}", status.message);
+        }
+        Ok(status)
+    }
+}
+
+async fn submit(cluster: &Cluster, spec: &BackupMaintenanceSpec) -> Result<BackupMaintenanceStatus> {
+    let prefix = match (&spec.prune, &spec.verify) {
+        (Some(_), _) => "prune-",
+        (_, Some(_)) => "verify-",
+        _ => "list-",
+    };
+    let object = json!({"apiVersion": API_VERSION, "kind": "BackupMaintenance",
+        "metadata": {"generateName": prefix, "namespace": cluster.namespace}, "spec": spec});
+    let created = cluster.create(object).await?;
+    let check = |object: &Value| match serde_json::from_value::<BackupMaintenance>(object.clone()) {
+        Ok(BackupMaintenance { status, .. }) if !status.phase.is_finished() => {
+            ControlFlow::Continue(status.progress.map_or(status.message, |progress| progress.to_string()))
+        }
+        finished => ControlFlow::Break(finished),
+    };
+    let status = cluster.follow(&created, check).await??.status;
+    if spec.is_query() || status.reason.as_deref() == Some(planner::backup::maintenance::REFUSED) {
+        // The object records no change, and expires if the user may not delete it.
+        let _ = cluster.delete(&created).await;
+    }
+    Ok(status)
+}

@@ -1,0 +1,276 @@
+//! Finds the BackupRepository for a command's argument, and creates it with its Secret if the location is new.
+
+use std::ops::ControlFlow;
+
+use anyhow::{Context, Result, bail};
+use apimachinery::meta::ObjectExt;
+use datadir::Instance;
+use http::Method;
+use k8s_openapi::api::core::v1::Secret;
+use kube::Api;
+use planner::backup::{API_VERSION, BackupRepository, PASSWORD_KEY, RepositoryError, SYSTEM_NAMESPACE};
+use planner::objects::name;
+use planner::world::to_value;
+use restic_repo::settings::{self, CA_BUNDLE, RETRY_SECONDS, Settings};
+use restic_repo::{Repository, RepositoryLocation};
+use serde_json::{Value, json};
+use storage_controller::{Failure, saved_settings};
+
+use super::cluster::{Cluster, path_of};
+use super::password::{self, Password};
+use super::{Env, RepositoryArgs};
+
+/// The maximum length of a derived name, without its numeric suffix.
+const MAX_NAME_LEN: usize = 40;
+
+impl Cluster {
+    /// Returns the configured repositories, or `None` if the user may not list them.
+    pub(super) async fn repositories(&self) -> Result<Option<Vec<BackupRepository>>> {
+        let items = self.list("BackupRepository", "").await?;
+        Ok(items.map(|items| serde_json::from_value(items.into())).transpose()?)
+    }
+
+    /// Returns the value for an operation's `spec.repository`. With `init`, a new location may have no repository yet.
+    pub(super) async fn repository(&self, args: &RepositoryArgs, env: &Env, init: bool) -> Result<String> {
+        let Some(all) = self.repositories().await? else {
+            // A location with a password must not end up in an object.
+            args.repository.as_deref().map(RepositoryLocation::is_folder).transpose()?;
+            return Ok(args.repository.clone().unwrap_or_default());
+        };
+        let found = match args.repository.as_deref() {
+            None => self.default_repository(&all).await?,
+            Some(text) => {
+                let url = absolute_url(text)?;
+                let find = |reference: &str| all.iter().find(|known| known.matches(reference));
+                match find(text).or_else(|| find(&url)) {
+                    Some(found) => found,
+                    None => return self.register(&url, &unused_name(&url, &all), args, env, init).await,
+                }
+            }
+        };
+        self.update_credentials(found, args, env).await?;
+        Ok(name(&found.metadata).to_owned())
+    }
+
+    /// Returns the only repository, or else the only one that has a schedule.
+    async fn default_repository<'r>(&self, all: &'r [BackupRepository]) -> Result<&'r BackupRepository> {
+        let schedules = match all {
+            [] => bail!("no repository is configured: specify a directory or s3://BUCKET/FOLDER"),
+            [only] => return Ok(only),
+            _ => self.list("BackupSchedule", "").await?.unwrap_or_default(),
+        };
+        let references = || schedules.iter().filter_map(|schedule| schedule["spec"]["repository"].as_str());
+        match all.iter().filter(|known| references().any(|text| known.matches(text))).collect::<Vec<_>>()[..]
+        {
+            [only] => Ok(only),
+            _ => bail!(RepositoryError::Ambiguous(all.iter().map(|known| known.spec.url.clone()).collect())),
+        }
+    }
+
+    /// Creates the objects for a new location, and deletes them again if the leader cannot open it.
+    async fn register(
+        &self,
+        url: &str,
+        name: &str,
+        args: &RepositoryArgs,
+        env: &Env,
+        init: bool,
+    ) -> Result<String> {
+        let mut data = args.storage.settings(url)?;
+        let local = env.local_data_dir().ok().and_then(|dir| Instance::find(&dir).ok());
+        let local_dir = local.as_ref().map(|instance| instance.dir.as_path());
+        let known = match local_dir {
+            Some(dir) => Password::find(args.password_file.as_deref(), dir)?,
+            None => Password::provided(args.password_file.as_deref())?,
+        };
+        let is_generated = known.is_none();
+        let password = known.map_or_else(|| Password::generate(local_dir.filter(|_| init)), Ok)?;
+        let node = match &local {
+            Some(instance) if RepositoryLocation::is_folder(url)? => instance.node_name()?,
+            _ => None,
+        };
+        let ca_bundle = data.remove(CA_BUNDLE);
+        data.insert(PASSWORD_KEY.to_owned(), password.text().to_owned());
+        let metadata = json!({"generateName": format!("backup-{name}-"), "namespace": SYSTEM_NAMESPACE});
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data});
+        let secret = self.create(secret).await?;
+        let object = json!({"apiVersion": API_VERSION, "kind": "BackupRepository", "metadata": {"name": name},
+            "spec": {"url": url, "node": node, "secretName": secret.name(), "caBundle": ca_bundle, "init": init}});
+        let created = match self.create(object).await {
+            Ok(created) => created,
+            Err(error) => return self.delete(&secret).await.and(Err(error)),
+        };
+        let checked = |object: &Value| match object["status"]["observedGeneration"] {
+            Value::Null => ControlFlow::Continue(
+                object["status"]["message"].as_str().map_or_else(|| format!("opening {url}"), str::to_owned),
+            ),
+            _ => ControlFlow::Break(serde_json::from_value::<BackupRepository>(object.clone())),
+        };
+        let BackupRepository { spec, status, .. } = self.follow(&created, checked).await??;
+        if !status.reason.is_empty() {
+            self.delete(&created).await?;
+            self.delete(&secret).await?;
+            if is_generated && status.reason == Failure::WRONG_PASSWORD {
+                bail!("{url} requires a password: {}", password::USAGE_HINT);
+            }
+            bail!("{}", status.message);
+        }
+        if let Some(node) = spec.node.filter(|_| local.is_none()) {
+            eprintln!("{url} is a directory on node {node}");
+        }
+        if init {
+            print!("{}", password.notice(url));
+        }
+        Ok(name.to_owned())
+    }
+
+    /// Returns a repository's Secret, if it exists and the user may read it. Operations do not need that permission.
+    async fn secret_of(&self, repository: &BackupRepository) -> Option<Secret> {
+        Api::namespaced(self.client.clone(), SYSTEM_NAMESPACE).get(&repository.spec.secret_name).await.ok()
+    }
+
+    /// Warns about saved settings that do not suit a schedule.
+    pub(super) async fn warn_about_settings(&self, reference: &str) -> Result<()> {
+        for repository in self.repositories().await?.iter().flatten().filter(|known| known.matches(reference))
+        {
+            let saved = saved_settings(repository, &self.secret_of(repository).await.unwrap_or_default());
+            for warning in settings::warnings(&repository.spec.url, &saved) {
+                eprintln!("warning: {warning}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects a wrong password. Saves the command's credentials only if they work, so that a typing error cannot break
+    /// a schedule. Those from the environment replace only ones that fail or will expire.
+    async fn update_credentials(
+        &self,
+        repository: &BackupRepository,
+        args: &RepositoryArgs,
+        env: &Env,
+    ) -> Result<()> {
+        let (url, secret_name) = (&repository.spec.url, &repository.spec.secret_name);
+        let Some(secret) = self.secret_of(repository).await else { return Ok(()) };
+        let saved = saved_settings(repository, &secret);
+        let mut given = override_settings(saved.clone(), url, args)?;
+        if given == saved {
+            return Ok(());
+        }
+        let open = |credentials: &Settings| {
+            let mut credentials = credentials.clone();
+            // The operation itself waits for the end of an outage.
+            credentials.insert(RETRY_SECONDS.to_owned(), "2".to_owned());
+            tokio::task::block_in_place(|| {
+                let location = RepositoryLocation::with_settings(url, &credentials, env.runtime.handle())?;
+                Repository::open(&location, credentials.get(PASSWORD_KEY).map_or("", String::as_str))
+            })
+        };
+        let password = |all: &Settings| all.get(PASSWORD_KEY).map(|text| settings::trim(text).to_owned());
+        let is_preferred = !settings::is_temporary(&given)
+            && (!args.storage.is_empty()
+                || settings::is_temporary(&saved) && settings::has_credentials(&given));
+        let is_broken = |error| {
+            !matches!(error, restic_repo::Error::Unavailable { .. }) || !settings::is_temporary(&given)
+        };
+        match open(&given) {
+            Ok(_) if is_preferred || open(&saved).is_err_and(is_broken) => {
+                if repository.spec.ca_bundle.is_some() || given.get(CA_BUNDLE) != saved.get(CA_BUNDLE) {
+                    let patch = json!({"spec": {"caBundle": given.remove(CA_BUNDLE)}});
+                    self.send(Method::PATCH, &path_of(&to_value(repository))?, &patch).await?;
+                }
+                let secret = to_value(&Secret { data: None, string_data: Some(given), ..secret });
+                self.send(Method::PUT, &path_of(&secret)?, &secret).await?;
+                eprintln!(
+                    "saved the new credentials of {url} in the Secret {SYSTEM_NAMESPACE}/{secret_name}"
+                );
+            }
+            Err(_) if password(&given) != password(&saved) => bail!(
+                "wrong password for the backups in {url}: it differs from the one in the Secret \
+                 {SYSTEM_NAMESPACE}/{secret_name}"
+            ),
+            Err(error) if !args.storage.is_empty() => {
+                eprintln!("warning: keeping the saved credentials: {error}");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Allows the leader to create a configured repository once more, as on a new disk.
+    pub(super) async fn allow_init(&self, repository: &str) -> Result<()> {
+        let all =
+            self.repositories().await?.context("--init requires permission to manage BackupRepositories")?;
+        for object in all.iter().filter(|known| known.matches(repository)) {
+            let path = path_of(&to_value(object))?;
+            let reset = json!({"status": {"initialized": null, "observedGeneration": null}});
+            self.send(Method::PATCH, &path, &json!({"spec": {"init": true}})).await?;
+            let reset = self.send(Method::PATCH, &format!("{path}/status"), &reset).await?;
+            let checked = |object: &Value| match object["status"]["observedGeneration"] {
+                Value::Null => ControlFlow::Continue(String::new()),
+                _ => ControlFlow::Break(()),
+            };
+            self.follow(&reset, checked).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Applies a command's credentials to the saved ones. The environment counts only if the command refers to the storage.
+fn override_settings(mut saved: Settings, url: &str, args: &RepositoryArgs) -> Result<Settings> {
+    if args.repository.is_some() || !args.storage.is_empty() {
+        let mut given = args.storage.settings(url)?;
+        given.remove(RETRY_SECONDS);
+        if settings::has_credentials(&given) {
+            // A token belongs to the key that it was issued with.
+            saved.retain(|key, _| !settings::SESSION_TOKENS.contains(&key.as_str()));
+        }
+        saved.extend(given);
+    }
+    let password = Password::provided(args.password_file.as_deref())?;
+    saved.extend(password.map(|password| (PASSWORD_KEY.to_owned(), password.text().to_owned())));
+    Ok(saved)
+}
+
+/// Resolves a relative path, because the leader has another working directory.
+pub(super) fn absolute_url(text: &str) -> Result<String> {
+    Ok(if RepositoryLocation::is_folder(text)? {
+        std::path::absolute(text)?.display().to_string()
+    } else {
+        text.to_owned()
+    })
+}
+
+/// Derives an object name from the last segment of a URL.
+pub(super) fn base_name(url: &str) -> String {
+    let separators: &[char] = if url.starts_with("sftp:") { &['/', ':'] } else { &['/'] };
+    let last = url.trim_end_matches('/').rsplit(separators).next().unwrap_or_default();
+    let valid = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
+    match last.chars().take(MAX_NAME_LEN).map(valid).collect::<String>().trim_matches('-') {
+        "" => "default".to_owned(),
+        name => name.to_owned(),
+    }
+}
+
+fn unused_name(url: &str, all: &[BackupRepository]) -> String {
+    let base = base_name(url);
+    let mut names = std::iter::once(base.clone()).chain((2..).map(|number| format!("{base}-{number}")));
+    names.find(|name| !all.iter().any(|known| known.matches(name))).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn derived_names_are_valid_and_unused() {
+        let taken = [serde_json::from_value(json!({"metadata": {"name": "db"}})).unwrap()];
+        for (url, name) in [
+            ("s3://acme/db/", "db-2"),
+            ("/mnt/My Disk.", "my-disk"),
+            ("sftp:me@nas:box", "box"),
+            ("/mnt/备份", "default"),
+        ] {
+            assert_eq!(unused_name(url, &taken), name);
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! `stead backup restore`: creates the data directory of a new cluster's first machine from a backup.
+
+mod disks;
+mod report;
+mod repository;
+mod state;
+
+use std::io::IsTerminal;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use apimachinery::meta::ObjectExt;
+use datadir::Instance;
+use jiff::Timestamp;
+use planner::backup::recovery::{NodeChoice, Recovery};
+use planner::overlay::POD_CIDR;
+use restic_repo::settings::{RETRY_SECONDS, Settings};
+use restic_repo::{Backup, Contents, Error, Repository};
+use serde_json::Value;
+use storage_controller::layout::{
+    BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
+    SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
+};
+use volumes::{Backing, VolumeSpec};
+
+use self::report::Report;
+use self::repository::Source;
+use self::state::populate_store;
+use super::{Env, RepositoryArgs, gaps, registration};
+
+/// The flags that choose the nodes of the new cluster.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct NodeFlags {
+    /// New name of the node (default: the hostname)
+    #[arg(long, value_name = "NAME", conflicts_with = "selective")]
+    node_name: Option<String>,
+    /// Restore each other node's volumes when a machine joins with its name (default: all volumes on this machine)
+    #[arg(long, conflicts_with = "selective")]
+    keep_nodes: bool,
+    /// Restore the volumes of node OLD on the machine named NEW, when it joins; can be repeated
+    #[arg(long, value_name = "OLD=NEW", value_delimiter = ',', value_parser = parse_mapping, conflicts_with = "selective")]
+    map_node: Vec<(String, String)>,
+}
+
+fn parse_mapping(text: &str) -> Result<(String, String), &'static str> {
+    let names = text.split_once('=').filter(|(_, new)| apimachinery::names::dns1123_subdomain(new).is_ok());
+    names.map(|(old, new)| (old.to_owned(), new.to_owned())).ok_or("write two node names, like db2=new-db2")
+}
+
+/// Restores a backup. The data directory cannot be used until it is complete.
+pub(super) fn run(
+    args: &RepositoryArgs,
+    id: Option<&str>,
+    at: Option<Timestamp>,
+    flags: &NodeFlags,
+    env: &Env,
+) -> Result<()> {
+    let location = args.repository.as_deref().context(
+        "specify --only KIND/NAME to restore into the running cluster, or a repository to restore a whole cluster from",
+    )?;
+    let data_dir = env.local_data_dir()?;
+    // Giving up loses the current volume, so a user at a terminal decides when to do that.
+    let retry_period =
+        std::io::stderr().is_terminal().then(|| (RETRY_SECONDS.to_owned(), u32::MAX.to_string()));
+    // The password is read only once, because its file may be a pipe.
+    let (repository, password) =
+        args.open_with_password(&env.runtime, &data_dir, Settings::from_iter(retry_period))?;
+    let source = Source {
+        url: registration::absolute_url(location)?,
+        password: password.text().to_owned(),
+        settings: args.storage.settings(location)?,
+    };
+    let _repository_lock = repository.lock_for_reading()?;
+    let backup = select(&repository, id, at)?;
+    let contents = repository.contents(&backup)?;
+    let metadata: BackupMetadata = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)
+        .with_context(|| format!("backup {} was not made by stead", backup.id))?;
+    if metadata.format != FORMAT_VERSION {
+        bail!(
+            "backup {} has format {}, but this version supports format {FORMAT_VERSION}: restore it with \
+             stead {}",
+            backup.id,
+            metadata.format,
+            metadata.version
+        );
+    }
+    // The flags determine which volumes belong on this machine.
+    let identity = serde_json::json!([backup.full_id(), flags.node_name, flags.keep_nodes, flags.map_node]);
+    let (instance, _lock) = Instance::begin_restore(&data_dir, &identity.to_string())?;
+    let restored =
+        restore_files(&instance, &contents, (&backup, &metadata), &source, flags).and_then(|report| {
+            env.runtime.block_on(populate_store(&instance, &report.recovered.objects, metadata.revision))?;
+            instance.end_restore().map(|()| report)
+        });
+    if let Err(error) = &restored {
+        if matches!(error.downcast_ref(), Some(Error::Unavailable { .. } | Error::Repository { .. })) {
+            bail!(
+                "{error:#}; the finished volumes are kept: to resume, restore backup {} again with the same flags",
+                backup.id
+            );
+        }
+        instance.purge().context("cannot remove the incomplete restore")?;
+    }
+    restored.context("nothing was restored")?.print(&backup.id, &instance);
+    Ok(())
+}
+
+fn select(repository: &Repository, id: Option<&str>, at: Option<Timestamp>) -> Result<Backup> {
+    let mut all = repository.list()?;
+    all.retain(|backup| backup.origin().namespace.is_none());
+    let backup = match at {
+        None => repository.find(id)?,
+        Some(at) => {
+            // Listings show whole seconds.
+            all.retain(|backup| backup.started_at.as_second() <= at.as_second());
+            let latest = all.iter().rfind(|backup| backup.is_complete()).cloned();
+            latest.with_context(|| format!("no complete backup was made by {at}: see `stead backup ls`"))?
+        }
+    };
+    let origin = backup.origin();
+    if let Some(namespace) = origin.namespace {
+        bail!(
+            "backup {} has only one namespace: start a cluster, then restore it with --only ns/{namespace}",
+            backup.id
+        );
+    }
+    if id.is_none() {
+        if all.iter().filter_map(|other| other.origin().cluster).any(|other| Some(other) != origin.cluster) {
+            eprintln!(
+                "warning: several clusters use this repository; restoring {}, which node {} wrote",
+                backup.id, backup.host
+            );
+        }
+        if let Some(newer) =
+            all.iter().rfind(|other| !other.is_complete() && other.started_at > backup.started_at)
+        {
+            eprintln!("warning: backup {} is newer than {}, but partial", newer.id, backup.id);
+        }
+    }
+    Ok(backup)
+}
+
+/// Restores everything but the store, and returns its objects in the report.
+fn restore_files(
+    instance: &Instance,
+    contents: &Contents,
+    (backup, metadata): (&Backup, &BackupMetadata),
+    source: &Source,
+    flags: &NodeFlags,
+) -> Result<Report> {
+    let node = datadir::node_name(flags.node_name.as_deref(), instance)?;
+    let lines = contents.read(OBJECTS_PATH.as_ref())?;
+    let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+    let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
+    let specs = volume_specs(contents)?;
+    let recovery = Recovery {
+        backup: backup.id.clone(),
+        leader: metadata.node.clone(),
+        is_single_node: backup.origin().cluster.is_none(),
+        volumes: specs.iter().map(|spec| (spec.name.clone(), data_path(instance, spec))).collect(),
+        gaps: metadata.gaps.clone(),
+        repository: source.name(&objects),
+        cluster: new_uid(),
+        nodes: NodeChoice {
+            local: node.clone(),
+            renamed: flags.map_node.iter().cloned().collect(),
+            keep: flags.keep_nodes,
+        },
+    };
+    let gaps = match recovery.is_single_node {
+        // The earliest releases recorded no gaps.
+        true => gaps::find(&objects, &metadata.node, &specs.iter().map(|spec| &*spec.name).collect()),
+        false => metadata.gaps.clone(),
+    };
+    let mut recovered = recovery.plan(objects).map_err(anyhow::Error::msg)?;
+    source.configure(&mut recovered.objects, &node, !recovered.awaited_nodes.is_empty())?;
+    recovered.objects.iter_mut().filter(|object| is_core(object, "Pod")).for_each(mark_unready);
+    recovered.objects.iter_mut().for_each(complete_metadata);
+
+    contents.restore(PKI_PATH.as_ref(), &instance.dir.join("pki"))?;
+    // A new etcd must not trust the old members.
+    let etcd_ca = instance.dir.join("pki/etcd");
+    if etcd_ca.exists() {
+        std::fs::remove_dir_all(&etcd_ca).with_context(|| format!("cannot remove {}", etcd_ca.display()))?;
+    }
+    if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
+        contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
+    }
+    save_identity(instance, &recovered.objects, &node)?;
+    let [applied, mut omitted] = restore_settings(instance, contents)?;
+    let local = specs.iter().filter(|spec| recovered.local_volumes.contains(&spec.name));
+    disks::restore_volumes(instance, contents, local, &mut recovered.objects)?;
+    omitted.append(&mut recovered.floating_addresses);
+    omitted.sort();
+    omitted.dedup();
+    Ok(Report { flags: [applied, omitted], recovered, gaps })
+}
+
+/// Saves the node's name and address ranges. They come from the objects, which the backups of all releases have.
+fn save_identity(instance: &Instance, objects: &[Value], node: &str) -> Result<()> {
+    let find = |kind: &str, name: &str| {
+        objects.iter().find(|object| object["kind"] == kind && object.name() == name)
+    };
+    if let Some(object) = find("Node", node) {
+        instance.save_node_name(node)?;
+        if let Some(Ok(range)) =
+            object.annotation(POD_CIDR).or(object["spec"]["podCIDR"].as_str()).map(str::parse)
+        {
+            instance.save_pod_cidr(range)?;
+        }
+    }
+    let services = find("ServiceCIDR", "kubernetes")
+        .and_then(|object| object["spec"]["cidrs"][0].as_str()?.parse().ok());
+    services.map_or(Ok(()), |range| instance.save_service_cidr(range))
+}
+
+/// Returns the applied and the omitted flags.
+fn restore_settings(instance: &Instance, contents: &Contents) -> Result<[Vec<String>; 2]> {
+    let (base, mut flags) = (Path::new(SETTINGS_PATH), Default::default());
+    for name in contents.list_dir(base)? {
+        if name == SETTINGS_FILE {
+            flags =
+                cluster::settings::import(&String::from_utf8(contents.read(&base.join(name))?)?, instance)?;
+        } else if CONFIG_DIRS.contains(&name.as_str()) && !instance.dir.join(&name).exists() {
+            // The cleanup of an interrupted restore keeps these directories, so they must never be incomplete.
+            let staged = instance.dir.join("pki").join(&name);
+            contents.restore(&base.join(&name), &staged)?;
+            std::fs::rename(&staged, instance.dir.join(&name))?;
+        }
+    }
+    Ok(flags)
+}
+
+fn new_uid() -> String {
+    uuid::Builder::from_random_bytes(rand::random()).into_uuid().to_string()
+}
+
+/// Sets the fields that the API would, for an object that the restore has added.
+fn complete_metadata(object: &mut Value) {
+    if object.uid().is_empty() {
+        object["metadata"]["uid"] = new_uid().into();
+    }
+    if object["metadata"]["creationTimestamp"].is_null() {
+        object["metadata"]["creationTimestamp"] = apimachinery::time::format_seconds(Timestamp::now()).into();
+    }
+}
+
+fn is_core(object: &Value, kind: &str) -> bool {
+    object["apiVersion"] == "v1" && object["kind"] == kind
+}
+
+/// A pod on another node counts as not ready until that node reports on it.
+fn mark_unready(pod: &mut Value) {
+    let conditions = pod.pointer_mut("/status/conditions").and_then(Value::as_array_mut);
+    for ready in conditions.into_iter().flatten().filter(|condition| condition["type"] == "Ready") {
+        ready["status"] = "False".into();
+    }
+    let containers = pod.pointer_mut("/status/containerStatuses").and_then(Value::as_array_mut);
+    containers.into_iter().flatten().for_each(|container| container["ready"] = false.into());
+}
+
+fn volume_specs(contents: &Contents) -> Result<Vec<VolumeSpec>> {
+    let read = |name: String| {
+        let spec =
+            serde_json::from_slice(&contents.read(&Path::new(VOLUMES_PATH).join(&name).join(SPEC_FILE))?)?;
+        Ok(VolumeSpec { name, ..spec })
+    };
+    contents.list_dir(VOLUMES_PATH.as_ref())?.into_iter().map(read).collect()
+}
+
+/// Returns the path for a volume's PV. It only informs users: a node finds its volumes by name.
+fn data_path(instance: &Instance, spec: &VolumeSpec) -> String {
+    let data = match spec.backing {
+        Backing::Directory => "data",
+        Backing::Image if spec.is_device() => "image",
+        Backing::Image => "mount/data",
+    };
+    instance.dir.join("volumes").join(&spec.name).join(data).display().to_string()
+}

@@ -1,0 +1,19 @@
+//! Building blocks for moving a StatefulSet and its data between clusters.
+//!
+//! Most modules are pure: finding a StatefulSet's dependencies ([`dependencies`]), adapting objects to the destination
+//! ([`clean`], [`claims`], [`set`]), splitting a StatefulSet across two clusters ([`ordinal_split`], [`peers`]),
+//! estimating a move ([`estimate`]) and tracking its progress ([`state`]). The [`copier`] is a small binary
+//! that runs in a pod with access to the data. **Invariant: this crate never contacts a cluster.** The command (`cli`)
+//! does that; it connects the streams of two copiers and may be interrupted at any time.
+
+pub mod binaries;
+pub mod claims;
+pub mod clean;
+pub mod dependencies;
+pub mod estimate;
+pub mod ordinal_split;
+pub mod peers;
+pub mod set;
+pub mod state;
+
+pub use move_agent as copier;

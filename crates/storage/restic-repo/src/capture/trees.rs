@@ -1,0 +1,72 @@
+//! Stores the directories of a captured tree.
+
+use std::collections::HashMap;
+use std::path::Path;
+
+use fs_tree::{Entry, FileKey, Listing};
+use serde::{Deserialize, Serialize};
+
+use super::{FileState, Pipeline};
+use crate::attributes;
+use crate::error::Error;
+use crate::format::id::Id;
+use crate::format::pack;
+use crate::format::tree::{Kind, Node, TreeBuilder};
+
+/// A tree whose blobs have all been stored.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Captured {
+    /// The root, without a name.
+    pub(crate) node: Node,
+    pub(crate) totals: Totals,
+}
+
+/// Counts of files, directories and bytes.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Totals {
+    pub(crate) files: u64,
+    pub(crate) dirs: u64,
+    pub(crate) bytes: u64,
+}
+
+/// Stores a tree blob for each directory. `files` must have every listed file.
+pub(super) fn store(
+    listing: &Listing,
+    files: &HashMap<FileKey, Box<FileState>>,
+    device_id: u64,
+    pipeline: &Pipeline<'_>,
+) -> Result<Captured, Error> {
+    let mut totals = Totals::default();
+    let mut to_node = |dir: &Path, entry: &Entry, subtrees: &mut HashMap<&Path, Id>| {
+        let path = || dir.join(&*entry.name);
+        let mut node = attributes::to_node(entry).map_err(|reason| Error::file("read", &path())(reason))?;
+        if node.kind == Kind::Dir {
+            node.subtree = subtrees.remove(&*path());
+            totals.dirs += 1;
+        } else if node.kind == Kind::File {
+            let state = &files[&entry.key];
+            node.size = state.version.size;
+            node.content = Some(state.chunks.iter().map(|chunk| chunk.id).collect());
+            node.extended_attributes.clone_from(&state.xattrs);
+            // Without a ctime, the next backup reads the file again.
+            node.ctime = attributes::timestamp(state.version.ctime).filter(|_| state.is_settled);
+            totals.files += 1;
+            totals.bytes += node.size;
+        }
+        if node.links > 1 || node.ctime.is_some() {
+            (node.inode, node.device_id) = (entry.key.inode, entry.key.device ^ device_id);
+        }
+        Ok::<_, Error>(node)
+    };
+    let mut subtrees = HashMap::new();
+    // In reverse order, a directory follows its subdirectories.
+    for (dir, entries) in listing.dirs.iter().rev() {
+        (pipeline.checkpoint)()?;
+        let mut tree = TreeBuilder::new();
+        for entry in entries {
+            tree.push(&to_node(dir, entry, &mut subtrees)?);
+        }
+        subtrees.insert(dir, pipeline.blobs.put(pack::Kind::Tree, &tree.finish())?);
+    }
+    Ok(Captured { node: to_node(Path::new(""), &listing.root, &mut subtrees)?, totals })
+}

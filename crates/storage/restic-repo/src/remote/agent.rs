@@ -1,0 +1,207 @@
+//! The node's side of the protocol.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use blocks::chunker::Chunker;
+use bytes::Bytes;
+use fs_tree::Stage;
+use serde_json::Value;
+
+use super::connection::Connection;
+use super::message::{ImportedImages, Outcome, Reply, Request, Source, Step};
+use super::restore;
+use crate::capture::{BlobStore, Capture, Pipeline};
+use crate::error::Error;
+use crate::format::blob::{self, Encoded};
+use crate::format::id::Id;
+use crate::format::pack::Kind;
+use crate::locked;
+use crate::transfer::Progress;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Writes a volume's data to a path, and leaves the given number of bytes free on its file system.
+pub type Fill<'a> = &'a dyn Fn(&Path, u64) -> Result<(), Error>;
+
+/// A node's volumes and images. Errors are reported to the user as text.
+pub trait NodeStorage: Sync {
+    /// Returns the names of the volumes and snapshots.
+    fn list_volumes(&self) -> Result<Vec<String>, Error>;
+    /// Returns the imported images.
+    fn list_images(&self) -> Result<ImportedImages, Error>;
+    /// Returns the path of a source, and its record if it has one.
+    fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error>;
+    /// Makes all completed writes visible at the source's path.
+    fn flush(&self, source: &Source) -> Result<(), Error>;
+    /// Returns the directory for changed blocks, and the number of bytes to leave free there.
+    fn staging_dir(&self) -> Result<(PathBuf, u64), Error>;
+    /// Sleeps if the backup has used up its share of the CPUs. Never called while pods are frozen for this capture.
+    fn throttle(&self);
+    /// Creates a volume atomically, unless it exists. Returns its data path.
+    fn create_volume(&self, spec: Value, fill: Fill<'_>) -> Result<PathBuf, Error>;
+}
+
+/// Serves one operation. Failures are reported to the peer, if it is still there.
+pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
+    let reply = connection.receive_request().and_then(|(request, _)| match request {
+        Request::ListVolumes => storage.list_volumes().map(Reply::Volumes),
+        Request::ListImages => storage.list_images().map(Reply::Images),
+        Request::Capture { polynomial, sources } => {
+            Agent::new(connection, storage, polynomial)?.capture(&sources)
+        }
+        Request::Restore { spec } => with_progress(connection, |progress| {
+            storage.create_volume(spec, &|to, headroom| restore::receive(connection, to, headroom, progress))
+        })
+        .map(Reply::Restored),
+        _ => Err(Error::unexpected_message()),
+    });
+    if connection.send(&reply.unwrap_or_else(|error| Reply::Failed(error.to_string())), &[]).is_ok() {
+        // Closing first could reset the stream before the peer has read the reply.
+        while connection.receive_request().is_ok() {}
+    }
+}
+
+/// Reports progress while `work` runs, and closes the connection if the peer is gone.
+fn with_progress<T>(connection: &Connection, work: impl FnOnce(&Progress) -> T) -> T {
+    let progress = &Progress::default();
+    std::thread::scope(|scope| {
+        let (_working, finished) = mpsc::channel::<()>();
+        scope.spawn(move || {
+            let mut is_working = true;
+            while is_working {
+                is_working = finished.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout);
+                if connection.send(&Reply::Progress(progress.take()), &[]).is_err() {
+                    connection.closed.cancel();
+                }
+            }
+        });
+        work(progress)
+    })
+}
+
+/// Captures the sources of one request.
+struct Agent<'a> {
+    connection: &'a Connection,
+    storage: &'a dyn NodeStorage,
+    chunker: Chunker,
+    stage: Stage,
+    /// The blobs that the peer has.
+    known: Mutex<HashSet<(Kind, Id)>>,
+    /// Held from a `Fetch` until its response.
+    fetching: Mutex<()>,
+}
+
+/// A source that has not failed.
+struct OpenSource<'a> {
+    source: &'a Source,
+    device_id: u64,
+    spec: Option<Value>,
+    /// `None` once it is finished.
+    capture: Option<Capture>,
+}
+
+impl<'a> Agent<'a> {
+    fn new(connection: &'a Connection, storage: &'a dyn NodeStorage, polynomial: u64) -> Result<Self, Error> {
+        let chunker = Chunker::new(polynomial).ok_or_else(Error::unexpected_message)?;
+        let (dir, headroom) = storage.staging_dir()?;
+        Ok(Self {
+            connection,
+            storage,
+            chunker,
+            stage: Stage::new(&dir, headroom),
+            known: Mutex::default(),
+            fetching: Mutex::default(),
+        })
+    }
+
+    /// Runs steps on request, and returns the reply to the last one.
+    fn capture(&self, sources: &[(Source, u64)]) -> Result<Reply, Error> {
+        let opened = sources.iter().map(|(source, device_id)| {
+            let (path, spec) = self.storage.locate(source)?;
+            Ok(OpenSource { source, device_id: *device_id, spec, capture: Some(Capture::open(&path)?) })
+        });
+        let mut sources: Vec<_> = opened.map(|open| open.map_err(|error: Error| error.to_string())).collect();
+        loop {
+            match self.connection.receive_request()?.0 {
+                Request::Parent { source, batch } => {
+                    locked(&self.known).extend(batch.blobs());
+                    if let Some(Ok(OpenSource { capture: Some(capture), .. })) = sources.get_mut(source) {
+                        batch.files.into_iter().for_each(|file| capture.inherit(file));
+                    }
+                }
+                Request::Step(step) => {
+                    let reply = with_progress(self.connection, |progress| {
+                        let outcomes = sources.iter_mut().map(|source| {
+                            let outcome =
+                                self.step(source.as_mut().map_err(|reason| reason.clone())?, step, progress);
+                            outcome
+                                .map_err(|error| error.to_string())
+                                .inspect_err(|reason| *source = Err(reason.clone()))
+                        });
+                        Reply::Stepped(outcomes.collect())
+                    });
+                    if matches!(step, Step::Finish) {
+                        return Ok(reply);
+                    }
+                    self.connection.send(&reply, &[])?;
+                }
+                _ => return Err(Error::unexpected_message()),
+            }
+        }
+    }
+
+    fn step(&self, open: &mut OpenSource<'_>, step: Step, progress: &Progress) -> Result<Outcome, Error> {
+        let checkpoint = || {
+            if !matches!(step, Step::Frozen { .. }) {
+                self.storage.throttle();
+            }
+            if self.connection.closed.is_cancelled() { Err(Error::Cancelled) } else { Ok(()) }
+        };
+        checkpoint()?;
+        let pipeline = Pipeline { blobs: self, chunker: &self.chunker, progress, checkpoint: &checkpoint };
+        let capture = open.capture.take().ok_or_else(Error::unexpected_message)?;
+        match step {
+            Step::Live => {
+                self.storage.flush(open.source)?;
+                open.capture.insert(capture).copy_live(&pipeline, &self.stage).map(Outcome::Changed)
+            }
+            Step::Frozen { may_postpone } => {
+                self.storage.flush(open.source)?;
+                let is_staged =
+                    open.capture.insert(capture).copy_frozen(&pipeline, &self.stage, may_postpone)?;
+                Ok(if is_staged { Outcome::Staged } else { Outcome::Postponed })
+            }
+            Step::Finish => {
+                let tree = Box::new(capture.finish(&pipeline, &self.stage, open.device_id)?);
+                Ok(Outcome::Finished { tree, spec: open.spec.take() })
+            }
+        }
+    }
+}
+
+impl BlobStore for Agent<'_> {
+    fn put(&self, kind: Kind, plain: &[u8]) -> Result<Id, Error> {
+        let id = blob::id(plain);
+        if locked(&self.known).insert((kind, id)) {
+            let Encoded { bytes, uncompressed_length } = Encoded::compress(plain).map_err(Error::node)?;
+            self.connection.queue(&Reply::Blob { kind, id, uncompressed_length }, &bytes)?;
+        }
+        Ok(id)
+    }
+
+    fn get(&self, id: &Id) -> Result<Bytes, Error> {
+        let response = {
+            let _fetching = locked(&self.fetching);
+            self.connection.send(&Reply::Fetch(*id), &[])?;
+            self.connection.receive_request()?
+        };
+        let (Request::Blob { uncompressed_length }, bytes) = response else {
+            return Err(Error::unexpected_message());
+        };
+        Encoded { bytes, uncompressed_length }.decode(id).map_err(Error::node)
+    }
+}

@@ -1,0 +1,194 @@
+//! Captures the volumes of a backup group by group, and collects those that it lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use planner::World;
+use planner::backup::gaps::{Gap, GapKind};
+use planner::backup::selection::{self, Source};
+use planner::objects::name;
+use planner::volume_binder::matching::capacity;
+use restic_repo::Writer;
+use volumes::{Backing, VolumeSpec};
+
+use super::Job;
+use crate::data::{self, Member};
+use crate::{Failure, csi};
+
+/// The reason of an attempt that is repeated because a node disconnected or a restore began.
+pub(super) const INTERRUPTED: &str = "Interrupted";
+/// The time for a node to reconnect, as after a restart or a leader change.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
+
+/// The names of the volumes on each node, or the reason why the node is unavailable.
+type Inventory = BTreeMap<String, Result<Vec<String>, String>>;
+
+/// The outcome of capturing all volumes.
+#[derive(Default)]
+pub(super) struct Captured {
+    /// The number of volumes stored.
+    pub(super) volumes: usize,
+    pub(super) gaps: Vec<Gap>,
+    /// The longest freeze of a group.
+    pub(super) frozen: Duration,
+}
+
+impl Job {
+    /// Stores the volumes that the objects in `listed` refer to. For the whole cluster, it adds orphaned volumes and
+    /// imported images. An interruption is an error if `may_repeat` is set, and otherwise leaves gaps.
+    pub(super) async fn capture_volumes(
+        &self,
+        writer: &Arc<Writer>,
+        listed: &World,
+        may_repeat: bool,
+    ) -> Result<Captured, Failure> {
+        let (mut captured, scope) = (Captured::default(), self.backup.scope());
+        let selected = selection::select(listed, scope);
+        let all_nodes =
+            listed.nodes.iter().filter(|_| scope.is_none()).map(|node| name(&node.metadata).to_owned());
+        let nodes: BTreeSet<String> =
+            selected.iter().flatten().map(|source| source.node.clone()).chain(all_nodes).collect();
+        let nodes = Vec::from_iter(nodes);
+        let listings: Vec<_> = nodes.iter().map(|node| self.list_volumes(node)).collect();
+        let inventory: Inventory = nodes.clone().into_iter().zip(join_all(listings).await).collect();
+        self.report("", "").await;
+        let groups = self.plan_groups(selected, listed, &inventory, &mut captured.gaps);
+        for group in groups {
+            let interruption = self.capture_group(writer, listed, &group, &mut captured).await?;
+            if let Some(message) = interruption.filter(|_| may_repeat) {
+                return Err(Failure { reason: INTERRUPTED, message });
+            }
+        }
+        if scope.is_none() {
+            for (node, reason) in data::capture_images(&self.cx, writer, &nodes).await? {
+                let name = format!("images:{node}");
+                captured.gaps.push(Gap { kind: GapKind::Skipped, name, volume: String::new(), node, reason });
+            }
+        }
+        captured.gaps.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(captured)
+    }
+
+    /// Adds a group to `captured`, and returns the interruption if there was one.
+    async fn capture_group(
+        &self,
+        writer: &Arc<Writer>,
+        listed: &World,
+        group: &[Source],
+        captured: &mut Captured,
+    ) -> Result<Option<String>, Failure> {
+        let members = group.iter().map(|source| member(listed, source)).collect();
+        for source in group.iter().filter(|source| source.is_csi) {
+            if is_unused(&self.cx.informers.world(), source) {
+                csi::mount_on(&self.cx, &source.volume, Some(&source.node)).await;
+            }
+        }
+        // A restore replaces volumes one by one, and can begin and end during the capture.
+        let mut restored = None;
+        let watch_restores = async {
+            let held = self
+                .cx
+                .wait_for(|world| group.iter().find_map(|source| source.check(world, Ok(())).err()))
+                .await;
+            restored = Some(format!("a restore of PVC {} began", held.name));
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            biased;
+            never = watch_restores => never,
+            result = data::capture_group(&self.cx, writer, members) => result,
+        };
+        for source in group.iter().filter(|source| source.is_csi && restored.is_none()) {
+            csi::mount_on(&self.cx, &source.volume, None).await;
+        }
+        let data::GroupResult { volumes, frozen, lost_node } = result?;
+        captured.frozen = captured.frozen.max(frozen);
+        for (source, outcome) in group.iter().zip(volumes) {
+            match source.check(&self.cx.informers.world(), restored.clone().map_or(outcome, Err)) {
+                Ok(()) => captured.volumes += 1,
+                Err(gap) => captured.gaps.push(gap),
+            }
+        }
+        Ok(restored.or(lost_node.map(|node| format!("the connection to node {node} was lost"))))
+    }
+
+    /// Groups the sources that their nodes have, and adds the others to `gaps`.
+    fn plan_groups(
+        &self,
+        selected: Vec<Result<Source, Gap>>,
+        listed: &World,
+        inventory: &Inventory,
+        gaps: &mut Vec<Gap>,
+    ) -> Vec<Vec<Source>> {
+        let (world, mut sources) = (self.cx.informers.world(), Vec::new());
+        for entry in selected {
+            match entry
+                .and_then(|source| source.check(&world, find_on_node(inventory, &source)).map(|()| source))
+            {
+                Ok(source) => sources.push(source),
+                Err(gap) => gaps.push(gap),
+            }
+        }
+        if self.backup.scope().is_none() {
+            let on_disk = inventory
+                .iter()
+                .flat_map(|(node, names)| names.iter().flatten().map(move |name| (&**name, &**node)));
+            sources.extend(selection::orphans([listed, &world], on_disk.collect()));
+        }
+        selection::into_groups(&world, sources)
+    }
+
+    async fn list_volumes(&self, node: &str) -> Result<Vec<String>, String> {
+        let start = Instant::now();
+        loop {
+            let error = match data::list_volumes(&self.cx, node).await {
+                Ok(names) => return Ok(names),
+                Err(error) => error.to_string(),
+            };
+            let object = self.cx.informers.world().nodes.get("", node).cloned();
+            if object.is_none_or(|object| planner::nodes::is_out_of_service(&object))
+                || start.elapsed() > RECONNECT_TIMEOUT
+            {
+                return Err(error);
+            }
+            self.report("NodeDisconnected", &format!("waiting for node {node} to connect")).await;
+            tokio::time::sleep(RECONNECT_DELAY).await;
+        }
+    }
+}
+
+fn is_unused(world: &World, source: &Source) -> bool {
+    let claim = source.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
+    claim.is_some_and(|claim| planner::backup::csi::consumer_node(world, claim).is_none())
+}
+
+fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {
+    let Source { volume, node, .. } = source;
+    match inventory.get(node) {
+        Some(Err(error)) => Err(format!("its data is on node {node}: {error}")),
+        Some(Ok(names)) if source.is_csi || source.local_path.is_some() || names.contains(volume) => Ok(()),
+        _ => Err(format!("the directory of volume {volume} was not found on node {node}")),
+    }
+}
+
+fn member(world: &World, source: &Source) -> Member {
+    let Source { volume: name, node, claim, local_path, .. } = source.clone();
+    let volume = world.volumes.get("", &name);
+    let pv = volume.and_then(|volume| volume.spec.clone()).unwrap_or_default();
+    let spec = VolumeSpec {
+        capacity_bytes: volume.map_or(0, |volume| capacity(volume).value().unsigned_abs()),
+        backing: if pv.volume_mode.as_deref() == Some("Block") { Backing::Image } else { Backing::Directory },
+        storage_class: pv.storage_class_name.unwrap_or_default(),
+        access_modes: pv.access_modes.unwrap_or_default(),
+        ..VolumeSpec::default()
+    };
+    let source = match local_path {
+        Some(path) => restic_repo::Source::Path(path.into()),
+        None if source.is_csi => restic_repo::Source::Csi(name.clone()),
+        None => restic_repo::Source::Volume(name.clone()),
+    };
+    Member { node, name, source, claim: claim.map(|key| (key.namespace, key.name)), spec }
+}

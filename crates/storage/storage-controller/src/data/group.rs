@@ -1,0 +1,208 @@
+//! Captures the volumes of a consistency group at one point in time. All nodes finish a step before the next begins.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use restic_repo::remote::{CapturedTree, Session};
+use restic_repo::{Content, Error, Source, Writer};
+use tunnel::freeze::{FreezeError, FreezeErrorKind};
+use volumes::VolumeSpec;
+
+use super::{data_name, start_session};
+use crate::layout::{SPEC_FILE, VOLUMES_PATH};
+use crate::{Context, blocking, freeze};
+
+/// The maximum number of live passes before a freeze.
+const MAX_LIVE_PASSES: usize = 5;
+/// The freeze follows a pass that found fewer changed bytes than this.
+const FINAL_PASS_BYTES: u64 = 16 << 20;
+const MAX_FREEZES: usize = 3;
+
+/// A volume to capture.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) node: String,
+    /// The name of its directory in the backup.
+    pub(crate) name: String,
+    pub(crate) source: Source,
+    /// The namespace and name of the PVC whose pods are frozen.
+    pub(crate) claim: Option<(String, String)>,
+    /// The record to store if the node has none.
+    pub(crate) spec: VolumeSpec,
+}
+
+impl Member {
+    fn path(&self) -> PathBuf {
+        Path::new(VOLUMES_PATH).join(&self.name)
+    }
+
+    fn add_to(&self, writer: &Writer, mut tree: CapturedTree) -> Result<Result<(), String>, Error> {
+        let record = tree.spec.take().and_then(|spec| serde_json::from_value(spec).ok());
+        let mut spec = VolumeSpec { name: self.name.clone(), ..record.unwrap_or_else(|| self.spec.clone()) };
+        // The API decides who owns the data, not the node.
+        if let Some(claim) = self.claim.clone() {
+            (spec.namespace, spec.claim) = claim;
+        }
+        if tree.is_dir() == spec.is_device() {
+            let expected = if spec.is_device() { "block device" } else { "directory" };
+            return Ok(Err(format!("its path is not a {expected}, which its volumeMode requires")));
+        }
+        tree.add_to(writer, &self.path().join(data_name(spec.is_device())))?;
+        let record = format!("{:#}", serde_json::json!(spec));
+        writer.add(&self.path().join(SPEC_FILE), Content::Bytes(record.into())).map(Ok)
+    }
+}
+
+/// The outcome of [`capture_group`].
+pub(crate) struct GroupResult {
+    /// For each member, the reason why it is missing from the backup.
+    pub(crate) volumes: Vec<Result<(), String>>,
+    /// The longest time for which the pods were frozen.
+    pub(crate) frozen: Duration,
+    /// A node that could not be reached or failed as a whole, so that another attempt may succeed.
+    pub(crate) lost_node: Option<String>,
+}
+
+/// Adds the volumes to a backup. Fails only if the repository does or the backup is cancelled.
+pub(crate) async fn capture_group(
+    cx: &Arc<Context>,
+    writer: &Arc<Writer>,
+    members: Vec<Member>,
+) -> Result<GroupResult, Error> {
+    let mut sources = BTreeMap::<String, Vec<_>>::new();
+    for member in &members {
+        sources.entry(member.node.clone()).or_default().push((member.source.clone(), member.path()));
+    }
+    let mut group = Group::default();
+    for (node, sources) in sources {
+        let session = start_session(cx, writer, &node, sources).await;
+        group.record(node, session)?;
+    }
+    group.stage(cx, &members).await?;
+    let mut trees = group.step(|session| session.finish().map(Vec::into_iter)).await?;
+    let writer = Arc::clone(writer);
+    blocking(move || {
+        let volumes =
+            members.iter().map(|member| match trees.get_mut(&member.node).and_then(Iterator::next) {
+                Some(Ok(tree)) => member.add_to(&writer, tree),
+                Some(Err(reason)) => Ok(Err(reason)),
+                None => Ok(Err(group.failures.get(&member.node).cloned().unwrap_or_default())),
+            });
+        Ok(GroupResult {
+            volumes: volumes.collect::<Result<_, _>>()?,
+            frozen: group.frozen,
+            lost_node: group.lost_node,
+        })
+    })
+    .await
+}
+
+/// The nodes of a group. Each has either a session or a failure.
+#[derive(Default)]
+struct Group {
+    sessions: BTreeMap<String, Session>,
+    failures: BTreeMap<String, String>,
+    frozen: Duration,
+    lost_node: Option<String>,
+}
+
+impl Group {
+    fn record(&mut self, node: String, session: Result<Session, Error>) -> Result<(), Error> {
+        match session {
+            Err(Error::Node(reason)) => self.fail(&node, reason),
+            session => drop(self.sessions.insert(node, session?)),
+        }
+        Ok(())
+    }
+
+    fn fail(&mut self, node: &str, reason: String) {
+        self.sessions.remove(node);
+        self.lost_node = Some(node.to_owned());
+        self.failures.insert(node.to_owned(), reason);
+    }
+
+    /// Runs a step on all nodes at once, and returns the results of those that completed it.
+    async fn step<T: Send + 'static>(
+        &mut self,
+        step: impl Fn(&mut Session) -> Result<T, Error> + Copy + Send + 'static,
+    ) -> Result<BTreeMap<String, T>, Error> {
+        let mut running = Vec::new();
+        for (node, mut session) in std::mem::take(&mut self.sessions) {
+            running.push(blocking(move || (node, step(&mut session), session)));
+        }
+        let mut results = BTreeMap::new();
+        for (node, result, session) in join_all(running).await {
+            let result = result.map(|value| results.insert(node.clone(), value));
+            self.record(node, result.map(|_| session))?;
+        }
+        Ok(results)
+    }
+
+    /// On return, every remaining session has staged the same freeze.
+    async fn stage(&mut self, cx: &Arc<Context>, members: &[Member]) -> Result<(), Error> {
+        let mut reason = String::new();
+        for attempt in 1..=MAX_FREEZES {
+            self.copy_live().await?;
+            match self.copy_frozen(cx, members, attempt == 1).await? {
+                Ok(true) => return Ok(()),
+                Ok(false) => reason = "a node did not stage its changes".to_owned(),
+                Err(error) => {
+                    reason = error.to_string();
+                    if error.kind == FreezeErrorKind::Unreachable {
+                        self.fail(&error.node, error.message);
+                    } else if !error.is_transient() {
+                        break;
+                    }
+                }
+            }
+        }
+        self.failures
+            .extend(std::mem::take(&mut self.sessions).into_keys().map(|node| (node, reason.clone())));
+        Ok(())
+    }
+
+    /// Runs live passes until the changes are few or stop shrinking.
+    async fn copy_live(&mut self) -> Result<(), Error> {
+        let mut previous = u64::MAX;
+        for _ in 0..MAX_LIVE_PASSES {
+            let changed = self.step(Session::copy_live).await?.into_values().max().unwrap_or(0);
+            if changed < FINAL_PASS_BYTES || changed >= previous {
+                break;
+            }
+            previous = changed;
+        }
+        Ok(())
+    }
+
+    /// Freezes the pods while the nodes stage their changes. Returns `false` if a node postponed that.
+    async fn copy_frozen(
+        &mut self,
+        cx: &Arc<Context>,
+        members: &[Member],
+        may_postpone: bool,
+    ) -> Result<Result<bool, FreezeError>, Error> {
+        let (mut namespace, mut claims) = ("", Vec::new());
+        for member in members {
+            if let Some(claim) = &member.claim
+                && self.sessions.contains_key(&member.node)
+            {
+                namespace = &claim.0;
+                claims.push((member.node.clone(), claim.1.clone()));
+            }
+        }
+        let frozen = match freeze::freeze(cx, namespace, &claims).await {
+            Ok(frozen) => frozen,
+            Err(error) => return Ok(Err(error)),
+        };
+        let staged = self.step(move |session| session.copy_frozen(may_postpone)).await?;
+        Ok(frozen.thaw().await.map(|duration| {
+            if !claims.is_empty() {
+                self.frozen = self.frozen.max(duration);
+            }
+            staged.into_values().all(|is_staged| is_staged)
+        }))
+    }
+}

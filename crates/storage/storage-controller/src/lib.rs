@@ -1,0 +1,39 @@
+//! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups, maintenance, volume
+//! moves and standby copies.
+//!
+//! Each unfinished object has one task (`operations`), which records its progress in the object's status, so that
+//! the next leader can resume it. The decisions are in `planner`, and the repository format is in `restic-repo`.
+//!
+//! **Invariant: a repository's key and credentials never leave this process.** Nodes exchange only their own volumes'
+//! data with it, or store ciphertext.
+
+mod backups;
+mod context;
+mod csi;
+mod data;
+mod failure;
+mod freeze;
+mod group_snapshot;
+pub mod layout;
+pub mod maintenance;
+mod metrics;
+mod operations;
+mod repositories;
+mod restore;
+mod volume_moves;
+
+pub use context::{Context, ExportSettings};
+pub use failure::Failure;
+pub use metrics::encode_metrics;
+pub use operations::run;
+pub use repositories::saved_settings;
+
+/// Runs blocking work on its own thread, and propagates its panic.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this task.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

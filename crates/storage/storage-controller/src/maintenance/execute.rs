@@ -1,0 +1,182 @@
+//! Lists, verifies or prunes an open repository. The CLI also calls this when no cluster has the repository.
+
+use apimachinery::size::format_bytes;
+use jiff::Timestamp;
+use planner::backup::maintenance::expiry::{self, Candidate, Verdict};
+use planner::backup::maintenance::reasons::DAMAGED;
+use planner::backup::maintenance::{
+    BackupMaintenanceSpec, BackupMaintenanceStatus as Status, ListedBackup, PruneSpec, REFUSED,
+};
+use planner::backup::{Phase, SYSTEM_NAMESPACE};
+use restic_repo::{Backup, Observer, Origin, Repository, Share};
+
+use crate::Failure;
+
+/// The number of IDs or paths that a message names.
+const MAX_NAMED: usize = 5;
+const REPAIR_ADVICE: &str = "a new backup repairs the data that the volumes still have, and `stead backup prune \
+                             --remove ID` removes a backup that stays damaged";
+
+/// Runs an operation on behalf of a cluster's namespace, and returns its final status. This function blocks.
+///
+/// # Errors
+///
+/// Fails if the repository is locked or cannot be accessed, or a named backup cannot be removed.
+pub fn execute(
+    repository: &Repository,
+    spec: &BackupMaintenanceSpec,
+    (cluster, namespace): (&str, &str),
+    observer: Observer<'_>,
+) -> Result<Status, Failure> {
+    let is_visible = |backup: &Backup| {
+        let origin = backup.origin();
+        namespace == SYSTEM_NAMESPACE
+            || origin.cluster.as_deref() == Some(cluster)
+                && origin.namespace.is_none_or(|scope| scope == namespace)
+    };
+    if let Some(spec) = &spec.prune {
+        return prune(repository, spec, (cluster, namespace), observer);
+    }
+    let Some(spec) = &spec.verify else {
+        let backups: Vec<_> = repository
+            .list()?
+            .into_iter()
+            .filter(is_visible)
+            .map(|backup| listed(backup, namespace))
+            .collect();
+        let message = format!("found {}", count(backups.len()));
+        return Ok(Status { kept: backups.len() as u64, backups, ..completed(message) });
+    };
+    let share = spec.since.as_ref().map_or(Share::All, |since| Share::Due(since.0, Timestamp::now()));
+    let found = repository.verify(is_visible, share, observer)?;
+    let (location, files) = (repository.location(), abbreviate(&found.damaged_files));
+    let files = if files.is_empty() { files } else { format!(" (corrupt or missing: {files})") };
+    Ok(if !found.damaged_backups.is_empty() {
+        let ids = abbreviate(&found.damaged_backups);
+        damaged(
+            format!("these backups in {location} are damaged: {ids}{files}; {REPAIR_ADVICE}"),
+            found.damaged_backups,
+        )
+    } else if !files.is_empty() {
+        let advice = "all backups can be restored, and `stead backup prune` removes the damage";
+        damaged(format!("{location} has damaged files{files}; {advice}"), Vec::new())
+    } else {
+        let [read, stored] = [found.bytes_read, found.bytes_stored].map(format_bytes);
+        completed(format!(
+            "verified {} in {location}: read {read} of {stored} and found no errors",
+            count(found.backups)
+        ))
+    })
+}
+
+fn prune(
+    repository: &Repository,
+    spec: &PruneSpec,
+    owner: (&str, &str),
+    observer: Observer<'_>,
+) -> Result<Status, Failure> {
+    let (mut considered, mut foreign) = (0, 0);
+    let select = |backups: Vec<Backup>| {
+        let candidates: Vec<_> = backups.iter().map(candidate).collect();
+        let verdicts = expiry::decide(&candidates, spec, owner, Timestamp::now());
+        let verdicts =
+            verdicts.map_err(|refusal| Failure { reason: REFUSED, message: refusal.to_string() })?;
+        considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();
+        if let Some(id) = spec.cluster.as_ref().filter(|_| considered == 0) {
+            let message = format!(
+                "{} has no backups of cluster {id:?}: see `stead backup ls -o json`",
+                repository.location()
+            );
+            return Err(Failure { reason: REFUSED, message });
+        }
+        foreign = backups.len() - considered;
+        let expired = backups.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::Remove);
+        Ok::<_, Failure>(expired.map(|(backup, _)| backup).collect())
+    };
+    let pruned = repository.prune(select, spec.dry_run, observer)?;
+    let location = repository.location();
+    if !pruned.damaged_backups.is_empty() {
+        let ids = abbreviate(&pruned.damaged_backups);
+        let message =
+            format!("{location} was not pruned, because these backups are damaged: {ids}; {REPAIR_ADVICE}");
+        return Ok(damaged(message, pruned.damaged_backups));
+    }
+    let (removed, kept) = (count(pruned.removed.len()), considered - pruned.removed.len());
+    let freed = format_bytes(pruned.bytes_freed);
+    let mut message = match spec.dry_run {
+        true => format!("would remove {removed} from {location}, keep {kept} and free about {freed}"),
+        false => format!("removed {removed} from {location}, kept {kept} and freed {freed}"),
+    };
+    if foreign > 0 && owner.1 == SYSTEM_NAMESPACE && spec.schedule.is_none() {
+        message +=
+            &format!("; ignored {} of other clusters or earlier releases (see --cluster-id)", count(foreign));
+    }
+    if pruned.protected_files > 0 {
+        message += &format!(
+            "; the storage refused to delete {} files: if it is append-only, prune on its server",
+            pruned.protected_files
+        );
+    }
+    Ok(Status {
+        bytes_freed: pruned.bytes_freed,
+        kept: kept as u64,
+        removed: pruned.removed,
+        ..completed(message)
+    })
+}
+
+fn candidate(backup: &Backup) -> Candidate {
+    let Origin { cluster, namespace, schedule, .. } = backup.origin();
+    Candidate {
+        id: backup.full_id(),
+        time: backup.started_at,
+        cluster,
+        namespace,
+        schedule,
+        is_complete: backup.is_complete(),
+    }
+}
+
+/// Describes a backup without the names of objects that `viewer` may not see.
+fn listed(backup: Backup, viewer: &str) -> ListedBackup {
+    let is_visible = |name: &&str| viewer == SYSTEM_NAMESPACE || name.starts_with(&format!("{viewer}/"));
+    let visible =
+        |names: Vec<&str>| names.into_iter().filter(is_visible).map(str::to_owned).collect::<Vec<_>>();
+    let (mut missing, skipped) = (visible(backup.missing()), visible(backup.skipped()));
+    if missing.len() < backup.missing().len() {
+        missing.push("other volumes".to_owned());
+    }
+    let Origin { cluster, namespace, .. } = backup.origin();
+    let Backup { id, started_at, host: node, description: contents, size, added_bytes: added, .. } = backup;
+    ListedBackup {
+        id,
+        time: started_at.to_string(),
+        node,
+        contents,
+        cluster,
+        namespace,
+        size,
+        added,
+        missing,
+        skipped,
+    }
+}
+
+pub(super) fn completed(message: String) -> Status {
+    Status { phase: Phase::Completed, message, ..Status::default() }
+}
+
+fn damaged(message: String, damaged: Vec<String>) -> Status {
+    Status { phase: Phase::Failed, reason: Some(DAMAGED.to_owned()), message, damaged, ..Status::default() }
+}
+
+fn count(backups: usize) -> String {
+    format!("{backups} backup{}", if backups == 1 { "" } else { "s" })
+}
+
+fn abbreviate(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMED) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}

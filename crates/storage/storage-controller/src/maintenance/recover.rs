@@ -1,0 +1,108 @@
+//! The second half of a disaster recovery: restores a node's volumes once it has joined.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use planner::backup::SYSTEM_NAMESPACE;
+use planner::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
+use planner::backup::recovery::is_awaited;
+use planner::restore::{HOLD, held_by};
+use planner::world::{Key, object_ref, to_value};
+use planner::{Action, World};
+use restic_repo::{Contents, Transfer};
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+use volumes::VolumeSpec;
+
+use super::execute::completed;
+use crate::layout::{SPEC_FILE, VOLUMES_PATH};
+use crate::{Context, blocking, data};
+
+/// Returns the final status. An error is recorded in the status, and the caller retries without a limit.
+pub(super) async fn run(
+    cx: &Arc<Context>,
+    run: &BackupMaintenance,
+    spec: &RecoverSpec,
+    cancel: &CancellationToken,
+) -> Result<BackupMaintenanceStatus> {
+    let (target, node) = (object_ref(run), &spec.node);
+    let has_joined =
+        |world: &World| world.nodes.get("", node).is_some_and(|node| !is_awaited(&to_value(&**node)));
+    if !has_joined(&cx.informers.world()) {
+        let message = format!(
+            "no machine has joined as node {node}; run the command from `stead node token` on one, with --node-name {node}"
+        );
+        cx.patch_status(&target, json!({"message": message})).await?;
+        cx.wait_for(|world| has_joined(world).then_some(())).await;
+    }
+    let transfer = Transfer { cancel: cancel.clone(), ..Transfer::default() };
+    let counters = || (transfer.progress.done(), transfer.progress.total());
+    if let Err(error) = super::with_progress(cx, run, counters, restore(cx, run, spec, &transfer)).await {
+        cx.patch_status(&target, json!({"message": format!("{error:#}"), "progress": null})).await?;
+        return Err(error);
+    }
+    Ok(completed(format!("restored the volumes of node {node} from backup {}", spec.backup)))
+}
+
+async fn restore(
+    cx: &Arc<Context>,
+    run: &BackupMaintenance,
+    spec: &RecoverSpec,
+    transfer: &Transfer,
+) -> Result<()> {
+    let repository = cx.open_repository(SYSTEM_NAMESPACE, &run.spec.repository).await?;
+    let id = spec.backup.clone();
+    let open = move || {
+        let lock = repository.lock_for_reading()?;
+        let contents = repository.contents(&repository.find(Some(&id))?)?;
+        anyhow::Ok((lock, Arc::new(contents)))
+    };
+    let (lock, contents) = blocking(open).await?;
+    let mut outcome = Ok(());
+    for volume in &spec.volumes {
+        // One damaged volume must not hold back the others.
+        let restored = restore_volume(cx, &contents, volume, &spec.node, transfer).await;
+        let released = if restored.is_ok() { release(cx, run, volume).await } else { restored };
+        outcome = outcome.and(released.with_context(|| format!("cannot restore volume {volume}")));
+    }
+    blocking(move || drop(lock)).await;
+    outcome
+}
+
+async fn restore_volume(
+    cx: &Arc<Context>,
+    contents: &Arc<Contents>,
+    volume: &str,
+    node: &str,
+    transfer: &Transfer,
+) -> Result<()> {
+    let (reader, path) = (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume).join(SPEC_FILE));
+    let spec = VolumeSpec {
+        name: volume.to_owned(),
+        ..serde_json::from_slice(&blocking(move || reader.read(&path)).await?)?
+    };
+    data::restore_volume(cx, Arc::clone(contents), volume, node, &spec, transfer.clone()).await?;
+    Ok(())
+}
+
+/// Lets pods use the PVC of a restored volume.
+async fn release(cx: &Context, run: &BackupMaintenance, volume: &str) -> Result<()> {
+    let actions: Vec<Action> = {
+        let world = cx.informers.world();
+        let held = world.claims.iter().filter(|claim| {
+            held_by(claim) == Some(Key::from_meta(&run.metadata))
+                && claim.spec.as_ref().is_some_and(|spec| spec.volume_name.as_deref() == Some(volume))
+        });
+        held.map(|claim| {
+            let metadata =
+                json!({"resourceVersion": claim.metadata.resource_version, "annotations": {HOLD: null}});
+            Action::Patch { target: object_ref(&**claim), patch: json!({"metadata": metadata}) }
+        })
+        .collect()
+    };
+    for action in &actions {
+        cx.executor.execute_action(action).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,192 @@
+//! Opens the repository that a BackupRepository describes, and records the result in its status.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use k8s_openapi::api::core::v1::Secret;
+use kube::Api;
+use planner::backup::{
+    BackupRepository, BackupRepositoryStatus, PASSWORD_KEY, SYSTEM_NAMESPACE, resolve_repository,
+};
+use planner::objects::name;
+use planner::world::object_ref;
+use planner::{Action, EventType, World};
+use restic_repo::settings::{self, CA_BUNDLE, Settings};
+use restic_repo::{Repository, RepositoryLocation, folder};
+use serde_json::json;
+use tokio::runtime::Handle;
+use tokio_util::sync::CancellationToken;
+
+use crate::layout::OBJECTS_PATH;
+use crate::{Context, Failure, blocking};
+
+/// The interval at which a repository that failed to open is tried again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns whether the repository is new, has changed, or failed to open.
+pub(crate) fn needs_check(object: &BackupRepository) -> bool {
+    object.status.observed_generation != object.metadata.generation || !object.status.reason.is_empty()
+}
+
+/// Updates the repository's status. After a failure, returns when another attempt is due.
+pub(crate) async fn check(
+    cx: Arc<Context>,
+    object: Arc<BackupRepository>,
+    cancel: CancellationToken,
+) -> anyhow::Result<()> {
+    let inputs = |world: &World| {
+        let current = world.backup_repositories.get("", name(&object.metadata));
+        let secret = world.secrets.get(SYSTEM_NAMESPACE, &object.spec.secret_name);
+        (current.map(|current| current.metadata.generation), secret.cloned())
+    };
+    let before = inputs(&cx.informers.world());
+    let work = async {
+        if cx.open(&object).await.is_err() {
+            let changed = cx.wait_for(|world| {
+                let current = world.backup_repositories.get("", name(&object.metadata));
+                let is_reset = current.is_some_and(|current| current.status.observed_generation.is_none());
+                (is_reset || inputs(world) != before).then_some(())
+            });
+            let _ = tokio::time::timeout(RECHECK_INTERVAL, changed).await;
+        }
+    };
+    cancel.run_until_cancelled(work).await;
+    Ok(())
+}
+
+/// Returns the settings in a repository's object and Secret, including the password.
+pub fn saved_settings(object: &BackupRepository, secret: &Secret) -> Settings {
+    // Earlier releases accepted binary passwords in this form.
+    let lossy = |bytes| String::from_utf8_lossy(bytes).trim_end_matches(['\r', '\n']).to_owned();
+    let text = |bytes| settings::decode(bytes).unwrap_or_else(|| lossy(bytes));
+    let values = secret.data.iter().flatten().map(|(key, value)| (key.clone(), text(value.0.as_slice())));
+    let ca_bundle = object.spec.ca_bundle.clone().map(|pem| (CA_BUNDLE.to_owned(), pem));
+    values.chain(ca_bundle).filter(|(_, value)| !value.is_empty()).collect()
+}
+
+fn misconfigured(message: String) -> Failure {
+    Failure { reason: Failure::MISCONFIGURED, message }
+}
+
+impl Context {
+    /// Opens the repository that an object in `namespace` refers to.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the namespace may use no such repository, or it cannot be opened.
+    pub async fn open_repository(&self, namespace: &str, reference: &str) -> Result<Repository, Failure> {
+        self.open(&*self.find_repository(namespace, reference)?).await
+    }
+
+    pub(crate) fn find_repository(
+        &self,
+        namespace: &str,
+        reference: &str,
+    ) -> Result<Arc<BackupRepository>, Failure> {
+        let found = resolve_repository(&self.informers.world(), namespace, reference).cloned();
+        found.map_err(|error| misconfigured(error.to_string()))
+    }
+
+    async fn open(&self, object: &BackupRepository) -> Result<Repository, Failure> {
+        let target = object_ref(object);
+        if object.spec.node.is_none() && RepositoryLocation::is_folder(&object.spec.url).unwrap_or(false) {
+            // The next leader must use the same directory.
+            let patch = json!({"metadata": {"uid": target.uid}, "spec": {"node": self.host}});
+            let action = Action::Patch { target: target.clone(), patch };
+            self.executor.execute_action(&action).await.map_err(anyhow::Error::from)?;
+        }
+        let opened = self.open_or_create(object).await;
+        let failure = opened.as_ref().err();
+        let status = BackupRepositoryStatus {
+            observed_generation: object.metadata.generation,
+            initialized: object.status.initialized || opened.is_ok(),
+            reason: failure.map(|failure| failure.reason.to_owned()).unwrap_or_default(),
+            message: failure.map(Failure::to_string).unwrap_or_default(),
+        };
+        if status != object.status {
+            let mut patch = json!(status);
+            // Another task may have initialized the repository since `object` was read.
+            if let Some(fields) = patch.as_object_mut().filter(|_| opened.is_err()) {
+                fields.remove("initialized");
+            }
+            self.patch_status(&target, patch).await?;
+        }
+        Ok(opened?.own_only(OBJECTS_PATH).owned_by(&self.cluster_id()))
+    }
+
+    /// A repository is created only once: an unmounted disk looks like an empty directory, and backups would then fill
+    /// the very disk that they should protect.
+    async fn open_or_create(&self, object: &BackupRepository) -> Result<Repository, Failure> {
+        let (password, settings) = self.credentials(object).await?;
+        let has_changed = object.status.observed_generation != object.metadata.generation;
+        if has_changed {
+            for warning in settings::warnings(&object.spec.url, &settings) {
+                self.event(&object_ref(object), EventType::Warning, "RepositorySettings", &warning);
+            }
+        }
+        let (needs_probe, report_outage) =
+            (has_changed || !object.status.initialized, self.outage_reporter(object));
+        let may_create = object.spec.init && !object.status.initialized;
+        let guard = if may_create { Some(Arc::clone(&self.initializing).lock_owned().await) } else { None };
+        let remote =
+            object.spec.node.clone().filter(|node| *node != self.host).map(|node| self.connector(node));
+        let (url, runtime) = (object.spec.url.clone(), Handle::current());
+        let open = move || {
+            let _guard = guard;
+            let location = match remote {
+                Some(connect) => RepositoryLocation::remote_folder(&url, may_create, connect, &runtime)?,
+                None if may_create && RepositoryLocation::is_folder(&url)? => {
+                    RepositoryLocation::prepare(&url, &runtime)?
+                }
+                None => RepositoryLocation::with_settings(&url, &settings, &runtime)?,
+            };
+            location.on_outage(report_outage);
+            if may_create && !Repository::exists(&location)? {
+                return Repository::create(&location, &password);
+            }
+            let repository = Repository::open(&location, &password)?;
+            if needs_probe {
+                repository.probe()?;
+            }
+            Ok(repository)
+        };
+        Ok(blocking(open).await?)
+    }
+
+    /// Returns a function that records an outage in the status. That starts a [`check`], which clears it afterwards.
+    fn outage_reporter(&self, object: &BackupRepository) -> impl Fn(String) + use<> {
+        let (executor, target, runtime) = (self.executor.clone(), object_ref(object), Handle::current());
+        move |message| {
+            let (executor, target) = (executor.clone(), target.clone());
+            let status = json!({"reason": Failure::UNAVAILABLE, "message": message});
+            let patch = json!({"metadata": {"uid": target.uid}, "status": status});
+            runtime.spawn(async move { executor.patch_status(&target, &patch).await });
+        }
+    }
+
+    /// Returns the password and the other settings. The cache may not have a Secret that was just written.
+    async fn credentials(&self, object: &BackupRepository) -> Result<(String, Settings), Failure> {
+        let secret_name = &object.spec.secret_name;
+        let secrets: Api<Secret> = Api::namespaced(self.client.clone(), SYSTEM_NAMESPACE);
+        let secret = secrets.get_opt(secret_name).await.map_err(anyhow::Error::from)?;
+        let mut settings = saved_settings(object, &secret.unwrap_or_default());
+        match settings.remove(PASSWORD_KEY) {
+            Some(password) => Ok((password, settings)),
+            None => Err(misconfigured(format!(
+                "repository {} has no password: create the Secret {SYSTEM_NAMESPACE}/{secret_name} with the key \
+                 {PASSWORD_KEY:?}",
+                name(&object.metadata)
+            ))),
+        }
+    }
+
+    fn connector(&self, node: String) -> folder::Connect {
+        let nodes = Arc::clone(&self.nodes);
+        Arc::new(move || {
+            let (nodes, node) = (Arc::clone(&nodes), node.clone());
+            async move { Ok(Box::new(nodes.open(&node, folder::SERVICE).await?) as Box<dyn folder::Stream>) }
+                .boxed()
+        })
+    }
+}

@@ -1,0 +1,147 @@
+//! Selects the objects and PVCs of a restore from those of one namespace in a backup. Performs no I/O.
+
+use std::collections::BTreeSet;
+
+use apimachinery::meta::ObjectExt;
+use planner::restore::{is_ephemeral_claim, parse_selection};
+use planner::{World, group};
+use registry::rbac::USER_ACCOUNT_PREFIX;
+use registry::serving_cert::{self, CA_SECRET, SECRET_ANNOTATION};
+use serde_json::{Value, json};
+
+use super::adapt::{self, CLAIM, id, kind};
+use super::custom;
+
+/// Kinds that controllers derive from other objects, or that describe past operations.
+const DERIVED_KINDS: &[&str] =
+    &["ControllerRevision", "Endpoints", "EndpointSlice", "Event", "Job", "Lease", "VolumeSnapshot"];
+/// The kinds that others depend on, in creation order. Workloads come last.
+const CREATION_ORDER: &[&str] = &[
+    "ResourceQuota",
+    "LimitRange",
+    "NetworkPolicy",
+    "ServiceAccount",
+    "Secret",
+    "ConfigMap",
+    "Role",
+    "RoleBinding",
+    "Service",
+    CLAIM,
+];
+
+/// Returns a world with the workloads and PVCs among `objects`.
+pub(super) fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
+    let mut world = World::default();
+    for object in objects {
+        let known =
+            World::KINDS.iter().find(|known| object["apiVersion"] == known.0 && kind(object) == known.1);
+        if let Some(known) =
+            known.filter(|known| known.1 == CLAIM || adapt::pod_spec_pointer(known.1).is_some())
+        {
+            // An object that this release cannot decode is in no group.
+            world.apply(*known, object.clone()).ok();
+        }
+    }
+    world
+}
+
+/// Returns the selected objects in creation order, or the entry of `only` that matches none.
+pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, String> {
+    let world = world_of(objects);
+    let find = |wanted: &str, name: &str| {
+        objects.iter().find(|o| adapt::is_built_in(o) && kind(o) == wanted && o.name() == name)
+    };
+    let mut wanted = BTreeSet::new();
+    for entry in only {
+        let built_in = parse_selection(entry).and_then(|(kind, name)| find(kind, name));
+        let root = built_in.or_else(|| custom::find(objects, entry)).ok_or(entry)?;
+        let mut roots = if built_in.is_some() { vec![root] } else { custom::members(objects, root) };
+        for group in groups_of(&world, root, &roots) {
+            roots.extend(group.stateful_sets.iter().filter_map(|set| find("StatefulSet", set)));
+            roots.extend(group.claims.iter().filter_map(|claim| find(CLAIM, claim)));
+            let deployments = objects.iter().filter(|object| kind(object) == "Deployment");
+            roots.extend(
+                deployments.filter(|object| mounted_claims(object).any(|claim| group.claims.contains(claim))),
+            );
+        }
+        let mut members = roots.clone();
+        for workload in roots.into_iter().filter(|root| adapt::pod_spec_pointer(kind(root)).is_some()) {
+            let of_pod = (kind(workload) == "Pod").then(|| json!({"spec": {"template": workload}}));
+            let workload = of_pod.as_ref().unwrap_or(workload);
+            members.extend(cluster_move::dependencies::dependencies(workload, objects));
+            members.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)));
+        }
+        // An operator recreates its pods, Services and roles.
+        members.retain(|member| built_in.is_some() || is_restorable(member));
+        wanted.extend(members.into_iter().chain([root]).map(id));
+    }
+    let is_selected = |object: &&Value| {
+        let claim = world.claims.get(object.namespace(), object.name()).filter(|_| kind(object) == CLAIM);
+        !claim.is_some_and(|claim| is_ephemeral_claim(claim))
+            && if only.is_empty() { is_restorable(object) } else { wanted.contains(&id(object)) }
+    };
+    let mut selected: Vec<Value> = objects.iter().filter(is_selected).cloned().collect();
+    selected.sort_by_key(|object| {
+        CREATION_ORDER.iter().position(|first| *first == kind(object)).unwrap_or(usize::MAX)
+    });
+    Ok(selected)
+}
+
+/// Returns the consistency groups of a StatefulSet, or of the members of a custom resource.
+fn groups_of(world: &World, root: &Value, members: &[&Value]) -> Vec<group::Group> {
+    if adapt::is_built_in(root) {
+        let group = group::of_stateful_set(world, root.namespace(), root.name());
+        return Vec::from_iter(group.filter(|_| kind(root) == "StatefulSet"));
+    }
+    let mut groups = group::groups(world, root.namespace());
+    groups.retain(|group| {
+        members.iter().any(|member| match kind(member) {
+            "StatefulSet" => group.stateful_sets.contains(member.name()),
+            "Pod" => group.pods.contains(member.name()),
+            CLAIM => group.claims.contains(member.name()),
+            _ => false,
+        })
+    });
+    groups
+}
+
+/// Drops the serving certificates that the selected Services will get anyway. A copy also gets its own CA, so that it
+/// cannot impersonate the original.
+pub(super) fn without_reissued(mut objects: Vec<Value>, is_copy: bool) -> Vec<Value> {
+    let requested: BTreeSet<String> =
+        objects.iter().filter_map(|object| object.annotation(SECRET_ANNOTATION)).map(str::to_owned).collect();
+    objects.retain(|object| match (kind(object), object.name()) {
+        _ if !serving_cert::is_managed(object) => true,
+        ("Secret", CA_SECRET) => !is_copy,
+        ("Secret", name) => !requested.contains(name),
+        _ => requested.is_empty(),
+    });
+    objects
+}
+
+fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
+    let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
+    volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
+}
+
+/// Returns whether the restore of a whole namespace includes the object.
+fn is_restorable(object: &Value) -> bool {
+    let is_derived = match kind(object) {
+        _ if !adapt::is_built_in(object) => false,
+        "Pod" => matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")),
+        // A recreated account has another uid, so the user's token would not work.
+        "ServiceAccount" | "RoleBinding" => object.name().starts_with(USER_ACCOUNT_PREFIX),
+        "ConfigMap" => object.name() == "kube-root-ca.crt",
+        // A backup in a hook contains a pending revision, which would make Helm refuse every upgrade.
+        "Secret" if adapt::is_helm_revision(object) => object["metadata"]["labels"]["status"]
+            .as_str()
+            .is_some_and(|status| status.starts_with("pending-")),
+        "Secret" => {
+            object["type"] == "kubernetes.io/service-account-token" || object["type"] == adapt::UNDO_TYPE
+        }
+        kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == planner::backup::API_VERSION,
+    };
+    // An operator cannot recreate generated passwords or data.
+    let is_recreated = !object.controller_uid().is_empty() && !matches!(kind(object), "Secret" | CLAIM);
+    !is_derived && !is_recreated && !object.is_terminating()
+}

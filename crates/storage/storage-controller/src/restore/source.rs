@@ -1,0 +1,333 @@
+//! Finds the data and objects that a Restore refers to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use apimachinery::meta::ObjectExt;
+use planner::World;
+use planner::backup::SYSTEM_NAMESPACE;
+use planner::objects::{name, namespace, uid};
+use planner::restore::{Restore, RestorePhase, placement};
+use planner::stateful_set::ordinal_of_claim;
+use restic_repo::{Backup, Contents, Lock, Repository};
+use serde_json::Value;
+
+use super::adapt::{self, CLAIM, id, kind};
+use super::migrate::migrate;
+use super::{Fatal, Job, custom, selection};
+use crate::blocking;
+use crate::layout::{OBJECTS_PATH, VOLUMES_PATH};
+
+/// The origin of a PVC's new data.
+pub(super) enum Data {
+    /// A volume in a backup, with the node that it was on.
+    Backup { contents: Arc<Contents>, volume: String, node: Option<String> },
+    /// A snapshot, by its name on disk.
+    Snapshot(String),
+    /// An entry of the trash.
+    Trashed(String),
+    /// None, for a replica that was added after the backup.
+    Empty,
+}
+
+/// Everything that a restore writes.
+#[derive(Default)]
+pub(super) struct Source {
+    /// The backup, and the lock that keeps it from being pruned.
+    pub(super) backup: Option<(Backup, Option<Lock>)>,
+    /// The Namespace object in the backup.
+    pub(super) namespace: Value,
+    /// The objects for the target namespace, in creation order.
+    pub(super) objects: Vec<Value>,
+    /// The data by PVC name.
+    pub(super) data: BTreeMap<String, Data>,
+    /// The PVCs that must share a node, because one pod of a custom resource mounted them.
+    pub(super) claims_by_pod: Vec<Vec<String>>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The criteria for choosing a backup.
+struct Search {
+    restore: Arc<Restore>,
+    cluster: String,
+    namespace_uid: Option<String>,
+    is_admin: bool,
+}
+
+/// A backup that contains the selection.
+struct SelectedBackup {
+    backup: Backup,
+    contents: Arc<Contents>,
+    namespace: Value,
+    selected: Vec<Value>,
+    claims_by_pod: Vec<Vec<String>>,
+    /// The PVs whose data is in the backup.
+    volumes: Vec<Value>,
+    warnings: Vec<String>,
+}
+
+impl Search {
+    fn run(&self, repository: &Repository) -> Result<SelectedBackup> {
+        let (spec, ns) = (&self.restore.spec, self.restore.source_namespace());
+        let subject =
+            if spec.only.is_empty() { String::new() } else { format!("{} of ", spec.only.join(" and ")) };
+        if let Some(id) = self.restore.status.backup.as_deref().or(spec.backup.as_deref()) {
+            let found = self.read(repository, repository.find(Some(id))?, self.is_admin)?;
+            return Ok(found
+                .ok_or_else(|| Fatal(format!("backup {id} does not contain {subject}namespace {ns}")))?);
+        }
+        let mut backups = repository.list()?;
+        let clusters: BTreeSet<String> =
+            backups.iter().filter_map(|backup| backup.origin().cluster).collect();
+        backups.sort_by_key(|backup| std::cmp::Reverse(backup.started_at));
+        for backup in backups {
+            let origin = backup.origin();
+            let is_candidate = backup.is_complete()
+                && origin.namespace.is_none_or(|only| only == ns)
+                && spec.at.as_ref().is_none_or(|at| backup.started_at.as_second() <= at.0.as_second());
+            let is_unambiguous = clusters.len() < 2 || origin.cluster.as_ref() == Some(&self.cluster);
+            if is_candidate
+                && let Some(found) = self.read(repository, backup, self.is_admin && is_unambiguous)?
+            {
+                return Ok(found);
+            }
+        }
+        let time = spec.at.as_ref().map(|at| format!(" made by {}", at.0)).unwrap_or_default();
+        bail!(Fatal(format!(
+            "no complete backup{time} contains {subject}namespace {ns}: check the name and -n, or name a backup from \
+             `stead backup ls`"
+        )))
+    }
+
+    /// Reads a backup if it has the selection. A namespace with the same name but another uid may have had another
+    /// owner, so it matches only with `any_uid`.
+    fn read(&self, repository: &Repository, backup: Backup, any_uid: bool) -> Result<Option<SelectedBackup>> {
+        let (contents, ns) = (Arc::new(repository.contents(&backup)?), self.restore.source_namespace());
+        let stored = contents.list_dir(VOLUMES_PATH.as_ref())?;
+        let (mut namespace, mut objects, mut volumes) = (Value::Null, Vec::new(), Vec::new());
+        for object in serde_json::Deserializer::from_slice(&contents.read(OBJECTS_PATH.as_ref())?).into_iter()
+        {
+            let object: Value = object?;
+            match (adapt::api_version(&object), kind(&object)) {
+                ("v1", "Namespace") if object.name() == ns => namespace = object,
+                ("v1", "PersistentVolume") if stored.iter().any(|name| name == object.name()) => {
+                    volumes.push(object);
+                }
+                _ if object.namespace() == ns => objects.push(object),
+                _ => {}
+            }
+        }
+        let matches =
+            !namespace.is_null() && (any_uid || self.namespace_uid.as_deref() == Some(namespace.uid()));
+        let only = &self.restore.spec.only;
+        let Some(selected) = selection::select(&objects, only).ok().filter(|_| matches) else {
+            return Ok(None);
+        };
+        Ok(Some(SelectedBackup {
+            backup,
+            contents,
+            namespace,
+            selected: selection::without_reissued(selected, self.restore.is_copy()),
+            claims_by_pod: custom::claims_by_pod(&objects),
+            volumes,
+            warnings: custom::check_has_claims(&objects, only).map_err(Fatal)?,
+        }))
+    }
+}
+
+impl SelectedBackup {
+    /// Returns a PVC's data. Users control `spec.volumeName`, so the PV must refer back to the PVC.
+    fn data_of(&self, claim: &Value) -> Option<Data> {
+        // A volume can be stored and found to be inconsistent afterwards.
+        if self.backup.missing().contains(&&*format!("{}/{}", claim.namespace(), claim.name())) {
+            return None;
+        }
+        let volume = self.volumes.iter().find(|volume| {
+            claim["spec"]["volumeName"] == volume.name() && volume["spec"]["claimRef"]["uid"] == claim.uid()
+        })?;
+        let node =
+            volume.pointer("/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0");
+        let node = node.and_then(Value::as_str).map(str::to_owned);
+        Some(Data::Backup { contents: Arc::clone(&self.contents), volume: volume.name().to_owned(), node })
+    }
+
+    /// Fails if a PVC without data was requested by name, or if its data was meant to be in the backup.
+    fn check_may_be_empty(&self, world: &World, claim: &Value, restore: &Restore) -> Result<()> {
+        let mut only = restore.spec.only.iter().filter_map(|entry| planner::restore::parse_selection(entry));
+        let is_skipped = self.backup.skipped().contains(&&*format!("{}/{}", claim.namespace(), claim.name()));
+        let exists = world.claims.get(&restore.target_namespace(), claim.name()).is_some();
+        let is_excluded = claim.annotation(planner::backup::EXCLUDE_ANNOTATION) == Some("true")
+            || (is_skipped && (exists || restore.spec.only.is_empty()));
+        let had_volume = claim["status"]["phase"] != "Pending";
+        if only.any(|entry| entry == (CLAIM, claim.name())) || (had_volume && !is_excluded) {
+            bail!(Fatal(format!(
+                "backup {} has no data of pvc/{}: choose another backup, or restore other PVCs with --only pvc/NAME",
+                self.backup.id,
+                claim.name()
+            )));
+        }
+        Ok(())
+    }
+
+    fn into_source(self, world: &World, restore: &Restore, lock: Option<Lock>) -> Result<Source> {
+        let (mut source, target) = (Source::default(), restore.target_namespace());
+        let ports =
+            world.services.iter().filter_map(|service| service.spec.as_ref()?.ports.as_ref()).flatten();
+        let node_ports = ports.filter_map(|port| port.node_port.map(i64::from)).collect();
+        for object in &self.selected {
+            // A revision names the original's objects, which `helm uninstall` in the copy would delete.
+            if restore.is_copy() && adapt::is_helm_revision(object) {
+                continue;
+            }
+            let is_unsafe =
+                kind(object) == "Ingress" || !(adapt::is_built_in(object) || restore.spec.no_isolation);
+            if restore.is_copy() && is_unsafe {
+                source
+                    .warnings
+                    .push(format!("{} is not copied, because it acts outside the namespace", id(object)));
+                continue;
+            }
+            let mut adapted = adapt::adapt(object, &target, &node_ports);
+            source.warnings.extend(migrate(&mut adapted));
+            if let Some(owner) = custom::live_owner(world, object, &target).filter(|_| !restore.is_copy()) {
+                adapted["metadata"]["ownerReferences"] = vec![owner].into();
+            }
+            source.objects.push(adapted);
+            if kind(object) != CLAIM {
+                continue;
+            }
+            if let Some(data) = self.data_of(object) {
+                source.data.insert(object.name().to_owned(), data);
+            } else {
+                self.check_may_be_empty(world, object, restore)?;
+                source.warnings.push(format!(
+                    "the data of pvc/{} is not in the backup and is not restored",
+                    object.name()
+                ));
+            }
+        }
+        source.warnings.extend(self.warnings);
+        source.claims_by_pod = self.claims_by_pod;
+        source.empty_newer_replicas(world, &target);
+        Ok(Source { backup: Some((self.backup, lock)), namespace: self.namespace, ..source })
+    }
+}
+
+impl Source {
+    /// A replica that was added after the backup would be ahead of the restored ones. [`custom::check`] handles the
+    /// StatefulSets of operators, which are not among the restored objects.
+    pub(super) fn empty_newer_replicas(&mut self, world: &World, namespace: &str) {
+        let saved = selection::world_of(&self.objects);
+        for claim in world.claims.in_namespace(namespace) {
+            let claim_name = name(&claim.metadata);
+            let is_replica =
+                saved.stateful_sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
+            let is_excluded =
+                planner::objects::annotation(&claim.metadata, planner::backup::EXCLUDE_ANNOTATION)
+                    == Some("true");
+            if is_replica && !is_excluded && saved.claims.get(namespace, claim_name).is_none() {
+                self.data.insert(claim_name.to_owned(), Data::Empty);
+                self.warnings
+                    .push(format!("pvc/{claim_name} did not exist at the time of the backup and is emptied"));
+            }
+        }
+    }
+}
+
+impl Job {
+    /// Checks the user's permissions and reads the source.
+    pub(super) async fn load_source(&self) -> Result<Source> {
+        self.authorize().await?;
+        self.wait_for_earlier_rehearsals().await?;
+        let spec = &self.restore.spec;
+        if let Some(undone) = &spec.undo {
+            return self.load_undo(undone).await;
+        }
+        if spec.snapshots.is_empty() {
+            return self.load_backup().await;
+        }
+        let mut source = Source::default();
+        // Snapshots may expire once their data is staged.
+        if self.current().status.phase <= RestorePhase::Staging {
+            for snapshot in &spec.snapshots {
+                let found = placement::snapshot_source(&self.cx.informers.world(), &self.namespace, snapshot);
+                let (claim, handle) = found.map_err(Fatal)?;
+                if source.data.insert(claim.clone(), Data::Snapshot(handle)).is_some() {
+                    bail!(Fatal(format!("spec.snapshots has several snapshots of pvc/{claim}: choose one")));
+                }
+            }
+        }
+        Ok(source)
+    }
+
+    async fn load_backup(&self) -> Result<Source> {
+        let (restore, is_admin) = (self.current(), self.is_admin().await?);
+        let (own, reference) =
+            (namespace(&restore.metadata), restore.spec.repository.as_deref().unwrap_or_default());
+        let is_shared =
+            planner::backup::resolve_repository(&self.cx.informers.world(), own, reference).is_ok();
+        let scope = if is_admin && !is_shared { SYSTEM_NAMESPACE } else { own };
+        let repository = match self.cx.open_repository(scope, reference).await {
+            Err(failure) if restore.status.phase == RestorePhase::Pending => bail!(Fatal(failure.message)),
+            opened => opened?,
+        };
+        let current = self.cx.informers.world().namespaces.get("", restore.source_namespace()).cloned();
+        let namespace_uid = current.map(|current| uid(&current.metadata).to_owned());
+        let search = Search { restore, cluster: self.cx.cluster_id(), namespace_uid, is_admin };
+        let (lock, found) =
+            blocking(move || anyhow::Ok((repository.lock_for_reading()?, search.run(&repository)?))).await?;
+        let is_foreign = found.backup.origin().cluster.is_some_and(|cluster| cluster != self.cx.cluster_id());
+        let mut source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
+        source.warnings.extend(is_foreign.then(|| "the backup was made by another cluster".to_owned()));
+        self.admit_rehearsal(&source.objects).await?;
+        if self.restore.is_copy() && self.restore.spec.rehearsal.is_none() {
+            for resource in
+                source.objects.iter().map(|object| self.resource(object)).collect::<Result<BTreeSet<_>>>()?
+            {
+                self.requester.require("get", &resource, self.restore.source_namespace()).await?;
+            }
+        }
+        Ok(source)
+    }
+
+    async fn load_undo(&self, undone_name: &str) -> Result<Source> {
+        let undone = self
+            .find_undone(undone_name)
+            .map_err(|problem| Fatal(format!("restore/{undone_name} {problem}")))?;
+        let mut source = Source { objects: self.load_reverted_objects(&undone).await?, ..Source::default() };
+        for volume in &undone.status.volumes {
+            if volume.had_data {
+                source.data.insert(volume.claim.clone(), Data::Trashed(volume.staged_as.clone()));
+            } else {
+                source
+                    .warnings
+                    .push(format!("pvc/{} had no data before, and keeps the restored data", volume.claim));
+            }
+        }
+        Ok(source)
+    }
+
+    fn find_undone(&self, undone_name: &str) -> Result<Arc<Restore>, String> {
+        let (world, own) = (self.cx.informers.world(), namespace(&self.restore.metadata));
+        let undone =
+            world.restores.get(own, undone_name).ok_or(format!("does not exist in namespace {own}"))?;
+        let earlier = world.restores.in_namespace(own).find(|other| {
+            other.spec.undo.as_deref() == Some(undone_name)
+                && other.status.replaced
+                && other.metadata.uid != self.restore.metadata.uid
+        });
+        if let Some(earlier) = earlier {
+            return Err(format!("has already been undone by restore/{}", name(&earlier.metadata)));
+        }
+        let has_changes =
+            undone.status.volumes.iter().any(|volume| volume.had_data) || !undone.status.reverted.is_empty();
+        if !undone.status.replaced || !has_changes || undone.target_namespace() != self.namespace {
+            return Err(format!(
+                "has replaced nothing in namespace {}, so it cannot be undone",
+                self.namespace
+            ));
+        }
+        Ok(Arc::clone(undone))
+    }
+}

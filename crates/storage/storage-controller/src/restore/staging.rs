@@ -1,0 +1,134 @@
+//! Has the nodes stage and exchange the data of volumes.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use futures::{FutureExt, StreamExt, TryStreamExt};
+use planner::backup::Progress;
+use planner::backup::csi::RESTORE_NODE;
+use planner::objects::{name, uid};
+use planner::restore::{RestoredVolume, placement};
+use restic_repo::Transfer;
+use serde_json::json;
+use tunnel::service::{receive, send};
+use volumes::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep, VolumeSpec};
+
+use super::source::{Data, Source};
+use super::{Fatal, Job};
+use crate::csi;
+use crate::data::restore_volume;
+
+/// The number of volumes that are staged at once.
+const CONCURRENCY: usize = 3;
+/// The interval between updates of `status.progress`.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A PVC's volume and its staged counterpart.
+pub(super) struct Target {
+    node: String,
+    pub(super) volume: String,
+    pub(super) staged: VolumeSpec,
+}
+
+impl Job {
+    /// Locates a volume. The staged name begins with the PV's, so that it cannot refer to the data of another PVC.
+    pub(super) fn target(&self, restored: &RestoredVolume) -> Result<Target> {
+        let world = self.cx.informers.world();
+        let (volume, node) = placement::locate(&world, &self.namespace, &restored.claim).map_err(Fatal)?;
+        let prefix = format!("{}.replaced-", name(&volume.metadata));
+        let staged_name = match restored.staged_as.as_str() {
+            "" => format!("{prefix}{}", self.restore.short_uid()),
+            recorded if recorded.starts_with(&prefix) => recorded.to_owned(),
+            _ => bail!(Fatal(format!("pvc/{} has been recreated with another volume", restored.claim))),
+        };
+        let mut staged = VolumeSpec { name: staged_name, ..VolumeSpec::from_volume(volume) };
+        if let Some(spec) = volume.spec.as_ref().filter(|spec| spec.csi.is_some()) {
+            staged.mount_options.clear();
+            if spec.volume_mode.as_deref() == Some("Block") {
+                staged.backing = volumes::Backing::Image;
+            }
+        }
+        Ok(Target { node: node.to_owned(), volume: name(&volume.metadata).to_owned(), staged })
+    }
+
+    /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
+    pub(super) async fn request(&self, target: &Target, step: ReplaceStep) -> Result<Result<(), String>> {
+        let mut stream = self.cx.nodes.open(&target.node, REPLACE_SERVICE).await?;
+        send(
+            &mut stream,
+            &ReplaceRequest { volume: target.volume.clone(), staged: target.staged.clone(), step },
+        )
+        .await?;
+        Ok(receive(&mut stream).await?)
+    }
+
+    pub(super) async fn stage(&self, source: &Source) -> Result<()> {
+        let transfer = Transfer { cancel: self.cancel.child_token(), ..Transfer::default() };
+        let _stop_transfers = transfer.cancel.clone().drop_guard();
+        let (mut volumes, mut work) = (self.current().status.volumes.clone(), Vec::new());
+        for volume in &mut volumes {
+            let data = source.data.get(&volume.claim);
+            let data = data.ok_or_else(|| Fatal(format!("there is no data for pvc/{}", volume.claim)))?;
+            if let Data::Trashed(name) = data {
+                volume.staged_as.clone_from(name);
+            }
+            let target = self.target(volume)?;
+            csi::annotate(&self.cx, &target.volume, RESTORE_NODE, Some(&target.node)).await?;
+            volume.staged_as.clone_from(&target.staged.name);
+            work.push(self.stage_volume(target, data, transfer.clone()).boxed());
+        }
+        self.patch_status(json!({"volumes": volumes})).await?;
+        let mut staged =
+            futures::stream::iter(work).buffer_unordered(CONCURRENCY).try_collect::<()>().boxed();
+        let started = Instant::now();
+        loop {
+            if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut staged).await {
+                return result;
+            }
+            let (done, total) = (transfer.progress.done(), transfer.progress.total());
+            if done > 0 {
+                let progress = Progress::new(done, total, started.elapsed()).to_string();
+                // A lost update must not abort the download.
+                self.patch_status(json!({"progress": progress, "message": null})).await.ok();
+            }
+        }
+    }
+
+    async fn stage_volume(&self, target: Target, data: &Data, transfer: Transfer) -> Result<()> {
+        let context = || format!("cannot restore pvc/{}", target.staged.claim);
+        let step = match data {
+            Data::Backup { contents, volume, .. } => {
+                let restored = restore_volume(
+                    &self.cx,
+                    Arc::clone(contents),
+                    volume,
+                    &target.node,
+                    &target.staged,
+                    transfer,
+                );
+                return restored.await.map(drop).with_context(context);
+            }
+            Data::Snapshot(handle) => ReplaceStep::StageSnapshot(handle.clone()),
+            Data::Trashed(_) => ReplaceStep::StageTrashed,
+            Data::Empty => ReplaceStep::StageEmpty,
+        };
+        self.request(&target, step).await.with_context(context)?.map_err(Fatal).with_context(context)
+    }
+
+    pub(super) async fn replace(&self) -> Result<()> {
+        for volume in &self.current().status.volumes {
+            let operation = uid(&self.restore.metadata).to_owned();
+            let step = ReplaceStep::Commit { operation, keep_empty: volume.had_data };
+            let target = self.target(volume)?;
+            csi::mount_on(&self.cx, &target.volume, Some(&target.node)).await;
+            let result = self.request(&target, step).await?;
+            if result.is_err() {
+                // The staged volume has no PV, so a user may have moved it to the trash.
+                self.request(&target, ReplaceStep::StageTrashed).await?.ok();
+            }
+            result.map_err(|error| anyhow!("cannot replace the data of pvc/{}: {error}", volume.claim))?;
+        }
+        Ok(())
+    }
+}

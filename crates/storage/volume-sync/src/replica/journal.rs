@@ -1,0 +1,169 @@
+//! A replica's state, in `replica.json`, and its redo journal, with one file per pass in `journal/`.
+//!
+//! Writing the state is the commit point. Each pass is then applied, synced and removed before the next one, because
+//! only a single pass can be repeated safely.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use blocks::hash::Hash;
+use fs_tree::Root;
+use move_agent::change::Decoder;
+use serde::{Deserialize, Serialize};
+use volumes::Replica;
+
+use super::writer::Writer;
+use crate::{Error, tree};
+
+const STATE_FILE: &str = "replica.json";
+const JOURNAL_DIR: &str = "journal";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct State {
+    pub(crate) captured_at: Option<i64>,
+    pub(crate) prepared_at: Option<i64>,
+    /// Whether the journal is committed, and the data is inconsistent without it.
+    is_replaying: bool,
+    /// The source's digest of the tree that the journal yields.
+    digest: Hash,
+}
+
+pub(crate) struct Journal {
+    pub(crate) replica: Replica,
+    pub(crate) state: State,
+}
+
+impl Journal {
+    pub(crate) fn open(replica: Replica) -> Result<Self, Error> {
+        let state = match fs::read(replica.dir.join(STATE_FILE)) {
+            // A replica without a valid state is incomplete, and the next session repairs it.
+            Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
+            Err(error) if error.kind() == ErrorKind::NotFound => State::default(),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Self { replica, state })
+    }
+
+    /// Creates the file for the next pass.
+    pub(crate) fn create_pass(&self) -> io::Result<File> {
+        if !self.dir().exists() {
+            fs::create_dir(self.dir())?;
+        }
+        File::create_new(self.dir().join(format!("{:010}", self.passes()?.len())))
+    }
+
+    /// Records that the data and the journal, whose files are synced, yield this instant.
+    pub(crate) fn prepare(&mut self, captured_at: i64, digest: Hash) -> Result<(), Error> {
+        if self.passes()?.is_empty() {
+            self.verify(digest)?;
+        } else {
+            self.sync_dir()?;
+        }
+        self.save(State { prepared_at: Some(captured_at), digest, ..self.state })
+    }
+
+    /// Withdraws the prepared instant, before the data or the journal changes.
+    pub(crate) fn unprepare(&mut self) -> Result<(), Error> {
+        self.save(State { prepared_at: None, ..self.state })
+    }
+
+    pub(crate) fn commit(&mut self) -> Result<(), Error> {
+        if let captured_at @ Some(_) = self.state.prepared_at {
+            let is_replaying = !self.passes()?.is_empty();
+            self.save(State { captured_at, prepared_at: None, is_replaying, ..self.state })?;
+        }
+        self.replay()
+    }
+
+    /// Applies the journal if it is committed.
+    pub(crate) fn replay(&mut self) -> Result<(), Error> {
+        if !self.state.is_replaying {
+            return Ok(());
+        }
+        for path in self.passes()? {
+            let (mut writer, mut decoder) = (Writer::open(&self.replica)?, Decoder::new(tree::FORMAT));
+            let mut records = BufReader::new(File::open(&path)?);
+            while !records.fill_buf()?.is_empty() {
+                match decoder.decode(&mut records).and_then(|change| writer.apply(&change)) {
+                    Err(error) if is_damage(&error) => {
+                        return self.invalidate(&error.to_string());
+                    }
+                    result => result?,
+                }
+            }
+            writer.finish()?;
+            fs::remove_file(path)?;
+            self.sync_dir()?;
+        }
+        self.verify(self.state.digest)?;
+        self.save(State { is_replaying: false, ..self.state })
+    }
+
+    /// Removes the passes, unless they are prepared or committed.
+    pub(crate) fn remove_unused(&self) -> Result<(), Error> {
+        // A write of the state that has failed may still have taken effect.
+        let (state, passes) = (Self::open(self.replica.clone())?.state, self.passes()?);
+        if !passes.is_empty() && state.prepared_at.is_none() && !state.is_replaying {
+            passes.iter().try_for_each(fs::remove_file)?;
+            self.sync_dir()?;
+        }
+        Ok(())
+    }
+
+    fn verify(&mut self, digest: Hash) -> Result<(), Error> {
+        let listing = Root::open(&self.replica.data_path()?)?.scan(false)?;
+        if tree::digest(&tree::items(&listing))? == digest {
+            return Ok(());
+        }
+        self.invalidate("its names, sizes, owners or modes differ from the source's")
+    }
+
+    /// Marks the replica as incomplete, and fails.
+    fn invalidate(&mut self, reason: &str) -> Result<(), Error> {
+        self.save(State::default())?;
+        Err(Error::Failed(format!(
+            "the copy of volume {} failed verification: {reason}",
+            self.replica.spec.name
+        )))
+    }
+
+    fn save(&mut self, state: State) -> Result<(), Error> {
+        if state != self.state {
+            let text = serde_json::to_vec(&state).map_err(io::Error::from)?;
+            atomic_file::write(&self.replica.dir.join(STATE_FILE), &text, 0o644)?;
+            self.state = state;
+        }
+        Ok(())
+    }
+
+    fn passes(&self) -> io::Result<Vec<PathBuf>> {
+        let mut passes = match fs::read_dir(self.dir()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            entries => entries?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
+        };
+        passes.sort();
+        Ok(passes)
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        File::open(self.dir())?.sync_all()
+    }
+
+    fn dir(&self) -> PathBuf {
+        self.replica.dir.join(JOURNAL_DIR)
+    }
+}
+
+/// Returns whether the journal is corrupt or does not match the data, so that no retry helps.
+fn is_damage(error: &io::Error) -> bool {
+    use ErrorKind::{InvalidData, InvalidFilename, InvalidInput, NotFound, UnexpectedEof};
+    matches!(error.kind(), InvalidData | InvalidFilename | InvalidInput | NotFound | UnexpectedEof)
+}
+
+/// Removes the state and the journal from an activated replica. They have no effect there, so errors are ignored.
+pub(super) fn clean_up(volume_dir: &Path) {
+    let _ = fs::remove_file(volume_dir.join(STATE_FILE));
+    let _ = fs::remove_dir_all(volume_dir.join(JOURNAL_DIR));
+}

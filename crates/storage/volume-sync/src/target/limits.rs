@@ -1,0 +1,116 @@
+//! Rejects changes that the replica cannot hold, before they are committed.
+
+use std::path::Path;
+
+use apimachinery::size::format_bytes;
+use move_agent::change::Change;
+use move_agent::entry::{Entry, EntryKind, Meta, display_path};
+use rustix::fs::{XattrFlags, fsetxattr, statvfs};
+use volumes::{Backing, Replica, VolumeSpec};
+
+use crate::Error;
+use crate::protocol::Usage;
+use crate::tree::{MAX_TREE_BYTES, PAGE_BYTES};
+
+/// The number of bytes written between checks of the free space.
+const SPACE_CHECK_BYTES: u64 = 1 << 20;
+const PATH_MAX: usize = 4096;
+/// Attributes of this size fit in every supported file system.
+const PORTABLE_XATTR_BYTES: usize = 900;
+
+/// Keeps the host's reserve free, regardless of the usage that the source has declared.
+pub(super) struct Reserve<'a> {
+    replica: &'a Replica,
+    checked_bytes: u64,
+}
+
+impl<'a> Reserve<'a> {
+    pub(super) fn new(replica: &'a Replica) -> Self {
+        Self { replica, checked_bytes: 0 }
+    }
+
+    pub(super) fn take(&mut self, bytes: u64) -> Result<(), Error> {
+        if bytes > self.checked_bytes {
+            self.checked_bytes = bytes.max(SPACE_CHECK_BYTES);
+            self.replica.check_space(self.checked_bytes)?;
+        }
+        self.checked_bytes -= bytes;
+        Ok(())
+    }
+}
+
+/// Checks that the replica's data can grow from `current` to `next`.
+pub(super) fn check_fits(replica: &Replica, current: Usage, next: Usage) -> Result<(), Error> {
+    let (bytes, inodes) =
+        (next.bytes.saturating_sub(current.bytes), next.inodes.saturating_sub(current.inodes));
+    let spec = &replica.spec;
+    if spec.is_device() {
+        return Ok(());
+    }
+    let free = statvfs(replica.data_path()?)?;
+    // btrfs has no limit for inodes.
+    if free.f_files > 0 && inodes > free.f_favail {
+        let (name, free) = (&spec.name, free.f_favail);
+        return Err(Error::NoSpace(format!(
+            "the copy of volume {name} needs {inodes} more inodes, but only {free} are free"
+        )));
+    }
+    match spec.backing {
+        Backing::Image if bytes > free.f_bavail * free.f_frsize => Err(too_large(spec, next.bytes)),
+        Backing::Image => Ok(()),
+        Backing::Directory if spec.enforce_size && next.bytes > spec.capacity_bytes => {
+            Err(too_large(spec, next.bytes))
+        }
+        Backing::Directory => Ok(replica.check_space(bytes)?),
+    }
+}
+
+fn too_large(spec: &VolumeSpec, bytes: u64) -> Error {
+    let (name, bytes, capacity) = (&spec.name, format_bytes(bytes), format_bytes(spec.capacity_bytes));
+    Error::NoSpace(format!(
+        "volume {name} has {bytes} of data, which does not fit in a copy of {capacity}: expand the PVC"
+    ))
+}
+
+/// Checks a record for the replica's `data`, and returns an upper bound for the space that it takes.
+pub(super) fn check_record(spec: &VolumeSpec, data: &Path, change: &Change) -> Result<u64, Error> {
+    match change {
+        Change::Block { data, has_holes: true, .. } if blocks::is_zero(data) => Ok(0),
+        Change::Block { offset, data, .. } => {
+            Ok((offset % PAGE_BYTES + data.len() as u64).next_multiple_of(PAGE_BYTES))
+        }
+        Change::Entry { entry, .. } => {
+            if let EntryKind::File(size) = entry.kind
+                && size > if spec.is_device() { data.metadata()?.len() } else { MAX_TREE_BYTES }
+            {
+                return Err(too_large(spec, size));
+            }
+            check_entry(data, entry).map_err(|reason| {
+                let path: String = display_path(&entry.path).chars().take(200).collect();
+                Error::Failed(format!("the copy of volume {} cannot hold {path}: {reason}", spec.name))
+            })?;
+            Ok(PAGE_BYTES + entry.meta.xattr_bytes() as u64)
+        }
+        Change::Rename(_, to) => {
+            let entry = Entry { path: to.clone(), meta: Meta::default(), kind: EntryKind::File(0) };
+            check_record(spec, data, &Change::Entry { entry, is_new: false })
+        }
+        _ => Ok(0),
+    }
+}
+
+fn check_entry(data: &Path, entry: &Entry) -> Result<(), String> {
+    if data.as_os_str().len() + 1 + entry.path.len() >= PATH_MAX {
+        return Err("the path is too long".to_owned());
+    }
+    if entry.meta.xattr_bytes() > PORTABLE_XATTR_BYTES {
+        let probe = tempfile::tempfile_in(data.join("..")).map_err(|error| error.to_string())?;
+        for (name, value) in
+            entry.meta.attributes.iter().filter(|(name, _)| name.to_bytes().starts_with(b"user."))
+        {
+            let set = fsetxattr(&probe, name, value, XattrFlags::empty());
+            set.map_err(|errno| format!("its extended attributes do not fit: {errno}"))?;
+        }
+    }
+    Ok(())
+}
