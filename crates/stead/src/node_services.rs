@@ -21,7 +21,7 @@ fn handler(
     Some(match service {
         apiserver::kubelet::SERVICE => cluster::kubelet::serve_proxy(node, stream),
         restic_repo::folder::SERVICE => restic_repo::folder::serve(stream).boxed(),
-        planner::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
+        storage_plan::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
         restic_repo::remote::SERVICE => node.serve_backup_data(stream).boxed(),
         history::replication::SERVICE => history::replication::serve(history?, stream).boxed(),
         pod_logs::protocol::SERVICE => node.serve_log_history(stream).boxed(),

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn tests_may_use_neighbours_but_nothing_above() {
-        let repository = Repository::with_crates(&[("a", "L3", &["dev b"]), ("b", "L4", &[])]);
+        let repository = Repository::with_crates(&[("a", "L4", &["dev b"]), ("b", "L5", &[])]);
         assert_eq!(formatted(&check(&repository)), ["a: depends on b, which is not in a lower layer"]);
     }
 

@@ -75,7 +75,7 @@ pub(crate) enum Layer {
 
 impl Layer {
     /// The highest layer whose crates perform no I/O.
-    pub(crate) const HIGHEST_PURE: Self = Self::Product(3);
+    pub(crate) const HIGHEST_PURE: Self = Self::Product(4);
 
     fn parse(text: &str) -> Option<Self> {
         match text {
@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn only_sources_of_the_lowest_layers_are_pure() {
-        let repository = Repository::with_crates(&[("a", "L0", &[]), ("b", "L4", &[])]);
+        let repository = Repository::with_crates(&[("a", "L0", &[]), ("b", "L5", &[])]);
         assert!(repository.is_pure("crates/group/a/src/deep/er.rs"));
         assert!(!repository.is_pure("crates/a/tests/t.rs"));
         assert!(!repository.is_pure("crates/b/src/lib.rs"));

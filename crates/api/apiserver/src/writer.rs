@@ -329,7 +329,7 @@ impl Writer {
             kind.strategy.prepare_for_update(new, old);
             guard = self.admission.admit(kind, new, Some(old)).await?;
             errors = kind.strategy.validate(new);
-            let moved = author.user().filter(|user| user.name == planner::placement::USER);
+            let moved = author.user().filter(|user| user.name == stead_api::volume_move::USER);
             let moved = moved.map(|_| registry::with_location_of(kind, old, new));
             errors.extend(kind.strategy.validate_update(new, moved.as_ref().unwrap_or(old)));
             rest::bump_generation(kind, new, old);

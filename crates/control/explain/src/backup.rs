@@ -1,10 +1,11 @@
 //! Explains backups, and adds their state to the explanation of a StatefulSet.
 
 use planner::Planner;
-use planner::backup::{BackupSchedulePlanner, LastBackup};
 use planner::cause::BackupWait;
 use planner::cause::Sentence::{self, Clause, Predicate};
 use planner::world::Key;
+use storage_plan::backup::maintenance::MaintenanceExt;
+use storage_plan::backup::{BackupExt, BackupSchedulePlanner, LastBackup};
 
 use super::fix::shell_quote;
 use super::{Cause, Explainer, Fix, Remedy};
@@ -75,8 +76,9 @@ impl Explainer<'_> {
         });
         let runs = world.backup_maintenances.iter().filter(|run| run.needs_attention(world));
         let runs = runs.map(|run| ("BackupMaintenance", Key::from_meta(&run.metadata)));
-        let runs =
-            runs.filter(|(_, key)| [namespace, planner::backup::SYSTEM_NAMESPACE].contains(&&*key.namespace));
+        let runs = runs.filter(|(_, key)| {
+            [namespace, storage_plan::backup::SYSTEM_NAMESPACE].contains(&&*key.namespace)
+        });
         schedules
             .chain(runs)
             .chain(backups.map(|backup| ("Backup", Key::from_meta(&backup.metadata))))

@@ -7,7 +7,6 @@ use planner::objects::{annotation, controller_of, has_finalizer, is_terminating,
 use planner::phases::claim_phase;
 use planner::plan::Waiting;
 use planner::pods::{claim_names, claimed_volumes};
-use planner::restore::held_by;
 use planner::scheduler::SELECTED_NODE;
 use planner::snapshot::CLAIM_CLONED;
 use planner::stateful_set::parent_and_ordinal;
@@ -17,6 +16,7 @@ use planner::volume_binder::source::{self, Source};
 use planner::volume_binder::{VolumeBinder, reasons};
 use planner::world::Key;
 use serde_json::json;
+use storage_plan::restore::held_by;
 
 use super::{Cause, Explainer, Fix, Remedy, create_fix, external_finalizers, namespace_flag, wait_message};
 

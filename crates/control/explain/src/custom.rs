@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use planner::backup::{EXCLUDE_ANNOTATION, LastBackup};
 use planner::objects::{annotation, name};
 use planner::pods::{claim_names, is_running_and_ready, is_terminal};
 use planner::world::Object;
 use serde_json::{Value, json};
+use storage_plan::backup::{EXCLUDE_ANNOTATION, LastBackup};
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 

@@ -2,10 +2,11 @@
 
 use planner::cause::{BackupWait, HoldWait, JobWait, RolloutWait, StorageWait, WaitCause};
 use planner::objects::controller_of;
-use planner::restore::RestoreWait;
-use planner::standby::StandbyWait;
-use planner::volume_move::MoveWait;
 use planner::{ObjectRef, SuggestedFix, Waiting, World};
+use storage_plan::backup::BackupExt;
+use storage_plan::restore::RestoreWait;
+use storage_plan::standby::StandbyWait;
+use storage_plan::volume_move::MoveWait;
 
 /// Returns whether a user has requested the wait, or it is for work whose duration has no limit.
 pub(super) fn is_expected(world: &World, waiting: &Waiting) -> bool {

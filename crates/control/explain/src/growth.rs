@@ -4,13 +4,14 @@ use apimachinery::annotations::GROW_UP_TO;
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, ResourceQuota};
+use planner::World;
 use planner::objects::{annotation, is_terminating, name, namespace};
 use planner::stateful_set::ordinal_of_claim;
 use planner::volume_binder::expansion::current_size;
 use planner::volume_binder::matching::{class_name, requested_storage, volume_of};
 use planner::volume_binder::parameters::Backing;
 use planner::volume_binder::provisioner::{backing, is_provisioned_by_stead};
-use planner::{World, volume_move};
+use storage_plan::volume_move;
 
 use crate::measurements::{Level, Measurements, VolumeMeasurement};
 

@@ -78,8 +78,9 @@ use planner::service_cidrs;
 use planner::snapshot;
 use planner::volume_binder::protection::{CLAIM_FINALIZER, VOLUME_FINALIZER};
 use planner::world::{Key, Object, World, strip_group};
-use planner::{PLANNERS, Planner, is_acted_on};
+use planner::{Planner, is_acted_on};
 use serde_json::Value;
+use storage_plan::ALL_PLANNERS;
 
 pub use cause::{Cause, Chain, render_chains};
 pub use crashes::RECENT_CRASH_PERIOD;
@@ -346,7 +347,7 @@ impl<'w> Explainer<'w> {
         };
         let mut causes = Vec::new();
         let (version, _) = object.kind();
-        let planners = || PLANNERS.iter().filter(|planner| planner.acts_on().contains(&object.kind()));
+        let planners = || ALL_PLANNERS.iter().filter(|planner| planner.acts_on().contains(&object.kind()));
         // Skip namespace-wide and cluster-wide plans, whose actions are not steps for this object.
         for planner in planners().filter(|_| !namespace.is_empty()) {
             let plan = planner.plan(self.world, &Key::new(namespace, name), self.now);
@@ -378,7 +379,7 @@ impl<'w> Explainer<'w> {
         let reference = object.reference();
         let mut waits: Vec<Waiting> = Vec::new();
         // The scheduler's plan covers the whole cluster, and only pods wait in it.
-        for planner in PLANNERS.iter().filter(|planner| planner.name() != Scheduler.name()) {
+        for planner in ALL_PLANNERS.iter().filter(|planner| planner.name() != Scheduler.name()) {
             let plans = planner
                 .keys(self.world, object)
                 .into_iter()

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use planner::Key;
 use planner::cause::Sentence::{self, Predicate};
 use planner::objects::{name, namespace};
-use planner::restore::{HOLD, RestorePhase, RestoreWait};
+use storage_plan::restore::{HOLD, RestorePhase, RestoreWait};
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 

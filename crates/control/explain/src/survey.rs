@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
-use planner::PLANNERS;
 use planner::world::World;
 use serde::Serialize;
+use storage_plan::ALL_PLANNERS;
 
 use super::kinds::canonical_kind;
 use super::{Cause, Chain, Explainer, ObjectId};
@@ -52,7 +52,7 @@ pub struct Survey {
 /// Returns the namespaced kinds that have a planner, without duplicates.
 fn namespaced_kinds(world: &World) -> Vec<&'static str> {
     let mut kinds = FIRST_KINDS.to_vec();
-    for (_, kind) in PLANNERS.iter().filter_map(|planner| planner.acts_on().first()) {
+    for (_, kind) in ALL_PLANNERS.iter().filter_map(|planner| planner.acts_on().first()) {
         if !kinds.contains(kind) && !LAST_KINDS.contains(kind) && !world.is_cluster_scoped(kind) {
             kinds.push(kind);
         }

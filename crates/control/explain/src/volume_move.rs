@@ -6,13 +6,13 @@ use planner::Waiting;
 use planner::cause::Sentence::{self, Predicate};
 use planner::fencing::is_lost;
 use planner::objects::{annotation, name, namespace};
-use planner::placement::{LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, home, is_unsettled};
 use planner::pods::{claim_names, phase};
-use planner::standby::{StandbyWait, replication_warning};
 use planner::stateful_set::ordinal_of_claim;
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::volume_of;
-use planner::volume_move::{MovePhase, MoveWait, Unit, moves_of};
+use storage_plan::placement::{LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, home, is_unsettled};
+use storage_plan::standby::{StandbyWait, replication_warning};
+use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
 
 use super::{Cause, Explainer, Fix, Remedy, message, namespace_flag};
 
@@ -96,7 +96,7 @@ impl<'w> Explainer<'w> {
 
     /// Explains a PVC whose pods cannot be scheduled until a move has switched it to the new copy.
     pub(super) fn moving_claim(&mut self, ns: &str, claim_name: &str) -> Option<Cause> {
-        let holder = planner::volume_move::holder(self.world, self.world.claims.get(ns, claim_name)?)?;
+        let holder = storage_plan::volume_move::holder(self.world, self.world.claims.get(ns, claim_name)?)?;
         let holder = self.explain_object("VolumeMove", ns, name(&holder.metadata));
         Some(Cause::expected(format!("pvc/{claim_name} is being moved")).because([holder]))
     }
@@ -109,7 +109,8 @@ impl<'w> Explainer<'w> {
         let is_refused = |pod: &Pod| {
             let failure = self.latest_event("Pod", ns, name(&pod.metadata), &["FailedMount"]);
             phase(pod) == "Pending"
-                && failure.is_some_and(|failure| message(failure).contains(planner::placement::NOT_WRITABLE))
+                && failure
+                    .is_some_and(|failure| message(failure).contains(storage_plan::placement::NOT_WRITABLE))
         };
         if !volume.is_some_and(is_unsettled) && !pods_using_claim(self.world, ns, claim_name).any(is_refused)
         {

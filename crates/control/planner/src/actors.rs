@@ -43,7 +43,7 @@ const API_SERVER_KINDS: &[KindName] = &[
 /// stored.
 pub fn is_acted_on(api_version: &str, kind: &str) -> bool {
     let mut acting = PLANNERS.iter().map(|planner| planner.acts_on()).chain([NODE_KINDS, API_SERVER_KINDS]);
-    acting.any(|kinds| kinds.contains(&(api_version, kind)))
+    api_version == stead_api::API_VERSION || acting.any(|kinds| kinds.contains(&(api_version, kind)))
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@
 
 pub mod daemon_sets;
 pub mod jobs;
-pub mod placement;
 pub mod rebuilds;
 pub mod replicas;
 

@@ -104,10 +104,7 @@ pub fn is_registered(world: &World, driver: &str) -> bool {
 }
 
 /// Returns the PVC's StorageClass if an external provisioner serves it.
-pub(crate) fn external_class<'w>(
-    world: &'w World,
-    claim: &PersistentVolumeClaim,
-) -> Option<&'w StorageClass> {
+pub fn external_class<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w StorageClass> {
     let class = world.storage_classes.get("", class_name(claim)?)?;
     (![PROVISIONER, "kubernetes.io/no-provisioner"].contains(&class.provisioner.as_str())).then_some(&**class)
 }

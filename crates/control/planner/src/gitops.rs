@@ -26,7 +26,7 @@ pub const RESOURCES: [(&str, &str); 4] = [
 ];
 
 /// Returns whether an object comes from a manifest that may be applied again.
-pub(crate) fn is_declared(meta: &ObjectMeta) -> bool {
+pub fn is_declared(meta: &ObjectMeta) -> bool {
     [LAST_APPLIED, TRACKING_ID, "meta.helm.sh/release-name"].iter().any(|key| annotation(meta, key).is_some())
         || label(meta, &format!("{FLUX_KUSTOMIZE}/name")).is_some()
 }

@@ -35,7 +35,6 @@
 mod actors;
 pub mod alert;
 pub mod attach_detach;
-pub mod backup;
 pub mod cause;
 pub mod check;
 pub mod cluster_role_aggregation;
@@ -52,9 +51,9 @@ pub mod ephemeral_volume;
 pub mod fencing;
 pub mod garbage_collector;
 pub mod gitops;
-pub mod group;
 pub mod heartbeats;
 pub mod history;
+pub mod holds;
 pub mod horizontal_pod_autoscaler;
 pub mod image_sharing;
 pub mod job;
@@ -69,7 +68,6 @@ pub mod objects;
 pub mod operator;
 pub mod overlay;
 pub mod phases;
-pub mod placement;
 pub mod plan;
 pub mod pod_gc;
 pub mod pods;
@@ -79,12 +77,10 @@ pub mod replica_set;
 pub mod replication_controller;
 pub mod resource_quota;
 pub mod restart_on_change;
-pub mod restore;
 pub mod scheduler;
 pub mod servers;
 pub mod service_cidrs;
 pub mod snapshot;
-pub mod standby;
 pub mod state_restore;
 pub mod stateful_set;
 mod suggested_fix;
@@ -93,7 +89,6 @@ mod template;
 pub mod token_cleaner;
 pub mod ttl_after_finished;
 pub mod volume_binder;
-pub mod volume_move;
 pub mod webhooks;
 pub mod world;
 
@@ -152,7 +147,7 @@ pub trait Planner: Send + Sync {
     }
 }
 
-/// Every planner that `controllers` runs.
+/// The planners of this crate. `storage_plan::ALL_PLANNERS` adds those of backups, restores and moves.
 pub static PLANNERS: &[&dyn Planner] = &[
     &stateful_set::StatefulSetPlanner,
     &endpoint_slice::EndpointSlicePlanner,
@@ -171,13 +166,6 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &rebuild::Rebuild,
     &restart_on_change::RestartOnChange,
     &snapshot::SnapshotController,
-    &group::SnapshotSchedulePlanner,
-    &group::GroupSnapshotPlanner,
-    &restore::RestorePlanner,
-    &restore::RehearsalPlanner,
-    &volume_move::VolumeMovePlanner,
-    &placement::PlacementPlanner,
-    &standby::StandbyPlanner,
     &cron_job::CronJobPlanner,
     &job::JobPlanner,
     &ttl_after_finished::TtlAfterFinished,
@@ -191,8 +179,5 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &ephemeral_volume::EphemeralVolumes,
     &overlay::NodeIpam,
     &service_cidrs::ServiceCidrs,
-    &backup::BackupSchedulePlanner,
-    &backup::BackupPlanner,
-    &backup::maintenance::MaintenancePlanner,
     &alert::AlertPlanner,
 ];

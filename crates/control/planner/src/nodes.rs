@@ -157,3 +157,12 @@ pub fn is_declared_off(taint: &Taint) -> bool {
 pub fn pods_on<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = &'w Arc<Pod>> {
     world.pods.iter().filter(move |pod| node_name(pod) == Some(node))
 }
+
+/// The value of [`JOINED`] for a node that a restore created.
+pub const RESTORED: &str = "restored";
+
+/// Returns whether a Node was restored and no machine has reported for it since, so that one may join with its name.
+pub fn is_awaited(node: &serde_json::Value) -> bool {
+    node["metadata"]["annotations"][JOINED] == RESTORED
+        && node["status"]["nodeInfo"]["kubeletVersion"].as_str().is_none_or(str::is_empty)
+}

@@ -4,48 +4,19 @@ use apimachinery::labels::Selector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta, OwnerReference};
 use k8s_openapi::{Metadata, Resource};
 use serde_json::{Value, json};
+pub use stead_api::meta::{annotation, has_finalizer, is_terminating, label, name, namespace, uid};
 
 use crate::plan::{Action, ObjectRef};
 use crate::world::{World, object_ref};
 
-/// Whether the object is being deleted.
-pub fn is_terminating(meta: &ObjectMeta) -> bool {
-    meta.deletion_timestamp.is_some()
-}
-
 /// Returns whether the object or its namespace is being deleted, in which case no dependents are created.
-pub(crate) fn is_self_or_namespace_terminating(world: &World, meta: &ObjectMeta) -> bool {
+pub fn is_self_or_namespace_terminating(world: &World, meta: &ObjectMeta) -> bool {
     is_terminating(meta) || is_namespace_terminating(world, namespace(meta))
 }
 
 /// Whether this namespace is being deleted.
 pub fn is_namespace_terminating(world: &World, namespace: &str) -> bool {
     world.namespaces.get("", namespace).is_some_and(|object| is_terminating(&object.metadata))
-}
-
-/// Returns the name; empty only if the object did not come from the API.
-pub fn name(meta: &ObjectMeta) -> &str {
-    meta.name.as_deref().unwrap_or_default()
-}
-
-/// The namespace; empty for cluster-scoped objects.
-pub fn namespace(meta: &ObjectMeta) -> &str {
-    meta.namespace.as_deref().unwrap_or_default()
-}
-
-/// Returns the UID; empty only if the object did not come from the API.
-pub fn uid(meta: &ObjectMeta) -> &str {
-    meta.uid.as_deref().unwrap_or_default()
-}
-
-/// The label `key`.
-pub fn label<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    meta.labels.as_ref()?.get(key).map(String::as_str)
-}
-
-/// The annotation `key`.
-pub fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    meta.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
 /// The owner references.
@@ -59,7 +30,7 @@ pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
 }
 
 /// Returns a controller reference to `owner` (`metav1.NewControllerRef`).
-pub(crate) fn controller_ref<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
+pub fn controller_ref<K: Resource + Metadata<Ty = ObjectMeta>>(owner: &K) -> OwnerReference {
     OwnerReference {
         api_version: K::API_VERSION.to_owned(),
         kind: K::KIND.to_owned(),
@@ -83,7 +54,7 @@ pub fn selector<'s>(typed: impl Into<Option<&'s LabelSelector>>) -> Selector {
 }
 
 /// Returns a merge patch with UID and resourceVersion preconditions.
-pub(crate) fn guarded_patch<K>(object: &K, mut patch: Value) -> Action
+pub fn guarded_patch<K>(object: &K, mut patch: Value) -> Action
 where
     K: Resource + Metadata<Ty = ObjectMeta>,
 {
@@ -125,13 +96,8 @@ pub(crate) fn remove_finalizer<K: Resource + Metadata<Ty = ObjectMeta>>(
     guarded_patch(object, json!({"metadata": {"finalizers": rest}}))
 }
 
-/// Whether the object has this finalizer.
-pub fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
-    meta.finalizers.iter().flatten().any(|existing| existing == finalizer)
-}
-
 /// Deletes the object with this UID, regardless of its resourceVersion.
-pub(crate) fn delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Action {
+pub fn delete<K: Resource + Metadata<Ty = ObjectMeta>>(object: &K) -> Action {
     Action::Delete { target: object_ref(object), resource_version: None, grace_period: None }
 }
 

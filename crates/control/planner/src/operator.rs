@@ -9,7 +9,7 @@ pub fn custom_controller(meta: &ObjectMeta) -> Option<&OwnerReference> {
     controller_of(meta).filter(|owner| {
         // The group of a CRD must contain a dot.
         let group = api_group(&owner.api_version);
-        group.contains('.') && !group.ends_with(".k8s.io") && owner.api_version != crate::backup::API_VERSION
+        group.contains('.') && !group.ends_with(".k8s.io") && owner.api_version != stead_api::API_VERSION
     })
 }
 

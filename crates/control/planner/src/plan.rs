@@ -169,13 +169,8 @@ pub struct Plan {
 impl Plan {
     /// Records that `waiter` is waiting for `blocker`. If `blocker` is terminating, the wait starts at its deletion
     /// request.
-    pub(crate) fn wait<W, O>(
-        &mut self,
-        waiter: &W,
-        blocker: &O,
-        reason: &'static str,
-        cause: impl Into<WaitCause>,
-    ) where
+    pub fn wait<W, O>(&mut self, waiter: &W, blocker: &O, reason: &'static str, cause: impl Into<WaitCause>)
+    where
         W: Resource + Metadata<Ty = ObjectMeta>,
         O: Resource + Metadata<Ty = ObjectMeta>,
     {
@@ -199,7 +194,7 @@ impl Plan {
     }
 
     /// Attaches a suggested fix to the most recently recorded wait.
-    pub(crate) fn suggest_fix(&mut self, fix: SuggestedFix) {
+    pub fn suggest_fix(&mut self, fix: SuggestedFix) {
         if let Some(waiting) = self.waiting_on.last_mut() {
             waiting.fix = Some(fix);
         }

@@ -130,7 +130,7 @@ impl Relocation<'_> {
 }
 
 /// All requirements of a volume's affinity.
-pub(crate) fn affinity_requirements(volume: &Value) -> impl Iterator<Item = &Value> {
+pub fn affinity_requirements(volume: &Value) -> impl Iterator<Item = &Value> {
     let terms = volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array();
     terms.into_iter().flatten().flat_map(|term| term["matchExpressions"].as_array().into_iter().flatten())
 }

@@ -1,4 +1,4 @@
-//! The node's part in deciding which copy of a volume is writable ([`planner::placement`]).
+//! The node's part in deciding which copy of a volume is writable ([`storage_plan::placement`]).
 
 mod disk;
 mod service;
@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, Weak};
 use k8s_openapi::api::core::v1::Pod;
 use planner::claimed_volumes;
 use planner::objects::{name, namespace};
-use planner::placement::check_mount;
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::volume_binder::volume_of;
+use storage_plan::placement::check_mount;
 use tokio_util::sync::CancellationToken;
 
 use crate::host::{Host, lock};

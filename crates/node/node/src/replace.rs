@@ -5,8 +5,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use planner::restore::held_by;
 use planner::volume_binder::volume_of;
+use storage_plan::restore::held_by;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::{ServiceStream, receive, send};
 use volumes::{ReplaceRequest, ReplaceStep};

@@ -164,7 +164,7 @@ fn pvc_source(world: &World, pod: &Pod, name: &str, read_only: bool, in_use: boo
     if claim.metadata.deletion_timestamp.is_some() && !in_use {
         return Err(format!("persistentvolumeclaim \"{name}\" is being deleted"));
     }
-    if planner::restore::held_by(claim).is_some() && !in_use {
+    if storage_plan::restore::held_by(claim).is_some() && !in_use {
         return Err(format!("persistentvolumeclaim \"{name}\" is being restored"));
     }
     let phase = claim_phase(claim).unwrap_or("Pending");

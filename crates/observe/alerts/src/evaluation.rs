@@ -17,9 +17,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use planner::alert::{AlertSpec, AlertState, AlertSubject};
-use planner::backup::SYSTEM_NAMESPACE;
 use planner::{Object, World};
 use serde_json::Value;
+use storage_plan::backup::SYSTEM_NAMESPACE;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 

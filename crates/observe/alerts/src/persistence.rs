@@ -7,10 +7,10 @@ use client::{Part, collection_path, object_path, send_json};
 use http::Method;
 use planner::World;
 use planner::alert::Alert;
-use planner::backup::API_VERSION;
 use planner::objects::{annotation, is_terminating, name, namespace, uid};
 use planner::world::{object_ref, to_value};
 use serde_json::{Value, json};
+use storage_plan::backup::API_VERSION;
 
 use crate::context::{Context, lock};
 use crate::tracker::COVERED_BY;

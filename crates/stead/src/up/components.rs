@@ -178,7 +178,7 @@ impl ControllerContext {
         let stop = group.stop.clone();
         group.spawn(async move {
             let Self { clients, informers, clock, metrics, .. } = self;
-            let planners = &[planner::PLANNERS, &[&service_ca::ServiceCa]].concat();
+            let planners = &[storage_plan::ALL_PLANNERS.as_slice(), &[&service_ca::ServiceCa]].concat();
             controllers::run(planners, &clients, informers, &host, clock, &metrics, stop.cancelled()).await;
         });
     }

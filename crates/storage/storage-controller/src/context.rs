@@ -6,9 +6,9 @@ use std::sync::Arc;
 use apimachinery::inject::Clock;
 use client::{Clients, Executor, Informers, Recorder};
 use jiff::Timestamp;
-use planner::backup::SYSTEM_NAMESPACE;
 use planner::{EventType, ObjectRef, World};
 use serde_json::{Value, json};
+use storage_plan::backup::SYSTEM_NAMESPACE;
 use tokio::sync::{Mutex, watch};
 use tunnel::service::NodeServices;
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Pod;
+use planner::World;
 use planner::objects::uid;
 use planner::pods::{claim_names, node_name};
-use planner::{World, group};
+use storage_plan::group;
 use tunnel::freeze::{FreezeError, FreezeErrorKind, Frozen, Request};
 
 use crate::Context;

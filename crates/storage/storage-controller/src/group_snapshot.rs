@@ -9,14 +9,14 @@ use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
-use planner::backup::Phase;
-use planner::group::GroupSnapshot;
-use planner::group::snapshot::sources;
 use planner::objects::namespace;
 use planner::snapshot::types::VolumeSnapshotStatus;
 use planner::world::object_ref;
 use planner::{Action, EventType};
 use serde_json::{Value, json};
+use storage_plan::backup::Phase;
+use storage_plan::group::GroupSnapshot;
+use storage_plan::group::snapshot::sources;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -68,7 +68,7 @@ pub(crate) async fn run(
             if is_transient && number < MAX_ATTEMPTS {
                 return cx.patch_status(&reference, json!({"message": message, "snapshots": null})).await;
             }
-            cx.event(&reference, EventType::Warning, planner::group::reasons::FAILED, &message);
+            cx.event(&reference, EventType::Warning, storage_plan::group::reasons::FAILED, &message);
             json!({"phase": Phase::Failed, "message": message, "snapshots": null})
         }
     };

@@ -1,7 +1,7 @@
 //! The file tree of a backup, which restic can read without stead.
 
-use planner::backup::gaps::Gap;
 use serde::{Deserialize, Serialize};
+use storage_plan::backup::gaps::Gap;
 
 /// The version of this layout. Other versions are rejected.
 pub const FORMAT_VERSION: u32 = 1;

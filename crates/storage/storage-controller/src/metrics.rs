@@ -5,12 +5,12 @@ use std::sync::atomic::AtomicU64;
 
 use jiff::Timestamp;
 use planner::World;
-use planner::backup::{Backup, LastBackup, Phase};
 use planner::objects::{name, namespace};
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use storage_plan::backup::{Backup, LastBackup, Phase};
 
 type Labels = Vec<(&'static str, String)>;
 

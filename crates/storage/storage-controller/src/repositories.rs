@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
-use planner::backup::{
-    BackupRepository, BackupRepositoryStatus, PASSWORD_KEY, SYSTEM_NAMESPACE, resolve_repository,
-};
 use planner::objects::name;
 use planner::world::object_ref;
 use planner::{Action, EventType, World};
 use restic_repo::settings::{self, CA_BUNDLE, Settings};
 use restic_repo::{Repository, RepositoryLocation, folder};
 use serde_json::json;
+use storage_plan::backup::{
+    BackupRepository, BackupRepositoryStatus, PASSWORD_KEY, SYSTEM_NAMESPACE, resolve_repository,
+};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 

@@ -1,4 +1,4 @@
-//! Stores a node's record of which node owns a volume ([`planner::placement`]).
+//! Stores a node's record of which node owns a volume ([`storage_plan::placement`]).
 //!
 //! A record is the target of the symbolic link `.placement.NAME`. A short link needs no data block, so a volume can be
 //! moved off a full disk. Records outlive their volumes, because a restored state may be of any age.
@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use planner::placement::Placement;
+use storage_plan::placement::Placement;
 
 use crate::files::{entries, sync};
 use crate::image::IMAGE;

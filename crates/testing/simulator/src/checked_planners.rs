@@ -7,7 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, LazyLock};
 
 use jiff::Timestamp;
-use planner::{Key, Object, PLANNERS, Plan, Planner, World};
+use planner::{Key, Object, Plan, Planner, World};
+use storage_plan::ALL_PLANNERS;
 
 use crate::sim::Sim;
 
@@ -19,7 +20,7 @@ thread_local! {
 /// All planners, wrapped to report violations to the current thread's simulation.
 pub(crate) static CHECKED_PLANNERS: LazyLock<Vec<&'static dyn Planner>> = LazyLock::new(|| {
     let checked =
-        PLANNERS.iter().map(|planner| &*Box::leak(Box::new(CheckedPlanner(*planner))) as &dyn Planner);
+        ALL_PLANNERS.iter().map(|planner| &*Box::leak(Box::new(CheckedPlanner(*planner))) as &dyn Planner);
     checked.collect()
 });
 
@@ -107,7 +108,7 @@ mod tests {
             let plural = format!("{}s", object["kind"].as_str().unwrap_or_default().to_lowercase());
             policy.apply(&plural, meta_field("namespace"), meta_field("name"), Some(&object));
         }
-        for planner in PLANNERS {
+        for planner in ALL_PLANNERS.iter() {
             let user = Subject { name: planner.user(), groups: &[] };
             let is_allowed = |verb, resource| {
                 let attributes = Attributes { verb, resource, namespace: "default", ..Attributes::default() };

@@ -1,5 +1,5 @@
 //! Simulates moves, standby syncs and promotions of a pod's two volumes on three nodes. The decisions are those of
-//! [`planner::placement`] and [`planner::volume_move`].
+//! [`storage_plan::placement`] and [`storage_plan::volume_move`].
 //!
 //! The leader and the nodes crash between any two durable steps, nodes are declared off and return, moves are
 //! cancelled, and the state is restored from any earlier snapshot. Pods ignore the scheduler: one writes on every node
@@ -17,8 +17,8 @@ use std::sync::Arc;
 use apimachinery::inject::Random;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::fencing::is_lost;
-use planner::placement::{UNVERIFIED, check_mount, home};
 use serde_json::{Value, json};
+use storage_plan::placement::{UNVERIFIED, check_mount, home};
 
 use crate::rng::SimRng;
 use api::Api;
@@ -176,7 +176,7 @@ impl Simulation {
         for (name, mut volume) in
             VOLUMES.into_iter().zip(self.rng.pick(&self.snapshots).cloned().into_iter().flatten())
         {
-            planner::placement::mark_unverified(&mut volume, &self.api.volume(name));
+            storage_plan::placement::mark_unverified(&mut volume, &self.api.volume(name));
             if self.bug == Some(Bug::RestoreIsNotVerified) {
                 apimachinery::patch::merge::apply(
                     &mut volume,

@@ -243,7 +243,7 @@ impl ApiServer {
             stored => stored?,
         };
         let old = codec::decode(&stored)?;
-        if !planner::backup::recovery::is_awaited(&old) {
+        if !planner::nodes::is_awaited(&old) {
             return Ok(());
         }
         node["metadata"]["labels"] = old["metadata"]["labels"].clone();

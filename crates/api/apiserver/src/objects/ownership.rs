@@ -153,7 +153,7 @@ pub(crate) fn update_managed_fields(
 ) {
     // A volume move changes the location in a PV or PVC on behalf of the managers of those fields.
     let is_move = |user: &UserInfo| {
-        user.name == planner::placement::USER && target.kind.kind.starts_with("PersistentVolume")
+        user.name == stead_api::volume_move::USER && target.kind.kind.starts_with("PersistentVolume")
     };
     let list = match author {
         Author::Applied { .. } => submitted,

@@ -144,8 +144,10 @@ async fn a_volume_move_changes_no_field_manager() {
     let (path, mut claim) = (format!("{}/{}", collection(kind), name(kind)), sample(kind));
     claim["spec"]["storageClassName"] = "standard".into();
     let before = api.apply(&path, "fieldManager=helm", claim.to_string()).await.expect(201);
-    let headers =
-        [("content-type", "application/merge-patch+json"), ("impersonate-user", planner::placement::USER)];
+    let headers = [
+        ("content-type", "application/merge-patch+json"),
+        ("impersonate-user", stead_api::volume_move::USER),
+    ];
     let patch = json!({"spec": {"storageClassName": "ssd"}});
     let moved = api.call("PATCH", &path, &headers, patch.to_string()).await.expect(200);
     assert_eq!(moved["metadata"]["managedFields"], before["metadata"]["managedFields"]);

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use http::Method;
-use planner::backup::maintenance::{BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus};
-use planner::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
 use planner::objects::name;
 use restic_repo::{Repository, RepositoryLocation};
 use serde_json::{Value, json};
+use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus};
+use storage_plan::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
 
 use super::cluster::{Cluster, ProgressLine};
 use super::password::Password;
@@ -178,7 +178,7 @@ async fn submit(cluster: &Cluster, spec: &BackupMaintenanceSpec) -> Result<Backu
         finished => ControlFlow::Break(finished),
     };
     let status = cluster.follow(&created, check).await??.status;
-    if spec.is_query() || status.reason.as_deref() == Some(planner::backup::maintenance::REFUSED) {
+    if spec.is_query() || status.reason.as_deref() == Some(storage_plan::backup::maintenance::REFUSED) {
         // The object records no change, and expires if the user may not delete it.
         let _ = cluster.delete(&created).await;
     }

@@ -11,8 +11,8 @@ use client::{collection_path, send_json};
 use futures::StreamExt;
 use http::{Method, Request};
 use kube::core::WatchEvent;
-use planner::backup::{API_VERSION, SYSTEM_NAMESPACE};
 use serde_json::{Value, json};
+use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
 
 /// The time for which the API may be unreachable, as during a restart or a leader change.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(120);

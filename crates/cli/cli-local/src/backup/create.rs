@@ -6,9 +6,9 @@ use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
 use cli::outln;
-use planner::backup::{API_VERSION, BackupStatus, Phase, gaps};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use storage_plan::backup::{API_VERSION, BackupStatus, Phase, gaps};
 
 use super::flags::BackupArgs;
 use super::{Env, RepositoryArgs};

@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use apimachinery::quantity::Quantity;
 use apimachinery::schedule::{self, Schedule};
-use planner::backup::retention::Retention;
 use restic_repo::settings::Settings;
 use restic_repo::{Repository, RepositoryLocation};
 use storage_controller::layout::OBJECTS_PATH;
+use storage_plan::backup::retention::Retention;
 use tokio::runtime::Runtime;
 
 use super::password::{self, Password};

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::ObjectExt;
-use planner::backup::gaps::{Gap, GapKind as Kind};
 use planner::snapshot::MANAGED_BY;
 use planner::volume_binder::provisioner::PROVISIONED_BY;
 use registry::bootstrap::PROVISIONER;
 use serde_json::Value;
+use storage_plan::backup::gaps::{Gap, GapKind as Kind};
 
 /// Returns the gaps of a backup that was taken on `node` and contains the volumes `stored`, sorted by name.
 pub(super) fn find(objects: &[Value], node: &str, stored: &BTreeSet<&str>) -> Vec<Gap> {

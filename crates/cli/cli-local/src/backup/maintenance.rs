@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 
 use anyhow::{Result, bail};
 use cli::outln;
-use planner::backup::maintenance::{
+use storage_plan::backup::maintenance::{
     BackupMaintenanceSpec, BackupMaintenanceStatus, ListSpec, PruneSpec, VerifySpec,
 };
 

@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use apimachinery::size::format_bytes;
-use planner::backup::maintenance::ListedBackup;
-use planner::backup::maintenance::expiry::UNKNOWN_CLUSTER;
 use serde_json::{Value, json};
+use storage_plan::backup::maintenance::ListedBackup;
+use storage_plan::backup::maintenance::expiry::UNKNOWN_CLUSTER;
 
 /// The output format for backups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

@@ -8,13 +8,13 @@ use datadir::Instance;
 use http::Method;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
-use planner::backup::{API_VERSION, BackupRepository, PASSWORD_KEY, RepositoryError, SYSTEM_NAMESPACE};
 use planner::objects::name;
 use planner::world::to_value;
 use restic_repo::settings::{self, CA_BUNDLE, RETRY_SECONDS, Settings};
 use restic_repo::{Repository, RepositoryLocation};
 use serde_json::{Value, json};
 use storage_controller::{Failure, saved_settings};
+use storage_plan::backup::{API_VERSION, BackupRepository, PASSWORD_KEY, RepositoryError, SYSTEM_NAMESPACE};
 
 use super::cluster::{Cluster, path_of};
 use super::password::{self, Password};

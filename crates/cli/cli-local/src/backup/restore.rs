@@ -12,7 +12,6 @@ use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use datadir::Instance;
 use jiff::Timestamp;
-use planner::backup::recovery::{NodeChoice, Recovery};
 use planner::overlay::POD_CIDR;
 use restic_repo::settings::{RETRY_SECONDS, Settings};
 use restic_repo::{Backup, Contents, Error, Repository};
@@ -21,6 +20,7 @@ use storage_controller::layout::{
     BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
     SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
 };
+use storage_plan::backup::recovery::{NodeChoice, Recovery};
 use volumes::{Backing, VolumeSpec};
 
 use self::report::Report;

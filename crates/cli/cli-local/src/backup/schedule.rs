@@ -6,11 +6,11 @@ use apimachinery::schedule::Schedule;
 use cli::outln;
 use http::Method;
 use jiff::Timestamp;
-use planner::backup::retention::Retention;
-use planner::backup::{API_VERSION, BackupSchedule};
 use planner::objects::{name, namespace};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use storage_plan::backup::retention::Retention;
+use storage_plan::backup::{API_VERSION, BackupSchedule};
 
 use super::cluster::{Cluster, Scope, collection_of, path_of};
 use super::flags::{BackupArgs, parse_cron, parse_time_zone};

@@ -9,10 +9,10 @@ use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use cli::outln;
 use http::Method;
-use planner::backup::{API_VERSION, SYSTEM_NAMESPACE};
 use planner::objects::{name, namespace};
-use planner::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSpec};
 use serde_json::{Value, json};
+use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
+use storage_plan::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSpec};
 
 use super::cluster::Cluster;
 use super::{Env, RepositoryArgs};

@@ -7,8 +7,8 @@ use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use cli::outln;
 use http::Method;
-use planner::backup::API_VERSION;
 use serde_json::{Value, json};
+use storage_plan::backup::API_VERSION;
 
 use crate::backup::{Cluster, RetentionArgs, parse_cron, parse_time_zone};
 

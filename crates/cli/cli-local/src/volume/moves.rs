@@ -8,11 +8,11 @@ use apimachinery::time::human_age;
 use cli::outln;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
-use planner::backup::API_VERSION;
-use planner::standby::{StandbyCopy, replication_warning};
 use planner::stateful_set::ordinal_of_claim;
-use planner::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 use serde::Deserialize;
+use storage_plan::backup::API_VERSION;
+use storage_plan::standby::{StandbyCopy, replication_warning};
+use storage_plan::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 
 use super::group::{Target, get};
 use crate::backup::{Cluster, selective};

@@ -8,9 +8,9 @@ use anyhow::Result;
 use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use planner::World;
-use planner::standby::{self, StandbyCopy};
 use planner::volume_binder::inventory::{self, VolumeUse};
 use serde_json::{Value, json};
+use storage_plan::standby::{self, StandbyCopy};
 use volumes::{Backing, VolumeSpec, Volumes};
 
 /// The output format for volumes.

@@ -4,8 +4,8 @@ use anyhow::{Context, Result};
 use cli::outln;
 use jiff::Timestamp;
 use planner::World;
-use planner::group::rollback::{Request, select_for_claim, select_for_set};
-use planner::restore::RestoreSpec;
+use storage_plan::group::rollback::{Request, select_for_claim, select_for_set};
+use storage_plan::restore::RestoreSpec;
 
 use super::group::{Target, get};
 use crate::backup::{Cluster, selective};

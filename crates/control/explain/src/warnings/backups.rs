@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use planner::Planner;
 use planner::alert::Severity;
-use planner::backup::maintenance::reasons::DAMAGED;
-use planner::backup::{BackupSchedulePlanner, Phase, reasons};
-use planner::group::{self, SnapshotSchedulePlanner};
 use planner::objects::{controller_of, name, namespace};
-use planner::restore::{self, RestorePlanner};
 use planner::world::Key;
+use storage_plan::backup::maintenance::MaintenanceExt;
+use storage_plan::backup::maintenance::reasons::DAMAGED;
+use storage_plan::backup::{BackupExt, BackupSchedulePlanner, Phase, reasons};
+use storage_plan::group::{self, SnapshotSchedulePlanner};
+use storage_plan::restore::{self, RestorePlanner};
 
 use super::{AlertName, Evaluation, Inputs, Subject, Warning};
 

@@ -3,13 +3,14 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use planner::World;
 use planner::objects::namespace;
 use planner::pods::{
     claim_names, condition, container_statuses, is_running_and_ready, long_running_containers, node_name,
     phase, stuck_reason,
 };
 use planner::volume_binder::{provisioner, volume_of};
-use planner::{World, restore, volume_move};
+use storage_plan::{restore, volume_move};
 
 use super::{Inputs, coverage};
 use crate::{container, references};

@@ -2,9 +2,9 @@
 
 use planner::alert::Severity;
 use planner::objects::{is_terminating, name, namespace};
-use planner::placement::home;
-use planner::standby::{StandbyCopy, StandbyWait};
 use planner::world::{Key, World};
+use storage_plan::placement::home;
+use storage_plan::standby::{StandbyCopy, StandbyCopyExt, StandbyWait};
 
 use super::{AlertName, Evaluation, Inputs, Subject, Warning, nodes};
 use crate::{Cause, Fix, Remedy, namespace_flag, volume_move};

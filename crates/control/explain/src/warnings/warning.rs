@@ -1,9 +1,9 @@
 //! A warning, its name and its identity.
 
 use planner::alert::Severity;
-use planner::backup::SYSTEM_NAMESPACE;
 use planner::world::Key;
 use serde::{Deserialize, Serialize};
+use storage_plan::backup::SYSTEM_NAMESPACE;
 
 use super::LogRequest;
 use crate::{Cause, Chain};

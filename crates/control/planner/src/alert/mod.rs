@@ -1,21 +1,12 @@
-//! The alert kinds of `stead.dev/v1`. The `alerts` crate evaluates alerts and delivers their notifications.
+//! The planner of the alert kinds of `stead.dev/v1`. The `alerts` crate evaluates alerts and delivers their notifications.
 //!
 //! **Invariant: a receiver or silence outside `kube-system` covers only its own namespace.**
 
-mod receiver;
-mod types;
-
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-pub use receiver::{
-    AlertReceiver, AlertReceiverSpec, AlertReceiverStatus, CA_KEY, ReceiverFormat, TEST_ANNOTATION, URL_KEY,
-};
-pub use types::{
-    Alert, AlertDelivery, AlertSilence, AlertSilenceSpec, AlertSpec, AlertState, AlertStatus, AlertSubject,
-    Severity,
-};
+pub use stead_api::alert::*;
+use stead_api::{API_VERSION, SYSTEM_NAMESPACE};
 
-use crate::backup::{API_VERSION, SYSTEM_NAMESPACE};
 use crate::cause::WaitCause;
 use crate::objects::{delete, is_terminating, namespace};
 use crate::{Key, KindName, Object, Plan, Planner, SuggestedFix, World};

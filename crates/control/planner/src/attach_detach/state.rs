@@ -6,10 +6,10 @@ use k8s_openapi::api::core::v1::{AttachedVolume, Node, PersistentVolume, Persist
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 
 use crate::csi::{self, MOUNT_ON, attachment_name};
+use crate::holds::held_by;
 use crate::objects::{annotation, is_terminating, name, namespace};
 use crate::plan::ObjectRef;
 use crate::pods::node_name;
-use crate::restore::held_by;
 use crate::volume_binder::protection::consumers;
 use crate::volume_binder::volume_of;
 use crate::world::{World, object_ref};

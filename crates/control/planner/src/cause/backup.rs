@@ -1,10 +1,10 @@
 //! The causes that concern backups, their schedules and their repositories.
 
 use jiff::Timestamp;
+use stead_api::backup::Progress;
+use stead_api::backup::gaps::Gap;
 
 use super::WaitCause;
-use crate::backup::Progress;
-use crate::backup::gaps::Gap;
 
 /// A wait of a Backup, BackupSchedule or BackupRepository.
 #[derive(Clone, Debug, PartialEq, Eq)]

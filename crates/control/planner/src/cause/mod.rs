@@ -6,6 +6,9 @@
 mod attach;
 mod backup;
 mod condition_message;
+mod restore;
+mod standby;
+mod volume_move;
 mod workload;
 
 use std::time::Duration;
@@ -15,6 +18,9 @@ use apimachinery::quantity::Quantity;
 pub use attach::AttachWait;
 pub use backup::BackupWait;
 pub use condition_message::Sentence;
+pub use restore::RestoreWait;
+pub use standby::StandbyWait;
+pub use volume_move::MoveWait;
 pub use workload::{ExpansionObstacle, ExpansionProgress, HoldWait, JobWait, RolloutWait};
 
 use crate::plan::ObjectRef;
@@ -35,11 +41,11 @@ pub enum WaitCause {
     /// A wait of a PVC, PV or snapshot.
     Storage(StorageWait),
     /// A wait of a Restore.
-    Restore(crate::restore::RestoreWait),
+    Restore(RestoreWait),
     /// A wait of a VolumeMove.
-    Move(crate::volume_move::MoveWait),
+    Move(MoveWait),
     /// A problem of a StandbyCopy.
-    Standby(crate::standby::StandbyWait),
+    Standby(StandbyWait),
     /// A wait that concerns a pod's placement on a node.
     Scheduling(SchedulingWait),
     /// An intentional wait that only a change to the workload ends.

@@ -48,7 +48,7 @@ pub fn failover_timeout(fence_after: SignedDuration) -> SignedDuration {
 }
 
 /// Returns the fence timeout that the named node has declared.
-pub(crate) fn fence_timeout_of(world: &World, node: &str) -> Option<SignedDuration> {
+pub fn fence_timeout_of(world: &World, node: &str) -> Option<SignedDuration> {
     world.leases.get(LEASE_NAMESPACE, node).and_then(|lease| fence_timeout(lease))
 }
 
@@ -89,7 +89,7 @@ fn has_stopped(world: &World, node: &Node) -> bool {
 }
 
 /// Returns a no-op patch whose precondition fails if the lost node has come back.
-pub(crate) fn confirm_lost(world: &World, node: &Node) -> Action {
+pub fn confirm_lost(world: &World, node: &Node) -> Action {
     match fenced_lease(world, name(&node.metadata)) {
         Some(lease) if !is_out_of_service(node) => guarded_patch(lease, json!({})),
         _ => guarded_patch(node, json!({})),

@@ -94,7 +94,7 @@ pub fn admit(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
 }
 
 /// Returns whether the node has joined and does not run the control plane.
-pub(crate) fn is_worker(node: &Node) -> bool {
+pub fn is_worker(node: &Node) -> bool {
     annotation(&node.metadata, JOINED).is_some() && annotation(&node.metadata, SERVER).is_none()
 }
 

@@ -9,7 +9,7 @@ use crate::objects::{label, name};
 use crate::pods::spec;
 
 /// Returns whether the node matches the pod's `nodeSelector` and required node affinity.
-pub(crate) fn matches_node_affinity(pod: &Pod, node: &Node) -> bool {
+pub fn matches_node_affinity(pod: &Pod, node: &Node) -> bool {
     let Some(spec) = spec(pod) else { return true };
     let selected = spec
         .node_selector
@@ -22,7 +22,7 @@ pub(crate) fn matches_node_affinity(pod: &Pod, node: &Node) -> bool {
 }
 
 /// Returns whether any term matches the node. A selector without terms matches nothing.
-pub(crate) fn selects(selector: &NodeSelector, node: &Node) -> bool {
+pub fn selects(selector: &NodeSelector, node: &Node) -> bool {
     selector.node_selector_terms.iter().any(|term| term_matches(term, node))
 }
 
@@ -58,7 +58,7 @@ fn requirement_matches(requirement: &NodeSelectorRequirement, value: Option<&str
 }
 
 /// Returns the node's first taint with one of `effects` that the pod does not tolerate.
-pub(crate) fn untolerated<'n>(pod: &Pod, node: &'n Node, effects: &[&str]) -> Option<&'n Taint> {
+pub fn untolerated<'n>(pod: &Pod, node: &'n Node, effects: &[&str]) -> Option<&'n Taint> {
     let tolerations = spec(pod).and_then(|spec| spec.tolerations.as_deref()).unwrap_or_default();
     taints(node)
         .iter()

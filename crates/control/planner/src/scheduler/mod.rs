@@ -32,11 +32,11 @@ use k8s_openapi::api::core::v1::{Pod, PodSchedulingGate};
 
 pub use admission::{Rejection, ResizeRejection, admit, admit_resize};
 pub use affinity::tolerates;
-pub(crate) use affinity::{matches_node_affinity, selects, untolerated};
+pub use affinity::{matches_node_affinity, selects, untolerated};
 pub use csi::CsiFailure;
 pub use filter_failures::{FilterFailure, failures_by_node, node_of_claim, node_of_volume, port_holder};
 pub use inter_pod_affinity::conflicting_pod;
-pub(crate) use move_target::check_move_target;
+pub use move_target::check_move_target;
 pub use placements::Placements;
 pub use reservation::{SCHEDULED_KIND, assign, can_reserve, reserve, unreserve};
 pub use resources::{Shortage, ports_on_host, requested};

@@ -17,7 +17,7 @@ use crate::pods::{is_terminal, node_name};
 use crate::world::World;
 
 /// Runs all filters but those of volumes for the `arriving` pods, as if the `leaving` pods had terminated.
-pub(crate) fn check_move_target(
+pub fn check_move_target(
     world: &World,
     arriving: &[&Pod],
     leaving: &[&Pod],

@@ -9,11 +9,11 @@ use serde_json::json;
 use super::affinity::selects;
 use super::filter_failures::FilterFailure;
 use crate::ephemeral_volume::{self, is_left_over, is_owned_by};
+use crate::holds::held_by;
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, uid};
 use crate::phases::claim_phase;
 use crate::plan::Plan;
 use crate::pods::{claim_names, claimed_volumes, is_terminal, node_name};
-use crate::restore::held_by;
 use crate::volume_binder::matching::{best_volume, class_name, is_bound, named_volume, volume_name};
 use crate::volume_binder::protection::consumers;
 use crate::world::World;
@@ -120,7 +120,7 @@ pub(super) fn pod_claims<'w>(world: &'w World, pod: &Pod) -> Result<PodClaims<'w
         if held_by(claim).is_some() {
             return Err(ClaimProblem::Restoring(claim_name));
         }
-        if crate::volume_move::holder(world, claim).is_some() {
+        if crate::holds::holder(world, claim).is_some() {
             return Err(ClaimProblem::Moving(claim_name));
         }
         if is_ephemeral && !is_owned_by(pod, claim) {

@@ -10,12 +10,12 @@ use super::protection::{
 };
 use super::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent, VolumeSnapshotStatus};
 use super::{DEFAULT_CLASS, MANAGED_BY, content_name, content_of, csi, driver_and_handle, is_ready, reasons};
+use crate::cause::MoveWait;
 use crate::cause::{StorageWait, WaitCause};
 use crate::objects::{annotation, guarded_patch, is_terminating, name, namespace, status_patch, uid};
 use crate::plan::{Action, EventType, Plan};
 use crate::volume_binder::matching::volume_of;
 use crate::volume_binder::provisioner::{self, PROVISIONER};
-use crate::volume_move::{self, MoveWait};
 use crate::world::{World, object_ref};
 
 /// The reason that a snapshot cannot be taken yet.
@@ -50,7 +50,7 @@ pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &
     // The content would be assigned to the node that the volume is leaving.
     let source = snapshot.spec.source.persistent_volume_claim_name.as_deref();
     let source = source.and_then(|claim| world.claims.get(namespace(&snapshot.metadata), claim));
-    if let Some(moving) = source.and_then(|claim| volume_move::holder(world, claim)) {
+    if let Some(moving) = source.and_then(|claim| crate::holds::holder(world, claim)) {
         return plan.wait(snapshot, moving, reasons::CLAIM_NOT_READY, WaitCause::Move(MoveWait::VolumeBusy));
     }
     let is_pre_provisioned = snapshot.spec.source.volume_snapshot_content_name.is_some();
@@ -156,7 +156,7 @@ fn new_content(
     if let Some(node) = provisioner::node_of(world, volume).filter(|_| class.driver == PROVISIONER) {
         content["metadata"]["labels"] = json!({MANAGED_BY: node});
     }
-    for (key, value) in crate::group::snapshot::content_labels(&snapshot.metadata) {
+    for (key, value) in super::group::content_labels(&snapshot.metadata) {
         content["metadata"]["labels"][key] = value.into();
     }
     content

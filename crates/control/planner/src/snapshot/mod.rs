@@ -9,6 +9,7 @@ mod content;
 mod creation;
 mod csi;
 mod deletion;
+pub mod group;
 pub mod hooks;
 mod protection;
 pub mod types;
@@ -136,7 +137,7 @@ impl Planner for SnapshotController {
 }
 
 /// Returns whether the snapshot is `readyToUse`.
-pub(crate) fn is_ready(snapshot: &VolumeSnapshot) -> bool {
+pub fn is_ready(snapshot: &VolumeSnapshot) -> bool {
     snapshot.status.as_ref().is_some_and(|status| status.ready_to_use == Some(true))
 }
 
@@ -149,10 +150,7 @@ pub(crate) fn content_name(snapshot: &VolumeSnapshot) -> String {
 
 /// Returns the snapshot's VolumeSnapshotContent if it exists and refers back to the snapshot. A pre-provisioned content
 /// may not have the UID yet.
-pub(crate) fn content_of<'w>(
-    world: &'w World,
-    snapshot: &VolumeSnapshot,
-) -> Option<&'w VolumeSnapshotContent> {
+pub fn content_of<'w>(world: &'w World, snapshot: &VolumeSnapshot) -> Option<&'w VolumeSnapshotContent> {
     let content = world.snapshot_contents.get("", &content_name(snapshot))?;
     let snapshot_ref = &content.spec.volume_snapshot_ref;
     let same = |referenced: &Option<String>, expected: &str| referenced.as_deref() == Some(expected);
@@ -166,10 +164,7 @@ pub(crate) fn content_of<'w>(
 }
 
 /// Returns the content that a PVC may be restored from: both objects are ready and bound to each other by uid.
-pub(crate) fn ready_content<'w>(
-    world: &'w World,
-    snapshot: &VolumeSnapshot,
-) -> Option<&'w VolumeSnapshotContent> {
+pub fn ready_content<'w>(world: &'w World, snapshot: &VolumeSnapshot) -> Option<&'w VolumeSnapshotContent> {
     content_of(world, snapshot).filter(|content| {
         is_ready(snapshot)
             && is_content_ready(content)

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use codec::codec;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::{ClusterResourceScope, Metadata, NamespaceResourceScope, Resource};
 use serde::{Deserialize, Serialize};
+use stead_api::resource;
 
 /// A request to snapshot a PVC or to bind to an existing snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -159,33 +158,6 @@ pub struct VolumeSnapshotContentStatus {
     pub error: Option<VolumeSnapshotError>,
 }
 
-macro_rules! resource {
-    ($type:ident, $scope:ty, $plural:literal) => {
-        impl Resource for $type {
-            const API_VERSION: &'static str = "snapshot.storage.k8s.io/v1";
-            const GROUP: &'static str = "snapshot.storage.k8s.io";
-            const KIND: &'static str = stringify!($type);
-            const VERSION: &'static str = "v1";
-            const URL_PATH_SEGMENT: &'static str = $plural;
-            type Scope = $scope;
-        }
-
-        impl Metadata for $type {
-            type Ty = ObjectMeta;
-
-            fn metadata(&self) -> &ObjectMeta {
-                &self.metadata
-            }
-
-            fn metadata_mut(&mut self) -> &mut ObjectMeta {
-                &mut self.metadata
-            }
-        }
-    };
-}
-
-codec!(VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent);
-
-resource!(VolumeSnapshot, NamespaceResourceScope, "volumesnapshots");
-resource!(VolumeSnapshotClass, ClusterResourceScope, "volumesnapshotclasses");
-resource!(VolumeSnapshotContent, ClusterResourceScope, "volumesnapshotcontents");
+resource!(VolumeSnapshot, NamespaceResourceScope, "volumesnapshots", "snapshot.storage.k8s.io");
+resource!(VolumeSnapshotClass, ClusterResourceScope, "volumesnapshotclasses", "snapshot.storage.k8s.io");
+resource!(VolumeSnapshotContent, ClusterResourceScope, "volumesnapshotcontents", "snapshot.storage.k8s.io");

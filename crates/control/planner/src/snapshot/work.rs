@@ -49,7 +49,7 @@ pub fn plan<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = Snapsho
 }
 
 /// Returns whether this node manages the content. A content without a node label is left to the servers.
-pub(crate) fn is_managed_by_node(world: &World, content: &VolumeSnapshotContent, node: &str) -> bool {
+pub fn is_managed_by_node(world: &World, content: &VolumeSnapshotContent, node: &str) -> bool {
     content.spec.driver == PROVISIONER
         && match label(&content.metadata, MANAGED_BY) {
             Some(manager) => manager == node,
@@ -58,7 +58,7 @@ pub(crate) fn is_managed_by_node(world: &World, content: &VolumeSnapshotContent,
 }
 
 /// Returns the snapshot's name on disk: the handle in the status or spec, or else one derived from the snapshot's UID.
-pub(crate) fn handle(content: &VolumeSnapshotContent) -> String {
+pub fn handle(content: &VolumeSnapshotContent) -> String {
     let recorded = content.status.as_ref().and_then(|status| status.snapshot_handle.clone());
     let uid = content.spec.volume_snapshot_ref.uid.as_deref().unwrap_or_default();
     recorded

@@ -4,9 +4,9 @@ use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
 
 use super::{BIND_COMPLETED, source};
+use crate::holds::held_by;
 use crate::objects::{annotation, is_terminating, name, namespace, selector};
 use crate::phases::{claim_phase, volume_phase};
-use crate::restore::held_by;
 use crate::scheduler::selects;
 use crate::world::World;
 

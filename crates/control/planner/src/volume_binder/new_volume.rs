@@ -33,7 +33,7 @@ impl<'w> NewVolume<'w> {
     }
 
     /// Checks that the node can store the volume in addition to `promised` bytes on the same disk.
-    pub(crate) fn check(&self, node: &Node, promised: u64) -> Result<(), Unfit> {
+    pub fn check(&self, node: &Node, promised: u64) -> Result<(), Unfit> {
         let has_failed = || {
             StorageReport::of(node)
                 .is_some_and(|report| report.failed_claims.contains(uid(&self.claim.metadata)))

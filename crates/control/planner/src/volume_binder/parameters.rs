@@ -159,7 +159,7 @@ impl Parameters {
 }
 
 /// Returns the reason, if any, that this provisioner cannot provision the PVC with the StorageClass.
-pub(crate) fn unsupported_reason(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
+pub fn unsupported_reason(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
     let parameters = match Parameters::from_class(class) {
         Ok(parameters) => parameters,
         Err(error) => return Some(error),

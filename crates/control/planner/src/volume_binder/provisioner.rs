@@ -37,7 +37,7 @@ pub const DISK: &str = "stead.dev/disk";
 /// The annotation, `"true"`, of a directory volume that has a project quota.
 pub const ENFORCE_SIZE: &str = "stead.dev/enforce-size";
 /// The node label that a PV's node affinity selects.
-pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+pub const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
 
 /// A disk operation for the node. Every action is idempotent.
 #[derive(Clone, Debug, PartialEq)]
@@ -133,7 +133,7 @@ pub(crate) fn is_assigned_to(world: &World, claim: &PersistentVolumeClaim, node:
 }
 
 /// Returns the nodes that match the class's `allowedTopologies`, ordered by name.
-pub(crate) fn allowed_nodes<'w>(world: &'w World, class: &'w StorageClass) -> impl Iterator<Item = &'w Node> {
+pub fn allowed_nodes<'w>(world: &'w World, class: &'w StorageClass) -> impl Iterator<Item = &'w Node> {
     let allowed = |node: &&Node| {
         let terms = class.allowed_topologies.as_deref().unwrap_or_default();
         terms.is_empty()

@@ -1,12 +1,13 @@
 //! Backup schedules, the history of Backups, and the selection of volumes.
 
-use planner::backup::gaps::GapKind;
-use planner::backup::selection::{Source, orphans};
-use planner::backup::{
-    API_VERSION, BackupPlanner, BackupSchedulePlanner, RepositoryError, SCHEDULE_LABEL, resolve_repository,
-};
 use planner::{Action, Key, Planner, World};
 use serde_json::{Value, json};
+use storage_plan::backup::BackupExt;
+use storage_plan::backup::gaps::GapKind;
+use storage_plan::backup::selection::{Source, orphans};
+use storage_plan::backup::{
+    API_VERSION, BackupPlanner, BackupSchedulePlanner, RepositoryError, SCHEDULE_LABEL, resolve_repository,
+};
 
 /// Expands `DDTHH:MM` to a time in January 2026.
 fn time(short: &str) -> String {
@@ -137,7 +138,7 @@ fn only_data_that_still_has_an_owner_makes_a_backup_partial() {
     assert_eq!(check("deleted", Err("unreadable".into())), Err(GapKind::Skipped));
     assert_eq!(check("held", Ok(())), Err(GapKind::Missing));
     let cluster_wide = json!({"metadata": {"namespace": "kube-system"}, "spec": {"allNamespaces": true}});
-    let backup: planner::backup::Backup = serde_json::from_value(cluster_wide).expect("a Backup");
+    let backup: storage_plan::backup::Backup = serde_json::from_value(cluster_wide).expect("a Backup");
     for (phase, blocker) in [("Staging", Some(Key::new("shop", "undo"))), ("Failed", None)] {
         let mut world = world.clone();
         add(

@@ -2,9 +2,9 @@
 
 use apimachinery::patch::merge;
 use planner::gitops::Managers;
-use planner::volume_move::VolumeMovePlanner;
 use planner::{Key, Planner, World};
 use serde_json::{Value, json};
+use storage_plan::volume_move::VolumeMovePlanner;
 
 const TRACKING_ID: &str = "argocd.argoproj.io/tracking-id";
 

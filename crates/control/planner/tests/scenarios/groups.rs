@@ -1,8 +1,9 @@
 //! Tests of consistency groups, their snapshots and schedules.
 
-use planner::group::rollback::{Request, select_for_claim, select_for_set};
-use planner::group::{self, LABEL, MAX_FREEZE_ANNOTATION, snapshot};
 use serde_json::{Value, json};
+use storage_plan::group::GroupSnapshotExt;
+use storage_plan::group::rollback::{Request, select_for_claim, select_for_set};
+use storage_plan::group::{self, LABEL, MAX_FREEZE_ANNOTATION, snapshot};
 
 use crate::script::run_line;
 use crate::sim::Sim;

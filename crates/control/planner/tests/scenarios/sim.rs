@@ -10,8 +10,9 @@ use jiff::{SignedDuration, Timestamp};
 use planner::horizontal_pod_autoscaler::record_metrics;
 use planner::volume_binder::provisioner;
 use planner::world::KindName;
-use planner::{Action, Change, Key, ObjectRef, PLANNERS, Plan, RejectedWrite, World};
+use planner::{Action, Change, Key, ObjectRef, Plan, RejectedWrite, World};
 use serde_json::{Value, json};
+use storage_plan::ALL_PLANNERS;
 
 /// The maximum number of plans in one `settle`. Exceeding it means that planners undo each other's work.
 const MAX_STEPS: usize = 20_000;
@@ -265,9 +266,9 @@ impl Sim {
     }
 
     fn step(&mut self, planner: usize, key: &Key) {
-        let plan = PLANNERS[planner].plan(&self.world, key, self.now);
+        let plan = ALL_PLANNERS[planner].plan(&self.world, key, self.now);
         if let Some(after) = plan.requeue_after {
-            assert!(after.is_positive(), "{} asks to be called at once", PLANNERS[planner].name());
+            assert!(after.is_positive(), "{} asks to be called at once", ALL_PLANNERS[planner].name());
             self.timers.insert((self.now + after, planner, key.clone()));
         }
         let mut rejection = None;
@@ -285,11 +286,11 @@ impl Sim {
             // The simulated cache is never stale, so a rejection means a wrong action or two conflicting actions in one
             // plan.
             if let Err(Rejected(cause)) = result {
-                panic!("{} {key:?}: {cause}; the plan was {:#?}", PLANNERS[planner].name(), plan.actions);
+                panic!("{} {key:?}: {cause}; the plan was {:#?}", ALL_PLANNERS[planner].name(), plan.actions);
             }
         }
         if let Some(rejection) = rejection {
-            let after = PLANNERS[planner].plan_after_rejection(&rejection, &self.world, key, self.now);
+            let after = ALL_PLANNERS[planner].plan_after_rejection(&rejection, &self.world, key, self.now);
             after.actions.iter().for_each(|action| self.apply_action(action).expect("no more than a status"));
         }
     }
@@ -305,12 +306,12 @@ impl Sim {
     pub(crate) fn all_plans(&self) -> Vec<(&'static str, Key, Plan)> {
         let mut keys = BTreeSet::new();
         for object in self.world.objects() {
-            for (index, planner) in PLANNERS.iter().enumerate() {
+            for (index, planner) in ALL_PLANNERS.iter().enumerate() {
                 keys.extend(planner.keys(&self.world, &object).into_iter().map(|key| (index, key)));
             }
         }
         let plan = |(index, key): (usize, Key)| {
-            let planner = PLANNERS[index];
+            let planner = ALL_PLANNERS[index];
             (planner.name(), key.clone(), planner.plan(&self.world, &key, self.now))
         };
         keys.into_iter().map(plan).collect()
@@ -332,7 +333,7 @@ impl Sim {
         let Some(change) = change else { return };
         self.world.heartbeats.observe(&change, self.now);
         for object in change.old.iter().chain(&change.new) {
-            for (index, planner) in PLANNERS.iter().enumerate() {
+            for (index, planner) in ALL_PLANNERS.iter().enumerate() {
                 for key in planner.keys(&self.world, object) {
                     self.enqueue(index, key);
                 }

@@ -1,12 +1,12 @@
 //! Tests of the decisions about moves, standby copies and promotions. The simulator tests their crashes.
 
 use planner::Plan;
-use planner::check::placement::violations;
-use planner::placement::{
+use serde_json::{Value, json};
+use storage_plan::placement::check::violations;
+use storage_plan::placement::{
     Copies, DiskStep, LocalCopy, Placement, Repair, Replica, commit_interrupted, mark_unverified, next_repair,
 };
-use planner::volume_move::{Step, after_failure, next_step, promotion};
-use serde_json::{Value, json};
+use storage_plan::volume_move::{Step, after_failure, next_step, promotion};
 
 use crate::nodes::{add_node, advance, out_of_service, taint};
 use crate::script::run_line;
@@ -292,7 +292,7 @@ fn promotion_waits_for_a_cordoned_node_but_not_for_the_volume_of_a_dump_job() {
     let volumes = ["archive", "data-web-1"]
         .map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
     create(&mut sim, "Pod", "dump", json!({"spec": {"containers": [], "volumes": volumes}}));
-    assert_eq!(planner::volume_move::Unit::of(&sim.world, "default", "data-web-1").volumes.len(), 2);
+    assert_eq!(storage_plan::volume_move::Unit::of(&sim.world, "default", "data-web-1").volumes.len(), 2);
     create_move(&mut sim, 1, json!({"promote": true}));
     assert_eq!(run(&mut sim, "m1"), "Promote");
     let current = sim.world.volume_moves.get("default", "m1").expect("the move");
@@ -333,9 +333,9 @@ fn node_cannot_claim_a_volume_that_was_not_handed_to_it() {
         assert!(!violations(&sim.world, &volume, &copies, &unsafe_repair).is_empty(), "{unsafe_repair:?}");
     }
     sim.edit("PersistentVolume", &volume, |volume| mark_unverified(volume, &Value::Null));
-    let disputed = Repair::Wait(planner::placement::Obstacle::Disputed("node-b".to_owned()));
+    let disputed = Repair::Wait(storage_plan::placement::Obstacle::Disputed("node-b".to_owned()));
     assert_eq!(next_repair(&sim.world, &volume, &copies), Some(disputed));
-    let replaced = json!({"metadata": {"annotations": {planner::placement::GENERATION: "9"}}});
+    let replaced = json!({"metadata": {"annotations": {storage_plan::placement::GENERATION: "9"}}});
     sim.edit("PersistentVolume", &volume, |volume| mark_unverified(volume, &replaced));
     assert!(matches!(next_repair(&sim.world, &volume, &copies), Some(Repair::PointAt(_))));
 }
@@ -416,7 +416,7 @@ fn replica_overtakes_a_primary_that_has_its_own_budget() {
 fn unmounted_claims_of_a_custom_resource_stay_together() {
     let mut sim = operated_cluster();
     ["web-0", "web-1"].iter().for_each(|pod| replace_pod(&mut sim, pod));
-    assert_eq!(planner::group::groups(&sim.world, "default").len(), 1);
+    assert_eq!(storage_plan::group::groups(&sim.world, "default").len(), 1);
     let [first, second] = ["m0", "m1"].map(|name| {
         assert_eq!(run(&mut sim, name), "Switch");
         sim.world.volume_moves.get("default", name).expect("the move").status.target_node.clone()

@@ -11,8 +11,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use planner::objects::{annotation, namespace, selector};
 use planner::pods::spec;
-use planner::restore::EXCLUSIVE_POLICY;
 use planner::world::{Key, World};
+use stead_api::restore::EXCLUSIVE_POLICY;
 
 use super::{Direction, Peer, Port, Rule};
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use planner::group::MAX_FREEZE_ANNOTATION;
+use storage_plan::group::MAX_FREEZE_ANNOTATION;
 use tokio::io::AsyncReadExt;
 use tunnel::freeze::{FreezeErrorKind, Request, Response, Step};
 use tunnel::service::{ServiceStream, receive, send};

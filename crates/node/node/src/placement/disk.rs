@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::SystemTime;
 
-use planner::placement::{DiskStep, LocalCopy, Replica};
 use planner::volume_binder::adoption::OrphanedVolume;
+use storage_plan::placement::{DiskStep, LocalCopy, Replica};
 use volume_sync::replica;
 use volumes::Volumes;
 

@@ -1,13 +1,13 @@
-//! The service of [`planner::placement::protocol`].
+//! The service of [`storage_plan::placement::protocol`].
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use planner::placement::protocol::{Command, Listed, Request};
-use planner::placement::{DiskStep, LocalCopy};
 use planner::volume_binder::inventory::{bound_claim, pod_uses_claim};
+use storage_plan::placement::protocol::{Command, Listed, Request};
+use storage_plan::placement::{DiskStep, LocalCopy};
 use tunnel::service::{ServiceStream, receive, send};
 use volumes::Volumes;
 

@@ -7,8 +7,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use planner::ObjectRef;
-use planner::group::SNAPSHOT_LABEL;
 use planner::objects::label;
+use storage_plan::group::SNAPSHOT_LABEL;
 use tokio::sync::Notify;
 use tunnel::group_copy::Stage;
 use tunnel::service::{ServiceStream, receive, send};

@@ -15,13 +15,13 @@ use std::time::Duration;
 use http::Method;
 use k8s_openapi::ByteString;
 use planner::alert::{Alert, AlertReceiver, CA_KEY, ReceiverFormat, URL_KEY};
-use planner::backup::SYSTEM_NAMESPACE;
 use planner::objects::{namespace, uid};
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
 use serde_json::Value;
+use storage_plan::backup::SYSTEM_NAMESPACE;
 use url::Url;
 
 use crate::context::{Context, lock};

@@ -272,7 +272,7 @@ impl Tracker {
         let is_neighbor = |entry: &&Entry| namespace(&entry.alert.metadata) == problem.namespace;
         let is_namespace_full = self.entries.iter().filter(is_neighbor).count() >= MAX_PER_NAMESPACE;
         let is_full =
-            self.entries.len() >= MAX_ALERTS && problem.namespace != planner::backup::SYSTEM_NAMESPACE;
+            self.entries.len() >= MAX_ALERTS && problem.namespace != storage_plan::backup::SYSTEM_NAMESPACE;
         if is_namespace_full || is_full {
             let is_replaceable =
                 |entry: &Entry| entry.is(AlertState::Resolved) && (!is_namespace_full || is_neighbor(&entry));

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planner::ObjectRef;
-use planner::backup::SCHEDULE_LABEL;
-use planner::backup::gaps::Gap;
 use planner::objects::{label, namespace};
 use restic_repo::{Content, Origin, Repository, Transfer};
 use serde_json::json;
+use storage_plan::backup::SCHEDULE_LABEL;
+use storage_plan::backup::gaps::Gap;
 
 use super::volumes::Captured;
 use super::{Job, objects};

@@ -15,12 +15,12 @@ use apimachinery::quantity::Quantity;
 use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
-use planner::backup::{Backup, LAST_BACKUP_ANNOTATION, LastBackup, Phase, Progress, gaps};
 use planner::objects::{name, namespace};
 use planner::world::object_ref;
 use planner::{Action, EventType};
 use restic_repo::Transfer;
 use serde_json::{Value, json};
+use storage_plan::backup::{Backup, LAST_BACKUP_ANNOTATION, LastBackup, Phase, Progress, gaps};
 use tokio_util::sync::CancellationToken;
 
 use crate::{Context, Failure};
@@ -166,7 +166,7 @@ impl Job {
         }
         for target in annotated {
             let claims = match &*target.kind {
-                "StatefulSet" => planner::group::of_stateful_set(
+                "StatefulSet" => storage_plan::group::of_stateful_set(
                     &self.cx.informers.world(),
                     &target.namespace,
                     &target.name,

@@ -96,7 +96,7 @@ impl Objects {
 
     fn add_built_in(&mut self, kind: &str, object: Value, scope: Option<&str>) -> serde_json::Result<()> {
         let has_label = |label: &str| object["metadata"]["labels"][label].is_string();
-        if kind == "Namespace" && has_label(planner::restore::REHEARSAL_LABEL) {
+        if kind == "Namespace" && has_label(storage_plan::restore::REHEARSAL_LABEL) {
             self.rehearsal_namespaces.insert(object.name().to_owned());
         }
         let is_included = match kind {
@@ -110,7 +110,7 @@ impl Objects {
             // A schedule keeps dozens of snapshots of each volume.
             "GroupSnapshot" | "VolumeSnapshot" | "VolumeSnapshotContent" => {
                 scope.is_none()
-                    && !has_label(planner::group::SCHEDULE_LABEL)
+                    && !has_label(storage_plan::group::SCHEDULE_LABEL)
                     && self.includes(object.namespace(), scope)
             }
             _ => self.includes(object.namespace(), scope),

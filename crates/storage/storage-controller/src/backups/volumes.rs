@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use planner::World;
-use planner::backup::gaps::{Gap, GapKind};
-use planner::backup::selection::{self, Source};
 use planner::objects::name;
 use planner::volume_binder::matching::capacity;
 use restic_repo::Writer;
+use storage_plan::backup::gaps::{Gap, GapKind};
+use storage_plan::backup::selection::{self, Source};
 use volumes::{Backing, VolumeSpec};
 
 use super::Job;
@@ -162,7 +162,7 @@ impl Job {
 
 fn is_unused(world: &World, source: &Source) -> bool {
     let claim = source.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
-    claim.is_some_and(|claim| planner::backup::csi::consumer_node(world, claim).is_none())
+    claim.is_some_and(|claim| storage_plan::backup::csi::consumer_node(world, claim).is_none())
 }
 
 fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {

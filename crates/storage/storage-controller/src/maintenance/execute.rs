@@ -2,13 +2,13 @@
 
 use apimachinery::size::format_bytes;
 use jiff::Timestamp;
-use planner::backup::maintenance::expiry::{self, Candidate, Verdict};
-use planner::backup::maintenance::reasons::DAMAGED;
-use planner::backup::maintenance::{
+use restic_repo::{Backup, Observer, Origin, Repository, Share};
+use storage_plan::backup::maintenance::expiry::{self, Candidate, Verdict};
+use storage_plan::backup::maintenance::reasons::DAMAGED;
+use storage_plan::backup::maintenance::{
     BackupMaintenanceSpec, BackupMaintenanceStatus as Status, ListedBackup, PruneSpec, REFUSED,
 };
-use planner::backup::{Phase, SYSTEM_NAMESPACE};
-use restic_repo::{Backup, Observer, Origin, Repository, Share};
+use storage_plan::backup::{Phase, SYSTEM_NAMESPACE};
 
 use crate::Failure;
 

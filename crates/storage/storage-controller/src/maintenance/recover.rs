@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use planner::backup::SYSTEM_NAMESPACE;
-use planner::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
-use planner::backup::recovery::is_awaited;
-use planner::restore::{HOLD, held_by};
 use planner::world::{Key, object_ref, to_value};
 use planner::{Action, World};
 use restic_repo::{Contents, Transfer};
 use serde_json::json;
+use storage_plan::backup::SYSTEM_NAMESPACE;
+use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
+use storage_plan::backup::recovery::is_awaited;
+use storage_plan::restore::{HOLD, held_by};
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 

@@ -3,10 +3,10 @@
 use anyhow::{Context as _, Result, bail};
 use http::{Method, Request};
 use k8s_openapi::api::authentication::v1::UserInfo;
-use planner::backup::{SYSTEM_NAMESPACE, USER};
 use planner::objects::namespace;
-use planner::restore::Restore;
 use serde_json::{Value, json};
+use storage_plan::backup::{SYSTEM_NAMESPACE, USER};
+use storage_plan::restore::Restore;
 
 use super::{Fatal, Job, adapt};
 use crate::Context;

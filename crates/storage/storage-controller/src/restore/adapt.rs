@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use apimachinery::annotations::{LAST_APPLIED, PREFIX};
 use apimachinery::meta::ObjectExt;
 use planner::World;
-use planner::restore::{EXCLUSIVE_POLICY, HOLD, ISOLATION_POLICY};
 use serde_json::{Value, json};
+use storage_plan::restore::{EXCLUSIVE_POLICY, HOLD, ISOLATION_POLICY};
 
 pub(super) const CLAIM: &str = "PersistentVolumeClaim";
 /// The type of the Secrets that hold the previous contents of reverted objects.

@@ -3,9 +3,9 @@
 use anyhow::Result;
 use planner::Action;
 use planner::objects::{has_finalizer, label, uid};
-use planner::restore::{FINALIZER, REHEARSAL_LABEL};
 use planner::world::object_ref;
 use serde_json::json;
+use storage_plan::restore::{FINALIZER, REHEARSAL_LABEL};
 use volumes::ReplaceStep;
 
 use super::Job;

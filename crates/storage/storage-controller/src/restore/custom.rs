@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use planner::World;
-use planner::backup::EXCLUDE_ANNOTATION;
 use planner::objects::{annotation, is_terminating, name, uid};
 use planner::operator::{api_group, custom_controller};
 use planner::stateful_set::ordinal_of_claim;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use storage_plan::backup::EXCLUDE_ANNOTATION;
 
 use super::adapt::{CLAIM, api_version, id, is_built_in, kind};
 use super::selection::select;

@@ -26,10 +26,10 @@ use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::objects::{is_terminating, name, namespace};
-use planner::restore::{Restore, RestorePhase, Step, next_step, release};
 use planner::world::object_ref;
 use planner::{Action, EventType, World};
 use serde_json::{Value, json};
+use storage_plan::restore::{Restore, RestorePhase, Step, next_step, release};
 use tokio_util::sync::CancellationToken;
 
 use crate::Context;

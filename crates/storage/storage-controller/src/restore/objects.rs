@@ -7,10 +7,10 @@ use http::Method;
 use k8s_openapi::ByteString;
 use planner::EventType;
 use planner::objects::{name, namespace, uid};
-use planner::restore::{HOLD, REHEARSAL_LABEL, Restore, placement, replace_waiting_pods};
 use planner::scheduler::SELECTED_NODE;
 use planner::world::{object_ref, to_value};
 use serde_json::{Value, json};
+use storage_plan::restore::{HOLD, REHEARSAL_LABEL, Restore, placement, replace_waiting_pods};
 
 use super::adapt::{self, CLAIM, UNDO_TYPE, api_version, id, kind};
 use super::source::{Data, Source};
@@ -28,7 +28,7 @@ pub(super) fn has_code(error: &kube::Error, code: u16) -> bool {
 /// Returns the Secret for the previous contents of entry `index` of `status.reverted`, without data.
 fn undo_secret(restore: &Restore, index: usize) -> Value {
     let meta = &restore.metadata;
-    let owner = json!({"apiVersion": planner::backup::API_VERSION, "kind": "Restore", "name": name(meta), "uid": uid(meta)});
+    let owner = json!({"apiVersion": storage_plan::backup::API_VERSION, "kind": "Restore", "name": name(meta), "uid": uid(meta)});
     json!({"apiVersion": "v1", "kind": "Secret", "type": UNDO_TYPE, "immutable": true, "metadata": {
         "name": format!("undo-{}-{index}", restore.short_uid()), "namespace": namespace(meta), "ownerReferences": [owner]}})
 }

@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use jiff::Timestamp;
 use planner::objects::{annotation, name, namespace, uid};
-use planner::restore::{Restore, parse_selection};
 use planner::stateful_set::{Ordinals, pod_name};
 use planner::{World, pods};
 use serde_json::json;
+use storage_plan::restore::{Restore, parse_selection};
 use tokio::io::AsyncReadExt;
 use tunnel::node_streams::{ContainerRef, ExecOptions, Output, StreamOptions};
 

@@ -7,14 +7,14 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::World;
 use planner::objects::{is_terminating, name};
-use planner::restore::{
-    ISOLATION_POLICY, Restore, RestorePhase, RestoredVolume, held_by, is_ephemeral_claim, placement,
-    unmanaged_pod,
-};
 use planner::stateful_set::{ordinal_of_claim, replicas};
 use planner::volume_binder::matching::{class_name, volume_name};
 use planner::volume_binder::provisioner::{PROVISIONER, is_provisioned_by_stead};
 use serde_json::json;
+use storage_plan::restore::{
+    ISOLATION_POLICY, Restore, RestorePhase, RestoredVolume, held_by, is_ephemeral_claim, placement,
+    unmanaged_pod,
+};
 
 use super::adapt::{self, id, kind};
 use super::source::{Data, Source};
@@ -104,7 +104,7 @@ fn check_concurrency(world: &World, restore: &Restore, source: &Source) -> Resul
             && shares_claim
     });
     conflict.map_or(Ok(()), |other| {
-        if ![other.metadata.namespace.as_deref(), Some(planner::backup::SYSTEM_NAMESPACE)]
+        if ![other.metadata.namespace.as_deref(), Some(storage_plan::backup::SYSTEM_NAMESPACE)]
             .contains(&restore.metadata.namespace.as_deref())
         {
             return Err("a Restore of another namespace is using the same PVCs: wait for it".to_owned());
@@ -142,7 +142,7 @@ fn check_isolation(world: &World, namespace: &str, source: &Source) -> Result<()
 pub(super) fn is_provisioned(world: &World, claim: &PersistentVolumeClaim) -> bool {
     let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
     class.is_some_and(|class| class.provisioner == PROVISIONER)
-        || planner::backup::csi::provisioning_driver(world, claim).is_some()
+        || storage_plan::backup::csi::provisioning_driver(world, claim).is_some()
 }
 
 fn plan_volume(

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt;
-use planner::restore::{is_ephemeral_claim, parse_selection};
-use planner::{World, group};
+use planner::World;
 use registry::rbac::USER_ACCOUNT_PREFIX;
 use registry::serving_cert::{self, CA_SECRET, SECRET_ANNOTATION};
 use serde_json::{Value, json};
+use storage_plan::group;
+use storage_plan::restore::{is_ephemeral_claim, parse_selection};
 
 use super::adapt::{self, CLAIM, id, kind};
 use super::custom;
@@ -139,7 +140,7 @@ fn is_restorable(object: &Value) -> bool {
         "Secret" => {
             object["type"] == "kubernetes.io/service-account-token" || object["type"] == adapt::UNDO_TYPE
         }
-        kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == planner::backup::API_VERSION,
+        kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == storage_plan::backup::API_VERSION,
     };
     // An operator cannot recreate generated passwords or data.
     let is_recreated = !object.controller_uid().is_empty() && !matches!(kind(object), "Secret" | CLAIM);

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use planner::World;
-use planner::backup::SYSTEM_NAMESPACE;
 use planner::objects::{name, namespace, uid};
-use planner::restore::{Restore, RestorePhase, placement};
 use planner::stateful_set::ordinal_of_claim;
 use restic_repo::{Backup, Contents, Lock, Repository};
 use serde_json::Value;
+use storage_plan::backup::SYSTEM_NAMESPACE;
+use storage_plan::restore::{Restore, RestorePhase, placement};
 
 use super::adapt::{self, CLAIM, id, kind};
 use super::migrate::migrate;
@@ -154,10 +154,11 @@ impl SelectedBackup {
 
     /// Fails if a PVC without data was requested by name, or if its data was meant to be in the backup.
     fn check_may_be_empty(&self, world: &World, claim: &Value, restore: &Restore) -> Result<()> {
-        let mut only = restore.spec.only.iter().filter_map(|entry| planner::restore::parse_selection(entry));
+        let mut only =
+            restore.spec.only.iter().filter_map(|entry| storage_plan::restore::parse_selection(entry));
         let is_skipped = self.backup.skipped().contains(&&*format!("{}/{}", claim.namespace(), claim.name()));
         let exists = world.claims.get(&restore.target_namespace(), claim.name()).is_some();
-        let is_excluded = claim.annotation(planner::backup::EXCLUDE_ANNOTATION) == Some("true")
+        let is_excluded = claim.annotation(storage_plan::backup::EXCLUDE_ANNOTATION) == Some("true")
             || (is_skipped && (exists || restore.spec.only.is_empty()));
         let had_volume = claim["status"]["phase"] != "Pending";
         if only.any(|entry| entry == (CLAIM, claim.name())) || (had_volume && !is_excluded) {
@@ -224,7 +225,7 @@ impl Source {
             let is_replica =
                 saved.stateful_sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
             let is_excluded =
-                planner::objects::annotation(&claim.metadata, planner::backup::EXCLUDE_ANNOTATION)
+                planner::objects::annotation(&claim.metadata, storage_plan::backup::EXCLUDE_ANNOTATION)
                     == Some("true");
             if is_replica && !is_excluded && saved.claims.get(namespace, claim_name).is_none() {
                 self.data.insert(claim_name.to_owned(), Data::Empty);
@@ -266,7 +267,7 @@ impl Job {
         let (own, reference) =
             (namespace(&restore.metadata), restore.spec.repository.as_deref().unwrap_or_default());
         let is_shared =
-            planner::backup::resolve_repository(&self.cx.informers.world(), own, reference).is_ok();
+            storage_plan::backup::resolve_repository(&self.cx.informers.world(), own, reference).is_ok();
         let scope = if is_admin && !is_shared { SYSTEM_NAMESPACE } else { own };
         let repository = match self.cx.open_repository(scope, reference).await {
             Err(failure) if restore.status.phase == RestorePhase::Pending => bail!(Fatal(failure.message)),

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{FutureExt, StreamExt, TryStreamExt};
-use planner::backup::Progress;
-use planner::backup::csi::RESTORE_NODE;
 use planner::objects::{name, uid};
-use planner::restore::{RestoredVolume, placement};
 use restic_repo::Transfer;
 use serde_json::json;
+use storage_plan::backup::Progress;
+use storage_plan::backup::csi::RESTORE_NODE;
+use storage_plan::restore::{RestoredVolume, placement};
 use tunnel::service::{receive, send};
 use volumes::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep, VolumeSpec};
 

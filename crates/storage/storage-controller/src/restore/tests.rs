@@ -15,7 +15,7 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
 }
 
 fn set(name: &str, group: &str) -> Value {
-    let template = json!({"metadata": {"labels": {"app": name, planner::group::LABEL: group}},
+    let template = json!({"metadata": {"labels": {"app": name, storage_plan::group::LABEL: group}},
         "spec": {"containers": [{"name": "main", "envFrom": [{"secretRef": {"name": name}}]}]}});
     object(
         "StatefulSet",

@@ -11,11 +11,11 @@ use client::send_json;
 use http::Method;
 use jiff::Timestamp;
 use planner::objects::{namespace, uid};
-use planner::placement::{generation, home};
-use planner::volume_move::{MovePhase, Step, VolumeMove, after_failure, fail, next_step, target_volume};
 use planner::world::object_ref;
 use planner::{ObjectRef, Plan, World};
 use serde_json::json;
+use storage_plan::placement::{generation, home};
+use storage_plan::volume_move::{MovePhase, Step, VolumeMove, after_failure, fail, next_step, target_volume};
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 

@@ -28,7 +28,7 @@ const MAX_CONCURRENT_COPIES: usize = 4;
 
 /// The state that the tasks of one leader share.
 pub(crate) struct Shared {
-    /// The client of [`planner::placement::USER`].
+    /// The client of [`storage_plan::placement::USER`].
     client: kube::Client,
     executor: Executor,
     /// Held while a move starts, so that two replicas cannot both find that it is their turn.
@@ -43,7 +43,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(clients: &Clients, informers: &Arc<Informers>, host: &str) -> Self {
-        let client = clients.for_user(planner::placement::USER);
+        let client = clients.for_user(storage_plan::placement::USER);
         let recorder =
             Recorder::new(client.clone(), "volume-move-controller", host, Clock::new(Timestamp::now));
         Self {

@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::future::join_all;
 use jiff::Timestamp;
-use planner::placement::protocol::{Command, Request, SERVICE};
-use planner::placement::{
+use serde::de::DeserializeOwned;
+use storage_plan::placement::protocol::{Command, Request, SERVICE};
+use storage_plan::placement::{
     Copies, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted, home, next_repair, point_at,
 };
-use serde::de::DeserializeOwned;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use tunnel::service::{ServiceStream, receive, send};

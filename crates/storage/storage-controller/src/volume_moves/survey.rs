@@ -11,12 +11,13 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
 use planner::nodes::{is_out_of_service, is_ready};
 use planner::objects::{annotation, name};
-use planner::placement::protocol::{Listed, Request};
-use planner::placement::{LOCATION_UNKNOWN, is_unsettled, next_repair};
 use planner::state_restore::UNCONFIRMED;
 use planner::volume_binder::inventory::bound_claim;
 use planner::world::object_ref;
-use planner::{Change, EventType, Object, World, standby, volume_move};
+use planner::{Change, EventType, Object, World};
+use storage_plan::placement::protocol::{Listed, Request};
+use storage_plan::placement::{LOCATION_UNKNOWN, is_unsettled, next_repair};
+use storage_plan::{standby, volume_move};
 use tokio::sync::watch;
 use tokio::time::timeout;
 

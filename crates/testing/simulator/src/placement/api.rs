@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
-use planner::backup::API_VERSION;
 use planner::nodes::OUT_OF_SERVICE;
 use planner::volume_binder::BIND_COMPLETED;
 use planner::volume_binder::adoption::OrphanedVolume;
@@ -12,6 +11,7 @@ use planner::volume_binder::provisioner::PROVISIONER;
 use planner::world::to_value;
 use planner::{Action, Key, KindName, World};
 use serde_json::{Value, json};
+use storage_plan::backup::API_VERSION;
 
 use super::{NODES, VOLUMES};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use planner::placement::{DiskStep, LocalCopy, Placement, Replica};
+use storage_plan::placement::{DiskStep, LocalCopy, Placement, Replica};
 
 /// The content of a copy: the numbers of the writes that it has.
 pub(super) type Writes = BTreeSet<usize>;

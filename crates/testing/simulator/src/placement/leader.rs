@@ -1,13 +1,13 @@
 //! The leader's tasks. Each returns `None` if a crash or an error has interrupted it.
 
 use planner::objects::{annotation, name, status_patch};
-use planner::placement::{
+use planner::{Key, Plan, Planner};
+use serde_json::json;
+use storage_plan::placement::{
     Copies, DiskStep, Obstacle, PROMOTION, Placement, Repair, commit_interrupted, home, next_repair, point_at,
 };
-use planner::standby::{StandbyPlanner, sync_group};
-use planner::volume_move::{Step, VolumeMove, after_failure, next_step, promotion};
-use planner::{Key, Plan, Planner, check};
-use serde_json::json;
+use storage_plan::standby::{StandbyPlanner, sync_group};
+use storage_plan::volume_move::{Step, VolumeMove, VolumeMoveExt, after_failure, next_step, promotion};
 
 use super::api::{MOVE, NAMESPACE, describe};
 use super::{Bug, Simulation, VOLUMES};
@@ -48,7 +48,12 @@ impl Simulation {
         for volume in VOLUMES {
             while let Some(repair) = next_repair(&self.api.world, volume, &self.copies(volume)) {
                 assert_eq!(
-                    check::placement::violations(&self.api.world, volume, &self.copies(volume), &repair),
+                    storage_plan::placement::check::violations(
+                        &self.api.world,
+                        volume,
+                        &self.copies(volume),
+                        &repair
+                    ),
                     [""; 0]
                 );
                 if let Repair::Wait(obstacle) = repair {
@@ -74,7 +79,7 @@ impl Simulation {
                 let (pv, node) = (world.volumes.get("", volume)?, world.nodes.get("", &owner.node)?);
                 let action =
                     point_at(pv, (node, &describe(volume, &disk.class)), owner.generation, self.api.now);
-                let is_restored = annotation(&pv.metadata, planner::placement::UNVERIFIED).is_some();
+                let is_restored = annotation(&pv.metadata, storage_plan::placement::UNVERIFIED).is_some();
                 self.count(if is_restored { "correction after a restore" } else { "switch" });
                 self.api.execute(&action);
             }

@@ -2,8 +2,8 @@
 
 use cli::outln;
 use datadir::Instance;
-use planner::backup::gaps::{self, Gap};
-use planner::backup::recovery::Recovered;
+use storage_plan::backup::gaps::{self, Gap};
+use storage_plan::backup::recovery::Recovered;
 
 use crate::backup::format_volume_count;
 

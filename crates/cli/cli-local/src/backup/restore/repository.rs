@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use anyhow::Result;
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::ByteString;
-use planner::backup::recovery::TEMPORARY_ANNOTATION;
-use planner::backup::{API_VERSION, PASSWORD_KEY, SYSTEM_NAMESPACE};
 use restic_repo::RepositoryLocation;
 use restic_repo::settings::{CA_BUNDLE, Settings};
 use serde_json::{Value, json};
+use storage_plan::backup::recovery::TEMPORARY_ANNOTATION;
+use storage_plan::backup::{API_VERSION, PASSWORD_KEY, SYSTEM_NAMESPACE};
 
 use super::new_uid;
 

@@ -5,7 +5,7 @@ use jiff::civil::DateTime;
 use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use planner::restore::{Rehearsal, RestoreSpec, ScheduledRehearsal, parse_selection};
+use storage_plan::restore::{Rehearsal, RestoreSpec, ScheduledRehearsal, parse_selection};
 
 /// The flags that select a restore into the running cluster.
 #[derive(Clone, Debug, clap::Args)]

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use apimachinery::meta::ObjectExt;
 use planner::alert::{AlertReceiver, CA_KEY, ReceiverFormat, URL_KEY};
-use planner::backup::API_VERSION;
 use serde_json::{Value, json};
+use storage_plan::backup::API_VERSION;
 
 use super::receivers::{secret_url, secret_value, test, test_annotation, wait_for_test};
 use super::{Context, RECEIVERS, collection, coverage, typed, url_of};

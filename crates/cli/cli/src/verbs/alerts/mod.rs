@@ -6,9 +6,9 @@ mod receivers;
 mod silence;
 
 use apimachinery::meta::ObjectExt;
-use planner::backup::{API_VERSION, SYSTEM_NAMESPACE};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
 
 use super::why::items;
 use crate::api::{Url, segment};

@@ -6,8 +6,8 @@ use explain::warnings::AlertName;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::alert::{AlertSilence, AlertSilenceSpec, AlertSubject};
-use planner::backup::{API_VERSION, SYSTEM_NAMESPACE};
 use serde_json::{Value, json};
+use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
 
 use super::{ALERTS, Context, SILENCES, collection, coverage, typed, url_of};
 use crate::api::PatchType;

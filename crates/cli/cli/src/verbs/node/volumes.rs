@@ -5,15 +5,15 @@ use std::time::{Duration, Instant};
 
 use apimachinery::meta::ObjectExt;
 use planner::World;
-use planner::backup::API_VERSION;
 use planner::objects::{label, name, namespace};
-use planner::placement::home;
-use planner::restore::is_ephemeral_claim;
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::volume_binder::volume_of;
-use planner::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use storage_plan::backup::API_VERSION;
+use storage_plan::placement::home;
+use storage_plan::restore::is_ephemeral_claim;
+use storage_plan::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 
 use crate::api::Url;
 use crate::error::Error;
@@ -69,7 +69,7 @@ impl NodeVolumes {
         }
         let last_copy = world.volumes.iter().find_map(|volume| {
             let copy =
-                planner::standby::of_volume(world, volume).filter(|copy| copy.spec.node_name == node)?;
+                storage_plan::standby::of_volume(world, volume).filter(|copy| copy.spec.node_name == node)?;
             let is_up =
                 |node: &str| world.nodes.get("", node).is_some_and(|node| planner::nodes::is_ready(node));
             let is_failing = is_up(node) && !copy.status.message.is_empty();

@@ -85,7 +85,7 @@ pub(super) async fn fetch(
     }
     let is_other = !World::KINDS.iter().any(|(version, kind)| {
         target["kind"] == *kind
-            && (*version != planner::backup::API_VERSION || target["apiVersion"] == *version)
+            && (*version != storage_plan::backup::API_VERSION || target["apiVersion"] == *version)
     });
     if is_emptied || target.is_terminating() || (!target.is_null() && is_other) {
         lists.extend(other_kinds(session, namespace, &mut world).await?);

@@ -4,9 +4,9 @@ use apimachinery::meta::ObjectExt;
 use planner::nodes::{
     CONTROL_PLANE, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, OUT_OF_SERVICE, SERVER, VOTER,
 };
-use planner::restore::HOLD;
 use planner::state_restore::UNCONFIRMED;
 use serde_json::Value;
+use storage_plan::restore::HOLD;
 use store::Revision;
 
 use super::snapshots::Contents;
@@ -122,7 +122,10 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
         if newer["spec"][RECLAIM_POLICY] == "Retain" || is_claim_deleted(&original, volume) {
             volume["spec"][RECLAIM_POLICY] = "Retain".into();
         }
-        planner::placement::mark_unverified(volume, if latest.is_current { &newer } else { &Value::Null });
+        storage_plan::placement::mark_unverified(
+            volume,
+            if latest.is_current { &newer } else { &Value::Null },
+        );
     });
 }
 

@@ -6,7 +6,7 @@ use apimachinery::time::{format_seconds, human_duration};
 use jiff::SignedDuration;
 use planner::Key;
 use planner::alert::Severity;
-use planner::backup::SYSTEM_NAMESPACE;
+use storage_plan::backup::SYSTEM_NAMESPACE;
 
 use crate::measurements::ClockMeasurement;
 use crate::warnings::{AlertName, Evaluation, Inputs, Subject, Warning};

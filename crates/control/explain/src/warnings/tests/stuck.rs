@@ -1,4 +1,5 @@
 use super::*;
+use storage_plan::backup::BackupExt;
 
 fn service(selector: &str) -> Value {
     json!({"spec": {"selector": {"app": selector}}})
@@ -65,7 +66,7 @@ fn evictions_fire_when_a_replacement_is_evicted_even_if_the_pods_are_deleted() {
 #[test]
 fn a_held_claim_does_not_name_the_restore_of_another_namespace() {
     let mut cluster = Cluster::new();
-    let meta = json!({"annotations": {planner::restore::HOLD: "private/payroll"}});
+    let meta = json!({"annotations": {storage_plan::restore::HOLD: "private/payroll"}});
     cluster.put(
         "StorageClass",
         "/late",
@@ -83,7 +84,7 @@ fn a_held_claim_does_not_name_the_restore_of_another_namespace() {
 #[test]
 fn a_backup_names_only_a_restore_in_its_scope() {
     let mut cluster = Cluster::new();
-    let meta = json!({"annotations": {planner::restore::HOLD: "private/payroll"}});
+    let meta = json!({"annotations": {storage_plan::restore::HOLD: "private/payroll"}});
     cluster.put("Restore", "private/payroll", json!({"status": {"phase": "Staging"}}));
     let messages = ["default", "private", "kube-system"].map(|ns| {
         cluster.put("PersistentVolumeClaim", &format!("{ns}/data"), json!({"metadata": meta}));

@@ -241,7 +241,7 @@ fn volume_is_attached_for_a_backup_until_a_pod_needs_it() {
         &mut sim,
         CLAIM,
         "data",
-        json!({"metadata": {"annotations": {planner::restore::HOLD: "default/r"}}}),
+        json!({"metadata": {"annotations": {storage_plan::restore::HOLD: "default/r"}}}),
     );
     assert_eq!(attachments(&sim), ["node-a"], "a restore does not yield");
 }

@@ -33,14 +33,20 @@ fn defined() -> BTreeSet<(String, String)> {
 
 /// Returns the files of the crates that define reasons or advice, as (path relative to `src`, full path) pairs.
 fn sources() -> impl Iterator<Item = (String, PathBuf)> {
-    ["src", "../../node/node-plan/src", "../explain/src", "../../api/registry/src"].into_iter().flat_map(
-        |src| {
-            let src = root().join(src);
-            rust_files(&src)
-                .into_iter()
-                .map(move |file| (file.strip_prefix(&src).expect("below src").display().to_string(), file))
-        },
-    )
+    [
+        "src",
+        "../../node/node-plan/src",
+        "../../storage/storage-plan/src",
+        "../explain/src",
+        "../../api/registry/src",
+    ]
+    .into_iter()
+    .flat_map(|src| {
+        let src = root().join(src);
+        rust_files(&src)
+            .into_iter()
+            .map(move |file| (file.strip_prefix(&src).expect("below src").display().to_string(), file))
+    })
 }
 
 fn rust_files(dir: &Path) -> Vec<PathBuf> {

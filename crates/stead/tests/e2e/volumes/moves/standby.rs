@@ -16,7 +16,8 @@ pub(super) fn wait_for_sync(stead: &Stead, claim: &str) -> String {
     let start = Timestamp::now() + jiff::SignedDuration::from_millis(100);
     poll(|| {
         let output = stead.try_run(&format!("get standbycopy {claim} -o json"));
-        let copy: planner::standby::StandbyCopy = serde_json::from_slice(&output.stdout).unwrap_or_default();
+        let copy: storage_plan::standby::StandbyCopy =
+            serde_json::from_slice(&output.stdout).unwrap_or_default();
         if copy.sync_time() > Some(start) { Ok(copy.spec.node_name) } else { Err(format!("{copy:?}")) }
     })
 }

@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, bail};
 use jiff::Timestamp;
 use planner::fencing::is_lost;
 use planner::objects::name;
-use planner::placement::protocol::Command;
-use planner::placement::{DiskStep, Obstacle, Placement};
-use planner::volume_move::{MovePhase, Step, VolumeMove, promotion};
+use storage_plan::placement::protocol::Command;
+use storage_plan::placement::{DiskStep, Obstacle, Placement};
+use storage_plan::volume_move::{MovePhase, Step, VolumeMove, promotion};
 
 use super::{Rejected, Task};
 use crate::volume_moves::nanoseconds;

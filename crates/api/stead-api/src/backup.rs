@@ -1,0 +1,141 @@
+//! The Backup and BackupSchedule kinds.
+
+pub mod gaps;
+mod progress;
+mod repository;
+pub mod retention;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, MicroTime, ObjectMeta, Time};
+use serde::{Deserialize, Serialize};
+
+use self::gaps::Gap;
+pub use self::progress::{Phase, Progress};
+pub use self::repository::{BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, PASSWORD_KEY};
+use self::retention::Retention;
+use crate::meta::namespace;
+use crate::restore::ScheduledRehearsal;
+
+/// One backup of a namespace or the cluster. Deleting the object cancels a running backup, but deletes no data.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Backup {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The request. It is immutable.
+    pub spec: BackupSpec,
+    /// The progress and result.
+    pub status: BackupStatus,
+}
+
+/// The scope and destination of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupSpec {
+    /// The name or URL of a BackupRepository. It may be omitted if there is only one.
+    pub repository: String,
+    /// Whether to back up the whole cluster instead of the object's namespace. Only valid in kube-system.
+    pub all_namespaces: bool,
+    /// The maximum upload rate in bytes per second, such as `10Mi`.
+    pub bandwidth_limit: Option<Quantity>,
+}
+
+/// The progress and result of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupStatus {
+    /// `Pending`, `Running`, `Completed`, `Partial` or `Failed`.
+    pub phase: Phase,
+    /// The machine-readable cause of a wait or a failure.
+    pub reason: String,
+    /// A description of the obstacle, or of the contents of a stored backup.
+    pub message: String,
+    /// The time at which the first attempt started.
+    pub start_time: Option<Time>,
+    /// The time at which the backup finished.
+    pub completion_time: Option<MicroTime>,
+    /// The number of times that the backup was started or resumed.
+    pub attempts: u32,
+    /// The name of the BackupRepository.
+    pub repository: String,
+    /// The ID of the backup in the repository.
+    pub id: String,
+    /// The bytes in all its files.
+    pub size: u64,
+    /// The bytes that it added to the repository.
+    pub added: u64,
+    /// The longest time for which a group of pods was frozen.
+    pub frozen_milliseconds: u64,
+    /// The volumes whose data is not in the backup.
+    pub gaps: Vec<Gap>,
+    /// The progress of a running backup.
+    pub progress: Option<Progress>,
+    /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
+    /// A partial backup counts as failed.
+    pub conditions: Vec<Condition>,
+}
+
+/// Creates Backups periodically, and prunes and verifies them.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BackupSchedule {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The desired state.
+    pub spec: BackupScheduleSpec,
+    /// The observed state.
+    pub status: BackupScheduleStatus,
+}
+
+/// The times and options of scheduled backups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupScheduleSpec {
+    /// The name or URL of a BackupRepository. It may be omitted if there is only one.
+    pub repository: String,
+    /// The times in cron format, as for a CronJob.
+    pub schedule: String,
+    /// The time zone of the schedule, such as `Europe/Berlin`. The default is UTC.
+    pub time_zone: Option<String>,
+    /// Whether to start no more backups.
+    pub suspend: bool,
+    /// Whether to back up the whole cluster instead of the object's namespace. Only valid in kube-system.
+    pub all_namespaces: bool,
+    /// The maximum upload rate in bytes per second, such as `10Mi`.
+    pub bandwidth_limit: Option<Quantity>,
+    /// The backups to keep. The default is all.
+    pub retention: Retention,
+    /// Whether to read back a rotating share of the data after backups. The default is true.
+    pub verify: Option<bool>,
+    /// The restore to rehearse after each complete backup.
+    pub rehearsal: Option<ScheduledRehearsal>,
+}
+
+/// The observed state of a schedule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupScheduleStatus {
+    /// The last scheduled time for which a Backup was created.
+    pub last_schedule_time: Option<Time>,
+    /// The start of the last complete backup with the schedule's scope and repository.
+    pub last_successful_time: Option<Time>,
+    /// Whether a scheduled time has passed without a complete backup.
+    pub overdue: bool,
+}
+
+crate::resource!(Backup, NamespaceResourceScope, "backups");
+crate::resource!(BackupSchedule, NamespaceResourceScope, "backupschedules");
+
+impl Backup {
+    /// Returns the namespace to back up, or `None` for the whole cluster.
+    pub fn scope(&self) -> Option<&str> {
+        let namespace = namespace(&self.metadata);
+        (!self.spec.all_namespaces || namespace != crate::SYSTEM_NAMESPACE).then_some(namespace)
+    }
+
+    /// Returns the time at which the backup finished, with any result.
+    pub fn finished_at(&self) -> Option<Timestamp> {
+        self.status.completion_time.as_ref().map(|time| time.0)
+    }
+}

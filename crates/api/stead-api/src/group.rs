@@ -1,0 +1,111 @@
+//! The GroupSnapshot and SnapshotSchedule kinds.
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, MicroTime, ObjectMeta, Time};
+use serde::{Deserialize, Serialize};
+
+use crate::backup::Phase;
+use crate::backup::retention::Retention;
+use crate::meta::is_terminating;
+
+/// The label that names the GroupSnapshot of a VolumeSnapshot and its content.
+pub const SNAPSHOT_LABEL: &str = "stead.dev/group-snapshot";
+/// The label that names the schedule of a GroupSnapshot, its VolumeSnapshots and their contents.
+pub const SCHEDULE_LABEL: &str = "stead.dev/snapshot-schedule";
+
+/// A local snapshot of all volumes of a StatefulSet at one instant. It owns one VolumeSnapshot for each PVC.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct GroupSnapshot {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The request. It is immutable.
+    pub spec: GroupSnapshotSpec,
+    /// The progress and result.
+    pub status: GroupSnapshotStatus,
+}
+
+/// The source of a group snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GroupSnapshotSpec {
+    /// The name of the StatefulSet. The snapshot covers its whole consistency group.
+    pub stateful_set: String,
+}
+
+/// The progress and result of a group snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct GroupSnapshotStatus {
+    /// `Pending`, `Running`, `Completed` or `Failed`.
+    pub phase: Phase,
+    /// The error of the last attempt.
+    pub message: String,
+    /// The number of attempts that were started.
+    pub attempts: u32,
+    /// The names of the VolumeSnapshots of the current attempt.
+    pub snapshots: Vec<String>,
+    /// The instant that the snapshot captures.
+    pub snapshot_time: Option<Time>,
+    /// The time at which the snapshot completed or failed.
+    pub completion_time: Option<MicroTime>,
+    /// The time for which the pods were frozen.
+    pub frozen_milliseconds: u64,
+    /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+}
+
+/// Creates GroupSnapshots periodically, and deletes old ones. Deleting the schedule keeps its snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SnapshotSchedule {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The desired state.
+    pub spec: SnapshotScheduleSpec,
+    /// The observed state.
+    pub status: SnapshotScheduleStatus,
+}
+
+/// The source, times and retention of scheduled snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SnapshotScheduleSpec {
+    /// The name of the StatefulSet.
+    pub stateful_set: String,
+    /// The times in cron format.
+    pub schedule: String,
+    /// The time zone of the schedule. The default is UTC.
+    pub time_zone: Option<String>,
+    /// Whether to stop creating and deleting snapshots.
+    pub suspend: bool,
+    /// The snapshots to keep. At least one rule is required.
+    pub retention: Retention,
+}
+
+/// The observed state of a snapshot schedule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SnapshotScheduleStatus {
+    /// The last scheduled time for which a snapshot was created.
+    pub last_schedule_time: Option<Time>,
+    /// The instant that the latest complete snapshot captures.
+    pub last_successful_time: Option<Time>,
+}
+
+crate::resource!(GroupSnapshot, NamespaceResourceScope, "groupsnapshots");
+crate::resource!(SnapshotSchedule, NamespaceResourceScope, "snapshotschedules");
+
+impl GroupSnapshot {
+    /// Returns whether the snapshot is still to be taken.
+    pub fn has_work(&self) -> bool {
+        !self.status.phase.is_finished() && !is_terminating(&self.metadata)
+    }
+
+    /// Returns the instant that the snapshot captures, if it is complete and not being deleted.
+    pub fn taken_at(&self) -> Option<Timestamp> {
+        let is_usable = self.status.phase == Phase::Completed && !is_terminating(&self.metadata);
+        self.status.snapshot_time.as_ref().filter(|_| is_usable).map(|time| time.0)
+    }
+}

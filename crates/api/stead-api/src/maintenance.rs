@@ -1,0 +1,161 @@
+//! The BackupMaintenance kind: one run of listing, verifying or pruning a repository, or of recovering a node.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
+use serde::{Deserialize, Serialize};
+
+use crate::backup::retention::Retention;
+use crate::backup::{Phase, Progress};
+
+/// An operation on a repository. Outside `kube-system` it is limited to the backups of its namespace.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupMaintenance {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The operation.
+    pub spec: BackupMaintenanceSpec,
+    /// Its progress and result.
+    pub status: BackupMaintenanceStatus,
+}
+
+/// A repository and exactly one operation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupMaintenanceSpec {
+    /// The name of the BackupRepository.
+    pub repository: String,
+    /// Lists the backups in the status.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub list: Option<ListSpec>,
+    /// Reads data back and checks it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify: Option<VerifySpec>,
+    /// Removes backups, and the data that no other backup uses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prune: Option<PruneSpec>,
+    /// Restores a node's volumes after a disaster. Only `stead backup restore` creates this operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recover: Option<RecoverSpec>,
+}
+
+impl BackupMaintenanceSpec {
+    /// Returns whether the operation is a listing or a dry run, whose result matters only to its creator.
+    pub fn is_query(&self) -> bool {
+        self.list.is_some() || self.prune.as_ref().is_some_and(|prune| prune.dry_run)
+    }
+}
+
+/// The data to restore once a node has joined. Volumes that the node already has are kept.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RecoverSpec {
+    /// The ID of the backup.
+    pub backup: String,
+    /// The name of the node.
+    pub node: String,
+    /// The names of the volumes.
+    pub volumes: Vec<String>,
+}
+
+/// A listing, which has no options.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListSpec {}
+
+/// The options of a verification.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct VerifySpec {
+    /// Reads only the rotating share of the data that has become due since this time. If unset, all data is read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+}
+
+/// The backups to remove.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PruneSpec {
+    /// The backups to keep.
+    pub retention: Retention,
+    /// The IDs of backups to remove regardless of the retention policy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remove: Vec<String>,
+    /// Considers only the backups of this BackupSchedule in the same namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+    /// Considers the backups of the cluster with this ID instead of this cluster's. Only valid in `kube-system`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+    /// Reports the result without removing anything.
+    pub dry_run: bool,
+}
+
+/// The progress and result of an operation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct BackupMaintenanceStatus {
+    /// `Pending`, `Running`, `Completed` or `Failed`.
+    pub phase: Phase,
+    /// The machine-readable cause of a wait or a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// A description of the result or the obstacle.
+    pub message: String,
+    /// The time at which the operation started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<Time>,
+    /// The time at which it completed or failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub completion_time: Option<Time>,
+    /// The progress of a running operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Progress>,
+    /// The bytes by which pruning shrank the repository.
+    pub bytes_freed: u64,
+    /// The number of backups that a prune considered and kept, or that a listing found.
+    pub kept: u64,
+    /// The IDs of the removed backups.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<String>,
+    /// The IDs of the backups that cannot be restored completely.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged: Vec<String>,
+    /// The result of a listing, oldest first. It is limited to the latest 2000 backups.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<ListedBackup>,
+    /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+}
+
+/// A backup in a repository.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListedBackup {
+    /// The short ID.
+    pub id: String,
+    /// The time at which the backup started, in RFC 3339 format.
+    pub time: String,
+    /// The node that wrote it.
+    pub node: String,
+    /// A description of its contents.
+    pub contents: String,
+    /// The ID of its cluster, which earlier releases did not record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+    /// The namespace to which it is limited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The bytes in all its files.
+    pub size: u64,
+    /// The bytes that it added to the repository.
+    pub added: u64,
+    /// The volumes whose absence makes it partial.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<String>,
+    /// The volumes that were omitted on purpose.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<String>,
+}
+
+crate::resource!(BackupMaintenance, NamespaceResourceScope, "backupmaintenances");

@@ -1,0 +1,266 @@
+//! The `Restore` kind of `stead.dev/v1`.
+
+use k8s_openapi::api::authentication::v1::UserInfo;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
+use serde::{Deserialize, Serialize};
+
+use crate::meta::{has_finalizer, is_terminating, name, namespace, uid};
+
+/// The annotation that keeps pods from starting on a PVC. Its value is the Restore's `NAMESPACE/NAME`.
+pub const HOLD: &str = "stead.dev/restoring";
+/// The finalizer of a Restore that has something to clean up.
+pub const FINALIZER: &str = "stead.dev/restore";
+/// The label of a rehearsal's namespace. Its value is the Restore's uid.
+pub const REHEARSAL_LABEL: &str = "stead.dev/rehearsal";
+/// The NetworkPolicy that isolates a copy.
+pub const ISOLATION_POLICY: &str = "stead-isolation";
+/// The annotation of a NetworkPolicy that overrides all others and also applies to connections to the pod's node.
+pub const EXCLUSIVE_POLICY: &str = "stead.dev/exclusive";
+
+/// A request to restore objects and volumes into the running cluster.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Restore {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The request. It is immutable.
+    pub spec: RestoreSpec,
+    /// The progress and result.
+    pub status: RestoreStatus,
+}
+
+/// The source and destination of a restore. At most one of `repository`, `snapshots` and `undo` is set.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoreSpec {
+    /// The name or URL of the BackupRepository. It can be omitted if there is a default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository: Option<String>,
+    /// The ID of the backup. The default is the latest complete backup that contains the selection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
+    /// Ignores backups that were made after this time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Time>,
+    /// The StatefulSets and PVCs to restore, such as `sts/db`. The default is the whole namespace.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub only: Vec<String>,
+    /// The VolumeSnapshots to roll their PVCs back to.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub snapshots: Vec<String>,
+    /// The name of the Restore to undo.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub undo: Option<String>,
+    /// The namespace to restore, if the Restore is in kube-system.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_namespace: Option<String>,
+    /// The namespace of the copy. The default is to restore in place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_namespace: Option<String>,
+    /// Whether the copy may reach the network and the host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_isolation: bool,
+    /// Whether existing objects keep their current contents.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keep_objects: bool,
+    /// Whether to only report the planned changes in the status.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+    /// Tests the backup in a temporary namespace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Rehearsal>,
+    /// The user whose permissions apply. The API server sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requester: Option<UserInfo>,
+}
+
+/// The test of a restored copy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Rehearsal {
+    /// The command to run in the first pod once all pods are Ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// The time limit for the pods to become Ready and the command to exit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_seconds: Option<i64>,
+}
+
+/// The rehearsal that follows each complete backup of a schedule.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ScheduledRehearsal {
+    /// The name of the StatefulSet to start.
+    pub stateful_set: String,
+    /// The StatefulSet's namespace, if the schedule covers the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The command to run in the first pod once all pods are Ready.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub command: Vec<String>,
+    /// The time limit for the pods to become Ready and the command to exit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_seconds: Option<i64>,
+}
+
+/// The phases of a restore, in order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String")]
+pub enum RestorePhase {
+    /// The request is being checked.
+    #[default]
+    Pending,
+    /// Missing PVCs are being created.
+    Provisioning,
+    /// The data is being written beside the current volumes.
+    Staging,
+    /// The pods that use the PVCs are terminating.
+    Stopping,
+    /// The staged data is replacing the current data.
+    Replacing,
+    /// The objects are being restored and the PVCs released.
+    Starting,
+    /// A rehearsal is waiting for its pods or running its command.
+    Testing,
+    /// The restore succeeded.
+    Completed,
+    /// The restore failed.
+    Failed,
+}
+
+impl From<String> for RestorePhase {
+    fn from(name: String) -> Self {
+        match name.as_str() {
+            "" | "Pending" => Self::Pending,
+            "Provisioning" => Self::Provisioning,
+            "Staging" => Self::Staging,
+            "Stopping" => Self::Stopping,
+            "Replacing" => Self::Replacing,
+            "Starting" => Self::Starting,
+            "Testing" => Self::Testing,
+            "Completed" => Self::Completed,
+            _ => Self::Failed,
+        }
+    }
+}
+
+/// The progress and result of a restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoreStatus {
+    /// The current phase.
+    pub phase: RestorePhase,
+    /// The cause of the failure, or the last error of a step that is being retried.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// The ID of the selected backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup: Option<String>,
+    /// The time of the selected backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backup_time: Option<Time>,
+    /// The PVCs whose data is restored.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<RestoredVolume>,
+    /// Whether all volumes have their new data.
+    pub replaced: bool,
+    /// Whether the target namespace gets the isolation policy.
+    pub isolated: bool,
+    /// The existing objects whose contents are reverted, such as `secret/db`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reverted: Vec<String>,
+    /// The risks and omissions of the restore.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The progress of the download, for display.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub progress: String,
+    /// The end of the output of a rehearsal's command.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub output: String,
+    /// The time at which the current phase began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_transition_time: Option<Time>,
+    /// The time from the creation to the result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub duration_seconds: Option<i64>,
+    /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditions: Vec<Condition>,
+}
+
+/// The state of one PVC in a restore.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RestoredVolume {
+    /// The PVC's name.
+    pub claim: String,
+    /// Whether the restore creates the PVC.
+    pub created: bool,
+    /// Whether the PVC may be empty or inconsistent with the others, so that it must stay held.
+    pub incomplete: bool,
+    /// Whether the PVC had valid data before, which an undo brings back.
+    pub had_data: bool,
+    /// The name on disk of the staged data, and later of the replaced data in the trash.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub staged_as: String,
+}
+
+crate::resource!(Restore, NamespaceResourceScope, "restores");
+
+impl RestorePhase {
+    /// Describes the phase after the word "is".
+    pub fn activity(self) -> &'static str {
+        match self {
+            Self::Pending => "checking the request",
+            Self::Provisioning => "creating PVCs",
+            Self::Staging => "copying data",
+            Self::Stopping => "stopping pods",
+            Self::Replacing => "replacing volumes",
+            Self::Starting => "restoring objects",
+            Self::Testing => "testing the copy",
+            Self::Completed | Self::Failed => "cleaning up",
+        }
+    }
+}
+
+impl Restore {
+    /// Returns the namespace whose data is restored.
+    pub fn source_namespace(&self) -> &str {
+        let own = namespace(&self.metadata);
+        self.spec.from_namespace.as_deref().filter(|_| own == crate::SYSTEM_NAMESPACE).unwrap_or(own)
+    }
+
+    /// Returns the namespace that receives the data.
+    pub fn target_namespace(&self) -> String {
+        if self.spec.rehearsal.is_some() {
+            return format!("rehearsal-{}", self.short_uid());
+        }
+        self.spec.to_namespace.as_deref().unwrap_or(self.source_namespace()).to_owned()
+    }
+
+    /// Returns whether the original is left unchanged.
+    pub fn is_copy(&self) -> bool {
+        self.target_namespace() != self.source_namespace()
+    }
+
+    /// Returns whether the restore is neither finished nor being deleted.
+    pub fn is_running(&self) -> bool {
+        self.status.phase < RestorePhase::Completed && !is_terminating(&self.metadata)
+    }
+
+    /// Returns whether the backup controller has steps to execute.
+    pub fn has_work(&self) -> bool {
+        self.is_running() || has_finalizer(&self.metadata, FINALIZER)
+    }
+
+    /// Returns the value of [`HOLD`] for this restore.
+    pub fn hold_value(&self) -> String {
+        format!("{}/{}", namespace(&self.metadata), name(&self.metadata))
+    }
+
+    /// Returns the first group of the uid, for derived names.
+    pub fn short_uid(&self) -> &str {
+        uid(&self.metadata).split('-').next().unwrap_or_default()
+    }
+}

@@ -1,0 +1,61 @@
+//! The StandbyCopy kind.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use serde::{Deserialize, Serialize};
+
+use crate::backup::Progress;
+
+/// The asynchronous copy of the PVC with the same name. stead creates one if the StorageClass sets `standbyCopies`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StandbyCopy {
+    /// Standard object metadata.
+    pub metadata: ObjectMeta,
+    /// The location and the interval.
+    pub spec: StandbyCopySpec,
+    /// The observed state.
+    pub status: StandbyCopyStatus,
+}
+
+/// The location of a standby copy, and how often it is synced.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StandbyCopySpec {
+    /// The name of the PV.
+    pub volume_name: String,
+    /// The node that stores the copy. It is empty if no other node can store it.
+    pub node_name: String,
+    /// The time between the starts of two syncs.
+    pub interval_seconds: u64,
+}
+
+/// The observed state of a standby copy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct StandbyCopyStatus {
+    /// The copy has every write that was acknowledged before this time. It is unset until the first sync is complete.
+    pub sync_time: Option<MicroTime>,
+    /// The error of the last sync, if it failed.
+    pub message: String,
+    /// The progress of a long sync.
+    pub progress: Option<Progress>,
+    /// The time for which the last sync froze the pods.
+    pub frozen_milliseconds: u64,
+}
+
+crate::resource!(StandbyCopy, NamespaceResourceScope, "standbycopies");
+
+impl StandbyCopy {
+    /// Returns the time before which all writes are in the copy.
+    pub fn sync_time(&self) -> Option<Timestamp> {
+        self.status.sync_time.as_ref().map(|time| time.0)
+    }
+
+    /// Returns the time between the starts of two syncs.
+    pub fn interval(&self) -> Duration {
+        Duration::from_secs(self.spec.interval_seconds.clamp(1, u32::MAX.into()))
+    }
+}

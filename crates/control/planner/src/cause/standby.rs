@@ -1,0 +1,28 @@
+//! The causes that concern standby copies.
+
+use std::time::Duration;
+
+use stead_api::backup::Progress;
+
+/// A problem of a StandbyCopy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StandbyWait {
+    /// No other node can store the copy.
+    NoNode,
+    /// The first sync has not finished.
+    FirstSync {
+        /// Its progress, if known.
+        progress: Option<Progress>,
+        /// The error of the last attempt, or empty.
+        error: String,
+    },
+    /// The copy is not kept up to date.
+    Stale {
+        /// The time since the last sync.
+        age: Duration,
+        /// The error of the last attempt, or empty.
+        error: String,
+    },
+    /// Another PVC of the same pod has no standby copy, so the pod could not start on this one.
+    UnprotectedSibling(String),
+}

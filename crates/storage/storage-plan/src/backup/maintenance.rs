@@ -1,0 +1,20 @@
+//! Decides when a repository is verified or pruned, and which backups expire.
+
+pub mod expiry;
+mod plan;
+
+pub use plan::{MaintenanceExt, MaintenancePlanner};
+pub use stead_api::maintenance::*;
+
+/// The reasons for which an operation needs attention.
+pub mod reasons {
+    /// The operation has not finished.
+    pub const IN_PROGRESS: &str = "MaintenanceInProgress";
+    /// The operation could not run to its end.
+    pub const FAILED: &str = "MaintenanceFailed";
+    /// The operation found corrupt or missing data.
+    pub const DAMAGED: &str = "RepositoryDamaged";
+}
+
+/// The status reason of a prune that names a backup which cannot be removed.
+pub const REFUSED: &str = "RemovalRefused";

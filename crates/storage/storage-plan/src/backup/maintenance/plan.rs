@@ -1,0 +1,197 @@
+//! Verifies and then prunes after each backup of a schedule, reports failures, and deletes old objects.
+
+use jiff::{SignedDuration, Timestamp};
+use planner::cause::BackupWait;
+use planner::objects::{
+    annotation, controller_ref, delete, is_self_or_namespace_terminating, label, name, namespace,
+};
+use planner::world::{Key, KindName, Object, World};
+use planner::{Action, Plan, Planner, SuggestedFix};
+use serde_json::{Value, json};
+
+use super::BackupMaintenance;
+use super::reasons::{DAMAGED, FAILED, IN_PROGRESS};
+use crate::backup::recovery::TEMPORARY_ANNOTATION;
+use crate::backup::{
+    API_VERSION, BackupSchedule, Phase, SCHEDULE_LABEL, SYSTEM_NAMESPACE, USER, resolve_repository,
+};
+
+/// The number of finished objects that are kept of each operation and schedule.
+const HISTORY_LIMIT: usize = 3;
+/// The time that a client has to read the result of a listing or a dry run.
+const QUERY_TTL: SignedDuration = SignedDuration::from_mins(5);
+
+/// The planner of BackupMaintenance objects.
+pub struct MaintenancePlanner;
+
+impl Planner for MaintenancePlanner {
+    fn name(&self) -> &'static str {
+        "backup-maintenance-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        USER
+    }
+
+    fn acts_on(&self) -> &'static [KindName] {
+        &[(API_VERSION, "BackupMaintenance")]
+    }
+
+    fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        if !matches!(object, Object::Backup(_) | Object::BackupSchedule(_) | Object::BackupMaintenance(_)) {
+            return Vec::new();
+        }
+        let namespace = namespace(object.metadata());
+        let schedules = world.backup_schedules.in_namespace(namespace).map(|schedule| &schedule.metadata);
+        let runs = world.backup_maintenances.in_namespace(namespace).map(|run| &run.metadata);
+        schedules.chain(runs).map(Key::from_meta).collect()
+    }
+
+    fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        if let Some(schedule) = world.backup_schedules.get(&key.namespace, &key.name) {
+            plan.actions.extend(next_run(world, schedule).map(Action::Create));
+        }
+        let Some(run) = world.backup_maintenances.get(&key.namespace, &key.name) else { return plan };
+        plan.actions.extend(remove_temporary_repository(world, run));
+        let (run, message) = (&**run, run.status.message.clone());
+        if !run.status.phase.is_finished() {
+            plan.wait(
+                run,
+                run,
+                IN_PROGRESS,
+                BackupWait::InProgress { progress: run.status.progress, message },
+            );
+        } else if run.needs_attention(world) {
+            let reason = if found_damage(run) { DAMAGED } else { FAILED };
+            plan.wait(run, run, reason, BackupWait::Failed { error: message });
+            if found_damage(run) {
+                let (repository, all_namespaces) =
+                    (run.spec.repository.clone(), key.namespace == SYSTEM_NAMESPACE);
+                plan.suggest_fix(SuggestedFix::CreateBackup { repository, all_namespaces });
+            }
+        } else if !is_self_or_namespace_terminating(world, &run.metadata) {
+            match time_to_live(run, world, now) {
+                Some(left) if left.is_positive() => plan.requeue(left),
+                Some(_) => plan.actions.push(delete(run)),
+                None => {}
+            }
+        }
+        plan
+    }
+
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        let Object::BackupMaintenance(run) = object else { return None };
+        Some(format!("has finished: {}", run.status.message))
+    }
+}
+
+/// Deletes the repository object of a disaster recovery once all nodes are restored.
+fn remove_temporary_repository(world: &World, run: &BackupMaintenance) -> Option<Action> {
+    let repository = world.backup_repositories.get("", &run.spec.repository)?;
+    let mut recoveries = world.backup_maintenances.iter().filter(|run| run.spec.recover.is_some());
+    let is_temporary = annotation(&repository.metadata, TEMPORARY_ANNOTATION).is_some();
+    (is_temporary && recoveries.all(|run| run.status.phase.is_finished())).then(|| delete(&**repository))
+}
+
+/// Returns the object to create for a schedule. Verification comes first, because the damage that it finds stops a
+/// prune from removing the older backups.
+fn next_run(world: &World, schedule: &BackupSchedule) -> Option<Value> {
+    let (meta, spec) = (&schedule.metadata, &schedule.spec);
+    let runs = || world.backup_maintenances.owned_by(meta);
+    if spec.suspend
+        || is_self_or_namespace_terminating(world, meta)
+        || runs().any(|run| !run.status.phase.is_finished())
+    {
+        return None;
+    }
+    let object = |backup: &str, operation: &str, options: Value| {
+        let run = format!("{backup}-{operation}");
+        world.backup_maintenances.get(namespace(meta), &run).is_none().then(|| json!({
+            "apiVersion": API_VERSION, "kind": "BackupMaintenance",
+            "metadata": {"name": run, "namespace": namespace(meta), "labels": {SCHEDULE_LABEL: name(meta)},
+                "ownerReferences": [controller_ref(schedule)]},
+            "spec": {"repository": spec.repository, operation: options},
+        }))
+    };
+    let prune = |backup: &str| {
+        let options = json!({"retention": spec.retention, "schedule": name(meta)});
+        object(backup, "prune", options).filter(|_| !spec.retention.is_empty())
+    };
+    let stored = world
+        .backups
+        .owned_by(meta)
+        .filter(|backup| matches!(backup.status.phase, Phase::Completed | Phase::Partial));
+    let latest = name(&stored.max_by_key(|backup| backup.finished_at())?.metadata);
+    if spec.verify == Some(false) {
+        return prune(latest);
+    }
+    let verifications = || runs().filter(|run| run.spec.verify.is_some());
+    let verified = verifications().max_by_key(|run| finished_at(run));
+    verified.and_then(|run| prune(name(&run.metadata).strip_suffix("-verify")?)).or_else(|| {
+        let starts =
+            verifications().filter(|run| ran_to_end(run)).filter_map(|run| run.status.start_time.as_ref());
+        object(latest, "verify", json!({"since": starts.chain(&meta.creation_timestamp).max()}))
+    })
+}
+
+/// The methods of [`BackupMaintenance`] that planners add.
+pub trait MaintenanceExt {
+    /// Returns whether the operation failed and has not been repeated since.
+    fn needs_attention(&self, world: &World) -> bool;
+}
+
+impl MaintenanceExt for BackupMaintenance {
+    fn needs_attention(&self, world: &World) -> bool {
+        self.status.phase == Phase::Failed
+            && !self.spec.is_query()
+            && successors(self, world).next().is_none()
+    }
+}
+
+fn found_damage(current: &BackupMaintenance) -> bool {
+    current.status.reason.as_deref() == Some(DAMAGED)
+}
+
+fn ran_to_end(current: &BackupMaintenance) -> bool {
+    current.status.phase == Phase::Completed || found_damage(current)
+}
+
+/// Returns the completion time. Revisions order the runs that finished in the same second.
+fn finished_at(current: &BackupMaintenance) -> Option<(Timestamp, Option<u64>)> {
+    let revision = current.metadata.resource_version.as_ref().and_then(|revision| revision.parse().ok());
+    Some((current.status.completion_time.as_ref()?.0, revision))
+}
+
+/// Returns the runs of the same operation on the same repository that finished later.
+fn successors<'w>(
+    current: &'w BackupMaintenance,
+    world: &'w World,
+) -> impl Iterator<Item = &'w BackupMaintenance> {
+    let namespace = namespace(&current.metadata);
+    let series = move |run: &'w BackupMaintenance| {
+        let spec = &run.spec;
+        let repository = resolve_repository(world, namespace, &spec.repository);
+        (
+            repository.map_or(&*spec.repository, |found| name(&found.metadata)),
+            spec.verify.is_some(),
+            &spec.recover,
+        )
+    };
+    world.backup_maintenances.in_namespace(namespace).map(|run| &**run).filter(move |run| {
+        !run.spec.is_query() && finished_at(run) > finished_at(current) && series(run) == series(current)
+    })
+}
+
+/// Returns `None` for an object to keep. A GitOps tool would recreate and so repeat one that a user named.
+fn time_to_live(current: &BackupMaintenance, world: &World, now: Timestamp) -> Option<SignedDuration> {
+    let schedule = label(&current.metadata, SCHEDULE_LABEL);
+    schedule.or(current.metadata.generate_name.as_deref())?;
+    if current.spec.is_query() {
+        return Some(QUERY_TTL - now.duration_since(finished_at(current)?.0));
+    }
+    let later = || successors(current, world).filter(|run| label(&run.metadata, SCHEDULE_LABEL) == schedule);
+    // The next verification continues from the last one that ran to its end.
+    let is_needed = ran_to_end(current) && !later().any(ran_to_end);
+    (later().count() >= HISTORY_LIMIT && !is_needed).then_some(SignedDuration::ZERO)
+}

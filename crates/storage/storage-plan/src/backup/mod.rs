@@ -1,0 +1,42 @@
+//! The decisions about the backup kinds of `stead.dev/v1`. The `storage-controller` crate moves the data.
+//!
+//! **Invariant: an object outside `kube-system` affects only its own namespace.**
+
+pub mod csi;
+mod history;
+pub mod maintenance;
+pub mod recovery;
+mod repository;
+mod schedule;
+pub mod selection;
+
+pub use history::{BackupExt, BackupPlanner, LAST_BACKUP_ANNOTATION, LastBackup};
+pub use repository::{RepositoryError, resolve_repository};
+pub use schedule::BackupSchedulePlanner;
+pub use stead_api::backup::*;
+pub use stead_api::{API_VERSION, SYSTEM_NAMESPACE};
+
+/// The user of the planners of `stead.dev/v1`.
+pub const USER: &str = "system:serviceaccount:kube-system:backup-scheduler";
+/// The label that names the schedule of a Backup.
+pub const SCHEDULE_LABEL: &str = "stead.dev/backup-schedule";
+/// The annotation that excludes a PVC's data from backups if it is `true`.
+pub const EXCLUDE_ANNOTATION: &str = "stead.dev/exclude-from-backup";
+/// The annotation of a schedule that a restore suspended. Its value is the ID of the backup.
+pub const SUSPENDED_BY_RESTORE: &str = "stead.dev/suspended-by-restore";
+
+/// The reasons for which backups, schedules and repositories need attention.
+pub mod reasons {
+    /// The backup has not finished.
+    pub const IN_PROGRESS: &str = "BackupInProgress";
+    /// The latest backup failed.
+    pub const FAILED: &str = "BackupFailed";
+    /// The latest backup lacks volumes.
+    pub const PARTIAL: &str = "BackupPartial";
+    /// A scheduled time has passed without a complete backup.
+    pub const OVERDUE: &str = "BackupOverdue";
+    /// The schedule is suspended.
+    pub const SUSPENDED: &str = "BackupScheduleSuspended";
+    /// The repository is not configured or cannot be opened.
+    pub const REPOSITORY_UNAVAILABLE: &str = "RepositoryUnavailable";
+}

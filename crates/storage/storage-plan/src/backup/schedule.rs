@@ -1,0 +1,186 @@
+//! Creates a schedule's Backups. They never overlap, and missed times are made up for with one backup.
+
+use apimachinery::schedule::Schedule;
+use apimachinery::time::human_age;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use planner::cause::BackupWait;
+use planner::objects::{
+    annotation, controller_ref, guarded_patch, is_self_or_namespace_terminating, name, namespace,
+    status_patch,
+};
+use planner::world::{Key, KindName, Object, World};
+use planner::{Action, Plan, Planner, SuggestedFix};
+use serde_json::json;
+
+use super::{
+    API_VERSION, Backup, BackupSchedule, Phase, SCHEDULE_LABEL, SUSPENDED_BY_RESTORE, USER, reasons,
+    resolve_repository,
+};
+use crate::backup::BackupExt;
+
+/// The longest time after a scheduled time before a backup that is not running counts as overdue.
+const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(1);
+
+/// The planner of BackupSchedule objects.
+pub struct BackupSchedulePlanner;
+
+impl Planner for BackupSchedulePlanner {
+    fn name(&self) -> &'static str {
+        "backup-schedule-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        USER
+    }
+
+    fn acts_on(&self) -> &'static [KindName] {
+        &[(API_VERSION, "BackupSchedule")]
+    }
+
+    fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        let all = || world.backup_schedules.iter().map(|schedule| Key::from_meta(&schedule.metadata));
+        match object {
+            Object::BackupSchedule(schedule) => vec![Key::from_meta(&schedule.metadata)],
+            Object::Backup(backup) => {
+                all().filter(|key| key.namespace == namespace(&backup.metadata)).collect()
+            }
+            Object::BackupRepository(_) => all().collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        let Some(schedule) = world.backup_schedules.get(&key.namespace, &key.name) else { return plan };
+        let (schedule, meta) = (&**schedule, &schedule.metadata);
+        if is_self_or_namespace_terminating(world, meta) {
+            return plan;
+        }
+        let mut status = schedule.status.clone();
+        status.last_successful_time = last_success(world, schedule).map(Time);
+        status.overdue = !schedule.spec.suspend
+            && next_deadline(world, schedule).is_some_and(|(_, deadline)| deadline <= now);
+        let restored_from = annotation(meta, SUSPENDED_BY_RESTORE).map(str::to_owned);
+        if schedule.spec.suspend {
+            plan.wait(schedule, schedule, reasons::SUSPENDED, BackupWait::Suspended { restored_from });
+            plan.suggest_fix(SuggestedFix::Unsuspend);
+        } else {
+            if restored_from.is_some() {
+                let patch = json!({"metadata": {"annotations": {SUSPENDED_BY_RESTORE: null}}});
+                plan.actions.push(guarded_patch(schedule, patch));
+            }
+            if let Some(due) = start_due_backup(world, schedule, now, &mut plan) {
+                status.last_schedule_time = Some(Time(due));
+            }
+            report_problems(world, schedule, now, &mut plan);
+        }
+        if status != schedule.status {
+            plan.actions.push(status_patch(schedule, &json!(status)));
+        }
+        plan
+    }
+
+    fn status_summary(&self, world: &World, object: &Object, now: Timestamp) -> Option<String> {
+        let Object::BackupSchedule(schedule) = object else { return None };
+        let last = last_success(world, schedule).map(|time| human_age(time, now));
+        let last = last.map(|age| format!("; the last complete backup is {age} old")).unwrap_or_default();
+        let cron = cron(schedule)?;
+        Some(format!("runs next at {}{last}", cron.format_local(cron.next(now)?)))
+    }
+}
+
+/// Returns the parsed schedule, which the API has validated.
+fn cron(schedule: &BackupSchedule) -> Option<Schedule> {
+    Schedule::parse(&schedule.spec.schedule, schedule.spec.time_zone.as_deref()).ok()
+}
+
+fn is_running(world: &World, schedule: &BackupSchedule) -> bool {
+    world.backups.owned_by(&schedule.metadata).any(|backup| !backup.status.phase.is_finished())
+}
+
+/// Plans the Backup that is due, and returns its scheduled time.
+fn start_due_backup(
+    world: &World,
+    schedule: &BackupSchedule,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<Timestamp> {
+    let (cron, meta, spec) = (cron(schedule)?, &schedule.metadata, &schedule.spec);
+    let last = schedule.status.last_schedule_time.as_ref().or(meta.creation_timestamp.as_ref())?.0;
+    // A time that was recorded while the clock was far ahead must not stop backups until then.
+    let due = if last.duration_since(now) > OVERDUE_AFTER {
+        Timestamp::from_second(now.as_second()).ok()
+    } else {
+        cron.latest(last, now)
+    };
+    if let Some(next) = cron.next(due.unwrap_or(last)) {
+        plan.requeue(next.duration_since(now));
+    }
+    let backup_name = format!("{}-{}", name(meta), due?.strftime("%Y%m%d-%H%M%S"));
+    if world.backups.get(namespace(meta), &backup_name).is_none() {
+        if is_running(world, schedule) {
+            return None;
+        }
+        plan.actions.push(Action::Create(json!({
+            "apiVersion": API_VERSION, "kind": "Backup",
+            "metadata": {"name": backup_name, "namespace": namespace(meta), "labels": {SCHEDULE_LABEL: name(meta)},
+                "ownerReferences": [controller_ref(schedule)]},
+            "spec": {"repository": spec.repository, "allNamespaces": spec.all_namespaces,
+                "bandwidthLimit": spec.bandwidth_limit},
+        })));
+    }
+    due
+}
+
+fn report_problems(world: &World, schedule: &BackupSchedule, now: Timestamp, plan: &mut Plan) {
+    let spec = &schedule.spec;
+    let failed = backups(world, schedule).find(|backup| backup.needs_attention(world));
+    if let Some((due, deadline)) = next_deadline(world, schedule) {
+        if deadline > now {
+            plan.requeue(deadline.duration_since(now));
+        } else {
+            plan.wait(schedule, schedule, reasons::OVERDUE, BackupWait::Overdue { due });
+            if failed.is_none() && !is_running(world, schedule) {
+                let (repository, all_namespaces) = (spec.repository.clone(), spec.all_namespaces);
+                plan.suggest_fix(SuggestedFix::CreateBackup { repository, all_namespaces });
+            }
+        }
+    }
+    if let Some(backup) = failed {
+        let reason = if backup.status.phase == Phase::Partial { reasons::PARTIAL } else { reasons::FAILED };
+        plan.wait(schedule, backup, reason, BackupWait::LastIncomplete);
+    } else if !world.is_hidden("BackupRepository") {
+        let error = match resolve_repository(world, namespace(&schedule.metadata), &spec.repository) {
+            Ok(repository) if repository.status.reason.is_empty() => return,
+            Ok(repository) => repository.status.message.clone(),
+            Err(error) => error.to_string(),
+        };
+        plan.wait(schedule, schedule, reasons::REPOSITORY_UNAVAILABLE, BackupWait::Repository { error });
+    }
+}
+
+/// Returns the Backups with the schedule's scope and repository, including manual ones.
+fn backups<'w>(world: &'w World, schedule: &'w BackupSchedule) -> impl Iterator<Item = &'w Backup> {
+    let (spec, namespace) = (&schedule.spec, namespace(&schedule.metadata));
+    let resolved =
+        resolve_repository(world, namespace, &spec.repository).ok().map(|found| name(&found.metadata));
+    world.backups.in_namespace(namespace).map(|backup| &**backup).filter(move |backup| {
+        backup.spec.all_namespaces == spec.all_namespaces
+            && (backup.spec.repository == spec.repository || Some(&*backup.status.repository) == resolved)
+    })
+}
+
+fn last_success(world: &World, schedule: &BackupSchedule) -> Option<Timestamp> {
+    let complete = backups(world, schedule).filter(|backup| backup.status.phase == Phase::Completed);
+    let starts = complete.filter_map(|backup| backup.status.start_time.as_ref());
+    starts.chain(&schedule.status.last_successful_time).map(|time| time.0).max()
+}
+
+/// Returns the first scheduled time after the last complete backup, and the time at which that backup is overdue.
+fn next_deadline(world: &World, schedule: &BackupSchedule) -> Option<(Timestamp, Timestamp)> {
+    let (cron, created) = (cron(schedule)?, schedule.metadata.creation_timestamp.as_ref()?.0);
+    let due = cron.next(last_success(world, schedule).unwrap_or(created).max(created))?;
+    let (following, limit) = (cron.next(due)?, due.checked_add(OVERDUE_AFTER).ok()?);
+    Some((due, if is_running(world, schedule) { following } else { following.min(limit) }))
+}

@@ -1,0 +1,221 @@
+//! Selects the volumes of a backup.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use planner::objects::{annotation, is_terminating, label, name, namespace};
+use planner::scheduler::node_of_volume;
+use planner::snapshot::types::VolumeSnapshotContent;
+use planner::snapshot::{MANAGED_BY, work};
+use planner::volume_binder::inventory::{bound_claim, pods_using_claim};
+use planner::volume_binder::provisioner::{PROVISIONER, is_provisioned_by_stead};
+use planner::volume_binder::volume_of;
+use planner::world::{Key, World};
+
+use super::EXCLUDE_ANNOTATION;
+use super::gaps::{Gap, GapKind};
+
+/// A volume or a snapshot to back up.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Source {
+    /// The name for users, as in [`Gap::name`].
+    pub label: String,
+    /// The name of the PV or of the snapshot's data.
+    pub volume: String,
+    /// The node that has the data.
+    pub node: String,
+    /// The bound PVC. Without one, no pod writes to the data.
+    pub claim: Option<Key>,
+    /// The path of a `local` PV that stead did not provision.
+    pub local_path: Option<String>,
+    /// Whether a CSI driver has the data, which `node` mounts.
+    pub is_csi: bool,
+}
+
+impl Source {
+    /// Returns the gap that the absence of this source leaves.
+    pub fn gap(&self, kind: GapKind, reason: impl Into<String>) -> Gap {
+        let Self { label, volume, node, .. } = self.clone();
+        Gap { kind, name: label, volume, node, reason: reason.into() }
+    }
+
+    /// Combines the outcome of reading the data with the current state of its objects.
+    ///
+    /// # Errors
+    ///
+    /// Returns the gap if the data is unusable. Data that has been deleted since it was selected is only skipped.
+    pub fn check(&self, world: &World, outcome: Result<(), String>) -> Result<(), Gap> {
+        let claim = self.claim.as_ref().and_then(|key| world.claims.get(&key.namespace, &key.name));
+        if claim.is_some_and(|claim| crate::restore::held_by(claim).is_some()) {
+            return Err(self.gap(GapKind::Missing, "it is being restored"));
+        }
+        let moved =
+            world.volumes.get("", &self.volume).filter(|volume| crate::placement::generation(volume) > 0);
+        if moved.is_some_and(|volume| crate::placement::home(world, volume) != self.node) {
+            return Err(self.gap(GapKind::Missing, "it moved to another node during the backup"));
+        }
+        let Err(reason) = outcome else { return Ok(()) };
+        // Otherwise the volumes that were retained on a lost machine would make every later backup partial.
+        if self.claim.is_none() && world.nodes.get("", &self.node).is_none() {
+            return Err(self.gap(GapKind::Skipped, format!("its node {} is not in the cluster", self.node)));
+        }
+        let exists =
+            claim.is_some() || select(world, None).iter().flatten().any(|other| other.volume == self.volume);
+        Err(if exists {
+            self.gap(GapKind::Missing, reason)
+        } else {
+            self.gap(GapKind::Skipped, format!("it has been deleted: {reason}"))
+        })
+    }
+}
+
+/// Returns each volume in `scope` (a namespace, or the cluster for `None`), or the reason why it cannot be backed up.
+pub fn select(world: &World, scope: Option<&str>) -> Vec<Result<Source, Gap>> {
+    let claims = world.claims.iter();
+    let claims = claims.filter(|claim| scope.is_none_or(|scope| scope == namespace(&claim.metadata)));
+    let mut selected: Vec<_> = claims.filter_map(|claim| claim_source(world, claim)).collect();
+    if scope.is_none() {
+        selected.extend(world.volumes.iter().filter_map(|volume| retained_source(world, volume)));
+        selected.extend(world.snapshot_contents.iter().filter_map(|content| snapshot_source(world, content)));
+    }
+    selected
+}
+
+/// Returns the volumes that no object in either world refers to. `on_disk` maps the names that nodes reported to nodes.
+pub fn orphans(worlds: [&World; 2], mut on_disk: BTreeMap<&str, &str>) -> Vec<Source> {
+    for world in worlds {
+        let volumes = world.volumes.iter().map(|volume| name(&volume.metadata).to_owned());
+        // A new volume exists on disk before its PV does.
+        let new = world.claims.iter().map(|claim| format!("pvc-{}", planner::objects::uid(&claim.metadata)));
+        for used in
+            volumes.chain(new).chain(world.snapshot_contents.iter().map(|content| work::handle(content)))
+        {
+            on_disk.remove(used.as_str());
+        }
+    }
+    on_disk
+        .retain(|volume, _| volume.starts_with("pvc-") && apimachinery::names::dns1123_label(volume).is_ok());
+    let source = |(volume, node): (&str, &str)| Source {
+        label: format!("volume:{volume}"),
+        volume: volume.to_owned(),
+        node: node.to_owned(),
+        ..Source::default()
+    };
+    on_disk.into_iter().map(source).collect()
+}
+
+/// Splits sources into the groups that are captured at one instant.
+pub fn into_groups(world: &World, mut sources: Vec<Source>) -> Vec<Vec<Source>> {
+    let namespaces: BTreeSet<String> =
+        sources.iter().filter_map(|source| Some(source.claim.clone()?.namespace)).collect();
+    let mut groups: Vec<Vec<Source>> = Vec::new();
+    for group in namespaces.iter().flat_map(|namespace| crate::group::groups(world, namespace)) {
+        let is_member = |key: &Key| key.namespace == group.namespace && group.claims.contains(&key.name);
+        groups.push(sources.extract_if(.., |source| source.claim.as_ref().is_some_and(is_member)).collect());
+    }
+    groups.retain(|group| !group.is_empty());
+    groups.extend(sources.into_iter().map(|source| vec![source]));
+    groups
+}
+
+fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Result<Source, Gap>> {
+    let key = Key::from_meta(&claim.metadata);
+    let mut source = Source { label: format!("{}/{}", key.namespace, key.name), ..Source::default() };
+    let is_excluded = annotation(&claim.metadata, EXCLUDE_ANNOTATION) == Some("true");
+    let Some(volume) = volume_of(world, claim) else {
+        // A Pending PVC has no data yet.
+        let had_data = matches!(planner::claim_phase(claim), Some("Bound" | "Lost"));
+        return (had_data && !is_excluded).then(|| Err(source.gap(GapKind::Missing, "it has lost its PV")));
+    };
+    let mounted_on = pods_using_claim(world, &key.namespace, &key.name)
+        .find_map(|pod| pod.spec.as_ref()?.node_name.clone());
+    source.node = node_name(world, volume).or(mounted_on).unwrap_or_default();
+    source.volume = name(&volume.metadata).to_owned();
+    source.claim = Some(key);
+    source.is_csi = planner::csi::source(volume).is_some();
+    if source.is_csi && !is_excluded && annotation(&volume.metadata, EXCLUDE_ANNOTATION) != Some("true") {
+        return Some(match super::csi::backup_node(world, claim, volume) {
+            Ok(node) => Ok(Source { node: node.to_owned(), ..source }),
+            Err(reason) => Err(source.gap(GapKind::Missing, reason)),
+        });
+    }
+    Some(if is_excluded { Err(excluded(&source)) } else { locate(source, volume) })
+}
+
+/// Returns a PV that keeps its data without a PVC.
+fn retained_source(world: &World, volume: &PersistentVolume) -> Option<Result<Source, Gap>> {
+    let (spec, name) = (volume.spec.as_ref()?, name(&volume.metadata));
+    let has_data = is_provisioned_by_stead(volume) || spec.local.is_some() && spec.claim_ref.is_some();
+    let is_retained = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
+    let claim = bound_claim(world, name).and_then(|(namespace, claim)| world.claims.get(&namespace, &claim));
+    if !has_data || !is_retained || claim.is_some_and(|claim| volume_of(world, claim).is_some()) {
+        return None;
+    }
+    let node = node_name(world, volume).unwrap_or_default();
+    Some(locate(
+        Source { label: format!("pv:{name}"), volume: name.to_owned(), node, ..Source::default() },
+        volume,
+    ))
+}
+
+fn snapshot_source(world: &World, content: &VolumeSnapshotContent) -> Option<Result<Source, Gap>> {
+    let is_ready = content.status.as_ref()?.ready_to_use == Some(true) && !is_terminating(&content.metadata);
+    if !is_ready || content.spec.driver != PROVISIONER {
+        return None;
+    }
+    let reference = &content.spec.volume_snapshot_ref;
+    let (namespace, name) = (reference.namespace.as_deref()?, reference.name.as_deref()?);
+    let source = Source {
+        label: format!("volumesnapshot:{namespace}/{name}"),
+        volume: work::handle(content),
+        node: label(&content.metadata, MANAGED_BY)?.to_owned(),
+        ..Source::default()
+    };
+    let is_excluded = world.snapshots.get(namespace, name).is_some_and(|snapshot| {
+        let claim = snapshot.spec.source.persistent_volume_claim_name.as_deref();
+        let claim = claim.and_then(|claim| world.claims.get(namespace, claim));
+        let mut both = claim.map(|claim| &claim.metadata).into_iter().chain([&snapshot.metadata]);
+        both.any(|meta| annotation(meta, EXCLUDE_ANNOTATION) == Some("true"))
+    });
+    Some(if is_excluded { Err(excluded(&source)) } else { Ok(source) })
+}
+
+fn excluded(source: &Source) -> Gap {
+    source.gap(GapKind::Skipped, format!("excluded by the annotation {EXCLUDE_ANNOTATION}"))
+}
+
+/// Completes a source with the location of its PV's data.
+fn locate(mut source: Source, volume: &PersistentVolume) -> Result<Source, Gap> {
+    let spec = volume.spec.as_ref();
+    if annotation(&volume.metadata, EXCLUDE_ANNOTATION) == Some("true") {
+        return Err(excluded(&source));
+    }
+    if !is_provisioned_by_stead(volume) {
+        source.local_path = spec.and_then(|spec| Some(spec.local.as_ref()?.path.clone()));
+        if source.local_path.is_none() {
+            let at = spec
+                .and_then(|spec| Some(format!(" at {}", spec.host_path.as_ref()?.path)))
+                .unwrap_or_default();
+            let reason =
+                format!("stead did not provision its volume {}{at}; back it up separately", source.volume);
+            return Err(source.gap(GapKind::Skipped, reason));
+        }
+    }
+    if source.node.is_empty() {
+        return Err(source.gap(GapKind::Missing, "the node affinity of its PV does not name one node"));
+    }
+    Ok(source)
+}
+
+/// Returns the node that a PV's affinity names by its hostname label, or else the only node.
+fn node_name(world: &World, volume: &PersistentVolume) -> Option<String> {
+    let mut nodes = world.nodes.iter().map(|node| &node.metadata);
+    let found = match node_of_volume(volume) {
+        Some(host) if world.nodes.get("", host).is_some() => host,
+        Some(host) => {
+            nodes.find(|node| label(node, "kubernetes.io/hostname") == Some(host)).map_or(host, name)
+        }
+        None => name(nodes.next().filter(|_| world.nodes.len() == 1)?),
+    };
+    Some(found.to_owned())
+}

@@ -1,0 +1,118 @@
+//! Selects the VolumeSnapshots to which a StatefulSet or a PVC is rolled back.
+
+use jiff::Timestamp;
+use planner::objects::{is_terminating, label, name};
+use planner::snapshot::is_ready;
+use planner::snapshot::types::VolumeSnapshot;
+use planner::stateful_set::ordinal_of_claim;
+use planner::world::World;
+
+use super::{GroupSnapshot, SNAPSHOT_LABEL};
+
+/// The user's choice of a snapshot. The latest one that matches is selected.
+#[derive(Clone, Copy, Debug)]
+pub struct Request<'a> {
+    /// The namespace of all objects.
+    pub namespace: &'a str,
+    /// The name of the snapshot.
+    pub snapshot: Option<&'a str>,
+    /// The latest acceptable time.
+    pub at: Option<Timestamp>,
+}
+
+impl Request<'_> {
+    fn matches(self, name: &str, time: Timestamp) -> bool {
+        self.snapshot.is_none_or(|wanted| wanted == name) && self.at.is_none_or(|at| time <= at)
+    }
+
+    fn not_found(self, target: &str, resource: &str) -> String {
+        let named = self.snapshot.map(|name| format!(" named {name}")).unwrap_or_default();
+        let time = self.at.map(|at| format!(" from {at} or earlier")).unwrap_or_default();
+        format!(
+            "{target} has no complete snapshot{named}{time}: `stead get {resource} -n {}` lists all",
+            self.namespace
+        )
+    }
+}
+
+/// The snapshot that a request selects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selection {
+    /// The name of the GroupSnapshot or VolumeSnapshot.
+    pub name: String,
+    /// The instant that it captures.
+    pub time: Timestamp,
+    /// The names of the VolumeSnapshots to restore.
+    pub snapshots: Vec<String>,
+}
+
+/// Selects a GroupSnapshot of a set, or of another set in its group.
+///
+/// # Errors
+///
+/// Returns a message if there is none, or if a rollback to it would leave the replicas inconsistent.
+pub fn select_for_set(world: &World, request: Request<'_>, set: &str) -> Result<Selection, String> {
+    let namespace = request.namespace;
+    let sets = super::of_stateful_set(world, namespace, set).unwrap_or_default().stateful_sets;
+    let candidates = world.group_snapshots.in_namespace(namespace);
+    let (group, time) = candidates
+        .filter(|group| group.spec.stateful_set == set || sets.contains(&group.spec.stateful_set))
+        .filter_map(|group| Some((&**group, group.taken_at()?)))
+        .filter(|(group, time)| request.matches(name(&group.metadata), *time))
+        .max_by_key(|(group, time)| (*time, group.status.completion_time.clone()))
+        .ok_or_else(|| request.not_found(&format!("statefulset/{set}"), "groupsnapshots"))?;
+    let (group_name, covered) = (name(&group.metadata), covered_claims(world, group)?);
+    let is_replica = |claim: &str| {
+        let mut sets = sets.iter().filter_map(|set| world.stateful_sets.get(namespace, set));
+        sets.any(|set| ordinal_of_claim(set, claim).is_some())
+    };
+    let bound =
+        world.claims.in_namespace(namespace).filter(|claim| planner::claim_phase(claim) == Some("Bound"));
+    if let Some(claim) =
+        bound.map(|claim| name(&claim.metadata)).find(|claim| is_replica(claim) && !covered.contains(claim))
+    {
+        return Err(format!(
+            "pvc/{claim} is not in groupsnapshot/{group_name}, and would be ahead of the other replicas: scale down \
+             and delete that PVC, or choose a later snapshot"
+        ));
+    }
+    Ok(Selection { name: group_name.to_owned(), time, snapshots: group.status.snapshots.clone() })
+}
+
+/// Returns the source PVCs of a GroupSnapshot, if all of its VolumeSnapshots still exist.
+fn covered_claims<'w>(world: &'w World, group: &'w GroupSnapshot) -> Result<Vec<&'w str>, String> {
+    let claim = |member: &String| {
+        let found = world.snapshots.owned_by(&group.metadata).find(|owned| name(&owned.metadata) == member);
+        found.and_then(|snapshot| usable_source(snapshot)).ok_or_else(|| {
+            let group = name(&group.metadata);
+            format!("volumesnapshot/{member} of groupsnapshot/{group} is missing: choose another snapshot")
+        })
+    };
+    group.status.snapshots.iter().map(claim).collect()
+}
+
+fn usable_source(snapshot: &VolumeSnapshot) -> Option<&str> {
+    let is_usable = is_ready(snapshot) && !is_terminating(&snapshot.metadata);
+    snapshot.spec.source.persistent_volume_claim_name.as_deref().filter(|_| is_usable)
+}
+
+/// Selects a VolumeSnapshot of a PVC, by its own name or that of its GroupSnapshot.
+///
+/// # Errors
+///
+/// Returns a message if there is none.
+pub fn select_for_claim(world: &World, request: Request<'_>, claim: &str) -> Result<Selection, String> {
+    let all = world.snapshots.in_namespace(request.namespace);
+    let candidates = all.filter(|snapshot| usable_source(snapshot) == Some(claim)).filter_map(|snapshot| {
+        let time: Timestamp = snapshot.status.as_ref()?.creation_time.as_ref()?.parse().ok()?;
+        let own_name = name(&snapshot.metadata);
+        let mut names = label(&snapshot.metadata, SNAPSHOT_LABEL).into_iter().chain([own_name]);
+        names.any(|name| request.matches(name, time)).then_some((time, own_name))
+    });
+    let (time, name) =
+        candidates.max().ok_or_else(|| match world.stateful_sets.get(request.namespace, claim) {
+            Some(_) => format!("pvc/{claim} has no such snapshot: write sts/{claim} for the StatefulSet"),
+            None => request.not_found(&format!("pvc/{claim}"), "vs"),
+        })?;
+    Ok(Selection { name: name.to_owned(), time, snapshots: vec![name.to_owned()] })
+}

@@ -1,0 +1,169 @@
+//! Selects the volumes of a GroupSnapshot, reports its state, and deletes the VolumeSnapshots of failed attempts.
+//!
+//! **Invariant: the VolumeSnapshots in a status come from one freeze.** Each attempt creates new ones.
+
+use std::collections::BTreeMap;
+
+use apimachinery::time::human_age;
+use jiff::Timestamp;
+use planner::cause::{BackupWait, StorageWait};
+use planner::objects::{
+    annotation, controller_ref, delete, guarded_patch, is_terminating, label, name, namespace,
+};
+use planner::snapshot::content_of;
+use planner::snapshot::group::owner;
+use planner::snapshot::types::VolumeSnapshot;
+use planner::volume_binder::{provisioner, volume_of};
+use planner::world::{Key, KindName, Object, World};
+use planner::{Action, Plan, Planner};
+use serde_json::{Value, json};
+
+use super::{GroupSnapshot, SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION, SNAPSHOT_LABEL, reasons};
+use crate::backup::{API_VERSION, Phase, USER};
+
+/// The number of GroupSnapshots of one namespace that are taken concurrently.
+const MAX_CONCURRENT: usize = 2;
+
+/// Returns the PVCs to copy for a StatefulSet, as pairs of node and name. Pending PVCs have no data and are left out.
+///
+/// # Errors
+///
+/// Returns a message if the set is missing or has no volumes, or if any volume cannot be copied.
+pub fn sources(world: &World, namespace: &str, set: &str) -> Result<Vec<(String, String)>, String> {
+    let group = super::of_stateful_set(world, namespace, set).ok_or_else(|| {
+        format!("statefulset/{set} does not exist in namespace {namespace}: create it, or correct the name")
+    })?;
+    let mut sources = Vec::new();
+    for claim in group.claims.iter().filter_map(|claim| world.claims.get(namespace, claim)) {
+        let claim_name = name(&claim.metadata);
+        if crate::restore::held_by(claim).is_some() {
+            return Err(format!("pvc/{claim_name} is being restored: wait until the restore has finished"));
+        }
+        if planner::claim_phase(claim).is_none_or(|phase| phase == "Pending") {
+            continue;
+        }
+        let volume = volume_of(world, claim)
+            .ok_or_else(|| format!("pvc/{claim_name} has lost its volume: restore or delete the PVC"))?;
+        if !provisioner::is_provisioned_by_stead(volume) {
+            return Err(format!(
+                "pvc/{claim_name} does not support snapshots, because stead did not provision its volume: use a backup"
+            ));
+        }
+        let node = planner::scheduler::node_of_volume(volume).unwrap_or_default();
+        sources.push((provisioner::node_of(world, volume).unwrap_or(node).to_owned(), claim_name.to_owned()));
+    }
+    if sources.is_empty() {
+        return Err(format!("statefulset/{set} has no bound PVCs, so there is nothing to copy"));
+    }
+    Ok(sources)
+}
+
+/// Returns the write after which deleting the snapshot frees its space immediately.
+pub(super) fn skip_trash(world: &World, snapshot: &VolumeSnapshot) -> Option<Action> {
+    let content = content_of(world, snapshot)?;
+    let meta = &content.metadata;
+    (label(meta, SNAPSHOT_LABEL).is_some() && annotation(meta, SKIP_TRASH_ANNOTATION).is_none()).then(|| {
+        guarded_patch(content, json!({"metadata": {"annotations": {SKIP_TRASH_ANNOTATION: "true"}}}))
+    })
+}
+
+/// The planner of GroupSnapshot objects. The `storage-controller` crate takes the snapshots.
+pub struct GroupSnapshotPlanner;
+
+impl Planner for GroupSnapshotPlanner {
+    fn name(&self) -> &'static str {
+        "group-snapshot-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        USER
+    }
+
+    fn acts_on(&self) -> &'static [KindName] {
+        &[(API_VERSION, "GroupSnapshot")]
+    }
+
+    fn keys(&self, _world: &World, object: &Object) -> Vec<Key> {
+        let meta = object.metadata();
+        match object {
+            Object::GroupSnapshot(_) => vec![Key::from_meta(meta)],
+            Object::VolumeSnapshot(_) => {
+                Vec::from_iter(owner(meta).map(|owner| Key::new(namespace(meta), owner)))
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        let Some(group) = world.group_snapshots.get(&key.namespace, &key.name) else { return plan };
+        let (group, status) = (&**group, &group.status);
+        for member in world.snapshots.owned_by(&group.metadata) {
+            let is_current = status.snapshots.iter().any(|current| current == name(&member.metadata));
+            if !is_current && !is_terminating(&member.metadata) {
+                plan.actions.extend(skip_trash(world, member));
+                plan.actions.push(delete(&**member));
+            }
+        }
+        let error = status.message.clone();
+        if group.has_work() && error.is_empty() {
+            plan.wait(group, group, planner::snapshot::reasons::TAKING, StorageWait::SnapshotCopying);
+        } else if group.has_work() {
+            plan.wait(
+                group,
+                group,
+                planner::snapshot::reasons::FAILED,
+                StorageWait::SnapshotFailed { error },
+            );
+        } else if status.phase == Phase::Failed && !group.is_superseded(world) {
+            plan.wait(group, group, reasons::FAILED, BackupWait::Failed { error });
+        }
+        plan
+    }
+
+    fn status_summary(&self, _world: &World, object: &Object, now: Timestamp) -> Option<String> {
+        let Object::GroupSnapshot(group) = object else { return None };
+        Some(match group.status.phase {
+            Phase::Failed => format!("failed ({}), and a later snapshot has finished", group.status.message),
+            _ => format!("is complete and {} old", human_age(group.taken_at()?, now)),
+        })
+    }
+}
+
+/// The methods of [`GroupSnapshot`] that planners add.
+pub trait GroupSnapshotExt {
+    /// Returns the VolumeSnapshot of a PVC for an attempt, counted from 1.
+    fn new_member(&self, claim: &str, attempt: u32) -> Value;
+
+    /// Returns whether the snapshot must wait for older ones in its namespace.
+    fn is_queued(&self, world: &World) -> bool;
+
+    /// Returns whether another snapshot of the set has finished after this one.
+    fn is_superseded(&self, world: &World) -> bool;
+}
+
+impl GroupSnapshotExt for GroupSnapshot {
+    fn new_member(&self, claim: &str, attempt: u32) -> Value {
+        let meta = &self.metadata;
+        let retry = if attempt > 1 { format!("-attempt{attempt}") } else { String::new() };
+        let mut labels = BTreeMap::from([(SNAPSHOT_LABEL, name(meta))]);
+        labels.extend(label(meta, SCHEDULE_LABEL).map(|schedule| (SCHEDULE_LABEL, schedule)));
+        json!({
+            "apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",
+            "metadata": {"name": format!("{}-{claim}{retry}", name(meta)), "namespace": namespace(meta),
+                "labels": labels, "ownerReferences": [controller_ref(self)]},
+            "spec": {"source": {"persistentVolumeClaimName": claim}},
+        })
+    }
+
+    fn is_queued(&self, world: &World) -> bool {
+        let order = |group: &Self| (group.metadata.creation_timestamp.clone(), group.metadata.name.clone());
+        let all = world.group_snapshots.in_namespace(namespace(&self.metadata));
+        all.filter(|other| other.has_work() && order(other) < order(self)).count() >= MAX_CONCURRENT
+    }
+
+    fn is_superseded(&self, world: &World) -> bool {
+        let mut all = world.group_snapshots.in_namespace(namespace(&self.metadata));
+        all.any(|other| other.spec == self.spec && other.status.completion_time > self.status.completion_time)
+    }
+}

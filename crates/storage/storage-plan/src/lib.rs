@@ -1,0 +1,47 @@
+//! The decisions about the copies of volumes: backups, snapshots of groups, restores, moves and standby copies.
+//!
+//! Each module re-exports its kinds from `stead-api`, and `storage-controller` executes its steps. **Invariant: no I/O,
+//! clock or randomness.**
+
+pub mod backup;
+pub mod group;
+pub mod placement;
+pub mod restore;
+pub mod standby;
+pub mod volume_move;
+
+use std::sync::LazyLock;
+
+use planner::Planner;
+
+/// The planners of this crate.
+pub static PLANNERS: &[&dyn Planner] = &[
+    &group::SnapshotSchedulePlanner,
+    &group::GroupSnapshotPlanner,
+    &restore::RestorePlanner,
+    &restore::RehearsalPlanner,
+    &volume_move::VolumeMovePlanner,
+    &placement::PlacementPlanner,
+    &standby::StandbyPlanner,
+    &backup::BackupSchedulePlanner,
+    &backup::BackupPlanner,
+    &backup::maintenance::MaintenancePlanner,
+];
+
+/// Every pure planner: those of `planner`, then those of this crate.
+pub static ALL_PLANNERS: LazyLock<Vec<&dyn Planner>> =
+    LazyLock::new(|| [planner::PLANNERS, PLANNERS].concat());
+
+#[cfg(test)]
+mod tests {
+    use planner::World;
+
+    use super::*;
+
+    #[test]
+    fn every_own_kind_has_a_planner() {
+        for kind in World::KINDS.iter().filter(|kind| kind.0 == stead_api::API_VERSION) {
+            assert!(ALL_PLANNERS.iter().any(|planner| planner.acts_on().contains(kind)), "{kind:?}");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Updates the objects that depend on a volume's location: its PV, its PVC, and pods that are bound to the old node.
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use planner::objects::{annotation, controller_of, delete, guarded_patch, is_terminating, namespace};
+use planner::pods::{claim_names, node_name};
+use planner::scheduler::SELECTED_NODE;
+use planner::volume_binder::adoption::OrphanedVolume;
+use planner::volume_binder::inventory::pods_using_claim;
+use planner::volume_binder::matching::class_name;
+use planner::volume_binder::provisioner::{BACKING, DISK, ENFORCE_SIZE};
+use planner::volume_binder::volume_of;
+use planner::{Action, Key, Object, Plan, Planner, World};
+use serde_json::json;
+
+use super::{GENERATION, MOVED_AT, PROMOTION, USER, generation, home, is_unsettled};
+
+/// The time after a move within which a new pod may still have been scheduled to the old node.
+const SCHEDULING_DELAY: SignedDuration = SignedDuration::from_secs(1);
+
+/// Returns the write that points a PV at `copy`, which `node` owns in the given generation.
+pub fn point_at(
+    volume: &PersistentVolume,
+    (node, copy): (&Node, &OrphanedVolume),
+    generation: u64,
+    now: Timestamp,
+) -> Action {
+    let described = copy.volume(node);
+    let mut annotations =
+        json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null});
+    for key in [BACKING, DISK, ENFORCE_SIZE] {
+        annotations[key] = annotation(&described.metadata, key).into();
+    }
+    let new = described.spec.unwrap_or_default();
+    let spec = json!({
+        "nodeAffinity": new.node_affinity,
+        "local": {"path": copy.path, "fsType": copy.fs_type},
+        "mountOptions": new.mount_options,
+        "storageClassName": new.storage_class_name,
+    });
+    guarded_patch(volume, json!({"metadata": {"annotations": annotations}, "spec": spec}))
+}
+
+/// Returns the write that gives a PVC the node and the StorageClass of its volume, if that has moved.
+pub fn update_claim(
+    world: &World,
+    claim: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+) -> Option<Action> {
+    let (node, class) = (home(world, volume), volume.spec.as_ref()?.storage_class_name.as_deref());
+    let mut patch = json!({});
+    if annotation(&claim.metadata, SELECTED_NODE).is_some_and(|selected| selected != node) {
+        patch["metadata"]["annotations"][SELECTED_NODE] = node.into();
+    }
+    if class.is_some() && class != class_name(claim) {
+        patch["spec"]["storageClassName"] = class.into();
+    }
+    (generation(volume) > 0 && !is_unsettled(volume) && patch != json!({}))
+        .then(|| guarded_patch(claim, patch))
+}
+
+/// Updates the PVCs of volumes that have moved, and replaces the pods that are left on the old node.
+pub struct PlacementPlanner;
+
+impl Planner for PlacementPlanner {
+    fn name(&self) -> &'static str {
+        "volume-placement-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        USER
+    }
+
+    fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        let mut keys = match object {
+            Object::PersistentVolume(volume) => {
+                let claim = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
+                claim
+                    .and_then(|claim| Some(Key::new(claim.namespace.as_ref()?, claim.name.as_ref()?)))
+                    .into_iter()
+                    .collect()
+            }
+            Object::PersistentVolumeClaim(claim) => vec![Key::from_meta(&claim.metadata)],
+            Object::Pod(pod) => {
+                claim_names(pod).map(|claim| Key::new(namespace(&pod.metadata), &claim)).collect()
+            }
+            _ => Vec::new(),
+        };
+        keys.retain(|key| moved_volume(world, key).is_some());
+        keys
+    }
+
+    fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
+        let mut plan = Plan { independent: true, ..Plan::default() };
+        let Some((claim, volume, moved_at)) = moved_volume(world, key) else { return plan };
+        // A later pod has the wrong node in its template, so its replacement would have it too.
+        let is_left_behind = |pod: &&Pod| {
+            let created = pod.metadata.creation_timestamp.as_ref();
+            node_name(pod) != Some(home(world, volume))
+                && created.is_none_or(|created| created.0.duration_since(moved_at) <= SCHEDULING_DELAY)
+                && controller_of(&pod.metadata).is_some()
+                && !is_terminating(&pod.metadata)
+        };
+        plan.actions
+            .extend(pods_using_claim(world, &key.namespace, &key.name).filter(is_left_behind).map(delete));
+        plan.actions.extend(update_claim(world, claim, volume));
+        plan
+    }
+}
+
+fn moved_volume<'w>(
+    world: &'w World,
+    key: &Key,
+) -> Option<(&'w PersistentVolumeClaim, &'w PersistentVolume, Timestamp)> {
+    let claim = world.claims.get(&key.namespace, &key.name)?;
+    let volume = volume_of(world, claim)?;
+    Some((claim, volume, annotation(&volume.metadata, MOVED_AT)?.parse().ok()?))
+}

@@ -1,0 +1,225 @@
+//! Decides which copy of a local volume is writable.
+//!
+//! The API alone cannot decide that, because `stead store restore` takes it back in time. So each node that takes part
+//! in a move or a promotion keeps a durable [`Placement`] for the volume, and a volume changes hands in this order:
+//!
+//! 1. The source records a *handoff* to the target, and no longer mounts its copy. For a source that is lost, the
+//!    handoff is recorded on the PV instead ([`PROMOTION`]).
+//! 2. The target activates its replica and records itself as the owner.
+//! 3. The PV is pointed at the target.
+//! 4. The old copy moves to the trash, or is kept under another name if the handoff did not include all of its data.
+//!
+//! [`next_repair`] derives steps 2 to 4 from the nodes' records alone, so they complete after any crash, and again
+//! after a restore. **Invariant: a node mounts a volume only if both the PV and its own record name that node
+//! ([`check_mount`]).**
+
+pub mod check;
+mod dependents;
+pub mod protocol;
+mod repair;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::World;
+use planner::objects::{annotation, name};
+use planner::scheduler::node_of_volume;
+use planner::volume_binder::provisioner;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+pub use dependents::{PlacementPlanner, point_at, update_claim};
+pub use repair::{Obstacle, Repair, commit_interrupted, next_repair, superseded_name};
+pub use stead_api::volume_move::USER;
+
+/// The PV annotation with the [`Placement::generation`] of the copy that the PV points at.
+pub const GENERATION: &str = "stead.dev/volume-generation";
+/// The PV annotation with the time at which the PV was last pointed at another copy.
+pub const MOVED_AT: &str = "stead.dev/moved-at";
+/// The PV annotation with the handoff of a promotion that has not completed.
+pub const PROMOTION: &str = "stead.dev/promoting";
+/// The annotation of a PV from a restored state, until the nodes' records have confirmed its location.
+pub const UNVERIFIED: &str = "stead.dev/unverified-location";
+/// The value of [`UNVERIFIED`] for a volume that is known to have changed hands since the snapshot.
+pub const KNOWN_TO_HAVE_MOVED: &str = "moved";
+/// The phrase in a pod's FailedMount event if its node does not have the writable copy.
+pub const NOT_WRITABLE: &str = "is not writable on this node";
+/// The reason of the event on a PVC whose volume has no writable copy.
+pub const LOCATION_UNKNOWN: &str = "VolumeLocationUnconfirmed";
+
+/// A node's record of the latest owner of a volume that it knows.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// A number that increases with each change of the owner.
+    pub generation: u64,
+    /// The owner.
+    pub node: String,
+    /// In a handoff, the capture time of the replica that the owner activates, in nanoseconds since 1970.
+    pub replica: Option<i64>,
+}
+
+impl Placement {
+    /// Parses the output of `Display`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (generation, rest) = text.split_once(',')?;
+        let (replica, node) = rest.split_once(',')?;
+        let replica = if replica.is_empty() { None } else { Some(replica.parse().ok()?) };
+        Some(Self { generation: generation.parse().ok()?, node: node.to_owned(), replica })
+    }
+
+    /// Returns the handoff of a volume to the replica on `target`. Generations follow the clock, so that they also
+    /// order two histories that diverged at a restore.
+    pub fn handoff(
+        world: &World,
+        volume: &PersistentVolume,
+        copies: &Copies,
+        (target, replica): (&str, i64),
+        now: Timestamp,
+    ) -> Self {
+        let involved = [home(world, volume), target].into_iter().filter_map(|node| copies.get(node));
+        let latest = involved.map(LocalCopy::generation).fold(generation(volume), u64::max);
+        let generation = latest.saturating_add(1).max(u64::try_from(now.as_second()).unwrap_or(0));
+        Self { generation, node: target.to_owned(), replica: Some(replica) }
+    }
+
+    /// Returns whether `node` owns the volume and has no handoff to complete.
+    pub fn is_owned_by(&self, node: &str) -> bool {
+        self.node == node && self.replica.is_none()
+    }
+}
+
+impl fmt::Display for Placement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let replica = self.replica.map(|time| time.to_string()).unwrap_or_default();
+        write!(f, "{},{replica},{}", self.generation, self.node)
+    }
+}
+
+/// The data and the record that one node has of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocalCopy {
+    /// The node's record. A node that never took part in a move or a promotion has none.
+    pub placement: Option<Placement>,
+    /// Whether the node has data under the volume's name.
+    pub has_volume: bool,
+    /// The copy that a transfer writes, and that pods cannot mount.
+    pub replica: Option<Replica>,
+}
+
+/// The state of a replica. Times are in nanoseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replica {
+    /// The capture time of its data; `None` until the first sync is complete.
+    pub committed: Option<i64>,
+    /// The capture time of changes that are durable but not applied.
+    pub prepared: Option<i64>,
+}
+
+impl LocalCopy {
+    fn generation(&self) -> u64 {
+        self.placement.as_ref().map_or(0, |placement| placement.generation)
+    }
+
+    /// Returns the capture time of the replica, if it is complete.
+    pub fn replica_time(&self) -> Option<i64> {
+        self.replica?.committed
+    }
+}
+
+/// The copies of one volume, by node. Nodes that did not respond are absent.
+pub type Copies = BTreeMap<String, LocalCopy>;
+
+/// An atomic and durable change to a node's copies of a volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DiskStep {
+    /// Replace the node's record.
+    Record(Placement),
+    /// Apply the replica's prepared changes.
+    CommitReplica,
+    /// Turn the replica into the volume, if it has this capture time.
+    ActivateReplica(i64),
+    /// Remove the replica permanently.
+    DiscardReplica,
+    /// Move the volume to the trash under this name.
+    Trash(String),
+    /// Keep the volume under this name.
+    SetAside(String),
+}
+
+/// Returns the node that a PV points at, which may no longer exist.
+pub fn home<'w>(world: &'w World, volume: &'w PersistentVolume) -> &'w str {
+    provisioner::node_of(world, volume).or_else(|| node_of_volume(volume)).unwrap_or_default()
+}
+
+/// Returns the generation of the copy that a PV points at: 0 if the volume has never moved.
+pub fn generation(volume: &PersistentVolume) -> u64 {
+    annotation(&volume.metadata, GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
+
+/// Returns whether the PV may be about to point at another copy.
+pub fn is_unsettled(volume: &PersistentVolume) -> bool {
+    [PROMOTION, UNVERIFIED].iter().any(|key| annotation(&volume.metadata, key).is_some())
+}
+
+/// Marks a PV from a snapshot of the state, if it is one that may have moved since. A promotion continues only if it is
+/// in progress in `current`, the PV before the restore, which is null if unknown.
+pub fn mark_unverified(volume: &mut Value, current: &Value) {
+    if let Some(annotations) = volume.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut)
+        && annotations.get(provisioner::PROVISIONED_BY).is_some_and(|name| name == provisioner::PROVISIONER)
+    {
+        annotations.remove(PROMOTION);
+        let promotion = current["metadata"]["annotations"].get(PROMOTION);
+        annotations.extend(promotion.map(|handoff| (PROMOTION.to_owned(), handoff.clone())));
+        let known = &current["metadata"]["annotations"];
+        let has_moved =
+            known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION))
+                || known[UNVERIFIED] == KNOWN_TO_HAVE_MOVED;
+        annotations
+            .insert(UNVERIFIED.to_owned(), if has_moved { KNOWN_TO_HAVE_MOVED } else { "true" }.into());
+    }
+}
+
+/// Checks that `node`, whose record is `placement`, has the writable copy of a volume whose PV selects that node.
+///
+/// # Errors
+///
+/// Returns a message with the reason.
+pub fn check_mount(
+    volume: &PersistentVolume,
+    node: &str,
+    placement: Option<&Placement>,
+) -> Result<(), String> {
+    let problem = match placement {
+        Some(placement) if placement.node != node => {
+            format!("has been handed over to node {}", placement.node)
+        }
+        Some(placement) if placement.replica.is_some() => "is being moved".to_owned(),
+        _ if annotation(&volume.metadata, PROMOTION).is_some() => {
+            "is being replaced by its standby copy".to_owned()
+        }
+        _ if is_unsettled(volume) => {
+            "may have moved since the snapshot from which the state was restored".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(format!("volume {} {NOT_WRITABLE}: it {problem}", name(&volume.metadata)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_format_of_a_placement_is_stable() {
+        for (text, replica) in [("7,,node-b", None), ("7,1500,node-b", Some(1500))] {
+            let placement = Placement { generation: 7, node: "node-b".to_owned(), replica };
+            assert_eq!(placement.to_string(), text);
+            assert_eq!(Placement::parse(text), Some(placement));
+        }
+        assert!(["", "7", "7,b", "x,,b", "7,x,b"].iter().all(|text| Placement::parse(text).is_none()));
+    }
+}

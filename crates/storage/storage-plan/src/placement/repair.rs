@@ -1,0 +1,256 @@
+//! Brings a PV and the nodes' copies into agreement, one step at a time.
+
+use std::fmt;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::fencing::is_lost;
+use planner::objects::{annotation, guarded_patch, name};
+use planner::state_restore::unconfirmed_nodes;
+use planner::volume_binder::provisioner::is_provisioned_by_stead;
+use planner::{Action, World};
+use serde_json::json;
+
+use super::{
+    Copies, DiskStep, KNOWN_TO_HAVE_MOVED, LocalCopy, PROMOTION, Placement, UNVERIFIED, generation, home,
+};
+use crate::{standby, volume_move};
+
+/// The next step towards one writable copy and no leftovers.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Repair {
+    /// Execute these steps on this node, in order.
+    Disk(String, Vec<DiskStep>),
+    /// Point the PV at this owner's copy ([`super::point_at`]).
+    PointAt(Placement),
+    /// Execute this write.
+    Write(Action),
+    /// No copy can be made writable now.
+    Wait(Obstacle),
+}
+
+/// The reason why a volume has no writable copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// This node may have the latest copy, and has not responded.
+    NoResponse(String),
+    /// The latest copy was on this node, which is lost or no longer has it.
+    CopyLost(String),
+    /// This node reports a newer copy, and nothing else confirms that the volume was handed to it.
+    Disputed(String),
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Disputed(node) => write!(
+                f,
+                "node {node} reports a newer copy: if you trust it, set the PV's annotation {UNVERIFIED} to \
+                 \"{KNOWN_TO_HAVE_MOVED}\""
+            ),
+            Self::NoResponse(node) => {
+                write!(f, "node {node} may have the latest copy, and has not responded")
+            }
+            Self::CopyLost(node) => {
+                write!(f, "the latest copy was on node {node}, which is lost or lacks its disk")
+            }
+        }
+    }
+}
+
+/// Returns the next step for the named volume, or `None` if nothing is left to do on the nodes that responded.
+pub fn next_repair(world: &World, volume_name: &str, copies: &Copies) -> Option<Repair> {
+    let repair = match world.volumes.get("", volume_name) {
+        Some(volume) if is_provisioned_by_stead(volume) => {
+            Situation { world, volume, copies, home: home(world, volume) }.next()?
+        }
+        _ => remove_orphaned_replica(volume_name, copies)?,
+    };
+    debug_assert_eq!(super::check::violations(world, volume_name, copies, &repair), Vec::<String>::new());
+    Some(repair)
+}
+
+/// Returns the name under which the copy of a generation is kept after a promotion has replaced it.
+pub fn superseded_name(volume: &str, generation: u64) -> String {
+    format!("{volume}-superseded-{generation}")
+}
+
+/// Returns the replicas whose prepared changes must be applied because another replica of the same pod has applied
+/// those of the same instant.
+pub fn commit_interrupted<'c>(replicas: &[(&'c str, &LocalCopy)]) -> Vec<&'c str> {
+    let is_committed = |time| replicas.iter().any(|(_, copy)| copy.replica_time() == Some(time));
+    let is_behind =
+        |copy: &LocalCopy| copy.replica.and_then(|replica| replica.prepared).is_some_and(is_committed);
+    replicas.iter().filter(|(_, copy)| is_behind(copy)).map(|(volume, _)| *volume).collect()
+}
+
+/// A complete replica goes to the trash, because it may be the last copy of a volume whose node was lost.
+fn remove_orphaned_replica(volume: &str, copies: &Copies) -> Option<Repair> {
+    let (node, copy) = copies.iter().find(|(_, copy)| copy.replica.is_some())?;
+    let steps = match copy.replica_time().filter(|_| !copy.has_volume) {
+        Some(time) => vec![DiskStep::ActivateReplica(time), DiskStep::Trash(format!("{volume}-standby"))],
+        None => vec![DiskStep::DiscardReplica],
+    };
+    Some(Repair::Disk(node.clone(), steps))
+}
+
+struct Situation<'a> {
+    world: &'a World,
+    volume: &'a PersistentVolume,
+    copies: &'a Copies,
+    /// The node that the PV points at.
+    home: &'a str,
+}
+
+impl Situation<'_> {
+    fn next(&self) -> Option<Repair> {
+        if let Some(node) = self.awaited_node() {
+            return Some(Repair::Wait(Obstacle::NoResponse(node.to_owned())));
+        }
+        if let Some(promotion) = annotation(&self.volume.metadata, PROMOTION) {
+            let Some(handoff) = Placement::parse(promotion) else {
+                return Some(self.remove_annotation(PROMOTION));
+            };
+            // A promotion is never taken back, because the pod's other volumes may have completed theirs.
+            return self.complete(&handoff).or(Some(Repair::Wait(Obstacle::CopyLost(handoff.node))));
+        }
+        if let Some(placement) = self.newer_placement() {
+            return Some(self.follow(placement));
+        }
+        let at_home = self.copies.get(self.home)?;
+        if self.is_unverified() {
+            return Some(match self.latest_after(at_home.generation().max(generation(self.volume))) {
+                Some(claimed) => Repair::Wait(Obstacle::Disputed(claimed.node.clone())),
+                None => self.remove_annotation(UNVERIFIED),
+            });
+        }
+        // Other copies are given up only while the current one is known to exist.
+        let mut copies = self.copies.iter().filter(|_| at_home.has_volume);
+        copies.find_map(|(node, copy)| Some(Repair::Disk(node.clone(), self.clean_up(node, copy)?)))
+    }
+
+    fn is_unverified(&self) -> bool {
+        annotation(&self.volume.metadata, UNVERIFIED).is_some()
+    }
+
+    /// After a restore, any node may have the latest copy, or a pod that still writes to it.
+    fn awaited_node(&self) -> Option<&str> {
+        let nodes = self.world.nodes.iter().map(|node| name(&node.metadata));
+        let silent = nodes.filter(|node| !self.copies.contains_key(*node) && !is_lost(self.world, node));
+        unconfirmed_nodes(self.world).chain(silent).next().filter(|_| self.is_unverified())
+    }
+
+    /// Returns a record that the PV does not reflect yet.
+    ///
+    /// A node that could claim any volume would attract its pods and their Secrets. So only the record of the PV's node
+    /// counts, except after a restore if that node has no data or may have missed a promotion.
+    fn newer_placement(&self) -> Option<&Placement> {
+        let at_home = self.copies.get(self.home);
+        let has_data = at_home.is_some_and(|copy| copy.has_volume);
+        let known = at_home.map_or(0, LocalCopy::generation).max(generation(self.volume));
+        let has_moved = annotation(&self.volume.metadata, UNVERIFIED) == Some(KNOWN_TO_HAVE_MOVED);
+        let trusts_others = self.is_unverified()
+            && (has_moved || !has_data || standby::interval(self.world, self.volume).is_some());
+        self.latest_after(known).filter(|_| trusts_others).or_else(|| {
+            let own = at_home?.placement.as_ref()?;
+            (!own.is_owned_by(self.home) || (has_data && own.generation > generation(self.volume)))
+                .then_some(own)
+        })
+    }
+
+    fn latest_after(&self, generation: u64) -> Option<&Placement> {
+        let records = self.copies.values().filter_map(|copy| copy.placement.as_ref());
+        records
+            .filter(|record| record.generation > generation)
+            .max_by_key(|record| (record.generation, record.replica.is_some()))
+    }
+
+    /// Follows a record to the latest copy. Each recursion has a higher generation.
+    fn follow(&self, placement: &Placement) -> Repair {
+        let later = match self.copies.get(&placement.node) {
+            Some(copy) => copy.placement.as_ref().filter(|later| later.generation > placement.generation),
+            None => None,
+        };
+        match later {
+            Some(later) => self.follow(later),
+            None => self.complete(placement).unwrap_or_else(|| self.take_back(placement)),
+        }
+    }
+
+    /// Returns the step that makes the copy on `placement.node` writable, or `None` if that is impossible.
+    fn complete(&self, placement: &Placement) -> Option<Repair> {
+        let target = &placement.node;
+        let Some(copy) = self.copies.get(target) else {
+            return (!is_lost(self.world, target))
+                .then(|| Repair::Wait(Obstacle::NoResponse(target.clone())));
+        };
+        let owned = Placement { replica: None, ..placement.clone() };
+        if copy.placement.as_ref() == Some(&owned) {
+            return copy.has_volume.then_some(Repair::PointAt(owned));
+        }
+        let has_accepted = copy.placement.as_ref() == Some(placement);
+        let mut steps = Vec::new();
+        match placement.replica.filter(|time| copy.replica_time() == Some(*time)) {
+            Some(time) => {
+                // A volume beside the replica is the source of a move between two disks, or a leftover.
+                steps.extend(copy.has_volume.then(|| self.retire(copy)));
+                steps.extend([DiskStep::Record(placement.clone()), DiskStep::ActivateReplica(time)]);
+            }
+            // The node crashed after the activation.
+            None if has_accepted && copy.has_volume => {}
+            None => return None,
+        }
+        steps.push(DiskStep::Record(owned));
+        Some(Repair::Disk(target.clone(), steps))
+    }
+
+    /// Returns a volume to the source of a handoff that cannot be completed. The PV has not pointed at the target, so
+    /// the source lacks no writes. After a restore, only the target's own record can prove that.
+    fn take_back(&self, handoff: &Placement) -> Repair {
+        if let Some(later) = self.latest_after(handoff.generation).filter(|_| self.is_unverified()) {
+            return self.follow(later);
+        }
+        let target = self.copies.get(&handoff.node);
+        let was_unused =
+            !self.is_unverified() || target.is_some_and(|copy| copy.generation() < handoff.generation);
+        let is_source = |copy: &LocalCopy| copy.has_volume && copy.placement.as_ref() == Some(handoff);
+        let mut nodes = self.copies.iter().filter(|(node, _)| *node == self.home || self.is_unverified());
+        match nodes.find(|(_, copy)| was_unused && is_source(copy)) {
+            Some((node, _)) => {
+                let generation = handoff.generation.saturating_add(1);
+                let owned = Placement { generation, node: node.clone(), replica: None };
+                Repair::Disk(node.clone(), vec![DiskStep::Record(owned)])
+            }
+            None => Repair::Wait(Obstacle::CopyLost(handoff.node.clone())),
+        }
+    }
+
+    /// Returns the steps that remove an outdated copy or an unused replica from a node.
+    fn clean_up(&self, node: &str, copy: &LocalCopy) -> Option<Vec<DiskStep>> {
+        let current =
+            Placement { generation: generation(self.volume), node: self.home.to_owned(), replica: None };
+        if copy.has_volume && node != self.home && (current.generation > 0 || copy.placement.is_some()) {
+            return Some(vec![self.retire(copy), DiskStep::Record(current)]);
+        }
+        let is_used = || {
+            standby::node_of(self.world, self.volume) == Some(node)
+                || volume_move::is_target(self.world, name(&self.volume.metadata), node)
+        };
+        (copy.replica.is_some() && !is_used()).then(|| vec![DiskStep::DiscardReplica])
+    }
+
+    /// A copy that was handed over has no data that its successor lacks. Any other may have, and is kept.
+    fn retire(&self, copy: &LocalCopy) -> DiskStep {
+        let volume = name(&self.volume.metadata);
+        let latest = self.latest_after(0).map_or(0, |latest| latest.generation).max(generation(self.volume));
+        match &copy.placement {
+            Some(Placement { generation, replica: Some(_), .. }) if *generation == latest => {
+                DiskStep::Trash(format!("{volume}-moved-{generation}"))
+            }
+            _ => DiskStep::SetAside(superseded_name(volume, copy.generation())),
+        }
+    }
+
+    fn remove_annotation(&self, key: &str) -> Repair {
+        Repair::Write(guarded_patch(self.volume, json!({"metadata": {"annotations": {key: null}}})))
+    }
+}

@@ -1,0 +1,125 @@
+//! Restores into the running cluster: from a backup, from snapshots, or from the trash.
+//!
+//! New data is staged beside a volume while its pods still run. The restore then *holds* the PVCs ([`HOLD`]), deletes
+//! their pods, has the nodes exchange the data, and releases the PVCs. Workloads are not scaled and PVCs are not
+//! recreated, so retention policies, autoscalers and GitOps tools cannot interfere. [`next_step`] decides, and the
+//! backup controller executes. **Invariant: no pod starts on a held PVC, and a PVC is released only with all of its old
+//! data or all of the new.**
+
+pub mod placement;
+mod rehearsals;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use jiff::{SignedDuration, Timestamp};
+use planner::cause::WaitCause;
+use planner::objects::{delete, is_terminating, namespace};
+use planner::world::object_ref;
+use planner::{Key, KindName, Object, Plan, Planner, SuggestedFix, Waiting, World};
+
+pub use apimachinery::names::parse_selection;
+pub use planner::cause::RestoreWait;
+pub use planner::holds::held_by;
+pub use rehearsals::RehearsalPlanner;
+pub use stead_api::restore::*;
+pub use steps::{Step, is_ephemeral_claim, next_step, release, replace_waiting_pods, unmanaged_pod};
+
+use crate::backup;
+
+/// The age at which a dry run is deleted.
+const DRY_RUN_TTL: SignedDuration = SignedDuration::from_hours(1);
+
+/// The `waiting_on` reasons for Restores.
+pub mod reasons {
+    /// The restore is in progress.
+    pub const RESTORING: &str = "Restoring";
+    /// The restore or rehearsal has failed.
+    pub const FAILED: &str = "RestoreFailed";
+}
+
+/// Reports what Restores are waiting for, and deletes abandoned dry runs.
+pub struct RestorePlanner;
+
+impl Planner for RestorePlanner {
+    fn name(&self) -> &'static str {
+        "restore-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        backup::USER
+    }
+
+    fn acts_on(&self) -> &'static [KindName] {
+        &[(backup::API_VERSION, "Restore")]
+    }
+
+    fn keys(&self, _world: &World, object: &Object) -> Vec<Key> {
+        match object {
+            Object::Restore(restore) => vec![Key::from_meta(&restore.metadata)],
+            _ => Vec::new(),
+        }
+    }
+
+    fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        let Some(restore) = world.restores.get(&key.namespace, &key.name) else { return plan };
+        let (restore, RestoreStatus { phase, message, progress, .. }) = (&**restore, restore.status.clone());
+        if restore.spec.dry_run {
+            let created = restore.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
+            match DRY_RUN_TTL - now.duration_since(created) {
+                remaining if remaining.is_positive() => plan.requeue(remaining),
+                _ if is_terminating(&restore.metadata) => {}
+                _ => plan.actions.push(delete(restore)),
+            }
+        } else if phase == RestorePhase::Failed && !is_superseded(restore, world) {
+            plan.wait(
+                restore,
+                restore,
+                reasons::FAILED,
+                WaitCause::Restore(RestoreWait::Failed { error: message }),
+            );
+            plan.suggest_fix(SuggestedFix::RepeatRestore);
+        } else if restore.has_work() {
+            let waiter = object_ref(restore);
+            let (blocker, wait) = match next_step(world, restore) {
+                Step::Wait(blocker, wait) if !world.is_hidden("PersistentVolume") => (blocker, wait),
+                _ if message.is_empty() => (waiter.clone(), RestoreWait::Running { phase, progress }),
+                _ => (waiter.clone(), RestoreWait::Retrying { phase, error: message }),
+            };
+            let since = restore.status.last_transition_time.as_ref().map(|time| time.0);
+            let cause = WaitCause::Restore(wait);
+            plan.waiting_on.push(Waiting {
+                waiter,
+                blocker,
+                reason: reasons::RESTORING,
+                cause,
+                since,
+                fix: None,
+            });
+        }
+        plan
+    }
+
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        let Object::Restore(restore) = object else { return None };
+        Some(match restore.status.phase {
+            _ if restore.spec.dry_run => "is a dry run".to_owned(),
+            RestorePhase::Failed => format!("failed and has been repeated since: {}", restore.status.message),
+            _ => format!("completed in {} s", restore.status.duration_seconds?),
+        })
+    }
+}
+
+/// Returns whether a later attempt at the same restore exists.
+fn is_superseded(restore: &Restore, world: &World) -> bool {
+    world.restores.in_namespace(namespace(&restore.metadata)).any(|other| {
+        other.metadata.creation_timestamp > restore.metadata.creation_timestamp
+            && other.status.phase >= RestorePhase::Completed
+            && !other.spec.dry_run
+            && other.source_namespace() == restore.source_namespace()
+            && other.spec.rehearsal.is_some() == restore.spec.rehearsal.is_some()
+            && (&other.spec.only, &other.spec.to_namespace)
+                == (&restore.spec.only, &restore.spec.to_namespace)
+    })
+}

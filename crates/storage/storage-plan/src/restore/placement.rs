@@ -1,0 +1,107 @@
+//! Locates the volumes of a restore, and selects nodes for new ones.
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use planner::objects::{annotation, name, namespace};
+use planner::scheduler::{SELECTED_NODE, matches_node_affinity, node_of_claim, untolerated};
+use planner::stateful_set::{claim_names, ordinal_of_claim};
+use planner::volume_binder::new_volume::NewVolume;
+use planner::volume_binder::provisioner::{is_on_node, node_of};
+use planner::volume_binder::volume_of;
+use planner::{World, csi, nodes, snapshot};
+
+use crate::backup::csi::{provisioning_driver, restore_node};
+
+/// Selects the node for a new volume: that of the pod's other PVCs, else `original`, else the one with the fewest PVCs
+/// of the namespace. `workloads` contains the PVC's StatefulSet, if it has one.
+///
+/// # Errors
+///
+/// Returns a message if no node is suitable.
+pub fn select_node<'w>(
+    world: &'w World,
+    claim: &PersistentVolumeClaim,
+    original: Option<&str>,
+    workloads: &World,
+) -> Result<&'w str, String> {
+    let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+    let node_for = |claim: &'w PersistentVolumeClaim| assigned_node(world, claim);
+    let mut sets = workloads.stateful_sets.in_namespace(ns);
+    let replica = sets.find_map(|set| Some((set, ordinal_of_claim(set, claim_name)?)));
+    let mut siblings = replica.into_iter().flat_map(|(set, ordinal)| claim_names(set, ordinal));
+    if let Some(node) = siblings.find_map(|sibling| node_for(world.claims.get(ns, &sibling)?)) {
+        return Ok(node);
+    }
+    let pod =
+        Pod { spec: replica.and_then(|(set, _)| set.spec.as_ref()?.template.spec.clone()), ..Pod::default() };
+    let volume = NewVolume::for_claim(world, claim);
+    let driver = provisioning_driver(world, claim);
+    let rank = |node: &Node| {
+        let here = Some(name(&node.metadata));
+        let is_cordoned = node.spec.as_ref().is_some_and(|spec| spec.unschedulable == Some(true));
+        (
+            volume.as_ref().is_some_and(|volume| volume.check(node, 0).is_err()),
+            driver.is_some_and(|driver| csi::registration(world, name(&node.metadata), driver).is_none()),
+            !matches_node_affinity(&pod, node),
+            is_cordoned || untolerated(&pod, node, &["NoSchedule", "NoExecute"]).is_some(),
+            here != original,
+            world
+                .claims
+                .iter()
+                .filter(|other| namespace(&other.metadata) == ns && node_for(other) == here)
+                .count(),
+        )
+    };
+    let best = world.nodes.iter().filter(|node| nodes::is_ready(node)).min_by_key(|node| rank(node));
+    best.map(|node| name(&node.metadata)).ok_or_else(|| format!("no node is Ready to store pvc/{claim_name}"))
+}
+
+/// Returns the node that stores a PVC's volume, or has been selected for it.
+pub fn assigned_node<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> Option<&'w str> {
+    node_of_claim(world, claim).or_else(|| annotation(&claim.metadata, SELECTED_NODE))
+}
+
+/// Returns a bound PVC's PV and the node that stores it.
+///
+/// # Errors
+///
+/// Returns a message if there is no such PV, or not exactly one such node.
+pub fn locate<'w>(
+    world: &'w World,
+    ns: &str,
+    claim: &str,
+) -> Result<(&'w PersistentVolume, &'w str), String> {
+    let advice = "scale its workload to 0, delete the PVC and restore again, or use --to-namespace";
+    let volume = world.claims.get(ns, claim).and_then(|claim| volume_of(world, claim));
+    let volume = volume.ok_or_else(|| format!("pvc/{claim} has no volume: {advice}"))?;
+    if let Some(bound) = world.claims.get(ns, claim).filter(|_| csi::source(volume).is_some()) {
+        let node = restore_node(world, bound, volume)
+            .map_err(|reason| format!("cannot restore pvc/{claim}: {reason}"))?;
+        return Ok((volume, node));
+    }
+    let is_anywhere = volume.spec.as_ref().is_some_and(|spec| spec.node_affinity.is_none());
+    let mut nodes = world.nodes.iter().filter(|node| is_anywhere || is_on_node(volume, node));
+    match (nodes.next(), nodes.next()) {
+        (Some(node), None) => Ok((volume, name(&node.metadata))),
+        _ => Err(format!("the volume of pvc/{claim} does not belong to exactly one node: {advice}")),
+    }
+}
+
+/// Returns the PVC that a snapshot was taken of, and the snapshot's name on disk.
+///
+/// # Errors
+///
+/// Returns a message if the PVC cannot be rolled back to the snapshot.
+pub fn snapshot_source(world: &World, ns: &str, snapshot_name: &str) -> Result<(String, String), String> {
+    let error = |problem: &str| format!("volumesnapshot/{snapshot_name} {problem}");
+    let snapshot = world.snapshots.get(ns, snapshot_name).ok_or_else(|| error("does not exist"))?;
+    let content = snapshot::ready_content(world, snapshot).ok_or_else(|| error("is not ready to use"))?;
+    let advice = "create a PVC with the snapshot as its dataSource";
+    let claim = snapshot.spec.source.persistent_volume_claim_name.as_deref();
+    let claim = claim.and_then(|claim| world.claims.get(ns, claim));
+    let claim = claim.ok_or_else(|| error(&format!("has no PVC to roll back: {advice}")))?;
+    let node = volume_of(world, claim).and_then(|volume| node_of(world, volume));
+    if !node.is_some_and(|node| snapshot::work::is_managed_by_node(world, content, node)) {
+        return Err(error(&format!("is not on the node of its PVC: {advice}")));
+    }
+    Ok((name(&claim.metadata).to_owned(), snapshot::work::handle(content)))
+}

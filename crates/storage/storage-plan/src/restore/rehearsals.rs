@@ -1,0 +1,82 @@
+//! Creates a rehearsal for the latest complete backup of each schedule that requests one.
+
+use jiff::Timestamp;
+use planner::objects::{
+    annotation, controller_of, controller_ref, delete, guarded_patch, is_self_or_namespace_terminating, name,
+    namespace,
+};
+use planner::world::to_value;
+use planner::{Action, Key, Object, Plan, Planner, World};
+use serde_json::json;
+
+use super::{Rehearsal, Restore, RestoreSpec};
+use crate::backup::{self, Phase};
+
+/// The annotation of a Backup that has had its rehearsal, so that deleting the Restore does not start another.
+const REHEARSED: &str = "stead.dev/rehearsed";
+/// The number of finished rehearsals that a schedule keeps.
+const HISTORY_LIMIT: usize = 3;
+
+/// The planner of scheduled rehearsals. Its keys are BackupSchedules.
+pub struct RehearsalPlanner;
+
+impl Planner for RehearsalPlanner {
+    fn name(&self) -> &'static str {
+        "rehearsal-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        backup::USER
+    }
+
+    fn keys(&self, _world: &World, object: &Object) -> Vec<Key> {
+        let meta = object.metadata();
+        match object {
+            Object::BackupSchedule(_) => vec![Key::from_meta(meta)],
+            Object::Backup(_) | Object::Restore(_) => {
+                controller_of(meta).map(|owner| Key::new(namespace(meta), &owner.name)).into_iter().collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        let Some(schedule) = world.backup_schedules.get(&key.namespace, &key.name) else { return plan };
+        let Some(rehearsal) = schedule.spec.rehearsal.clone() else { return plan };
+        let (running, mut finished): (Vec<_>, Vec<_>) =
+            world.restores.owned_by(&schedule.metadata).partition(|restore| restore.has_work());
+        finished.sort_by_key(|restore| restore.metadata.creation_timestamp.clone());
+        plan.actions.extend(finished.iter().rev().skip(HISTORY_LIMIT).map(|restore| delete(&***restore)));
+        let backups = world.backups.owned_by(&schedule.metadata);
+        let latest = backups
+            .filter(|backup| backup.status.phase == Phase::Completed)
+            .max_by_key(|backup| backup.metadata.creation_timestamp.clone())
+            .filter(|backup| annotation(&backup.metadata, REHEARSED).is_none());
+        let Some(latest) = latest else { return plan };
+        if world.restores.get(&key.namespace, name(&latest.metadata)).is_some() {
+            plan.actions
+                .push(guarded_patch(&**latest, json!({"metadata": {"annotations": {REHEARSED: "true"}}})));
+        } else if running.is_empty()
+            && !schedule.spec.suspend
+            && !is_self_or_namespace_terminating(world, &schedule.metadata)
+        {
+            let spec = RestoreSpec {
+                repository: Some(schedule.spec.repository.clone()),
+                backup: Some(latest.status.id.clone()),
+                only: vec![format!("sts/{}", rehearsal.stateful_set)],
+                from_namespace: rehearsal.namespace,
+                rehearsal: Some(Rehearsal {
+                    command: rehearsal.command,
+                    timeout_seconds: rehearsal.timeout_seconds,
+                }),
+                ..RestoreSpec::default()
+            };
+            let mut restore = to_value(&Restore { spec, ..Restore::default() });
+            restore["metadata"] = json!({"name": latest.metadata.name, "namespace": key.namespace,
+                "ownerReferences": [controller_ref(&**schedule)]});
+            plan.actions.push(Action::Create(restore));
+        }
+        plan
+    }
+}

@@ -1,0 +1,182 @@
+//! Chooses the next step of a restore.
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use planner::objects::{annotation, controller_of, delete, guarded_patch, is_terminating, name};
+use planner::pods::{address, is_terminal, node_name};
+use planner::scheduler::SELECTED_NODE;
+use planner::stateful_set::replicas;
+use planner::volume_binder::inventory::{pod_uses_claim, pods_using_claim};
+use planner::volume_binder::matching::is_bound;
+use planner::volume_binder::volume_of;
+use planner::world::object_ref;
+use planner::{Action, Key, ObjectRef, World};
+use serde_json::json;
+
+use super::{HOLD, Restore, RestorePhase, RestoreWait, held_by, placement};
+
+/// A step of a restore. Every step can be repeated.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Step {
+    /// Check the request and record the planned changes.
+    Resolve,
+    /// Create this PVC, already held.
+    CreateClaim(String),
+    /// Stage the data of all volumes.
+    Stage,
+    /// Exchange the data of all volumes.
+    Replace,
+    /// Restore the objects and release the PVCs.
+    Start,
+    /// Run the rehearsal's command.
+    Test,
+    /// Execute these writes.
+    Write(Vec<Action>),
+    /// Wait for this object.
+    Wait(ObjectRef, RestoreWait),
+    /// Enter this phase.
+    Enter(RestorePhase),
+    /// Fail with this message.
+    Fail(String),
+}
+
+/// Returns the next step of a running restore.
+pub fn next_step(world: &World, restore: &Restore) -> Step {
+    let namespace = restore.target_namespace();
+    let phase = restore.status.phase;
+    let step = match phase {
+        RestorePhase::Pending => return Step::Resolve,
+        RestorePhase::Provisioning => Step::Enter(RestorePhase::Staging),
+        RestorePhase::Staging => Step::Stage,
+        RestorePhase::Stopping => Step::Enter(RestorePhase::Replacing),
+        RestorePhase::Replacing => Step::Replace,
+        RestorePhase::Starting => return Step::Start,
+        RestorePhase::Testing => return wait_for_sets(world, &namespace).unwrap_or(Step::Test),
+        RestorePhase::Completed | RestorePhase::Failed => return Step::Enter(phase),
+    };
+    prepare_claims(world, restore, &namespace)
+        .or_else(|| stop_pods(world, restore, &namespace))
+        .unwrap_or(step)
+}
+
+/// Returns a step unless all PVCs exist, are bound, and are held if they must be.
+fn prepare_claims(world: &World, restore: &Restore, namespace: &str) -> Option<Step> {
+    let (phase, mut wait) = (restore.status.phase, None);
+    for volume in &restore.status.volumes {
+        let claim = match world.claims.get(namespace, &volume.claim) {
+            Some(claim) if !is_terminating(&claim.metadata) => &**claim,
+            None if volume.created && phase == RestorePhase::Provisioning => {
+                return Some(Step::CreateClaim(volume.claim.clone()));
+            }
+            _ => return Some(Step::Fail(format!("pvc/{} was deleted during the restore", volume.claim))),
+        };
+        if let Some(moving) = crate::volume_move::holder(world, claim) {
+            return Some(Step::Wait(object_ref(moving), RestoreWait::ClaimMoving));
+        }
+        if !holds(restore, claim) && (volume.incomplete || phase >= RestorePhase::Stopping) {
+            return Some(hold(world, restore, claim));
+        }
+        if volume_of(world, claim).is_none() {
+            wait.get_or_insert_with(|| Step::Wait(object_ref(claim), RestoreWait::ClaimUnbound));
+        }
+    }
+    wait
+}
+
+fn holds(restore: &Restore, claim: &PersistentVolumeClaim) -> bool {
+    held_by(claim) == Some(Key::from_meta(&restore.metadata))
+}
+
+fn hold(world: &World, restore: &Restore, claim: &PersistentVolumeClaim) -> Step {
+    let holder = held_by(claim).and_then(|key| world.restores.get(&key.namespace, &key.name));
+    if let Some(other) = holder.filter(|other| other.is_running()) {
+        let (claim, other) = (name(&claim.metadata), name(&other.metadata));
+        return Step::Fail(format!("restore/{other} is restoring pvc/{claim}: wait for it, or delete it"));
+    }
+    let mut annotations = json!({HOLD: restore.hold_value()});
+    // The scheduler selects no node for a held PVC.
+    if !is_bound(claim) && annotation(&claim.metadata, SELECTED_NODE).is_none() {
+        match placement::select_node(world, claim, None, world) {
+            Ok(node) => annotations[SELECTED_NODE] = node.into(),
+            Err(message) => return Step::Fail(message),
+        }
+    }
+    Step::Write(vec![guarded_patch(claim, json!({"metadata": {"annotations": annotations}}))])
+}
+
+/// Deletes all pods at once, so that no replica takes over from another.
+fn stop_pods(world: &World, restore: &Restore, namespace: &str) -> Option<Step> {
+    if restore.status.phase < RestorePhase::Stopping {
+        return None;
+    }
+    let mut volumes = restore.status.volumes.iter();
+    if restore.status.phase == RestorePhase::Stopping
+        && let Some(message) = volumes.find_map(|volume| unmanaged_pod(world, namespace, &volume.claim))
+    {
+        return Some(Step::Fail(message));
+    }
+    let users: Vec<&Pod> =
+        pods(world, restore, namespace).filter(|pod| may_be_running(pod, restore)).collect();
+    let deletes: Vec<Action> =
+        users.iter().filter(|pod| !is_terminating(&pod.metadata)).map(|pod| delete(*pod)).collect();
+    let first = object_ref(*users.first()?);
+    Some(if deletes.is_empty() {
+        Step::Wait(first, RestoreWait::PodTerminating)
+    } else {
+        Step::Write(deletes)
+    })
+}
+
+/// A replacement pod with `nodeName` in its template has a node at once, but gets no sandbox and so no address.
+/// Deleting it would never end.
+fn may_be_running(pod: &Pod, restore: &Restore) -> bool {
+    let predates_hold = restore.status.phase == RestorePhase::Stopping
+        && pod.metadata.creation_timestamp <= restore.status.last_transition_time;
+    node_name(pod).is_some()
+        && (predates_hold || address(pod).is_some())
+        && pod.metadata.deletion_grace_period_seconds != Some(0)
+}
+
+fn pods<'w>(world: &'w World, restore: &'w Restore, namespace: &'w str) -> impl Iterator<Item = &'w Pod> {
+    let pods = world.pods.in_namespace(namespace).map(|pod| &**pod).filter(|pod| !is_terminal(pod));
+    pods.filter(|pod| restore.status.volumes.iter().any(|volume| pod_uses_claim(pod, &volume.claim)))
+}
+
+/// Returns an error message if a pod that uses the PVC would not be recreated.
+pub fn unmanaged_pod(world: &World, namespace: &str, claim: &str) -> Option<String> {
+    let pod = pods_using_claim(world, namespace, claim)
+        .find(|pod| controller_of(&pod.metadata).is_none() && !is_terminating(&pod.metadata))?;
+    Some(format!(
+        "pod/{} uses pvc/{claim} and has no controller that would recreate it: delete the pod first",
+        name(&pod.metadata)
+    ))
+}
+
+/// Returns whether the PVC is deleted together with a pod.
+pub fn is_ephemeral_claim(claim: &PersistentVolumeClaim) -> bool {
+    controller_of(&claim.metadata).is_some_and(|owner| owner.kind == "Pod")
+}
+
+/// Deletes the pods that are waiting for held PVCs, because they may predate a reverted template.
+pub fn replace_waiting_pods(world: &World, restore: &Restore) -> Vec<Action> {
+    let namespace = restore.target_namespace();
+    let waiting = pods(world, restore, &namespace).filter(|pod| address(pod).is_none());
+    waiting.filter(|pod| controller_of(&pod.metadata).is_some()).map(delete).collect()
+}
+
+/// Releases the PVCs whose data is complete.
+pub fn release(world: &World, restore: &Restore) -> Vec<Action> {
+    let namespace = restore.target_namespace();
+    let complete = restore.status.volumes.iter().filter(|volume| !volume.incomplete);
+    complete
+        .filter_map(|volume| world.claims.get(&namespace, &volume.claim))
+        .filter(|claim| holds(restore, claim))
+        .map(|claim| guarded_patch(&**claim, json!({"metadata": {"annotations": {HOLD: null}}})))
+        .collect()
+}
+
+fn wait_for_sets(world: &World, namespace: &str) -> Option<Step> {
+    let set = world.stateful_sets.in_namespace(namespace).find(|set| {
+        i64::from(set.status.as_ref().and_then(|status| status.ready_replicas).unwrap_or(0)) < replicas(set)
+    })?;
+    Some(Step::Wait(object_ref(&**set), RestoreWait::SetNotReady))
+}

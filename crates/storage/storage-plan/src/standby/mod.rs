@@ -1,0 +1,198 @@
+//! Standby copies: crash-consistent, asynchronous copies of volumes on another node.
+//!
+//! This planner selects the nodes, and creates the promotions of `stead.dev/when-node-lost: promote`. The leader runs
+//! the syncs ([`sync_group`]). **Invariant: a copy keeps its node while the volume's own node is not Ready**, because
+//! it may then be the only one.
+
+mod assignment;
+mod failover;
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::cause::WaitCause;
+use planner::objects::{name, namespace};
+use planner::volume_binder::parameters::Parameters;
+use planner::volume_binder::provisioner::PROVISIONER;
+use planner::{Key, KindName, Object, Plan, Planner, World, fencing};
+
+pub use failover::replication_warning;
+pub use planner::cause::StandbyWait;
+pub use stead_api::standby::*;
+
+use crate::backup;
+use crate::placement::{self, home};
+use crate::restore::held_by;
+use crate::volume_move::{Unit, holder, moves_of};
+
+/// A copy is stale once it is older than two intervals plus this time.
+const STALE_MARGIN: SignedDuration = SignedDuration::from_secs(60);
+
+/// The `waiting_on` reasons for StandbyCopies.
+pub mod reasons {
+    /// The volume has no copy that could be promoted.
+    pub const MISSING: &str = "StandbyCopyMissing";
+    /// The last sync failed, or is too long ago.
+    pub const STALE: &str = "StandbyCopyStale";
+}
+
+/// Returns the StandbyCopy of a PV.
+pub fn of_volume<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w StandbyCopy> {
+    let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let copy = world.standby_copies.get(claim.namespace.as_ref()?, claim.name.as_ref()?)?;
+    (copy.spec.volume_name == name(&volume.metadata)).then_some(&**copy)
+}
+
+/// Returns the node that is assigned to store a PV's standby copy.
+pub fn node_of<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w str> {
+    let node = &*of_volume(world, volume)?.spec.node_name;
+    (!node.is_empty() && node != home(world, volume)).then_some(node)
+}
+
+/// Returns the sync interval if the volume must have a standby copy. A copy outlives its StorageClass, which is deleted
+/// and recreated to change a parameter.
+pub fn interval(world: &World, volume: &PersistentVolume) -> Option<Duration> {
+    let class = world.storage_classes.get("", volume.spec.as_ref()?.storage_class_name.as_ref()?);
+    match class.filter(|class| class.provisioner == PROVISIONER).map(|class| Parameters::from_class(class)) {
+        Some(Ok(parameters)) => parameters.standby_interval,
+        _ => of_volume(world, volume).map(StandbyCopy::interval),
+    }
+}
+
+/// The copies of one pod's volumes, which are synced at one instant.
+pub struct SyncGroup<'w> {
+    /// The node of the volumes.
+    pub source: &'w str,
+    /// The copies and their PVs.
+    pub members: Vec<(&'w StandbyCopy, &'w PersistentVolume)>,
+    /// The shortest interval of the members.
+    pub interval: Duration,
+    /// The PVCs and pods.
+    pub unit: Unit<'w>,
+}
+
+/// Returns the group that is synced together with `copy`. Returns `None` if another member stands for the group, or if
+/// the volumes are being moved, restored or promoted.
+pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGroup<'w>> {
+    let (target, unit) =
+        (&*copy.spec.node_name, Unit::of(world, namespace(&copy.metadata), name(&copy.metadata)));
+    let source = home(world, unit.volumes.get(name(&copy.metadata))?.1);
+    let mut members = Vec::new();
+    for (claim, volume) in unit.volumes.values() {
+        // A move that changes the class needs the replica for itself.
+        let takes_replica = moves_of(world, claim)
+            .any(|running| running.status.target_node == target && running.spec.storage_class_name.is_some());
+        if takes_replica
+            || holder(world, claim).is_some()
+            || held_by(claim).is_some()
+            || placement::is_unsettled(volume)
+        {
+            return None;
+        }
+        if of_volume(world, volume).is_none() && interval(world, volume).is_some() {
+            // The group is still being created.
+            return None;
+        }
+        if node_of(world, volume) == Some(target) && home(world, volume) == source {
+            members.push((of_volume(world, volume)?, *volume));
+        }
+    }
+    let interval = members.iter().map(|(member, _)| member.interval()).min()?;
+    (members[0].0.metadata.uid == copy.metadata.uid).then_some(SyncGroup { source, members, interval, unit })
+}
+
+/// Manages the StandbyCopies of a namespace. One plan covers all, so that the volumes of a pod get the same node.
+pub struct StandbyPlanner;
+
+impl Planner for StandbyPlanner {
+    fn name(&self) -> &'static str {
+        "standby-copy-controller"
+    }
+
+    fn user(&self) -> &'static str {
+        placement::USER
+    }
+
+    fn acts_on(&self) -> &'static [KindName] {
+        &[(backup::API_VERSION, "StandbyCopy")]
+    }
+
+    fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        let needing_copy = |volume: &PersistentVolume| {
+            let ns = volume.spec.as_ref()?.claim_ref.as_ref()?.namespace.as_ref()?;
+            (of_volume(world, volume).is_some() || interval(world, volume).is_some())
+                .then(|| Key::new(ns, ""))
+        };
+        let with_copies =
+            || world.standby_copies.iter().map(|copy| Key::new(namespace(&copy.metadata), "")).collect();
+        let ns = namespace(object.metadata());
+        let mut keys: Vec<Key> = match object {
+            Object::StandbyCopy(_) => vec![Key::new(ns, "")],
+            Object::StatefulSet(_) | Object::VolumeMove(_) | Object::PersistentVolumeClaim(_)
+                if world.standby_copies.in_namespace(ns).next().is_some() =>
+            {
+                vec![Key::new(ns, "")]
+            }
+            Object::PersistentVolumeClaim(claim) => {
+                planner::volume_binder::volume_of(world, claim).and_then(needing_copy).into_iter().collect()
+            }
+            Object::PersistentVolume(volume) => needing_copy(volume).into_iter().collect(),
+            Object::StorageClass(_) => {
+                world.volumes.iter().filter_map(|volume| needing_copy(volume)).collect()
+            }
+            Object::Node(_) => with_copies(),
+            Object::Lease(lease) if fencing::is_fenced(lease) => with_copies(),
+            _ => Vec::new(),
+        };
+        keys.dedup();
+        keys
+    }
+
+    fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
+        let mut plan = Plan::default();
+        if !key.name.is_empty() {
+            return plan;
+        }
+        failover::do_plan_promotions(world, &key.namespace, &mut plan);
+        assignment::do_plan_copies(world, &key.namespace, &mut plan);
+        for copy in world.standby_copies.in_namespace(&key.namespace).map(|copy| &**copy) {
+            let Some(problem) = copy.problem(world, now) else { continue };
+            let reason =
+                if matches!(problem, StandbyWait::Stale { .. }) { reasons::STALE } else { reasons::MISSING };
+            plan.wait(copy, copy, reason, WaitCause::Standby(problem));
+        }
+        plan
+    }
+
+    fn status_summary(&self, _world: &World, object: &Object, now: Timestamp) -> Option<String> {
+        let Object::StandbyCopy(copy) = object else { return None };
+        let age = apimachinery::time::human_age(copy.sync_time()?.min(now), now);
+        Some(format!("is on node {}, and is {age} old", copy.spec.node_name))
+    }
+}
+
+/// The methods of [`StandbyCopy`] that planners add.
+pub trait StandbyCopyExt {
+    /// Returns the reason why the copy does not protect its volume as configured.
+    fn problem(&self, world: &World, now: Timestamp) -> Option<StandbyWait>;
+}
+
+impl StandbyCopyExt for StandbyCopy {
+    fn problem(&self, world: &World, now: Timestamp) -> Option<StandbyWait> {
+        let (error, ns) = (self.status.message.clone(), namespace(&self.metadata));
+        if self.spec.node_name.is_empty() {
+            return Some(StandbyWait::NoNode);
+        }
+        let Some(synced) = self.sync_time() else {
+            return Some(StandbyWait::FirstSync { progress: self.status.progress, error });
+        };
+        let age = Duration::try_from(now.duration_since(synced)).unwrap_or_default();
+        if !error.is_empty() || age > self.interval() * 2 + STALE_MARGIN.unsigned_abs() {
+            return Some(StandbyWait::Stale { age, error });
+        }
+        let mut siblings = Unit::for_failover(world, ns, name(&self.metadata)).volumes.into_keys();
+        let unprotected = siblings.find(|claim| world.standby_copies.get(ns, claim).is_none())?;
+        Some(StandbyWait::UnprotectedSibling(unprotected.to_owned()))
+    }
+}

@@ -1,0 +1,164 @@
+//! Promotes the standby copies of a pod whose volumes are lost with their node or their disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use planner::fencing::{confirm_lost, fence_timeout_of, is_lost};
+use planner::nodes::{is_out_of_service, is_ready};
+use planner::objects::{annotation, guarded_patch, name, namespace};
+use planner::volume_binder::volume_of;
+use planner::world::object_ref;
+use planner::{Plan, World};
+use serde_json::json;
+
+use super::{MovePhase, MoveWait, MovedVolume, Step, Unit, VolumeMove, enter, fail, start};
+use crate::placement::{Copies, PROMOTION, Placement, generation, home, superseded_name};
+use crate::standby;
+use crate::volume_move::VolumeMoveExt;
+
+/// The copies of each volume, by the name of its PV.
+pub type CopiesByVolume = BTreeMap<String, Copies>;
+
+/// Returns the volumes and pods of a promotion. The volumes are fixed at its start, because it deletes the pods that
+/// link them.
+pub fn unit<'w>(world: &'w World, current: &'w VolumeMove) -> Unit<'w> {
+    let ns = namespace(&current.metadata);
+    let mut unit = Unit::for_failover(world, ns, &current.spec.claim_name);
+    if current.status.phase != MovePhase::Pending {
+        let claims = current.status.volumes.iter().filter_map(|moved| world.claims.get(ns, &moved.claim));
+        let bound =
+            claims.filter_map(|claim| Some((name(&claim.metadata), (&**claim, volume_of(world, claim)?))));
+        unit.volumes = bound.collect();
+    }
+    unit
+}
+
+/// Returns the first step of a promotion, or the message with which it fails.
+pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<Step, String> {
+    let (_, volume) = start::named_volume(world, current, unit)?;
+    let others = world.volume_moves.in_namespace(namespace(&current.metadata));
+    let mut started = others.filter(|other| {
+        other.spec.promote
+            && other.is_running()
+            && matches!(other.status.phase, MovePhase::Stopping | MovePhase::Switching)
+    });
+    if let Some(other) = started.find(|other| other.includes(&current.spec.claim_name)) {
+        return Ok(Step::Wait(object_ref(&**other), MoveWait::VolumeBusy));
+    }
+    let (source, target) = (home(world, volume), target(world, current, unit)?);
+    match world.nodes.get("", source).filter(|_| !is_lost(world, source)) {
+        Some(node)
+            if is_out_of_service(node) || (!is_ready(node) && fence_timeout_of(world, source).is_some()) =>
+        {
+            return Ok(Step::Wait(object_ref(&**node), MoveWait::Fencing));
+        }
+        Some(node) if !is_ready(node) => return Err(may_still_write(source)),
+        _ => {}
+    }
+    match world.nodes.get("", target) {
+        // No writes are given up for a pod that could not start.
+        Some(node) if is_ready(node) => Ok(match unit.check_node(world, node) {
+            Ok(()) => Step::Promote,
+            Err(problem) => Step::Wait(object_ref(&**node), MoveWait::PodsDoNotFit(problem)),
+        }),
+        Some(node) => Ok(Step::Wait(object_ref(&**node), MoveWait::NodeNotReady)),
+        None => Err(format!("the standby copy was on node {target}, which is no longer in the cluster")),
+    }
+}
+
+fn may_still_write(node: &str) -> String {
+    format!(
+        "node {node} does not respond, but its pods may still write: power it off, and run `stead node off {node}` first"
+    )
+}
+
+/// Returns the node with the standby copies.
+///
+/// # Errors
+///
+/// Returns a message if a volume of the unit has no copy there.
+pub fn target<'w>(world: &'w World, current: &'w VolumeMove, unit: &Unit<'w>) -> Result<&'w str, String> {
+    if current.status.phase != MovePhase::Pending {
+        return Ok(&current.status.target_node);
+    }
+    let no_copy = |claim: &str| format!("pvc/{claim} has no standby copy: restore it from a backup instead");
+    let named = unit.volumes.get(&*current.spec.claim_name);
+    let node = named.and_then(|(_, volume)| standby::node_of(world, volume));
+    let node = node.ok_or_else(|| no_copy(&current.spec.claim_name))?;
+    for (claim, (_, volume)) in &unit.volumes {
+        if home(world, volume) != node && standby::node_of(world, volume) != Some(node) {
+            return Err(no_copy(claim));
+        }
+    }
+    Ok(node)
+}
+
+/// Returns the writes of [`Step::Promote`]. `copies` must include those of the target, and need no repair.
+pub fn plan(world: &World, current: &VolumeMove, copies: &CopiesByVolume, now: Timestamp) -> Plan {
+    try_plan(world, current, copies, now).unwrap_or_else(|message| fail(current, &message, now))
+}
+
+fn try_plan(
+    world: &World,
+    current: &VolumeMove,
+    copies: &CopiesByVolume,
+    now: Timestamp,
+) -> Result<Plan, String> {
+    let ns = namespace(&current.metadata);
+    let unit = unit(world, current);
+    let target = target(world, current, &unit)?;
+    let (mut plan, mut moved, mut times) = (Plan::default(), Vec::new(), BTreeSet::new());
+    let mut is_justified = current.is_past_return(world);
+    for (claim, (_, volume)) in &unit.volumes {
+        let (source, volume_name) = (home(world, volume), name(&volume.metadata));
+        if source == target || annotation(&volume.metadata, PROMOTION).is_some() {
+            continue;
+        }
+        let incomplete =
+            || format!("the standby copy of pvc/{claim} on node {target} is missing or incomplete");
+        let copies = copies.get(volume_name).ok_or_else(incomplete)?;
+        let time = copies.get(target).and_then(|copy| copy.replica_time()).ok_or_else(incomplete)?;
+        times.insert(time);
+        match copies.get(source) {
+            Some(copy) => is_justified |= !copy.has_volume,
+            None if is_lost(world, source) => {
+                is_justified = true;
+                plan.actions.extend(world.nodes.get("", source).map(|node| confirm_lost(world, node)));
+            }
+            None if current.is_past_return(world) => {}
+            None => return Err(may_still_write(source)),
+        }
+        let handoff = Placement::handoff(world, volume, copies, (target, time), now).to_string();
+        plan.actions.push(guarded_patch(*volume, json!({"metadata": {"annotations": {PROMOTION: handoff}}})));
+        moved.push(MovedVolume {
+            claim: (*claim).to_owned(),
+            volume: volume_name.to_owned(),
+            source_node: source.to_owned(),
+            storage_class_name: None,
+            kept_as: Some(superseded_name(volume_name, generation(volume))),
+        });
+    }
+    let claim = &current.spec.claim_name;
+    if !is_justified {
+        return Err(format!(
+            "the volume of pvc/{claim} is not lost: move it instead, which loses no writes, or unmount its disk \
+             if that has failed"
+        ));
+    }
+    if times.len() > 1 {
+        return Err(format!(
+            "the standby copies of pvc/{claim} and its pod's other volumes are from different times: restore them from \
+             a backup instead"
+        ));
+    }
+    if current.status.phase != MovePhase::Pending {
+        return Ok(plan);
+    }
+    // The reported time is later than the capture if the volume has been idle since.
+    let captured = times.first().and_then(|time| Timestamp::from_nanosecond((*time).into()).ok());
+    let reported = world.standby_copies.get(ns, claim).and_then(|copy| copy.sync_time());
+    let sync_time = captured.max(reported).map(MicroTime);
+    let status = json!({"targetNode": target, "volumes": moved, "syncTime": sync_time, "awaitsPods": true});
+    Ok(enter(current, MovePhase::Stopping, status, now))
+}

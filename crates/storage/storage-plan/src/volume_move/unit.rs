@@ -1,0 +1,160 @@
+//! The PVCs and pods that must stay on one node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use planner::World;
+use planner::objects::{controller_of, is_terminating, name, uid};
+use planner::operator::custom_controller;
+use planner::pods::{claim_names, is_terminal};
+use planner::scheduler::{check_move_target, selects};
+use planner::stateful_set::{self, ordinal_of_claim};
+use planner::volume_binder::inventory::pod_uses_claim;
+use planner::volume_binder::provisioner::is_provisioned_by_stead;
+use planner::volume_binder::volume_of;
+
+use crate::restore::is_ephemeral_claim;
+
+/// A bound PVC and its PV.
+pub(crate) type BoundVolume<'w> = (&'w PersistentVolumeClaim, &'w PersistentVolume);
+
+/// A PVC, the pods that mount it, their other local volumes, and so on.
+#[derive(Default)]
+pub struct Unit<'w> {
+    /// The volumes that stead provisioned, by the name of their PVC. Ephemeral volumes are recreated instead of moved.
+    pub volumes: BTreeMap<&'w str, (&'w PersistentVolumeClaim, &'w PersistentVolume)>,
+    /// The pods that have not terminated, scheduled or not.
+    pub pods: Vec<&'w Pod>,
+    /// The StatefulSet and the ordinal, also if that replica has no pod.
+    pub replica: Option<(&'w StatefulSet, i64)>,
+    /// The pods' other volumes.
+    unmanaged: Vec<BoundVolume<'w>>,
+}
+
+impl<'w> Unit<'w> {
+    /// Returns the unit of a PVC.
+    pub fn of(world: &'w World, namespace: &'w str, claim: &str) -> Self {
+        let (mut unit, mut seen, mut queue) = (Self::default(), BTreeSet::new(), vec![claim.to_owned()]);
+        while let Some(next) = queue.pop() {
+            let claim = world.claims.get(namespace, &next).filter(|claim| !is_ephemeral_claim(claim));
+            let Some(claim) = claim.filter(|_| seen.insert(next.clone())) else { continue };
+            let Some(volume) = volume_of(world, claim) else { continue };
+            if !is_provisioned_by_stead(volume) {
+                unit.unmanaged.push((claim, volume));
+                continue;
+            }
+            unit.volumes.insert(name(&claim.metadata), (claim, volume));
+            let mut sets = world.stateful_sets.in_namespace(namespace);
+            if let Some((set, ordinal)) = sets.find_map(|set| Some((&**set, ordinal_of_claim(set, &next)?))) {
+                unit.replica.get_or_insert((set, ordinal));
+                queue.extend(stateful_set::claim_names(set, ordinal));
+            }
+            for pod in world.pods.in_namespace(namespace).map(|pod| &**pod) {
+                let is_new = || !unit.pods.iter().any(|known| std::ptr::eq(*known, pod));
+                if !is_terminal(pod) && pod_uses_claim(pod, &next) && is_new() {
+                    unit.pods.push(pod);
+                    queue.extend(claim_names(pod).map(String::from));
+                }
+            }
+        }
+        unit
+    }
+
+    /// Like [`Unit::of`], but without the unprotected volumes that a StatefulSet's replica does not need, and without
+    /// their pods. A Job that dumps a database to another volume must not block its failover.
+    pub fn for_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
+        let mut unit = Self::of(world, namespace, claim);
+        let Some((set, ordinal)) = unit.replica else { return unit };
+        let template =
+            Pod { spec: set.spec.as_ref().and_then(|spec| spec.template.spec.clone()), ..Pod::default() };
+        let is_needed = |other: &str| {
+            other == claim
+                || ordinal_of_claim(set, other) == Some(ordinal)
+                || pod_uses_claim(&template, other)
+                || world.standby_copies.get(namespace, other).is_some()
+        };
+        unit.volumes.retain(|other, _| is_needed(other));
+        unit.unmanaged.retain(|(other, _)| is_needed(name(&other.metadata)));
+        unit.pods.retain(|pod| claim_names(pod).all(|other| is_needed(&other)));
+        unit
+    }
+
+    /// Returns the custom resource that controls the PVCs or the pods, unless a StatefulSet creates the pods.
+    pub(super) fn custom_owner(&self) -> Option<&'w OwnerReference> {
+        let claims = self.volumes.values().map(|(claim, _)| &claim.metadata);
+        let mut members = claims.chain(self.pods.iter().map(|pod| &pod.metadata));
+        members.find_map(custom_controller).filter(|_| self.replica.is_none())
+    }
+
+    /// Returns the uids of the controllers of the pods, also while a pod is being replaced.
+    pub(super) fn workloads(&self) -> BTreeSet<&'w str> {
+        let owners = self.pods.iter().filter_map(|pod| Some(&*controller_of(&pod.metadata)?.uid));
+        let owners = owners.chain(self.custom_owner().map(|owner| &*owner.uid));
+        owners.chain(self.replica.map(|(set, _)| uid(&set.metadata))).collect()
+    }
+
+    /// Returns the number of pods on a node that belong to the same workloads.
+    pub(crate) fn replicas_on(&self, world: &World, node: &str) -> usize {
+        let workloads = self.workloads();
+        let owners = planner::nodes::pods_on(world, node).filter_map(|pod| controller_of(&pod.metadata));
+        owners.filter(|owner| workloads.contains(&*owner.uid)).count()
+    }
+
+    /// Checks that the pods could be scheduled to the node if the volumes were there.
+    pub(crate) fn check_node(&self, world: &World, node: &Node) -> Result<(), String> {
+        for (claim, volume) in &self.unmanaged {
+            let required =
+                volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
+            if required.is_some_and(|required| !selects(required, node)) {
+                return Err(format!(
+                    "the pod also uses pvc/{}, whose volume cannot move",
+                    name(&claim.metadata)
+                ));
+            }
+        }
+        let pods: Vec<&Pod> =
+            self.pods.iter().copied().filter(|pod| !is_terminating(&pod.metadata)).collect();
+        if !pods.is_empty() {
+            return check_move_target(world, &pods, &self.pods, node);
+        }
+        let mut future = Pod::default();
+        if let Some((set, spec)) = self.replica.and_then(|(set, _)| Some((set, set.spec.as_ref()?))) {
+            future.metadata = spec.template.metadata.clone().unwrap_or_default();
+            future.metadata.namespace.clone_from(&set.metadata.namespace);
+            future.spec.clone_from(&spec.template.spec);
+        }
+        check_move_target(world, &[&future], &self.pods, node)
+    }
+
+    /// Checks that the pods will be recreated after an eviction, and will then wait for the scheduler.
+    pub(super) fn check_recreated(&self, world: &World) -> Result<(), String> {
+        for pod in self.pods.iter().filter(|pod| !is_terminating(&pod.metadata)) {
+            let (namespace, pod_name) = (planner::objects::namespace(&pod.metadata), name(&pod.metadata));
+            let Some(owner) = controller_of(&pod.metadata) else {
+                if planner::pods::node_name(pod).is_none() {
+                    continue;
+                }
+                return Err(format!(
+                    "pod/{pod_name} has no controller that would recreate it: delete the pod first"
+                ));
+            };
+            let template = || match &*owner.kind {
+                "StatefulSet" => {
+                    Some(&world.stateful_sets.get(namespace, &owner.name)?.spec.as_ref()?.template)
+                }
+                "ReplicaSet" => {
+                    world.replica_sets.get(namespace, &owner.name)?.spec.as_ref()?.template.as_ref()
+                }
+                _ => None,
+            };
+            if let Some(node) = template().and_then(|template| template.spec.as_ref()?.node_name.as_ref()) {
+                return Err(format!(
+                    "the template of pod/{pod_name} sets spec.nodeName to {node}: remove that field first"
+                ));
+            }
+        }
+        Ok(())
+    }
+}
