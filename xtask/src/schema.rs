@@ -9,7 +9,6 @@ mod descriptions;
 mod facts;
 mod numbers;
 mod openapi;
-mod own_kinds;
 mod packages;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,10 +30,9 @@ const HEADER: &str = "\
 # crates/api/apimachinery/src/schema/table.rs documents the format.
 ";
 
-/// Rewrites the table of stead's own kinds. Then regenerates upstream's, and compares it with the committed one.
+/// Regenerates the table, and compares it with the committed one.
 pub(crate) fn run() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask is inside the workspace")?;
-    own_kinds::write(root)?;
     let scratch = tempfile::tempdir()?;
     let sources = packages::fetch(scratch.path(), RELEASE)?;
     let facts = Facts::read(&root.join(FACTS))?;

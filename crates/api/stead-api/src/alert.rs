@@ -5,6 +5,7 @@ mod receiver;
 use std::fmt;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use receiver::{
@@ -12,10 +13,11 @@ pub use receiver::{
 };
 
 /// One occurrence of a problem. stead creates, updates and deletes these objects.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Alert {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The problem.
     pub spec: AlertSpec,
@@ -24,7 +26,7 @@ pub struct Alert {
 }
 
 /// A problem and its explanation.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AlertSpec {
     /// The type of the problem.
@@ -44,7 +46,7 @@ pub struct AlertSpec {
 }
 
 /// The urgency of an alert. The most urgent sorts first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// A service or its data is affected.
@@ -66,7 +68,7 @@ impl Severity {
 }
 
 /// An object in the same namespace, or a cluster-scoped one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AlertSubject {
     /// The kind, such as `StatefulSet`.
@@ -82,25 +84,28 @@ impl fmt::Display for AlertSubject {
 }
 
 /// The state of an alert and of its notifications.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AlertStatus {
     /// `Pending`, `Firing` or `Resolved`.
     pub state: AlertState,
     /// The time at which the problem was first observed.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub since: Option<Time>,
     /// Whether the problem is currently absent. The alert resolves unless it returns soon.
     pub recovering: bool,
     /// The time at which the alert was resolved.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub resolved_at: Option<Time>,
     /// The end of the last silence that covers the alert.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub silenced_until: Option<Time>,
     /// The notifications for each receiver.
     pub deliveries: Vec<AlertDelivery>,
 }
 
 /// The states of an alert, in their order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum AlertState {
     /// The problem has not lasted long enough for a notification.
     #[default]
@@ -114,7 +119,7 @@ pub enum AlertState {
 }
 
 /// The notifications of one alert for one receiver.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AlertDelivery {
     /// `NAMESPACE/NAME` of the AlertReceiver.
@@ -126,17 +131,18 @@ pub struct AlertDelivery {
 }
 
 /// Suppresses notifications for its namespace or, in kube-system, for the cluster. It is deleted when it ends.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AlertSilence {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The silenced alerts and the end time.
     pub spec: AlertSilenceSpec,
 }
 
 /// The scope and the end of a silence.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AlertSilenceSpec {
     /// Silences only the alerts with this name.
@@ -144,6 +150,7 @@ pub struct AlertSilenceSpec {
     /// Silences only the alerts about this object and its pods and volumes.
     pub subject: Option<AlertSubject>,
     /// The time at which the silence ends. Required.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub ends_at: Option<Time>,
     /// The reason for the silence.
     pub comment: String,

@@ -8,6 +8,7 @@ pub mod retention;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, MicroTime, ObjectMeta, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::gaps::Gap;
@@ -18,10 +19,11 @@ use crate::meta::namespace;
 use crate::restore::ScheduledRehearsal;
 
 /// One backup of a namespace or the cluster. Deleting the object cancels a running backup, but deletes no data.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Backup {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The request. It is immutable.
     pub spec: BackupSpec,
@@ -30,7 +32,7 @@ pub struct Backup {
 }
 
 /// The scope and destination of a backup.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupSpec {
     /// The name or URL of a BackupRepository. It may be omitted if there is only one.
@@ -38,11 +40,12 @@ pub struct BackupSpec {
     /// Whether to back up the whole cluster instead of the object's namespace. Only valid in kube-system.
     pub all_namespaces: bool,
     /// The maximum upload rate in bytes per second, such as `10Mi`.
+    #[schemars(with = "Option<crate::upstream::Quantity>")]
     pub bandwidth_limit: Option<Quantity>,
 }
 
 /// The progress and result of a backup.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupStatus {
     /// `Pending`, `Running`, `Completed`, `Partial` or `Failed`.
@@ -52,8 +55,10 @@ pub struct BackupStatus {
     /// A description of the obstacle, or of the contents of a stored backup.
     pub message: String,
     /// The time at which the first attempt started.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub start_time: Option<Time>,
     /// The time at which the backup finished.
+    #[schemars(with = "Option<crate::upstream::MicroTime>")]
     pub completion_time: Option<MicroTime>,
     /// The number of times that the backup was started or resumed.
     pub attempts: u32,
@@ -73,14 +78,16 @@ pub struct BackupStatus {
     pub progress: Option<Progress>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     /// A partial backup counts as failed.
+    #[schemars(with = "Vec<crate::upstream::Condition>")]
     pub conditions: Vec<Condition>,
 }
 
 /// Creates Backups periodically, and prunes and verifies them.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupSchedule {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The desired state.
     pub spec: BackupScheduleSpec,
@@ -89,7 +96,7 @@ pub struct BackupSchedule {
 }
 
 /// The times and options of scheduled backups.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupScheduleSpec {
     /// The name or URL of a BackupRepository. It may be omitted if there is only one.
@@ -103,6 +110,7 @@ pub struct BackupScheduleSpec {
     /// Whether to back up the whole cluster instead of the object's namespace. Only valid in kube-system.
     pub all_namespaces: bool,
     /// The maximum upload rate in bytes per second, such as `10Mi`.
+    #[schemars(with = "Option<crate::upstream::Quantity>")]
     pub bandwidth_limit: Option<Quantity>,
     /// The backups to keep. The default is all.
     pub retention: Retention,
@@ -113,12 +121,14 @@ pub struct BackupScheduleSpec {
 }
 
 /// The observed state of a schedule.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupScheduleStatus {
     /// The last scheduled time for which a Backup was created.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub last_schedule_time: Option<Time>,
     /// The start of the last complete backup with the schedule's scope and repository.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub last_successful_time: Option<Time>,
     /// Whether a scheduled time has passed without a complete backup.
     pub overdue: bool,

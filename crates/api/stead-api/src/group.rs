@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, MicroTime, ObjectMeta, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Phase;
@@ -14,10 +15,11 @@ pub const SNAPSHOT_LABEL: &str = "stead.dev/group-snapshot";
 pub const SCHEDULE_LABEL: &str = "stead.dev/snapshot-schedule";
 
 /// A local snapshot of all volumes of a StatefulSet at one instant. It owns one VolumeSnapshot for each PVC.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct GroupSnapshot {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The request. It is immutable.
     pub spec: GroupSnapshotSpec,
@@ -26,7 +28,7 @@ pub struct GroupSnapshot {
 }
 
 /// The source of a group snapshot.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupSnapshotSpec {
     /// The name of the StatefulSet. The snapshot covers its whole consistency group.
@@ -34,7 +36,7 @@ pub struct GroupSnapshotSpec {
 }
 
 /// The progress and result of a group snapshot.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct GroupSnapshotStatus {
     /// `Pending`, `Running`, `Completed` or `Failed`.
@@ -46,21 +48,25 @@ pub struct GroupSnapshotStatus {
     /// The names of the VolumeSnapshots of the current attempt.
     pub snapshots: Vec<String>,
     /// The instant that the snapshot captures.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub snapshot_time: Option<Time>,
     /// The time at which the snapshot completed or failed.
+    #[schemars(with = "Option<crate::upstream::MicroTime>")]
     pub completion_time: Option<MicroTime>,
     /// The time for which the pods were frozen.
     pub frozen_milliseconds: u64,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<crate::upstream::Condition>")]
     pub conditions: Vec<Condition>,
 }
 
 /// Creates GroupSnapshots periodically, and deletes old ones. Deleting the schedule keeps its snapshots.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct SnapshotSchedule {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The desired state.
     pub spec: SnapshotScheduleSpec,
@@ -69,7 +75,7 @@ pub struct SnapshotSchedule {
 }
 
 /// The source, times and retention of scheduled snapshots.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SnapshotScheduleSpec {
     /// The name of the StatefulSet.
@@ -85,12 +91,14 @@ pub struct SnapshotScheduleSpec {
 }
 
 /// The observed state of a snapshot schedule.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SnapshotScheduleStatus {
     /// The last scheduled time for which a snapshot was created.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub last_schedule_time: Option<Time>,
     /// The instant that the latest complete snapshot captures.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub last_successful_time: Option<Time>,
 }
 

@@ -10,6 +10,7 @@ pub mod maintenance;
 pub mod meta;
 pub mod restore;
 pub mod standby;
+mod upstream;
 pub mod volume_move;
 
 /// The group and version of stead's own kinds.

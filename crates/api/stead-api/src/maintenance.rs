@@ -1,16 +1,18 @@
 //! The BackupMaintenance kind: one run of listing, verifying or pruning a repository, or of recovering a node.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::retention::Retention;
 use crate::backup::{Phase, Progress};
 
 /// An operation on a repository. Outside `kube-system` it is limited to the backups of its namespace.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupMaintenance {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The operation.
     pub spec: BackupMaintenanceSpec,
@@ -19,7 +21,7 @@ pub struct BackupMaintenance {
 }
 
 /// A repository and exactly one operation.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupMaintenanceSpec {
     /// The name of the BackupRepository.
@@ -46,7 +48,7 @@ impl BackupMaintenanceSpec {
 }
 
 /// The data to restore once a node has joined. Volumes that the node already has are kept.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RecoverSpec {
     /// The ID of the backup.
@@ -58,21 +60,22 @@ pub struct RecoverSpec {
 }
 
 /// A listing, which has no options.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ListSpec {}
 
 /// The options of a verification.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VerifySpec {
     /// Reads only the rotating share of the data that has become due since this time. If unset, all data is read.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub since: Option<Time>,
 }
 
 /// The backups to remove.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PruneSpec {
     /// The backups to keep.
@@ -91,7 +94,7 @@ pub struct PruneSpec {
 }
 
 /// The progress and result of an operation.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupMaintenanceStatus {
     /// `Pending`, `Running`, `Completed` or `Failed`.
@@ -103,9 +106,11 @@ pub struct BackupMaintenanceStatus {
     pub message: String,
     /// The time at which the operation started.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub start_time: Option<Time>,
     /// The time at which it completed or failed.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub completion_time: Option<Time>,
     /// The progress of a running operation.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -125,11 +130,12 @@ pub struct BackupMaintenanceStatus {
     pub backups: Vec<ListedBackup>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<crate::upstream::Condition>")]
     pub conditions: Vec<Condition>,
 }
 
 /// A backup in a repository.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ListedBackup {
     /// The short ID.

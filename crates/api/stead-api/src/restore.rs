@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::authentication::v1::UserInfo;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::meta::{has_finalizer, is_terminating, name, namespace, uid};
@@ -18,10 +19,11 @@ pub const ISOLATION_POLICY: &str = "stead-isolation";
 pub const EXCLUSIVE_POLICY: &str = "stead.dev/exclusive";
 
 /// A request to restore objects and volumes into the running cluster.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Restore {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The request. It is immutable.
     pub spec: RestoreSpec,
@@ -30,7 +32,7 @@ pub struct Restore {
 }
 
 /// The source and destination of a restore. At most one of `repository`, `snapshots` and `undo` is set.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoreSpec {
     /// The name or URL of the BackupRepository. It can be omitted if there is a default.
@@ -41,6 +43,7 @@ pub struct RestoreSpec {
     pub backup: Option<String>,
     /// Ignores backups that were made after this time.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub at: Option<Time>,
     /// The StatefulSets and PVCs to restore, such as `sts/db`. The default is the whole namespace.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -71,11 +74,12 @@ pub struct RestoreSpec {
     pub rehearsal: Option<Rehearsal>,
     /// The user whose permissions apply. The API server sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::UserInfo>")]
     pub requester: Option<UserInfo>,
 }
 
 /// The test of a restored copy.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Rehearsal {
     /// The command to run in the first pod once all pods are Ready.
@@ -87,7 +91,7 @@ pub struct Rehearsal {
 }
 
 /// The rehearsal that follows each complete backup of a schedule.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ScheduledRehearsal {
     /// The name of the StatefulSet to start.
@@ -104,7 +108,7 @@ pub struct ScheduledRehearsal {
 }
 
 /// The phases of a restore, in order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "String")]
 pub enum RestorePhase {
     /// The request is being checked.
@@ -145,7 +149,7 @@ impl From<String> for RestorePhase {
 }
 
 /// The progress and result of a restore.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoreStatus {
     /// The current phase.
@@ -158,6 +162,7 @@ pub struct RestoreStatus {
     pub backup: Option<String>,
     /// The time of the selected backup.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub backup_time: Option<Time>,
     /// The PVCs whose data is restored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -180,17 +185,19 @@ pub struct RestoreStatus {
     pub output: String,
     /// The time at which the current phase began.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub last_transition_time: Option<Time>,
     /// The time from the creation to the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_seconds: Option<i64>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<crate::upstream::Condition>")]
     pub conditions: Vec<Condition>,
 }
 
 /// The state of one PVC in a restore.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoredVolume {
     /// The PVC's name.

@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Progress;
 
 /// The asynchronous copy of the PVC with the same name. stead creates one if the StorageClass sets `standbyCopies`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StandbyCopy {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The location and the interval.
     pub spec: StandbyCopySpec,
@@ -21,7 +23,7 @@ pub struct StandbyCopy {
 }
 
 /// The location of a standby copy, and how often it is synced.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StandbyCopySpec {
     /// The name of the PV.
@@ -33,10 +35,11 @@ pub struct StandbyCopySpec {
 }
 
 /// The observed state of a standby copy.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct StandbyCopyStatus {
     /// The copy has every write that was acknowledged before this time. It is unset until the first sync is complete.
+    #[schemars(with = "Option<crate::upstream::MicroTime>")]
     pub sync_time: Option<MicroTime>,
     /// The error of the last sync, if it failed.
     pub message: String,

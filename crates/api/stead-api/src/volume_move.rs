@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, MicroTime, ObjectMeta};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Progress;
@@ -11,10 +12,11 @@ use crate::meta::is_terminating;
 pub const USER: &str = "system:serviceaccount:kube-system:volume-move-controller";
 
 /// Moves the data of a PVC to another node or StorageClass. Deleting the object cancels the move.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct VolumeMove {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The request. It is immutable.
     pub spec: VolumeMoveSpec,
@@ -23,7 +25,7 @@ pub struct VolumeMove {
 }
 
 /// The PVC to move, and its destination.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VolumeMoveSpec {
     /// The name of the PVC. The other local volumes of its pods move to the same node.
@@ -39,7 +41,7 @@ pub struct VolumeMoveSpec {
 }
 
 /// The step that a move is in.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub enum MovePhase {
     /// The move is waiting for its turn.
     #[default]
@@ -61,12 +63,13 @@ pub enum MovePhase {
 }
 
 /// The progress and result of a move.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct VolumeMoveStatus {
     /// `Pending`, `Copying`, `Stopping`, `Switching`, `Starting`, `Completed` or `Failed`.
     pub phase: MovePhase,
     /// The time at which the phase began.
+    #[schemars(with = "Option<crate::upstream::MicroTime>")]
     pub last_transition_time: Option<MicroTime>,
     /// The current obstacle or the last error.
     pub message: String,
@@ -85,14 +88,16 @@ pub struct VolumeMoveStatus {
     /// The time from the termination of the old pods until new ones could start.
     pub downtime_milliseconds: Option<u64>,
     /// For a promotion, the time up to which the standby copy has all writes.
+    #[schemars(with = "Option<crate::upstream::MicroTime>")]
     pub sync_time: Option<MicroTime>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(with = "Vec<crate::upstream::Condition>")]
     pub conditions: Vec<Condition>,
 }
 
 /// One volume of a move.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct MovedVolume {
     /// The name of the PVC.

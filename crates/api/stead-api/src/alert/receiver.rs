@@ -1,6 +1,7 @@
 //! The AlertReceiver kind.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The key of the URL in a receiver's Secret.
@@ -11,10 +12,11 @@ pub const CA_KEY: &str = "ca.crt";
 pub const TEST_ANNOTATION: &str = "stead.dev/send-test";
 
 /// A destination for the alerts of its namespace or, in kube-system, of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AlertReceiver {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The format and the destination.
     pub spec: AlertReceiverSpec,
@@ -23,7 +25,7 @@ pub struct AlertReceiver {
 }
 
 /// The format and the destination of notifications.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AlertReceiverSpec {
     /// `webhook` (the default), `alertmanager`, `slack`, `discord`, `telegram`, `teams`, `pagerduty`, `ntfy`, `email`
@@ -34,7 +36,7 @@ pub struct AlertReceiverSpec {
 }
 
 /// The protocol of a receiver.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ReceiverFormat {
     /// Alertmanager's API.
@@ -113,12 +115,13 @@ impl ReceiverFormat {
 }
 
 /// The observed state of a receiver.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AlertReceiverStatus {
     /// The error of the last delivery; empty after a success.
     pub error: String,
     /// The time since which deliveries have been succeeding, or failing. Unset before the first attempt.
+    #[schemars(with = "Option<crate::upstream::Time>")]
     pub since: Option<Time>,
     /// The value of the annotation `stead.dev/send-test` for which a test message was last sent.
     pub observed_test: String,

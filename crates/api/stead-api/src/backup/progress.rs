@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use apimachinery::size::format_bytes;
 use apimachinery::time::human_duration;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The state of an operation.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
     /// It has not started.
     #[default]
@@ -33,7 +34,7 @@ impl Phase {
 }
 
 /// The progress of a transfer.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Progress {
     /// The bytes processed so far.

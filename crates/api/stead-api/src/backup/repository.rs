@@ -1,6 +1,7 @@
 //! The BackupRepository kind.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::SYSTEM_NAMESPACE;
@@ -11,10 +12,11 @@ pub const PASSWORD_KEY: &str = "password";
 
 /// A restic repository in a directory, an S3 bucket, or on an SFTP or REST server. Deleting the object deletes no
 /// backups.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct BackupRepository {
     /// Standard object metadata.
+    #[schemars(with = "crate::upstream::ObjectMeta")]
     pub metadata: ObjectMeta,
     /// The location and credentials.
     pub spec: BackupRepositorySpec,
@@ -23,7 +25,7 @@ pub struct BackupRepository {
 }
 
 /// The location and credentials of a repository.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupRepositorySpec {
     /// An absolute path, `s3://BUCKET/PREFIX`, `s3:HOST/BUCKET/PREFIX`, `sftp:USER@HOST:PATH`,
@@ -43,7 +45,7 @@ pub struct BackupRepositorySpec {
 }
 
 /// The observed state of a repository.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupRepositoryStatus {
     /// The generation that was last checked.

@@ -1,10 +1,11 @@
 //! Retention policies, with the meaning of restic's `--keep-*` options. Periods are calendar periods in UTC.
 
 use jiff::Timestamp;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The backups to keep. A backup is kept if any rule selects it, and a policy without rules keeps all.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Retention {
     /// The number of most recent backups.
