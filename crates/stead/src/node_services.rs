@@ -6,6 +6,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use history::History;
 use node::Node;
+use node_rpc::services;
 use tunnel::service::ServiceStream;
 
 /// The buffer size of a stream in each direction.
@@ -19,18 +20,18 @@ fn handler(
     stream: ServiceStream,
 ) -> Option<BoxFuture<'static, io::Result<()>>> {
     Some(match service {
-        apiserver::kubelet::SERVICE => cluster::kubelet::serve_proxy(node, stream),
-        restic_repo::folder::SERVICE => restic_repo::folder::serve(stream).boxed(),
-        storage_plan::placement::protocol::SERVICE => node.serve_placement(stream).boxed(),
-        restic_repo::remote::SERVICE => node.serve_backup_data(stream).boxed(),
-        history::replication::SERVICE => history::replication::serve(history?, stream).boxed(),
-        pod_logs::protocol::SERVICE => node.serve_log_history(stream).boxed(),
-        usage_sampler::SERVICE => usage_sampler::serve(node, stream).boxed(),
-        volume_sync::SERVICE => node.serve_transfer(stream).boxed(),
-        volumes::REPLACE_SERVICE => node.serve_replace(stream).boxed(),
-        tunnel::group_copy::SERVICE => node.serve_group_copy(stream).boxed(),
-        tunnel::freeze::SERVICE => node.serve_freeze(stream).boxed(),
-        planner::image_sharing::SERVICE => node.send_image(stream).boxed(),
+        services::KUBELET => cluster::kubelet::serve_proxy(node, stream),
+        services::BACKUP_FOLDER => restic_repo::folder::serve(stream).boxed(),
+        services::VOLUME_PLACEMENT => node.serve_placement(stream).boxed(),
+        services::BACKUP_DATA => node.serve_backup_data(stream).boxed(),
+        services::HISTORY => history::replication::serve(history?, stream).boxed(),
+        services::LOG_HISTORY => node.serve_log_history(stream).boxed(),
+        services::USAGE => usage_sampler::serve(node, stream).boxed(),
+        services::VOLUME_TRANSFER => node.serve_transfer(stream).boxed(),
+        services::REPLACE_VOLUME => node.serve_replace(stream).boxed(),
+        services::GROUP_COPY => node.serve_group_copy(stream).boxed(),
+        services::FREEZE => node.serve_freeze(stream).boxed(),
+        services::IMAGE => node.send_image(stream).boxed(),
         _ => return None,
     })
 }

@@ -18,8 +18,6 @@ use crate::world::World;
 
 /// The Node annotation with a JSON list of [`SharedImage`]s.
 pub const IMPORTED_IMAGES: &str = "stead.dev/imported-images";
-/// The node service that sends an image.
-pub const SERVICE: &str = "image";
 /// The maximum number of names that a node lists, which keeps the annotation far below the API's limit.
 pub const MAX_SHARED_IMAGES: usize = 200;
 

@@ -21,7 +21,7 @@ use crate::volume_plugin::StaticVolumeData;
 use throttle::Throttle;
 
 impl Node {
-    /// Serves a stream of [`remote::SERVICE`].
+    /// Serves a stream of [`node_rpc::services::BACKUP_DATA`].
     ///
     /// # Errors
     ///

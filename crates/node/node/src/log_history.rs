@@ -16,7 +16,7 @@ use pod_logs::protocol::{END, Request};
 use pod_logs::{Archive, ExpiryClock, PodRecord};
 use tokio::sync::Notify;
 use tunnel::chunks::write_and_flush;
-use tunnel::service::{self, ServiceStream};
+use tunnel::service::ServiceStream;
 
 use crate::Node;
 use crate::host::{Host, now};
@@ -130,10 +130,10 @@ impl Node {
     ///
     /// Fails if the stream is closed or a file cannot be read.
     pub async fn serve_log_history(self, mut stream: ServiceStream) -> io::Result<()> {
-        let request: Request = service::receive(&mut stream).await?;
+        let request: Request = node_rpc::receive(&mut stream).await?;
         let opened = blocking(move || self.host.log_history.archive.read(&request, now())).await;
         let response = opened.as_ref().map(|(response, _)| response.clone()).map_err(ToString::to_string);
-        service::send(&mut stream, &response).await?;
+        node_rpc::send(&mut stream, &response).await?;
         let (_, mut reader) = opened?;
         loop {
             // A slow client must not occupy a thread.

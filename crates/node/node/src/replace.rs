@@ -5,10 +5,11 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+use node_rpc::{receive, send};
 use planner::volume_binder::volume_of;
 use storage_plan::restore::held_by;
 use tokio_util::sync::CancellationToken;
-use tunnel::service::{ServiceStream, receive, send};
+use tunnel::service::ServiceStream;
 use volumes::{ReplaceRequest, ReplaceStep};
 
 use crate::csi::Access;

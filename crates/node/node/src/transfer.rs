@@ -8,7 +8,7 @@ use volumes::Volumes;
 use crate::Node;
 
 impl Node {
-    /// Serves a stream of [`volume_sync::SERVICE`].
+    /// Serves a stream of [`node_rpc::services::VOLUME_TRANSFER`].
     ///
     /// # Errors
     ///

@@ -10,13 +10,12 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures::future::{join_all, try_join_all};
+use node_rpc::{receive, send};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
-use crate::service::{NodeServices, ServiceStream, receive, send};
+use crate::service::{NodeServices, ServiceStream};
 
-/// The name of the node's service.
-pub const SERVICE: &str = "freeze";
 /// The timeout of steps that wait for hooks. Each hook has its own, shorter timeout.
 const HOOKS_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The timeout of all other steps.
@@ -137,7 +136,7 @@ pub async fn freeze(
     let mut participants = Vec::new();
     // A request locks the node's hooks. Locking in name order prevents deadlocks between concurrent freezes.
     for (node, request) in requests {
-        let opened = timeout(STEP_TIMEOUT, nodes.open(&node, SERVICE)).await;
+        let opened = timeout(STEP_TIMEOUT, nodes.open(&node, node_rpc::services::FREEZE)).await;
         let mut participant = match opened.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(stream) => Participant { node, stream },
             Err(_) if request.claims.is_empty() => continue,

@@ -6,9 +6,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The name of the node's service.
-pub const SERVICE: &str = "group-copy";
-
 /// The points at which a copy waits for the others, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stage {

@@ -8,18 +8,17 @@ use std::time::Duration;
 use backoff::Backoff;
 use client::Informers;
 use futures::future::join_all;
+use node_rpc::{receive, send};
 use planner::nodes::SERVER;
 use planner::{Object, World};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
-use tunnel::service::{NodeServices, ServiceStream, receive, send};
+use tunnel::service::{NodeServices, ServiceStream};
 
 use crate::stream::{Segment, SegmentId};
 use crate::{History, Stream, blocking};
 
-/// The name of the tunnel service.
-pub const SERVICE: &str = "history";
 /// The minimum interval between two syncs with a server.
 const SYNC_INTERVAL: Duration = Duration::from_millis(250);
 /// The time limit of a sync. The next one continues after the last complete segment.
@@ -100,7 +99,8 @@ fn servers(world: &World) -> BTreeSet<String> {
 async fn replicate(history: &History, nodes: &dyn NodeServices, peer: &str) {
     let (mut changed, mut known, mut backoff) = (history.changed.subscribe(), Known::new(), BACKOFF);
     loop {
-        let attempt = async { sync(history, nodes.open(peer, SERVICE).await?, &mut known).await };
+        let attempt =
+            async { sync(history, nodes.open(peer, node_rpc::services::HISTORY).await?, &mut known).await };
         match tokio::time::timeout(SYNC_TIMEOUT, attempt).await.unwrap_or_else(|late| Err(late.into())) {
             Ok(()) => {
                 backoff.reset();

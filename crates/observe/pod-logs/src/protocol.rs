@@ -6,8 +6,6 @@
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The name of the service.
-pub const SERVICE: &str = "log-history";
 /// The empty line that distinguishes the end of a log from a lost connection.
 pub const END: &[u8] = b"\n";
 

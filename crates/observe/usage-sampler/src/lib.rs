@@ -1,6 +1,6 @@
 //! Samples the usage of nodes, pods and volumes, their clocks and their certificates.
 //!
-//! Every node responds to the tunnel service [`SERVICE`]. The leader's [`Sampler`] turns the reports into the
+//! Every node responds to the tunnel service [`node_rpc::services::USAGE`]. The leader's [`Sampler`] turns the reports into the
 //! measurements that alerts evaluate, expands PVCs with `stead.dev/grow-up-to`, and appends coarse points to the
 //! history, which it serves as `usagehistories`.
 //!
@@ -17,7 +17,7 @@ mod sampler;
 mod series;
 mod state;
 
-pub use report::{SERVICE, serve};
+pub use report::serve;
 pub use sampler::{Context, Sampler};
 
 /// The longest text that is accepted from a node or a certificate, in characters.

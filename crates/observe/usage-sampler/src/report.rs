@@ -8,17 +8,16 @@ use std::time::Duration;
 use datadir::Instance;
 use explain::measurements::Certificate;
 use node::{DiskReport, Node, UsageReport};
+use node_rpc::{receive, send};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tunnel::service::{NodeServices, ServiceStream, receive, send};
+use tunnel::service::{NodeServices, ServiceStream};
 use volumes::FsStats;
 
 use crate::certificates;
 use crate::clock::ClockReading;
 
-/// The name of the service.
-pub const SERVICE: &str = "usage";
 /// The time limit of a request. It also bounds the error of a clock's offset.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -56,7 +55,7 @@ pub(crate) async fn request(
     with_certificates: bool,
 ) -> io::Result<Report> {
     let exchange = async {
-        let mut stream = nodes.open(node, SERVICE).await?;
+        let mut stream = nodes.open(node, node_rpc::services::USAGE).await?;
         send(&mut stream, &Request { with_certificates }).await?;
         receive(&mut stream).await
     };

@@ -14,23 +14,18 @@ use std::time::Duration;
 use bytes::Bytes;
 pub(crate) use client::RemoteFolder;
 use futures::future::BoxFuture;
+use node_rpc::Framing;
 use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::time::timeout;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::backend::{Backend, Objects};
 use crate::fault::not_found;
 use crate::format::id::Id;
 use crate::storage::Kind;
 
-/// The name of the node's stream service.
-pub const SERVICE: &str = "backup-folder";
-/// The size limit of a header or a body. restic's largest packs have 128 MiB.
-const MAX_FRAME_BYTES: u32 = 256 << 20;
-/// A stream fails if transferring [`CHUNK_BYTES`] takes longer than this.
-const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
-const CHUNK_BYTES: usize = 256 << 10;
+/// restic's largest packs have 128 MiB.
+const FRAMING: Framing = Framing { max_bytes: 256 << 20, idle_timeout: Some(Duration::from_mins(2)) };
 
 /// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -71,8 +66,8 @@ enum Response {
 ///
 /// Fails if the stream breaks during a request.
 pub async fn serve(mut stream: impl Stream) -> io::Result<()> {
-    while let Ok(header) = read_frame(&mut stream).await {
-        let body = read_frame(&mut stream).await?;
+    while let Ok(header) = FRAMING.read(&mut stream).await {
+        let body = FRAMING.read(&mut stream).await?.into();
         let (response, body) = match execute(serde_json::from_slice(&header)?, body).await {
             Ok(body) => (Response::Done, body),
             Err(object_store::Error::NotFound { .. }) => (Response::NotFound, Bytes::new()),
@@ -110,27 +105,8 @@ fn failed(cause: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> object_
     object_store::Error::Generic { store: "folder", source: cause.into() }
 }
 
-async fn write_message(stream: &mut dyn Stream, header: Bytes, body: PutPayload) -> io::Result<()> {
-    for frame in [header.into(), body] {
-        let length = u32::try_from(frame.content_length()).map_err(io::Error::other)?;
-        timeout(IDLE_TIMEOUT, stream.write_u32(length)).await??;
-        for bytes in frame {
-            for chunk in bytes.chunks(CHUNK_BYTES) {
-                timeout(IDLE_TIMEOUT, stream.write_all(chunk)).await??;
-            }
-        }
-    }
-    timeout(IDLE_TIMEOUT, stream.flush()).await?
-}
-
-async fn read_frame(stream: &mut dyn Stream) -> io::Result<Bytes> {
-    let length = timeout(IDLE_TIMEOUT, stream.read_u32()).await??;
-    if length > MAX_FRAME_BYTES {
-        return Err(io::Error::other(format!("a message of {length} bytes exceeds the limit")));
-    }
-    let mut frame = vec![0; length as usize];
-    for chunk in frame.chunks_mut(CHUNK_BYTES) {
-        timeout(IDLE_TIMEOUT, stream.read_exact(chunk)).await??;
-    }
-    Ok(frame.into())
+async fn write_message(stream: &mut impl Stream, header: Bytes, body: PutPayload) -> io::Result<()> {
+    FRAMING.write(stream, &[header]).await?;
+    FRAMING.write(stream, body.as_ref()).await?;
+    FRAMING.flush(stream).await
 }

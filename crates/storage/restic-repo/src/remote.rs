@@ -18,6 +18,3 @@ pub use agent::{Fill, NodeStorage, serve};
 pub use connection::Connection;
 pub use message::{ImportedImages, Source};
 pub use session::{CapturedTree, Session};
-
-/// The name of the node's service.
-pub const SERVICE: &str = "backup-data";

@@ -6,7 +6,7 @@ mod images;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use restic_repo::remote::{Connection, SERVICE, Session};
+use restic_repo::remote::{Connection, Session};
 use restic_repo::{Contents, Error, Source, Transfer, Writer};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +23,7 @@ pub(crate) async fn connect(
     node: &str,
     cancel: &CancellationToken,
 ) -> Result<Connection, Error> {
-    let stream = cx.nodes.open(node, SERVICE).await.map_err(Error::node)?;
+    let stream = cx.nodes.open(node, node_rpc::services::BACKUP_DATA).await.map_err(Error::node)?;
     Ok(Connection::new(stream, &Handle::current(), cancel))
 }
 

@@ -9,6 +9,7 @@ use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+use node_rpc::{receive, send};
 use planner::objects::namespace;
 use planner::snapshot::types::VolumeSnapshotStatus;
 use planner::world::object_ref;
@@ -21,8 +22,8 @@ use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tunnel::freeze::{FreezeError, FreezeErrorKind};
-use tunnel::group_copy::{SERVICE, Stage};
-use tunnel::service::{ServiceStream, receive, send};
+use tunnel::group_copy::Stage;
+use tunnel::service::ServiceStream;
 
 use crate::Context;
 use crate::freeze::freeze;
@@ -131,7 +132,7 @@ async fn connect(cx: &Context, node: &str) -> io::Result<ServiceStream> {
             && cx.informers.world().nodes.get("", node).is_some_and(|node| planner::nodes::is_ready(node))
     };
     loop {
-        match cx.nodes.open(node, SERVICE).await {
+        match cx.nodes.open(node, node_rpc::services::GROUP_COPY).await {
             Err(error) if error.kind() != io::ErrorKind::Unsupported && may_reconnect() => {
                 tokio::time::sleep(RECONNECT_INTERVAL).await;
             }

@@ -185,8 +185,11 @@ impl Context {
         let nodes = Arc::clone(&self.nodes);
         Arc::new(move || {
             let (nodes, node) = (Arc::clone(&nodes), node.clone());
-            async move { Ok(Box::new(nodes.open(&node, folder::SERVICE).await?) as Box<dyn folder::Stream>) }
-                .boxed()
+            async move {
+                Ok(Box::new(nodes.open(&node, node_rpc::services::BACKUP_FOLDER).await?)
+                    as Box<dyn folder::Stream>)
+            }
+            .boxed()
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Syncs a live volume into a *replica* on another node or disk, for volume moves and standby copies.
 //!
-//! The leader's [`Session`] relays between two streams of [`SERVICE`], which nodes handle with [`serve`]. The target
+//! The leader's [`Session`] relays between two streams of [`node_rpc::services::VOLUME_TRANSFER`], which nodes handle with [`serve`]. The target
 //! sends an index of its replica once. From then on the source knows the replica's content, and each *pass* sends only
 //! the difference, as `move-agent`'s records. The first copy is written in place; later passes go to a redo journal, which
 //! a commit applies. [`replica`] lists, activates and discards replicas. The crate does not freeze writers or decide
@@ -23,9 +23,6 @@ mod tree;
 pub use error::Error;
 pub use serve::serve;
 pub use session::{Pass, Progress, Session};
-
-/// The name of the node service.
-pub const SERVICE: &str = "volume-transfer";
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)

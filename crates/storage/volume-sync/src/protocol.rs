@@ -4,6 +4,7 @@ use std::io;
 
 use blocks::hash::Hash;
 use move_agent::wire::corrupt_stream;
+use node_rpc::Framing;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use volumes::VolumeSpec;
@@ -15,6 +16,8 @@ pub(crate) const FRAME_BYTES: usize = 128 << 10;
 /// The size limit of a frame, and therefore of a record.
 pub(crate) const MAX_FRAME_BYTES: usize = 1 << 20;
 const MAX_MESSAGE_BYTES: usize = 16 << 10;
+/// The reader enforces the limit of each kind.
+const FRAMING: Framing = Framing { max_bytes: usize::MAX, idle_timeout: None };
 const MESSAGE: u8 = 0;
 const DATA: u8 = 1;
 
@@ -77,15 +80,16 @@ pub(crate) enum Frame {
 impl Frame {
     /// Reads a frame. Not cancellation-safe.
     pub(crate) async fn read(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
-        let mut header = [0; 5];
-        input.read_exact(&mut header).await?;
-        let [kind, length @ ..] = header;
-        let length = u32::from_be_bytes(length) as usize;
-        if !matches!((kind, length), (MESSAGE, 1..=MAX_MESSAGE_BYTES) | (DATA, 1..=MAX_FRAME_BYTES)) {
+        let kind = input.read_u8().await?;
+        let max_bytes = match kind {
+            MESSAGE => MAX_MESSAGE_BYTES,
+            DATA => MAX_FRAME_BYTES,
+            _ => return Err(corrupt_stream("invalid frame header")),
+        };
+        let bytes = Framing { max_bytes, ..FRAMING }.read(input).await?;
+        if bytes.is_empty() {
             return Err(corrupt_stream("invalid frame header"));
         }
-        let mut bytes = vec![0; length];
-        input.read_exact(&mut bytes).await?;
         Ok(if kind == DATA { Self::Data(bytes) } else { Self::Message(serde_json::from_slice(&bytes)?) })
     }
 
@@ -94,10 +98,8 @@ impl Frame {
             Self::Message(message) => (MESSAGE, serde_json::to_vec(&message)?),
             Self::Data(bytes) => (DATA, bytes),
         };
-        let mut header = [kind; 5];
-        header[1..].copy_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());
-        out.write_all(&header).await?;
-        out.write_all(&bytes).await?;
+        out.write_u8(kind).await?;
+        FRAMING.write(out, &[bytes]).await?;
         out.flush().await
     }
 }

@@ -10,7 +10,7 @@ use tunnel::service::{NodeServices, ServiceStream};
 use volumes::VolumeSpec;
 
 use crate::protocol::{Frame, Message, Outcome};
-use crate::{Error, SERVICE, lock};
+use crate::{Error, lock};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest time without progress. It covers a scan, a sync or mkfs; the tunnel detects a lost node much sooner.
@@ -198,8 +198,9 @@ struct Node {
 
 impl Node {
     async fn connect(nodes: &dyn NodeServices, name: &str) -> Result<Self, Error> {
-        let (reader, writer) =
-            tokio::io::split(wait(name, CONNECT_TIMEOUT, nodes.open(name, SERVICE)).await?);
+        let (reader, writer) = tokio::io::split(
+            wait(name, CONNECT_TIMEOUT, nodes.open(name, node_rpc::services::VOLUME_TRANSFER)).await?,
+        );
         Ok(Self { name: name.to_owned(), reader, writer })
     }
 

@@ -71,7 +71,7 @@ pub use mount_point::prepare_mount_point;
 pub use persistent::{Space, Volume, Volumes};
 pub use projected::{ProjectedFile, set_up_projected, write_projected};
 pub use record::{Backing, FsType, SnapshotSource, VolumeSpec};
-pub use replace::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep};
+pub use replace::{ReplaceRequest, ReplaceStep};
 pub use replica::Replica;
 pub use teardown::{tear_down, unmount_below};
 pub use trash::TrashedVolume;

@@ -16,8 +16,6 @@ use crate::image::IMAGE;
 use crate::persistent::DATA;
 use crate::{NoWriters, VolumeError, VolumeSpec, Volumes, record};
 
-/// The node service that executes a [`ReplaceRequest`].
-pub const REPLACE_SERVICE: &str = "replace-volume";
 /// The file in a volume's directory that identifies the operation that supplied its data.
 const MARKER: &str = "restored-by";
 

@@ -3,7 +3,6 @@
 use apimachinery::status::Status;
 use futures::StreamExt;
 use http::Method;
-use planner::image_sharing::SERVICE;
 use registry::nodes;
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
@@ -31,7 +30,8 @@ pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiRespon
         return Err(Status::new(403, "Forbidden", "a node may copy only the images of its own pods"));
     }
     let unavailable = |error: std::io::Error| Status::new(503, "ServiceUnavailable", error.to_string());
-    let mut stream = api.node_services().open(&source, SERVICE).await.map_err(unavailable)?;
+    let mut stream =
+        api.node_services().open(&source, node_rpc::services::IMAGE).await.map_err(unavailable)?;
     stream.write_all(format!("{image}\n").as_bytes()).await.map_err(unavailable)?;
     stream.flush().await.map_err(unavailable)?;
     let chunks = ReaderStream::with_capacity(stream, CHUNK_SIZE);

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 
 pub use self::endpoint::Endpoint;
-pub use self::proxy::{SERVICE, serve_proxy};
+pub use self::proxy::serve_proxy;
 pub use self::server::{KubeletServer, tls_config};
 
 /// The node behind a [`KubeletServer`].

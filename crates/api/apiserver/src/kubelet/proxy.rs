@@ -1,6 +1,6 @@
 //! `/api/v1/nodes/NAME/proxy/…`. It uses the node's tunnel, so it works without the kubelet's port.
 //!
-//! The leader sends an [`Endpoint`] to [`SERVICE`]. The node responds with the content's length, then the content.
+//! The leader sends an [`Endpoint`] to [`node_rpc::services::KUBELET`]. The node responds with the content's length, then the content.
 
 use std::io;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use apimachinery::status::Status;
 use http::{Method, StatusCode};
 use tokio::io::AsyncReadExt;
 use tunnel::chunks::write_and_flush;
-use tunnel::service::{self, NodeServices, ServiceStream};
+use tunnel::service::{NodeServices, ServiceStream};
 
 use super::endpoint::{Endpoint, unsupported};
 use crate::api::ApiServer;
@@ -17,8 +17,6 @@ use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::metrics::exposition::Format;
 
-/// The name of the node service.
-pub const SERVICE: &str = "kubelet";
 /// The maximum size of a node's response.
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 /// The timeout for a node's response.
@@ -46,7 +44,8 @@ pub(crate) async fn handle(
             Ok(respond::json_value(StatusCode::OK, &summary))
         }
         _ => {
-            let fetching = async { fetch(api.nodes().open(node, SERVICE).await?, endpoint).await };
+            let fetching =
+                async { fetch(api.nodes().open(node, node_rpc::services::KUBELET).await?, endpoint).await };
             match tokio::time::timeout(TIMEOUT, fetching).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
             {
                 Ok(content) => Ok(endpoint.respond(&request.headers, content)),
@@ -64,8 +63,8 @@ pub(crate) async fn handle(
 }
 
 async fn fetch(mut stream: ServiceStream, endpoint: Endpoint) -> io::Result<String> {
-    service::send(&mut stream, &endpoint).await?;
-    let length: usize = service::receive(&mut stream).await?;
+    node_rpc::send(&mut stream, &endpoint).await?;
+    let length: usize = node_rpc::receive(&mut stream).await?;
     if length > MAX_RESPONSE_BYTES {
         return Err(io::Error::other(format!("the response exceeds {}Mi", MAX_RESPONSE_BYTES >> 20)));
     }
@@ -74,7 +73,7 @@ async fn fetch(mut stream: ServiceStream, endpoint: Endpoint) -> io::Result<Stri
     String::from_utf8(content).map_err(io::Error::other)
 }
 
-/// Serves one stream of [`SERVICE`] on a node.
+/// Serves one stream of [`node_rpc::services::KUBELET`] on a node.
 ///
 /// # Errors
 ///
@@ -83,9 +82,9 @@ pub async fn serve_proxy<F: Future<Output = String>>(
     mut stream: ServiceStream,
     content: impl FnOnce(Endpoint) -> F,
 ) -> io::Result<()> {
-    let endpoint = service::receive(&mut stream).await?;
+    let endpoint = node_rpc::receive(&mut stream).await?;
     let content = content(endpoint).await;
-    service::send(&mut stream, &content.len()).await?;
+    node_rpc::send(&mut stream, &content.len()).await?;
     write_and_flush(&mut stream, content.as_bytes()).await
 }
 
@@ -101,7 +100,7 @@ mod tests {
             [(MAX_RESPONSE_BYTES + 1, io::ErrorKind::Other), (1, io::ErrorKind::UnexpectedEof)]
         {
             let (leader, mut node) = tokio::io::duplex(64);
-            service::send(&mut node, &length).await.unwrap();
+            node_rpc::send(&mut node, &length).await.unwrap();
             node.shutdown().await.unwrap();
             assert_eq!(fetch(Box::pin(leader), Endpoint::Pods).await.unwrap_err().kind(), expected);
         }

@@ -3,10 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
+use node_rpc::{receive, send};
 use storage_plan::group::MAX_FREEZE_ANNOTATION;
 use tokio::io::AsyncReadExt;
 use tunnel::freeze::{FreezeErrorKind, Request, Response, Step};
-use tunnel::service::{ServiceStream, receive, send};
+use tunnel::service::ServiceStream;
 
 use super::Freezer;
 use crate::Node;

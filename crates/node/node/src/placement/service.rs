@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use node_rpc::{receive, send};
 use planner::volume_binder::inventory::{bound_claim, pod_uses_claim};
 use storage_plan::placement::protocol::{Command, Listed, Request};
 use storage_plan::placement::{DiskStep, LocalCopy};
-use tunnel::service::{ServiceStream, receive, send};
+use tunnel::service::ServiceStream;
 use volumes::Volumes;
 
 use super::{Slot, disk};

@@ -6,12 +6,13 @@ use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use node_rpc::{receive, send};
 use planner::ObjectRef;
 use planner::objects::label;
 use storage_plan::group::SNAPSHOT_LABEL;
 use tokio::sync::Notify;
 use tunnel::group_copy::Stage;
-use tunnel::service::{ServiceStream, receive, send};
+use tunnel::service::ServiceStream;
 use volumes::Writers;
 
 use super::writers::PodWriters;

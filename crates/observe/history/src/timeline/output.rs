@@ -7,11 +7,12 @@ use apimachinery::time;
 use explain::timeline::{container_status, text};
 use futures::StreamExt;
 use jiff::Timestamp;
-use pod_logs::protocol::{Request, Response, SERVICE};
+use node_rpc::{receive, send};
+use pod_logs::protocol::{Request, Response};
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tunnel::node_streams::{ContainerRef, LogOptions};
-use tunnel::service::{NodeServices, receive, send};
+use tunnel::service::NodeServices;
 
 use super::entry::{Category, Entry, single_line};
 
@@ -92,7 +93,7 @@ impl Run {
             since: Timestamp::from_second(self.started).ok(),
             tail_lines: Some(MAX_LINES as u64),
         };
-        let mut stream = nodes.open(&node, SERVICE).await?;
+        let mut stream = nodes.open(&node, node_rpc::services::LOG_HISTORY).await?;
         send(&mut stream, &request).await?;
         receive::<Result<Response, String>>(&mut stream).await?.map_err(io::Error::other)?;
         let mut log = Vec::new();

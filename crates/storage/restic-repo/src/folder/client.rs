@@ -9,7 +9,7 @@ use bytes::Bytes;
 use object_store::{PutPayload, Result};
 use tokio::sync::{Mutex, Semaphore};
 
-use super::{Connect, Operation, Request, Response, Stream, failed, not_found, read_frame, write_message};
+use super::{Connect, FRAMING, Operation, Request, Response, Stream, failed, not_found, write_message};
 use crate::backend::Backend;
 use crate::format::id::Id;
 use crate::storage::Kind;
@@ -67,8 +67,8 @@ impl RemoteFolder {
         body: PutPayload,
     ) -> io::Result<(Response, Bytes)> {
         write_message(&mut stream, request, body).await?;
-        let response = serde_json::from_slice(&read_frame(&mut stream).await?)?;
-        let body = read_frame(&mut stream).await?;
+        let response = serde_json::from_slice(&FRAMING.read(&mut stream).await?)?;
+        let body = FRAMING.read(&mut stream).await?.into();
         self.idle.lock().await.push(stream);
         Ok((response, body))
     }

@@ -5,14 +5,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use node_rpc::{receive, send};
 use planner::objects::{name, uid};
 use restic_repo::Transfer;
 use serde_json::json;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
 use storage_plan::restore::{RestoredVolume, placement};
-use tunnel::service::{receive, send};
-use volumes::{REPLACE_SERVICE, ReplaceRequest, ReplaceStep, VolumeSpec};
+use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
 use super::source::{Data, Source};
 use super::{Fatal, Job};
@@ -54,7 +54,7 @@ impl Job {
 
     /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
     pub(super) async fn request(&self, target: &Target, step: ReplaceStep) -> Result<Result<(), String>> {
-        let mut stream = self.cx.nodes.open(&target.node, REPLACE_SERVICE).await?;
+        let mut stream = self.cx.nodes.open(&target.node, node_rpc::services::REPLACE_VOLUME).await?;
         send(
             &mut stream,
             &ReplaceRequest { volume: target.volume.clone(), staged: target.staged.clone(), step },

@@ -7,14 +7,15 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::future::join_all;
 use jiff::Timestamp;
+use node_rpc::{receive, send};
 use serde::de::DeserializeOwned;
-use storage_plan::placement::protocol::{Command, Request, SERVICE};
+use storage_plan::placement::protocol::{Command, Request};
 use storage_plan::placement::{
     Copies, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted, home, next_repair, point_at,
 };
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
-use tunnel::service::{ServiceStream, receive, send};
+use tunnel::service::ServiceStream;
 use volumes::VolumeSpec;
 
 use crate::Context;
@@ -131,7 +132,7 @@ async fn open_node(cx: &Context, volume: &str, node: &str) -> Result<(LocalCopy,
 
 /// Sends a request. Returns `None` if the node's release lacks the service.
 pub(super) async fn request(cx: &Context, node: &str, request: &Request) -> Result<Option<ServiceStream>> {
-    let mut stream = match cx.nodes.open(node, SERVICE).await {
+    let mut stream = match cx.nodes.open(node, node_rpc::services::VOLUME_PLACEMENT).await {
         Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
         opened => opened?,
     };

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{DiskStep, LocalCopy};
 
-/// The name of the service.
-pub const SERVICE: &str = "volume-placement";
-
 /// The first message on a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {

@@ -216,7 +216,7 @@ async fn source_is_confined_to_the_replica() {
     };
     for (frames, expected) in [
         (vec![Frame::Message(Message::Commit)], "unexpected message"),
-        (vec![Frame::Data(vec![0; 2 << 20])], "invalid frame header"),
+        (vec![Frame::Data(vec![0; 2 << 20])], "2097152 bytes exceeds the limit"),
         (pass(&|out| write_remove(out, b"")), "leads out of the volume"),
         (pass(&|out| write_remove(out, b"dir/secret")), "leads out of the volume"),
         (pass(&|out| write_rename(out, b"dir/secret", b"stolen")), "leads out of the volume"),

@@ -15,9 +15,9 @@ use bytes::Bytes;
 use futures::{StreamExt, future, stream};
 use jiff::Timestamp;
 use pod_logs::Merge;
-use pod_logs::protocol::{Request, Response, SERVICE};
+use pod_logs::protocol::{Request, Response};
 use serde_json::Value;
-use tunnel::service::{self, NodeServices, ServiceStream};
+use tunnel::service::{NodeServices, ServiceStream};
 
 use super::{Log, current_log};
 use crate::api::ApiServer;
@@ -229,9 +229,9 @@ async fn open(
         (OPEN_TIMEOUT, request.tail_lines)
     };
     let opening = async {
-        let mut stream = api.nodes().open(node, SERVICE).await?;
-        service::send(&mut stream, &Request { tail_lines, ..request.clone() }).await?;
-        let response: Result<Response, String> = service::receive(&mut stream).await?;
+        let mut stream = api.nodes().open(node, node_rpc::services::LOG_HISTORY).await?;
+        node_rpc::send(&mut stream, &Request { tail_lines, ..request.clone() }).await?;
+        let response: Result<Response, String> = node_rpc::receive(&mut stream).await?;
         let failure = |message: String| io::Error::other(message.replace(char::is_control, " "));
         Ok((response.map_err(failure)?, stream))
     };

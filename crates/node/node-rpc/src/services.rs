@@ -1,0 +1,26 @@
+//! The name of each service, and the module with its messages. Unless noted, a message is one frame of JSON.
+
+/// Reads and writes volumes for backups and restores (`restic_repo::remote`). A message is two frames: JSON, then data.
+pub const BACKUP_DATA: &str = "backup-data";
+/// Serves a repository in a directory (`restic_repo::folder`). A message is two frames: JSON, then data.
+pub const BACKUP_FOLDER: &str = "backup-folder";
+/// Freezes pods (`tunnel::freeze`).
+pub const FREEZE: &str = "freeze";
+/// Keeps the copies of a group snapshot in step (`tunnel::group_copy`).
+pub const GROUP_COPY: &str = "group-copy";
+/// Replicates the history (`history::replication`).
+pub const HISTORY: &str = "history";
+/// Sends an imported image to another node, without frames.
+pub const IMAGE: &str = "image";
+/// Serves the kubelet's endpoints (`apiserver::kubelet`).
+pub const KUBELET: &str = "kubelet";
+/// Reads the logs of earlier containers (`pod_logs::protocol`).
+pub const LOG_HISTORY: &str = "log-history";
+/// Stages and exchanges a volume's data (`volumes::ReplaceRequest`).
+pub const REPLACE_VOLUME: &str = "replace-volume";
+/// Reports the node's usage (`usage_sampler`).
+pub const USAGE: &str = "usage";
+/// Reads and changes a node's copies (`storage_plan::placement::protocol`).
+pub const VOLUME_PLACEMENT: &str = "volume-placement";
+/// Syncs a replica (`volume_sync`). A byte before each frame says whether it is JSON or data.
+pub const VOLUME_TRANSFER: &str = "volume-transfer";
