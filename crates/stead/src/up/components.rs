@@ -171,6 +171,7 @@ impl ControllerContext {
             instance.dir.clone(),
             host.clone(),
             Box::new(move || cluster::settings::export(&exported)),
+            apimachinery::inject::Clock::new(jiff::Timestamp::now),
         );
         group.spawn(storage_controller::run(backups, group.stop.clone()));
         let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());

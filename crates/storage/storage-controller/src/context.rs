@@ -39,6 +39,7 @@ pub struct Context {
     /// Held while a repository may be created, because two creations would write conflicting keys.
     pub(crate) initializing: Arc<Mutex<()>>,
     pub(crate) moves: crate::volume_moves::Shared,
+    pub(crate) clock: Clock,
     recorder: Recorder,
     changed: watch::Sender<()>,
 }
@@ -52,9 +53,10 @@ impl Context {
         data_dir: PathBuf,
         host: String,
         settings: ExportSettings,
+        clock: Clock,
     ) -> Arc<Self> {
         let client = clients.for_user(CONTROLLER_USER);
-        let recorder = Recorder::new(client.clone(), "backup-controller", &host, Clock::new(Timestamp::now));
+        let recorder = Recorder::new(client.clone(), "backup-controller", &host, clock.clone());
         let executor = Executor::new(client.clone(), Arc::clone(&informers), recorder.clone());
         let changed = watch::Sender::new(());
         let sender = changed.clone();
@@ -62,7 +64,7 @@ impl Context {
         informers.on_change(move |_, _| sender.send(()).unwrap_or_default());
         let initializing = Arc::default();
         Arc::new(Self {
-            moves: crate::volume_moves::Shared::new(&clients, &informers, &host),
+            moves: crate::volume_moves::Shared::new(&clients, &informers, &host, &clock),
             client,
             clients,
             informers,
@@ -72,9 +74,15 @@ impl Context {
             host,
             settings,
             initializing,
+            clock,
             recorder,
             changed,
         })
+    }
+
+    /// Returns the current time.
+    pub fn now(&self) -> Timestamp {
+        self.clock.now()
     }
 
     /// Merges `status` into an object's status. The world has the result on return.

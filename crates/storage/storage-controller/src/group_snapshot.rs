@@ -17,6 +17,7 @@ use planner::{Action, EventType};
 use serde_json::{Value, json};
 use storage_plan::backup::Phase;
 use storage_plan::group::GroupSnapshot;
+use storage_plan::group::GroupSnapshotExt;
 use storage_plan::group::snapshot::sources;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
@@ -73,7 +74,7 @@ pub(crate) async fn run(
             json!({"phase": Phase::Failed, "message": message, "snapshots": null})
         }
     };
-    status["completionTime"] = json!(MicroTime(Timestamp::now()));
+    status["completionTime"] = json!(MicroTime(cx.now()));
     cx.patch_status(&reference, status).await
 }
 
@@ -109,7 +110,7 @@ async fn attempt(cx: &Context, group: &GroupSnapshot, number: u32) -> Result<(Ti
     release(&mut copies, Stage::Seeded).await?;
     wait_for_stage(&mut copies, Stage::CaughtUp).await?;
     let frozen = freeze(cx, namespace, &claims).await?;
-    let time = Timestamp::now();
+    let time = cx.now();
     release(&mut copies, Stage::CaughtUp).await?;
     wait_for_stage(&mut copies, Stage::Captured).await?;
     let duration = frozen.thaw().await?;

@@ -6,11 +6,10 @@ mod recover;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use apimachinery::quantity::Quantity;
 pub use execute::execute;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::objects::{label, namespace};
 use planner::world::object_ref;
@@ -19,6 +18,7 @@ use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStat
 use storage_plan::backup::{Phase, Progress, SCHEDULE_LABEL};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Context, Failure, blocking};
@@ -38,8 +38,7 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let target = object_ref(&*run);
     if run.status.start_time.is_none() {
-        cx.patch_status(&target, json!({"phase": Phase::Running, "startTime": Time(Timestamp::now())}))
-            .await?;
+        cx.patch_status(&target, json!({"phase": Phase::Running, "startTime": Time(cx.now())})).await?;
     }
     let work = async {
         match &run.spec.recover {
@@ -50,7 +49,7 @@ pub(crate) async fn run(
     let Some(status) = cancel.run_until_cancelled(work).await.filter(|_| !cancel.is_cancelled()) else {
         return Ok(());
     };
-    let mut status = BackupMaintenanceStatus { completion_time: Some(Time(Timestamp::now())), ..status? };
+    let mut status = BackupMaintenanceStatus { completion_time: Some(Time(cx.now())), ..status? };
     status.backups.drain(..status.backups.len().saturating_sub(MAX_LISTED_BACKUPS));
     if let Some(reason) = status.reason.as_deref().filter(|_| !run.spec.is_query()) {
         cx.event(&target, planner::EventType::Warning, reason, &status.message);
@@ -114,9 +113,10 @@ async fn attempt(
             ControlFlow::Continue(())
         }
     };
+    let clock = cx.clock.clone();
     let (cluster, object) = (cx.cluster_id(), Arc::clone(run));
     let work = blocking(move || {
-        execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &observer)
+        execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &clock, &observer)
     });
     with_progress(cx, run, || *counters.borrow(), work).await
 }

@@ -10,7 +10,7 @@ use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use storage_plan::backup::{Backup, LastBackup, Phase};
+use storage_plan::backup::{Backup, BackupExt, LastBackup, Phase};
 
 type Labels = Vec<(&'static str, String)>;
 

@@ -147,6 +147,7 @@ impl Access {
                     repository,
                     spec,
                     (cluster_id, namespace),
+                    &apimachinery::inject::Clock::new(jiff::Timestamp::now),
                     &observer,
                 )?
             }

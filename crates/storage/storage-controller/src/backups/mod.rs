@@ -8,19 +8,19 @@ mod objects;
 mod volumes;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use apimachinery::quantity::Quantity;
 use backoff::Backoff;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use planner::objects::{name, namespace};
 use planner::world::object_ref;
 use planner::{Action, EventType};
 use restic_repo::Transfer;
 use serde_json::{Value, json};
-use storage_plan::backup::{Backup, LAST_BACKUP_ANNOTATION, LastBackup, Phase, Progress, gaps};
+use storage_plan::backup::{Backup, BackupExt, LAST_BACKUP_ANNOTATION, LastBackup, Phase, Progress, gaps};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Context, Failure};
@@ -74,7 +74,7 @@ impl Job {
         }
         self.wait_in_queue().await;
         self.wait_for_restores().await;
-        let started = self.backup.status.start_time.clone().unwrap_or_else(|| Time(Timestamp::now()));
+        let started = self.backup.status.start_time.clone().unwrap_or_else(|| Time(self.cx.now()));
         let (mut attempt, mut backoff, mut failing_since) = (self.backup.status.attempts + 1, BACKOFF, None);
         let mut interruptions = 0;
         while attempt <= MAX_ATTEMPTS {
@@ -201,7 +201,7 @@ impl Job {
         status["phase"] = json!(phase);
         status["reason"] = reason.into();
         status["progress"] = Value::Null;
-        status["completionTime"] = json!(MicroTime(Timestamp::now()));
+        status["completionTime"] = json!(MicroTime(self.cx.now()));
         self.patch_status(status).await?;
         self.cx.event(&object_ref(&*self.backup), event_type, reason, message);
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::join_all;
 use planner::World;
@@ -11,6 +11,7 @@ use planner::volume_binder::matching::capacity;
 use restic_repo::Writer;
 use storage_plan::backup::gaps::{Gap, GapKind};
 use storage_plan::backup::selection::{self, Source};
+use tokio::time::Instant;
 use volumes::{Backing, VolumeSpec};
 
 use super::Job;

@@ -1,7 +1,7 @@
 //! Lists, verifies or prunes an open repository. The CLI also calls this when no cluster has the repository.
 
+use apimachinery::inject::Clock;
 use apimachinery::size::format_bytes;
-use jiff::Timestamp;
 use restic_repo::{Backup, Observer, Origin, Repository, Share};
 use storage_plan::backup::maintenance::expiry::{self, Candidate, Verdict};
 use storage_plan::backup::maintenance::reasons::DAMAGED;
@@ -26,6 +26,7 @@ pub fn execute(
     repository: &Repository,
     spec: &BackupMaintenanceSpec,
     (cluster, namespace): (&str, &str),
+    clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status, Failure> {
     let is_visible = |backup: &Backup| {
@@ -35,7 +36,7 @@ pub fn execute(
                 && origin.namespace.is_none_or(|scope| scope == namespace)
     };
     if let Some(spec) = &spec.prune {
-        return prune(repository, spec, (cluster, namespace), observer);
+        return prune(repository, spec, (cluster, namespace), clock, observer);
     }
     let Some(spec) = &spec.verify else {
         let backups: Vec<_> = repository
@@ -47,7 +48,7 @@ pub fn execute(
         let message = format!("found {}", count(backups.len()));
         return Ok(Status { kept: backups.len() as u64, backups, ..completed(message) });
     };
-    let share = spec.since.as_ref().map_or(Share::All, |since| Share::Due(since.0, Timestamp::now()));
+    let share = spec.since.as_ref().map_or(Share::All, |since| Share::Due(since.0, clock.now()));
     let found = repository.verify(is_visible, share, observer)?;
     let (location, files) = (repository.location(), abbreviate(&found.damaged_files));
     let files = if files.is_empty() { files } else { format!(" (corrupt or missing: {files})") };
@@ -73,12 +74,13 @@ fn prune(
     repository: &Repository,
     spec: &PruneSpec,
     owner: (&str, &str),
+    clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status, Failure> {
     let (mut considered, mut foreign) = (0, 0);
     let select = |backups: Vec<Backup>| {
         let candidates: Vec<_> = backups.iter().map(candidate).collect();
-        let verdicts = expiry::decide(&candidates, spec, owner, Timestamp::now());
+        let verdicts = expiry::decide(&candidates, spec, owner, clock.now());
         let verdicts =
             verdicts.map_err(|refusal| Failure { reason: REFUSED, message: refusal.to_string() })?;
         considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();

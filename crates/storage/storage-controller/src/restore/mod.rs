@@ -19,17 +19,17 @@ mod staging;
 mod tests;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use backoff::Backoff;
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::objects::{is_terminating, name, namespace};
 use planner::world::object_ref;
 use planner::{Action, EventType, World};
 use serde_json::{Value, json};
 use storage_plan::restore::{Restore, RestorePhase, Step, next_step, release};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::Context;
@@ -189,12 +189,12 @@ impl Job {
         }
         self.patch_status(json!({"phase": phase, "volumes": volumes, "message": null, "progress": null,
             "replaced": phase > RestorePhase::Replacing,
-            "lastTransitionTime": Time(Timestamp::now())}))
+            "lastTransitionTime": Time(self.cx.now())}))
             .await
     }
 
     async fn finish(&self, error: Option<String>) -> Result<()> {
-        let now = Timestamp::now();
+        let now = self.cx.now();
         let created = self.restore.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
         let seconds = now.duration_since(created).as_secs();
         let (phase, reason, event_type) = match error {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use jiff::Timestamp;
 use planner::objects::{annotation, name, namespace, uid};
 use planner::stateful_set::{Ordinals, pod_name};
 use planner::{World, pods};
@@ -41,7 +40,7 @@ impl Job {
     /// Awaits `work`. A rehearsal is unattended, so it fails if the current phase exceeds its timeout.
     pub(super) async fn with_deadline<T>(&self, subject: &str, work: impl Future<Output = T>) -> Result<T> {
         let Some(rehearsal) = &self.restore.spec.rehearsal else { return Ok(work.await) };
-        let (limit, now) = (rehearsal.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS), Timestamp::now());
+        let (limit, now) = (rehearsal.timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS), self.cx.now());
         let started = self.current().status.last_transition_time.as_ref().map_or(now, |time| time.0);
         let remaining =
             u64::try_from(limit.saturating_sub(now.duration_since(started).as_secs())).unwrap_or(0);

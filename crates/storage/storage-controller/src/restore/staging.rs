@@ -1,7 +1,7 @@
 //! Has the nodes stage and exchange the data of volumes.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{FutureExt, StreamExt, TryStreamExt};
@@ -12,6 +12,7 @@ use serde_json::json;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
 use storage_plan::restore::{RestoredVolume, placement};
+use tokio::time::Instant;
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
 use super::source::{Data, Source};

@@ -3,19 +3,21 @@
 mod handoff;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use backoff::Backoff;
 use client::send_json;
 use http::Method;
-use jiff::Timestamp;
 use planner::objects::{namespace, uid};
 use planner::world::object_ref;
 use planner::{ObjectRef, Plan, World};
 use serde_json::json;
 use storage_plan::placement::{generation, home};
-use storage_plan::volume_move::{MovePhase, Step, VolumeMove, after_failure, fail, next_step, target_volume};
+use storage_plan::volume_move::{
+    MovePhase, Step, VolumeMove, VolumeMoveExt, after_failure, fail, next_step, target_volume,
+};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 
@@ -42,7 +44,7 @@ pub(crate) async fn run(cx: Arc<Context>, initial: Arc<VolumeMove>, cancel: Canc
     while let Err(error) = task.run().await {
         cx.moves.survey_needed.notify_one();
         let plan = {
-            let (world, message, now) = (cx.informers.world(), format!("{error:#}"), Timestamp::now());
+            let (world, message, now) = (cx.informers.world(), format!("{error:#}"), cx.now());
             let Some(current) = task.find(&world) else { break };
             if is_permanent(&error) && current.status.phase == MovePhase::Copying {
                 fail(&current, &message, now)
@@ -75,7 +77,7 @@ impl Task<'_> {
 
     fn plan(&self, world: &World) -> Option<(Step, Arc<VolumeMove>)> {
         let current = self.find(world).filter(|_| !self.cancel.is_cancelled())?;
-        Some((next_step(world, &current, Timestamp::now()), current))
+        Some((next_step(world, &current, self.cx.now()), current))
     }
 
     async fn write(&self, plan: &Plan) -> Result<()> {

@@ -42,10 +42,9 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(clients: &Clients, informers: &Arc<Informers>, host: &str) -> Self {
+    pub(crate) fn new(clients: &Clients, informers: &Arc<Informers>, host: &str, clock: &Clock) -> Self {
         let client = clients.for_user(storage_plan::placement::USER);
-        let recorder =
-            Recorder::new(client.clone(), "volume-move-controller", host, Clock::new(Timestamp::now));
+        let recorder = Recorder::new(client.clone(), "volume-move-controller", host, clock.clone());
         Self {
             executor: Executor::new(client.clone(), Arc::clone(informers), recorder),
             client,

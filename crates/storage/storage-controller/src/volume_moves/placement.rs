@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::future::join_all;
-use jiff::Timestamp;
 use node_rpc::{receive, send};
 use serde::de::DeserializeOwned;
 use storage_plan::placement::protocol::{Command, Request};
@@ -102,7 +101,7 @@ impl<'a> Session<'a> {
         };
         let capacity_bytes = VolumeSpec::from_volume(&volume).capacity_bytes;
         let copy = self.call(&owner.node, Command::Describe { capacity_bytes }).await?;
-        let action = point_at(&volume, (&node, &copy), owner.generation, Timestamp::now());
+        let action = point_at(&volume, (&node, &copy), owner.generation, self.cx.now());
         Ok(self.cx.moves.executor.execute_action(&action).await?)
     }
 }

@@ -67,12 +67,12 @@ impl Job {
     ) -> Result<Option<Timestamp>> {
         let is_current = || Self::plan(&cx.informers.world(), &self.copies[0]).as_ref() == Some(self);
         let mut transfers = Transfers::open(cx, &self.sources, &self.target).await?;
-        let mut time = Timestamp::now();
+        let mut time = cx.now();
         // The replicas of a new group need a common capture time even if they are idle.
         let has_changed = !transfers.precopy(cx, &self.copies[0]).await? || is_new_group;
         if has_changed && is_current() {
             let pods = freeze(&*cx.nodes, self.freeze_request()?).await?;
-            time = Timestamp::now();
+            time = cx.now();
             let (start, captured) = (Instant::now(), transfers.capture().await);
             *frozen = start.elapsed();
             captured?;

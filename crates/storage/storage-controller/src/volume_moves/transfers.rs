@@ -1,7 +1,7 @@
 //! Syncs the volumes of a pod into their replicas on one node, all at the same instant.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::try_join_all;
@@ -9,6 +9,7 @@ use planner::ObjectRef;
 use serde_json::json;
 use storage_plan::backup::Progress;
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
 use volume_sync::Session;
 use volumes::VolumeSpec;
 

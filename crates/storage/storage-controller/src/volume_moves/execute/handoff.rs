@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, bail};
-use jiff::Timestamp;
 use planner::fencing::is_lost;
 use planner::objects::name;
 use storage_plan::placement::protocol::Command;
@@ -49,7 +48,7 @@ impl Task<'_> {
             // A capture is faster, but the source may lack the space to stage the changes.
             transfers.precopy(self.cx, &self.reference).await?;
         }
-        let now = Timestamp::now();
+        let now = self.cx.now();
         transfers.capture().await?;
         transfers.commit(nanoseconds(now)).await?;
         transfers.close();
@@ -97,7 +96,7 @@ impl Task<'_> {
         let plan = {
             let world = self.cx.informers.world();
             let Some((Step::Promote, current)) = self.plan(&world) else { return Ok(()) };
-            promotion::plan(&world, &current, &copies, Timestamp::now())
+            promotion::plan(&world, &current, &copies, self.cx.now())
         };
         self.write(&plan).await?;
         match repair_all(&mut sessions).await? {
