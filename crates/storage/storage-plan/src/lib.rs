@@ -4,6 +4,7 @@
 //! clock or randomness.**
 
 pub mod backup;
+pub mod copies;
 pub mod group;
 pub mod placement;
 pub mod restore;

@@ -31,6 +31,7 @@ impl VolumeSpec {
         let claim = spec.claim_ref.unwrap_or_default();
         let is_image = provisioner::backing(volume) == parameters::Backing::Image;
         Self {
+            lineage: Default::default(),
             name: volume.metadata.name.clone().unwrap_or_default(),
             capacity_bytes: u64::try_from(matching::capacity(volume).value()).unwrap_or(0),
             namespace: claim.namespace.unwrap_or_default(),

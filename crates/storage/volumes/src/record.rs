@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use storage_plan::copies::Lineage;
 
 use crate::error::VolumeError;
 
@@ -82,6 +83,9 @@ pub struct VolumeSpec {
     /// The source, if this is a snapshot. Snapshots are never written to, and a file system snapshot is a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,
+    /// The history of the data.
+    #[serde(default, skip_serializing_if = "Lineage::is_empty")]
+    pub lineage: Lineage,
 }
 
 /// The source and time of a snapshot.
