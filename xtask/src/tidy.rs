@@ -3,6 +3,7 @@
 //!
 //! Rules work on Rust tokens, so comments and strings are not mistaken for code.
 
+mod cycles;
 mod dependencies;
 mod deviations;
 mod forbidden;
@@ -11,6 +12,7 @@ mod lengths;
 mod licences;
 mod links;
 mod names;
+mod paths;
 mod purity;
 mod repository;
 mod source;
@@ -73,6 +75,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     }
     findings.extend(lengths::check(&sources));
     findings.extend(unsafety::check(&sources));
+    findings.extend(cycles::check(&sources));
     findings.extend(layers::check(&repository));
     findings.extend(dependencies::check(&repository));
     findings.extend(licences::check(&repository));

@@ -1,6 +1,8 @@
 //! Assembles the API server from its components. Each component depends only on those that [`ApiServer::new`] creates
 //! before it, and never on [`ApiServer`].
 
+pub(crate) mod ha_state;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -9,6 +11,7 @@ use apimachinery::status::Status;
 use store::Store;
 use tokio_util::sync::CancellationToken;
 
+use self::ha_state::HaState;
 use crate::admission::{AdmissionChain, AdmissionState};
 use crate::aggregation::Aggregator;
 use crate::audit::{AuditLog, Auditor};
@@ -16,10 +19,9 @@ use crate::authn::{Authenticator, TokenKey};
 use crate::authz::Authorizer;
 use crate::blocking::BlockingExecutor;
 use crate::connections::client_limit::ClientLimit;
-use crate::connections::fairness::{FairQueue, RequestPermit, is_lease_renewal};
+use crate::endpoints::fairness::{FairQueue, RequestPermit, is_lease_renewal};
 use crate::endpoints::origin::Origin;
-use crate::history::HistorySources;
-use crate::joining::servers::HaState;
+use crate::history::{HistoryResource, HistorySource, HistorySources, WriteObserver};
 use crate::metrics::{Metrics, MetricsSource};
 use crate::node_streams::NodeStreams;
 use crate::nodes::Nodes;
@@ -151,6 +153,16 @@ impl ApiServer {
             openapi_cache: openapi::DocumentCache::default(),
         };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// Registers the source of a resource. Only the first call for each resource has an effect.
+    pub fn set_history_source(&self, resource: HistoryResource, source: Arc<dyn HistorySource>) {
+        let _ = self.history().sources[resource as usize].set(source);
+    }
+
+    /// Registers the observer of writes. Only the first call has an effect.
+    pub fn set_write_observer(&self, observer: WriteObserver) {
+        let _ = self.writer().observer.set(observer);
     }
 
     /// Registers an additional source for `/metrics` and metrics.k8s.io. Only the first call has an effect.

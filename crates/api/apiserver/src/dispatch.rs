@@ -61,7 +61,7 @@ impl ApiServer {
             return Err(Status::method_not_allowed());
         }
         match route {
-            Route::Metrics => Ok(crate::metrics::handle(self, &request).await),
+            Route::Metrics => Ok(crate::metrics::handler::handle(self, &request).await),
             Route::Health => {
                 let check = request.path.split('/').find(|segment| !segment.is_empty()).unwrap_or_default();
                 Ok(respond::health(check, request.query.all("verbose").next().is_some()))

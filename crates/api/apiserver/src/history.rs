@@ -11,8 +11,6 @@ use registry::Kind;
 use registry::rbac::Attributes;
 use tokio::sync::Semaphore;
 
-use crate::api::ApiServer;
-
 /// The maximum number of requests that read the history at once.
 const MAX_READERS: usize = 2;
 
@@ -90,7 +88,7 @@ pub trait HistorySource: Send + Sync + 'static {
 
 /// The registered source of each resource.
 pub(crate) struct HistorySources {
-    sources: [OnceLock<Arc<dyn HistorySource>>; HistoryResource::ALL.len()],
+    pub(crate) sources: [OnceLock<Arc<dyn HistorySource>>; HistoryResource::ALL.len()],
     pub(crate) readers: Arc<Semaphore>,
 }
 
@@ -103,17 +101,5 @@ impl Default for HistorySources {
 impl HistorySources {
     pub(crate) fn get(&self, resource: HistoryResource) -> Option<Arc<dyn HistorySource>> {
         self.sources[resource as usize].get().cloned()
-    }
-}
-
-impl ApiServer {
-    /// Registers the source of a resource. Only the first call for each resource has an effect.
-    pub fn set_history_source(&self, resource: HistoryResource, source: Arc<dyn HistorySource>) {
-        let _ = self.history().sources[resource as usize].set(source);
-    }
-
-    /// Registers the observer of writes. Only the first call has an effect.
-    pub fn set_write_observer(&self, observer: WriteObserver) {
-        let _ = self.writer().observer.set(observer);
     }
 }

@@ -12,7 +12,7 @@
 //!
 //! # Design choices
 //!
-//! - Requests are queued fairly by user and connection before their body is read (`connections::fairness`).
+//! - Requests are queued fairly by user and connection before their body is read (`endpoints::fairness`).
 //!   In-process clients bypass the queue. A watch has no buffer, only a position in the store's history.
 //! - The authorizer catches up with the store before each decision, so a binding applies to the next request.
 //! - OpenAPI documents are generated on request and cached for five minutes.
@@ -48,6 +48,7 @@ mod streaming;
 mod user;
 mod writer;
 
+pub use api::ha_state::Admission;
 pub use api::{ApiServer, Config};
 pub use authn::{AuthenticationConfig, CERTIFICATE_EXPIRED, KeyError, TokenKey};
 pub use connections::bind::{BindError, bind};
@@ -57,7 +58,7 @@ pub use connections::unavailable::respond_unavailable;
 pub use connections::witness::Witness;
 pub use endpoints::body::Body;
 pub use joining::members::NODE_REMOVED;
-pub use joining::servers::{Admission, Server};
+pub use joining::servers::Server;
 pub use joining::serving::KUBELET_CERTIFICATE_LIFETIME;
 pub use service::ApiService;
 pub use tunnel::node_streams;

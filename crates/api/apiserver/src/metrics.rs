@@ -2,6 +2,7 @@
 //! metrics.k8s.io. Names match upstream (`apiserver/pkg/endpoints/metrics`).
 
 pub(crate) mod exposition;
+pub(crate) mod handler;
 pub mod process;
 
 use std::sync::{Arc, OnceLock};
@@ -9,22 +10,15 @@ use std::time::Duration;
 
 use http::{Method, StatusCode};
 use jiff::SignedDuration;
-use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 use registry::Scope;
 pub use tunnel::metrics::{MetricsSource, Usage, UsageSample};
 
-use self::exposition::Format;
-use crate::api::ApiServer;
-use crate::audit::AuditLog;
 use crate::endpoints::query::Query;
-use crate::endpoints::request::Request;
-use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::{Route, Target, path_segment};
 
 /// The bucket bounds of the duration histogram, in seconds.
@@ -151,40 +145,6 @@ impl Metrics {
     pub(crate) fn record_client_certificate(&self, remaining: SignedDuration) {
         self.client_certificates.observe(remaining.as_secs_f64().max(0.0));
     }
-}
-
-/// Handles `/metrics`, which includes the additional source, and `/metrics/slis`.
-pub(crate) async fn handle(api: &ApiServer, request: &Request) -> ApiResponse {
-    let format = Format::negotiate(&request.headers, Format::OpenMetrics);
-    if request.path.trim_end_matches('/').ends_with("/slis") {
-        return format.respond(process::HEALTH_CHECKS.to_owned());
-    }
-    let mut text = String::new();
-    let audit = api.auditor().log().map(AuditLog::metrics).unwrap_or_default();
-    for registry in [&aggregator_metrics(api).await, &audit, &api.metrics().registry] {
-        // Writing to a string does not fail.
-        let _ = encode_registry(&mut text, registry);
-    }
-    if let Some(source) = api.metrics().source() {
-        text += &source.text().await;
-    }
-    format.respond(text)
-}
-
-async fn aggregator_metrics(api: &ApiServer) -> Registry {
-    let servers = api.aggregator().aggregated_servers().await;
-    let unavailable = Family::<[(&str, String); 1], Gauge>::default();
-    for server in servers.iter().flat_map(|servers| servers.all()) {
-        let name = server.name.escape_default().to_string();
-        unavailable.get_or_create(&[("name", name)]).set(server.unavailable_reason.is_some().into());
-    }
-    let mut registry = Registry::default();
-    registry.register(
-        "aggregator_unavailable_apiservice",
-        "Whether an APIService is unavailable",
-        unavailable,
-    );
-    registry
 }
 
 /// The classification of a request for metrics.

@@ -18,17 +18,17 @@ use registry::{Catalogue, Subresource};
 use crate::api::ApiServer;
 use crate::audit::{self, AUDIT_ID, Received};
 use crate::authn::{self, Client};
-use crate::authz::RequestInfo;
-use crate::connections::fairness::RequestPermit;
-use crate::connections::revocation;
 use crate::endpoints::body::RequestBody;
+use crate::endpoints::fairness::RequestPermit;
 use crate::endpoints::legacy_watch;
 use crate::endpoints::origin::{Connection, Origin};
 use crate::endpoints::query::Query;
 use crate::endpoints::request::Request;
 use crate::endpoints::request_body::{collect, discard_and_reject};
+use crate::endpoints::request_info::RequestInfo;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::response_encoding::ResponseFormat;
+use crate::endpoints::revocation;
 use crate::endpoints::route::{self, Route, Target};
 use crate::metrics::RequestClass;
 use crate::user::UserInfo;
@@ -163,7 +163,7 @@ impl ApiService {
             Ok(admitted) => admitted,
             Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
         };
-        revocation::track(api, origin, &user);
+        revocation::track(&api.config().store, origin, &user);
         authn::strip_token_protocol(&mut parts.headers);
         *class = RequestClass::from_route(&route, &parts.method, parts.uri.query());
         let acquired = match route {

@@ -2,7 +2,6 @@
 //! (`registry::rbac`) decide. Error messages match upstream
 //! (`apiserver/pkg/endpoints/handlers/responsewriters/errors.go`).
 
-mod request_info;
 mod rules;
 
 use std::sync::Arc;
@@ -16,12 +15,12 @@ use serde_json::Value;
 use store::Store;
 
 use crate::audit;
+use crate::endpoints::request_info::RequestInfo;
 use crate::endpoints::route::{self, Target};
 use crate::objects::index_cache::Cache;
 use crate::objects::ownership::Author;
 use crate::user::UserInfo;
 
-pub(crate) use request_info::RequestInfo;
 pub(crate) use rules::AuthorizerSnapshot;
 
 /// Authorizes requests against the current RBAC policy and node graph.

@@ -3,11 +3,9 @@
 pub(crate) mod bind;
 pub(crate) mod client_limit;
 pub(crate) mod drain;
-pub(crate) mod fairness;
 pub mod forwarded;
 pub(crate) mod handshakes;
 pub(crate) mod incoming;
-pub(crate) mod revocation;
 pub(crate) mod serve;
 pub(crate) mod unavailable;
 pub(crate) mod witness;

@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use http_body::{Frame, SizeHint};
 
-use crate::connections::fairness::RequestPermit;
+use crate::endpoints::fairness::RequestPermit;
 use crate::endpoints::origin::{Connection, WriteProgress};
 
 /// The streamed body of a proxied request.

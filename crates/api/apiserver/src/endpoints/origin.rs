@@ -12,8 +12,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::connections::client_limit::{ClientLimit, Permit};
-use crate::connections::fairness;
-use crate::connections::revocation::Revocation;
+use crate::endpoints::fairness;
+use crate::endpoints::revocation::Revocation;
 
 /// A watch client that reads nothing for this long is disconnected.
 pub(crate) const WATCH_WRITE_TIMEOUT: Duration = Duration::from_secs(30);

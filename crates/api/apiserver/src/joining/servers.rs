@@ -6,19 +6,17 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use futures::StreamExt;
-use futures::future::BoxFuture;
 use http::{Method, StatusCode};
 use planner::nodes::{CONTROL_PLANE, JOINED, LEADER, LEADER_ROLE, SERVER, SILENT, VOTER};
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
 
 use crate::api::ApiServer;
-use crate::connections::drain::OpenConnections;
+use crate::api::ha_state::Admission;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
@@ -46,38 +44,6 @@ impl Server {
             && conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True");
         Some(Self { name: node.name().to_owned(), address, is_ready })
     }
-}
-
-/// Handles join requests from other servers.
-pub trait Admission: Send + Sync {
-    /// Returns the join response for the server described by `body`.
-    ///
-    /// # Errors
-    ///
-    /// Fails with a message for the user who is joining the server.
-    fn admit<'a>(&'a self, api: &'a ApiServer, body: Value) -> BoxFuture<'a, Result<Value, Status>>;
-
-    /// Runs a control-plane-wide task posted to `/servers/TASK`. Only cluster administrators may request one.
-    ///
-    /// # Errors
-    ///
-    /// Fails with a message for the requesting user.
-    fn run_task<'a>(&'a self, task: &'a str, body: Value) -> BoxFuture<'a, Result<Value, Status>> {
-        Box::pin(async move {
-            let _ = (task, body);
-            Err(Status::no_such_path())
-        })
-    }
-}
-
-/// The additional state of a server in a multi-server control plane.
-#[derive(Default)]
-pub(crate) struct HaState {
-    admission: OnceLock<Arc<dyn Admission>>,
-    /// Ends all connections at once.
-    pub(crate) abort: CancellationToken,
-    /// Lets another server drain a connection that it forwards to this one.
-    pub(crate) connections: OpenConnections,
 }
 
 /// Handles `POST /servers` (a join request) and `POST /servers/TASK` (a control-plane-wide task).

@@ -1,7 +1,7 @@
 use http::Method;
 
 use super::*;
-use crate::authz::RequestInfo;
+use crate::endpoints::request_info::RequestInfo;
 use crate::settings::SettingsFile;
 
 fn parse(rules: &str) -> Result<Policy, String> {

@@ -16,7 +16,6 @@ use registry::rbac::{SERVICE_ACCOUNT_PREFIX, USER_ACCOUNT_PREFIX};
 use store::Store;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::api::ApiServer;
 use crate::endpoints::origin::Origin;
 use crate::user::UserInfo;
 
@@ -48,7 +47,7 @@ impl Revocation {
 }
 
 /// Watches the account of a request's user for as long as the connection is open. Ignores other kinds of users.
-pub(crate) fn track(api: &ApiServer, origin: &Origin, user: &UserInfo) {
+pub(crate) fn track(store: &Arc<dyn Store>, origin: &Origin, user: &UserInfo) {
     let account = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX).and_then(|rest| rest.split_once(':'));
     let (Origin::Connection(connection), Some((namespace, name))) = (origin, account) else { return };
     // An impersonated account has no uid.
@@ -57,10 +56,10 @@ pub(crate) fn track(api: &ApiServer, origin: &Origin, user: &UserInfo) {
     }
     let mut tasks = connection.revocation.tasks.lock().unwrap_or_else(PoisonError::into_inner);
     tasks.entry(user.uid.clone()).or_insert_with(|| {
-        let (api, connection) = (api.clone(), Arc::downgrade(connection));
+        let (store, connection) = (Arc::clone(store), Arc::downgrade(connection));
         let (key, uid) = (format!("/core/serviceaccounts/{namespace}/{name}"), user.uid.clone());
         AbortOnDropHandle::new(tokio::spawn(async move {
-            while wait_for_deletion(api.store(), &key, &uid).await.is_none() {
+            while wait_for_deletion(&*store, &key, &uid).await.is_none() {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
             if let Some(connection) = connection.upgrade() {
