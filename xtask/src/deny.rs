@@ -13,7 +13,7 @@ use crate::{conda_forge, root};
 const PROGRAM: &str = "cargo-deny";
 const CONDA_PACKAGE: &str = "cargo-deny=0.19";
 
-/// Returns the reason why the check cannot run on this machine, if there is one. `tidy` still checks licences then.
+/// Returns the reason why the check cannot run on this machine, if there is one. CI does not accept a skip.
 pub(crate) fn skip_reason() -> Option<&'static str> {
     (shell::on_path(PROGRAM).is_none() && !conda_forge::is_available())
         .then_some("cargo-deny is not installed (cargo install --locked cargo-deny)")

@@ -9,7 +9,6 @@ mod deviations;
 mod forbidden;
 mod layers;
 mod lengths;
-mod licences;
 mod links;
 mod names;
 mod paths;
@@ -78,7 +77,6 @@ pub(crate) fn run(root: &Path) -> Result<()> {
     findings.extend(cycles::check(&sources));
     findings.extend(layers::check(&repository));
     findings.extend(dependencies::check(&repository));
-    findings.extend(licences::check(&repository));
     findings.extend(deviations::check(&repository.files));
     findings.extend(links::check(&repository.files, |path| root.join(path).is_file()));
     findings.sort();

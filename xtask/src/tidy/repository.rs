@@ -8,7 +8,6 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde::Deserialize;
 
-use super::licences::{Allowed, Package};
 use crate::{cargo, shell};
 
 /// A file that belongs to the project.
@@ -31,10 +30,6 @@ pub(crate) struct Repository {
     pub(crate) reasons: BTreeSet<String>,
     /// The names in the workspace's table of dependencies.
     pub(crate) workspace_dependencies: BTreeSet<String>,
-    /// The third-party packages that are built for this platform.
-    pub(crate) packages: Vec<Package>,
-    /// The licences that deny.toml allows.
-    pub(crate) allowed: Allowed,
 }
 
 /// A crate of the workspace, as cargo describes it.
@@ -93,15 +88,12 @@ impl Repository {
         let architecture =
             fs::read_to_string(root.join("ARCHITECTURE.md")).context("cannot read ARCHITECTURE.md")?;
         let manifest = fs::read_to_string(root.join("Cargo.toml")).context("cannot read Cargo.toml")?;
-        let deny = fs::read_to_string(root.join("deny.toml")).context("cannot read deny.toml")?;
         Ok(Self {
             files: files(root)?,
             crates: crates()?,
             layers: layers(&architecture),
             reasons: reasons(&contributing),
             workspace_dependencies: workspace_dependencies(&manifest),
-            packages: packages()?,
-            allowed: Allowed::parse(&deny),
         })
     }
 
@@ -136,30 +128,6 @@ fn crates() -> Result<Vec<Crate>> {
     let metadata: Metadata =
         serde_json::from_str(&text).context("cannot parse the output of cargo metadata")?;
     Ok(metadata.packages)
-}
-
-fn packages() -> Result<Vec<Package>> {
-    #[derive(Deserialize)]
-    struct Metadata {
-        packages: Vec<Package>,
-        resolve: Resolve,
-    }
-    #[derive(Deserialize)]
-    struct Resolve {
-        nodes: Vec<Node>,
-    }
-    #[derive(Deserialize)]
-    struct Node {
-        id: String,
-    }
-    let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
-    let args = ["metadata", "--format-version", "1", "--locked", "--filter-platform", &target];
-    let text = shell::output(cargo().args(args))?;
-    let metadata: Metadata =
-        serde_json::from_str(&text).context("cannot parse the output of cargo metadata")?;
-    let used: BTreeSet<String> = metadata.resolve.nodes.into_iter().map(|node| node.id).collect();
-    let is_external = |package: &Package| package.source.is_some() && used.contains(&package.id);
-    Ok(metadata.packages.into_iter().filter(is_external).collect())
 }
 
 /// The cells of a table's row: `| L0 | `apimachinery` | … |`.
