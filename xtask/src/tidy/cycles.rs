@@ -59,11 +59,12 @@ fn resolve(from: &Module, path: Vec<String>, files: &BTreeMap<Module, &Source>) 
 
 /// Describes the shortest chain of imports between two modules.
 fn route(imports: &Imports, from: &Module, to: &Module) -> Option<String> {
-    let (mut routes, mut queue) = (BTreeMap::from([(from, from.join("::"))]), VecDeque::from([from]));
+    let name = |module: &Module| if module.is_empty() { "crate".to_owned() } else { module.join("::") };
+    let (mut routes, mut queue) = (BTreeMap::from([(from, name(from))]), VecDeque::from([from]));
     while let Some(module) = queue.pop_front() {
         for next in imports.get(module).into_iter().flat_map(BTreeMap::keys) {
             if !routes.contains_key(next) {
-                routes.insert(next, format!("{}, {}", routes[module], next.join("::")));
+                routes.insert(next, format!("{}, {}", routes[module], name(next)));
                 queue.push_back(next);
             }
         }

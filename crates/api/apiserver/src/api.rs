@@ -10,6 +10,7 @@ use apimachinery::inject::{Clock, Random};
 use apimachinery::status::Status;
 use store::Store;
 use tokio_util::sync::CancellationToken;
+use tunnel::node_streams::NodeStreams;
 
 use self::ha_state::HaState;
 use crate::admission::{AdmissionChain, AdmissionState};
@@ -23,7 +24,6 @@ use crate::endpoints::fairness::{FairQueue, RequestPermit, is_lease_renewal};
 use crate::endpoints::origin::Origin;
 use crate::history::{HistoryResource, HistorySource, HistorySources, WriteObserver};
 use crate::metrics::{Metrics, MetricsSource};
-use crate::node_streams::NodeStreams;
 use crate::nodes::Nodes;
 use crate::objects::reader::Reader;
 use crate::objects::storage::Storage;
@@ -199,6 +199,10 @@ impl ApiServer {
 
     pub(crate) fn store(&self) -> &dyn Store {
         &*self.inner.config.store
+    }
+
+    pub(crate) fn shared_store(&self) -> &Arc<dyn Store> {
+        &self.inner.config.store
     }
 
     pub(crate) fn reader(&self) -> &Reader {

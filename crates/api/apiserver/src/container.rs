@@ -4,8 +4,7 @@
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::Value;
-
-use crate::node_streams::ContainerRef;
+use tunnel::node_streams::ContainerRef;
 
 /// Returns the container named `requested`, or the pod's only container. Fails with 400 if it is ambiguous or missing.
 pub(crate) fn choose(pod: &Value, requested: Option<&str>) -> Result<ContainerRef, Status> {

@@ -9,10 +9,10 @@ use apimachinery::status::Status;
 use futures::future::{BoxFuture, join_all};
 use serde_json::Value;
 use tunnel::Tunnels;
+use tunnel::node_streams::NodeStreams;
 use tunnel::service::{NodeServices, ServiceStream};
 
 use crate::metrics::{Metrics, MetricsSource, UsageSample};
-use crate::node_streams::NodeStreams;
 
 /// Pod resource usage, by namespace and name.
 type UsageByPod = BTreeMap<(String, String), UsageSample>;

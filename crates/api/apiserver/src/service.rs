@@ -163,7 +163,7 @@ impl ApiService {
             Ok(admitted) => admitted,
             Err(status) => return (discard_and_reject(&status, &parts.headers, body).await, None),
         };
-        revocation::track(&api.config().store, origin, &user);
+        revocation::track(api.shared_store(), origin, &user);
         authn::strip_token_protocol(&mut parts.headers);
         *class = RequestClass::from_route(&route, &parts.method, parts.uri.query());
         let acquired = match route {

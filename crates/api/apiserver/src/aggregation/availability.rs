@@ -69,7 +69,7 @@ impl Aggregator {
         if !ports.any(|listening| listening["port"] == *port) {
             return Err(("ServicePortError", format!("{service_label} is not listening on port {port}")));
         }
-        if self.outbound.resolve_service(namespace, name, *port).await.is_err() {
+        if self.outbound.dialer.resolve_service(namespace, name, *port).await.is_err() {
             return Err(("MissingEndpoints", format!("endpoints for {service_label} have no addresses")));
         }
         let path = format!("/apis/{}/{}", server.group, server.version);
@@ -123,8 +123,12 @@ impl Aggregator {
         let request_error = |cause: &dyn std::fmt::Display| {
             format!("{} {url:?}: {cause}", if *method == Method::GET { "Get" } else { "Delete" })
         };
-        let connection =
-            self.outbound.connect_tls(&server.client, tls).await.map_err(|cause| request_error(&cause))?;
+        let connection = self
+            .outbound
+            .dialer
+            .connect_tls(&server.client, tls)
+            .await
+            .map_err(|cause| request_error(&cause))?;
         let (mut sender, driver) =
             http1::handshake(TokioIo::new(connection)).await.map_err(|error| request_error(&error))?;
         tokio::spawn(driver);

@@ -37,8 +37,12 @@ impl Aggregator {
             Trust::Bundle(&server.client.ca_bundle)
         };
         let tls = client(trust, self.front_proxy().as_deref()).map_err(|cause| unavailable(&cause))?;
-        let connection =
-            self.outbound.connect_tls(&server.client, tls).await.map_err(|cause| unavailable(&cause))?;
+        let connection = self
+            .outbound
+            .dialer
+            .connect_tls(&server.client, tls)
+            .await
+            .map_err(|cause| unavailable(&cause))?;
         proxy::forward(connection, request.into_http(), &location, shutdown.clone()).await
     }
 }

@@ -2,6 +2,7 @@
 
 use apimachinery::status::Status;
 use serde_json::{Value, json};
+use tunnel::node_streams::{ContainerRef, ExecOptions, StreamOptions};
 
 use crate::api::ApiServer;
 use crate::container;
@@ -9,7 +10,6 @@ use crate::endpoints::query::Query;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 use crate::endpoints::route::Target;
-use crate::node_streams::{ContainerRef, ExecOptions, StreamOptions};
 use crate::objects::codec;
 use crate::streaming::{self, Protocols, Upgrade};
 

@@ -10,6 +10,7 @@ use futures::{StreamExt, stream};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
+use tunnel::node_streams::{LogOptions, LogSource, LogStream};
 
 use super::socket::{Handshake, MessageEncoding};
 use crate::api::ApiServer;
@@ -19,7 +20,6 @@ use crate::endpoints::query::Query;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::{self, ApiResponse};
 use crate::endpoints::route::Target;
-use crate::node_streams::{LogOptions, LogSource, LogStream};
 use crate::objects::codec;
 
 const TEXT: &str = "text/plain";

@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
     use crate::api::Config;
-    use crate::node_streams::NoStreams;
+    use tunnel::node_streams::NoStreams;
 
     #[tokio::test]
     async fn only_expired_events_are_deleted() {

@@ -1,6 +1,7 @@
 //! Outbound HTTPS calls to webhooks and aggregated API servers, addressed by URL or by Service. A Service's certificate
 //! must be valid for its DNS name (`db.default.svc`).
 
+mod clients;
 mod post;
 mod trust;
 
@@ -15,13 +16,13 @@ use rustls::pki_types::ServerName;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tunnel::node_streams::PodConnection;
 
-use crate::node_streams::PodConnection;
 use crate::nodes::Nodes;
 use crate::objects::reader::Reader;
 use crate::proxy;
 
-use post::ConnectionPool;
+use clients::Clients;
 pub(crate) use trust::{Identity, Trust, client};
 
 /// The host and port of a server's URL.
@@ -42,17 +43,25 @@ impl HostPort {
 
 /// The HTTPS client for webhooks and aggregated API servers.
 pub(crate) struct Outbound {
-    reader: Arc<Reader>,
-    nodes: Arc<Nodes>,
-    random: Random,
-    pool: ConnectionPool,
+    pub(crate) dialer: Dialer,
+    clients: Clients,
 }
 
 impl Outbound {
     pub(crate) fn new(reader: Arc<Reader>, nodes: Arc<Nodes>, random: Random) -> Self {
-        Self { reader, nodes, random, pool: ConnectionPool::default() }
+        Self { dialer: Dialer { reader, nodes, random }, clients: Clients::default() }
     }
+}
 
+/// Opens connections to URLs and Services.
+#[derive(Clone)]
+pub(crate) struct Dialer {
+    reader: Arc<Reader>,
+    nodes: Arc<Nodes>,
+    random: Random,
+}
+
+impl Dialer {
     /// Opens a TLS connection. Errors are returned to the API client and are worded like Go's.
     pub(crate) async fn connect_tls(
         &self,

@@ -10,11 +10,11 @@ use hyper::body::{Body as _, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio_util::sync::CancellationToken;
+use tunnel::node_streams::PodConnection;
 
 use super::links;
 use crate::endpoints::body::{Body, RequestBody};
 use crate::endpoints::respond::ApiResponse;
-use crate::node_streams::PodConnection;
 
 /// The hop-by-hop headers (RFC 9110, section 7.6.1) and the client's credentials, which the pod must not see.
 /// Impersonation headers are stripped too.

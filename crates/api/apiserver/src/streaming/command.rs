@@ -4,12 +4,12 @@ use std::future::Future;
 
 use apimachinery::status::Status;
 use tokio_util::sync::CancellationToken;
+use tunnel::node_streams::{ExecSession, StreamOptions};
 
 use super::outcome;
 use super::upgrade::Upgrade;
 use super::{spdy_command, websocket};
 use crate::endpoints::respond::ApiResponse;
-use crate::node_streams::{ExecSession, StreamOptions};
 
 /// Accepts the upgrade, then starts the session and streams its I/O.
 pub(crate) fn command(

@@ -2,8 +2,8 @@
 
 use apimachinery::status::Status;
 use serde_json::{Value, json};
+use tunnel::node_streams::{ExecSession, TerminalSize};
 
-use crate::node_streams::{ExecSession, TerminalSize};
 use futures::FutureExt;
 
 /// Returns the final `Status` for the error channel (upstream: kubelet's `remotecommand.ServeExec`).

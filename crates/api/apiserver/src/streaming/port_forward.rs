@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::tunnel::node_streams::PodConnection;
 use futures::future::BoxFuture;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinSet;
@@ -16,7 +17,6 @@ use super::chunks::{copy, write_and_flush};
 use super::upgrade::Upgrade;
 use super::{channels, tunnel};
 use crate::endpoints::respond::ApiResponse;
-use crate::node_streams::PodConnection;
 use crate::spdy::{Connection, Reader, Stream, Writer, reset};
 
 /// The timeout for opening the second stream of a pair (upstream: `DefaultStreamCreationTimeout`).

@@ -8,11 +8,11 @@ use std::time::Duration;
 use bytes::BytesMut;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
+use tunnel::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 
 use super::chunks::{copy, write_and_flush};
 use super::outcome;
 use super::upgrade::Io;
-use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 use crate::spdy::{Connection, Reader, Writer, reset};
 
 /// The protocols that have a resize stream.

@@ -13,12 +13,12 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_util::sync::CancellationToken;
+use tunnel::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 
 use super::chunks::{Channel, ChannelEncoding, copy, write_and_flush};
 use super::outcome;
 use super::stall::while_connected;
 use super::upgrade::Io;
-use crate::node_streams::{ExecSession, Input, Output, StreamOptions, TerminalSize};
 use crate::spdy::CLOSE_TIMEOUT;
 
 const STDIN: u8 = 0;

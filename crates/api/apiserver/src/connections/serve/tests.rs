@@ -15,11 +15,11 @@ use store::Store;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
 use tower::Service;
+use tunnel::node_streams::NoStreams;
 
 use super::*;
 use crate::api::Config;
 use crate::endpoints::respond::ApiResponse;
-use crate::node_streams::NoStreams;
 use crate::user::UserInfo;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";

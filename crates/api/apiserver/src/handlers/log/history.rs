@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use pod_logs::Merge;
 use pod_logs::protocol::{Request, Response};
 use serde_json::Value;
+use tunnel::node_streams::{LogOptions, LogSource};
 use tunnel::service::{NodeServices, ServiceStream};
 
 use super::{Log, current_log};
@@ -24,7 +25,6 @@ use crate::api::ApiServer;
 use crate::container;
 use crate::endpoints::route::Target;
 use crate::history::{HistoryQuery, HistoryResource};
-use crate::node_streams::{LogOptions, LogSource};
 
 /// The time that a node gets to find the requested lines.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
