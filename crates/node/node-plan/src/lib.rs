@@ -11,4 +11,5 @@ pub mod full_volume;
 pub mod network_policy;
 pub mod node_pressure;
 pub mod pod_actions;
+pub mod protocol;
 pub mod service_proxy;

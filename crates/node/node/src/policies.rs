@@ -8,9 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use backoff::Backoff;
-use network::{
-    AllowRule, DirectionRules, NamedPort, NetworkError, Peer, PodRules, Policy, PolicyErrors, Port, Protocol,
-};
+use network::{AllowRule, DirectionRules, NetworkError, PodRules, Policy, PolicyErrors};
 use node_plan::network_policy::failures::{NOT_PROGRAMMED, PROGRAMMED};
 use node_plan::network_policy::{self as compiled, Direction, Enforcer, PendingChanges};
 use planner::world::object_ref;
@@ -174,43 +172,16 @@ impl CompileCache {
 }
 
 fn pod_rules(rules: &compiled::PodRules, cache: &mut CompileCache) -> PodRules {
-    let ports = rules.ports.iter().map(|(name, protocol, number)| NamedPort {
-        name: name.clone(),
-        protocol: protocol_of(protocol),
-        number: *number,
-    });
     PodRules {
         ingress: rules.ingress.as_ref().map(|direction_rules| cache.get(Direction::Ingress, direction_rules)),
         egress: rules.egress.as_ref().map(|direction_rules| cache.get(Direction::Egress, direction_rules)),
         is_isolated_from_host: rules.is_isolated_from_host,
         groups: rules.groups.clone(),
-        ports: ports.collect(),
+        ports: rules.ports.clone(),
         remote_ip: rules.remote_ip,
     }
 }
 
 fn allow_rule(rule: &compiled::Rule) -> AllowRule {
-    let peer = |peer: &compiled::Peer| match peer {
-        compiled::Peer::Any => Peer::Any,
-        compiled::Peer::Group(group) => Peer::Group(Arc::clone(group)),
-        compiled::Peer::Block { range, except } => Peer::Range { range: *range, except: except.clone() },
-    };
-    let port = |port: &compiled::Port| match port {
-        compiled::Port::Any => Port::Any,
-        compiled::Port::Range { protocol, first, last } => {
-            Port::Range { protocol: protocol_of(protocol), first: *first, last: *last }
-        }
-        compiled::Port::Named { protocol, name } => {
-            Port::Named { protocol: protocol_of(protocol), name: name.clone() }
-        }
-    };
-    AllowRule { peers: rule.peers.iter().map(peer).collect(), ports: rule.ports.iter().map(port).collect() }
-}
-
-fn protocol_of(name: &str) -> Protocol {
-    match name {
-        "UDP" => Protocol::Udp,
-        "SCTP" => Protocol::Sctp,
-        _ => Protocol::Tcp,
-    }
+    AllowRule { peers: rule.peers.clone(), ports: rule.ports.clone() }
 }

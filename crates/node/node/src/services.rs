@@ -338,11 +338,7 @@ impl FirewallChanges {
 }
 
 fn frontend(target: FrontendKey) -> Frontend {
-    let protocol = match target.protocol {
-        "UDP" => Protocol::Udp,
-        "SCTP" => Protocol::Sctp,
-        _ => Protocol::Tcp,
-    };
+    let protocol = Protocol::parse(Some(target.protocol)).unwrap_or(Protocol::Tcp);
     Frontend { address: target.address, protocol, port: target.port }
 }
 

@@ -33,12 +33,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+pub use node_plan::network_policy::{NamedPort, Peer, Port};
 pub use policy::Policy;
 pub(crate) use quarantine::Quarantine;
 pub(crate) use reconcile::Policies;
 use sha2::{Digest, Sha256};
-
-use crate::services::Protocol;
 
 /// The error of each policy that is not programmed, by [`Policy`] name.
 pub type PolicyErrors = BTreeMap<String, String>;
@@ -60,17 +59,6 @@ pub struct PodRules {
     pub remote_ip: Option<Ipv4Addr>,
 }
 
-/// A named container port.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct NamedPort {
-    /// The name that policies use for it.
-    pub name: String,
-    /// The protocol.
-    pub protocol: Protocol,
-    /// The port's number.
-    pub number: u16,
-}
-
 /// The policies of a pod for one direction. Traffic that none of them allows is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DirectionRules {
@@ -86,45 +74,6 @@ pub struct AllowRule {
     pub peers: Vec<Peer>,
     /// The allowed destination ports.
     pub ports: Vec<Port>,
-}
-
-/// Selects the other end of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Peer {
-    /// Any peer.
-    Any,
-    /// A pod of this group.
-    Group(Arc<str>),
-    /// An `ipBlock`: a CIDR with exceptions, each given as address and prefix length.
-    Range {
-        /// The range.
-        range: (Ipv4Addr, u8),
-        /// The excluded CIDRs.
-        except: Vec<(Ipv4Addr, u8)>,
-    },
-}
-
-/// Selects the destination port of a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Port {
-    /// Any port of any protocol, including protocols without ports.
-    Any,
-    /// An inclusive port range; 0 to 65535 matches the whole protocol.
-    Range {
-        /// The protocol.
-        protocol: Protocol,
-        /// The first port.
-        first: u16,
-        /// The last port.
-        last: u16,
-    },
-    /// A named port of the destination pod.
-    Named {
-        /// The protocol.
-        protocol: Protocol,
-        /// The port's name.
-        name: String,
-    },
 }
 
 impl DirectionRules {

@@ -23,6 +23,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+pub use node_plan::protocol::Protocol;
+
 pub(crate) use chains::{SharedSet, common_chains};
 pub(crate) use difference::{Difference, RefCounts};
 pub(crate) use sets::{
@@ -35,18 +37,6 @@ use crate::host::BRIDGE_PREFIX;
 use crate::netlink::nft::{ElementData, Table, Verdict};
 use crate::netlink::nft_expr::{CT_STATE_NEW, CT_STATUS_DNAT, CmpOp, Expressions, Ipv4Field};
 use crate::netlink::{Message, NetlinkError, Socket};
-
-/// A transport protocol; the number is the one in the IP header.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[repr(u8)]
-pub enum Protocol {
-    /// `TCP`
-    Tcp = 6,
-    /// `UDP`
-    Udp = 17,
-    /// `SCTP`
-    Sctp = 132,
-}
 
 pub(crate) const PROTOCOLS: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
 

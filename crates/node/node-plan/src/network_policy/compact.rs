@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::policy::PeerGroup;
 use super::{Peer, Policy, Port, Rule};
+use crate::protocol::Protocol;
 
 /// The groups and port names that compacted rules refer to.
 #[derive(Debug, Default)]
@@ -51,7 +52,7 @@ impl Aliases {
     }
 
     fn merge_port_names(&mut self, rule: &mut Rule, id: &str) {
-        let mut by_protocol: BTreeMap<&'static str, Vec<String>> = BTreeMap::new();
+        let mut by_protocol: BTreeMap<Protocol, Vec<String>> = BTreeMap::new();
         rule.ports.retain(|port| {
             let Port::Named { protocol, name } = port else { return true };
             by_protocol.entry(*protocol).or_default().push(name.clone());

@@ -32,7 +32,7 @@ pub fn describe_rule(rule: &Rule, direction: Direction, note: impl Fn(&str) -> &
     let peer = |peer: &Peer| match peer {
         Peer::Any => "anybody".to_owned(),
         Peer::Group(group) => format!("{group}{}", note(group)),
-        Peer::Block { range, except } => {
+        Peer::Range { range, except } => {
             let format_cidr = |(network, len): &(std::net::Ipv4Addr, u8)| format!("{network}/{len}");
             let exceptions = abridged(except.iter().map(format_cidr));
             let exceptions = if exceptions.is_empty() {

@@ -10,8 +10,8 @@ use planner::pods::{address, is_terminal, long_running_containers, node_name};
 use planner::world::{Change, Key, Object, World};
 
 use super::compact::Aliases;
-use super::policy::protocol;
-use super::{Direction, DirectionRules, PodRules, Policy, is_selectable};
+use super::{Direction, DirectionRules, NamedPort, PodRules, Policy, is_selectable};
+use crate::protocol::Protocol;
 
 /// The changes that the enforcer has yet to process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -169,7 +169,7 @@ impl Enforcer {
         }
     }
 
-    fn ports_of(&self, pod: &Pod) -> BTreeSet<(String, &'static str, u16)> {
+    fn ports_of(&self, pod: &Pod) -> BTreeSet<NamedPort> {
         if self.aliases.ports.is_empty() {
             return BTreeSet::new();
         }
@@ -177,8 +177,8 @@ impl Enforcer {
         let named = ports.filter_map(|port| {
             let aliases = self.aliases.ports.get(port.name.as_ref()?)?;
             let number = u16::try_from(port.container_port).ok()?;
-            let protocol = protocol(port.protocol.as_deref())?;
-            Some(aliases.iter().map(move |alias| (alias.clone(), protocol, number)))
+            let protocol = Protocol::parse(port.protocol.as_deref())?;
+            Some(aliases.iter().map(move |alias| NamedPort { name: alias.clone(), protocol, number }))
         });
         named.flatten().collect()
     }

@@ -26,6 +26,8 @@ pub use policy::{Policy, is_selectable};
 
 use planner::world::Key;
 
+use crate::protocol::Protocol;
+
 /// The direction of a connection, relative to the selected pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Direction {
@@ -46,10 +48,21 @@ pub struct PodRules {
     pub is_isolated_from_host: bool,
     /// The peer groups that the pod belongs to.
     pub groups: BTreeSet<Arc<str>>,
-    /// The pod's named ports that policies refer to: name, protocol and number.
-    pub ports: BTreeSet<(String, &'static str, u16)>,
+    /// The pod's named ports that policies refer to.
+    pub ports: BTreeSet<NamedPort>,
     /// The pod's IP if it runs on another node. That node enforces its rules; here it is only a peer.
     pub remote_ip: Option<Ipv4Addr>,
+}
+
+/// A named container port.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NamedPort {
+    /// The name that policies use for it.
+    pub name: String,
+    /// The protocol.
+    pub protocol: Protocol,
+    /// The port's number.
+    pub number: u16,
 }
 
 /// The combined rules of a pod's policies for one direction.
@@ -80,7 +93,7 @@ pub enum Peer {
     /// The pods of a group, by its name.
     Group(Arc<str>),
     /// An `ipBlock`, which may include pod IPs.
-    Block {
+    Range {
         /// The network address and prefix length.
         range: (Ipv4Addr, u8),
         /// The excluded ranges.
@@ -96,7 +109,7 @@ pub enum Port {
     /// An inclusive port range.
     Range {
         /// `TCP`, `UDP` or `SCTP`.
-        protocol: &'static str,
+        protocol: Protocol,
         /// The first port, or 0 for all ports of the protocol.
         first: u16,
         /// The last port.
@@ -105,7 +118,7 @@ pub enum Port {
     /// A named port of the destination pod.
     Named {
         /// `TCP`, `UDP` or `SCTP`.
-        protocol: &'static str,
+        protocol: Protocol,
         /// The port name.
         name: String,
     },

@@ -15,6 +15,7 @@ use planner::world::{Key, World};
 use stead_api::restore::EXCLUSIVE_POLICY;
 
 use super::{Direction, Peer, Port, Rule};
+use crate::protocol::Protocol;
 
 /// A NetworkPolicy with parsed selectors and rules.
 #[derive(Clone, Debug)]
@@ -140,7 +141,7 @@ fn parse_peer(peer: &NetworkPolicyPeer, ns: &str, groups: &mut Vec<Arc<PeerGroup
     if let Some(IPBlock { cidr, except }) = &peer.ip_block {
         // Fail closed: an unparsable `except` entry excludes the whole block.
         let except = except.iter().flatten().map(|range| parse_cidr(range)).collect::<Option<_>>()?;
-        return Some(Peer::Block { range: parse_cidr(cidr)?, except });
+        return Some(Peer::Range { range: parse_cidr(cidr)?, except });
     }
     let group = PeerGroup::new(ns, peer.namespace_selector.as_ref(), peer.pod_selector.as_ref())?;
     let name = Arc::clone(&group.name);
@@ -153,7 +154,7 @@ fn parse_cidr(text: &str) -> Option<(Ipv4Addr, u8)> {
 }
 
 fn parse_port(port: &NetworkPolicyPort) -> Option<Port> {
-    let protocol = protocol(port.protocol.as_deref())?;
+    let protocol = Protocol::parse(port.protocol.as_deref())?;
     let number = |number: i32| u16::try_from(number).ok();
     Some(match &port.port {
         None => Port::Range { protocol, first: 0, last: u16::MAX },
@@ -163,14 +164,4 @@ fn parse_port(port: &NetworkPolicyPort) -> Option<Port> {
         }
         Some(IntOrString::String(name)) => Port::Named { protocol, name: name.clone() },
     })
-}
-
-/// Normalises a protocol name. The default is TCP.
-pub(super) fn protocol(name: Option<&str>) -> Option<&'static str> {
-    match name {
-        None | Some("TCP") => Some("TCP"),
-        Some("UDP") => Some("UDP"),
-        Some("SCTP") => Some("SCTP"),
-        Some(_) => None,
-    }
 }

@@ -51,10 +51,15 @@ impl FakeKernel {
         let is_port = |allowed: &Port| match allowed {
             Port::Any => true,
             Port::Range { protocol: rule_protocol, first, last } => {
-                *rule_protocol == protocol && (*first..=*last).contains(&port)
+                rule_protocol.as_str() == protocol && (*first..=*last).contains(&port)
             }
             Port::Named { protocol: rule_protocol, name } => {
-                *rule_protocol == protocol && target.ports.contains(&(name.clone(), rule_protocol, port))
+                rule_protocol.as_str() == protocol
+                    && target.ports.contains(&super::NamedPort {
+                        name: name.clone(),
+                        protocol: *rule_protocol,
+                        number: port,
+                    })
             }
         };
         let permits = |direction_rules: &Option<Arc<DirectionRules>>, other: &PodRules, ip: Ipv4Addr| {
@@ -65,7 +70,7 @@ impl FakeKernel {
             let is_peer = |peer: &Peer| match peer {
                 Peer::Any => true,
                 Peer::Group(group) => other.groups.contains(group),
-                Peer::Block { range, except } => is_in(range) && !except.iter().any(is_in),
+                Peer::Range { range, except } => is_in(range) && !except.iter().any(is_in),
             };
             let permits = |rule: &Rule| rule.peers.iter().any(is_peer) && rule.ports.iter().any(is_port);
             direction_rules.as_ref().is_none_or(|direction_rules| direction_rules.rules.iter().any(permits))
@@ -342,6 +347,9 @@ fn many_selectors_and_port_names_compile_to_one_group_and_one_alias() {
         panic!("{rule:?}")
     };
     assert_eq!(listed.groups, [Arc::clone(group)].into());
-    assert_eq!(listed.ports, [(name.clone(), "TCP", 80)].into());
+    assert_eq!(
+        listed.ports,
+        [super::NamedPort { name: name.clone(), protocol: super::Protocol::Tcp, number: 80 }].into()
+    );
     assert!(unlisted.groups.is_empty() && unlisted.ports.is_empty());
 }
