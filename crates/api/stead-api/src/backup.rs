@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::gaps::Gap;
-pub use self::progress::{Phase, Progress};
+pub use self::progress::{Phase, Progress, Retries};
 pub use self::repository::{BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, PASSWORD_KEY};
 use self::retention::Retention;
 use crate::meta::namespace;
@@ -76,6 +76,9 @@ pub struct BackupStatus {
     pub gaps: Vec<Gap>,
     /// The progress of a running backup.
     pub progress: Option<Progress>,
+    /// The retries of a running operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<Retries>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     /// A partial backup counts as failed.
     #[schemars(with = "Vec<crate::upstream::Condition>")]

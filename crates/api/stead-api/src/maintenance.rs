@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::retention::Retention;
-use crate::backup::{Phase, Progress};
+use crate::backup::{Phase, Progress, Retries};
 
 /// An operation on a repository. Outside `kube-system` it is limited to the backups of its namespace.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -128,6 +128,9 @@ pub struct BackupMaintenanceStatus {
     /// The result of a listing, oldest first. It is limited to the latest 2000 backups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<ListedBackup>,
+    /// The retries of a running operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<Retries>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<crate::upstream::Condition>")]

@@ -5,6 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::backup::Retries;
 use crate::meta::{has_finalizer, is_terminating, name, namespace, uid};
 
 /// The annotation that keeps pods from starting on a PVC. Its value is the Restore's `NAMESPACE/NAME`.
@@ -190,6 +191,9 @@ pub struct RestoreStatus {
     /// The time from the creation to the result.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub duration_seconds: Option<i64>,
+    /// The retries of a running operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retries: Option<Retries>,
     /// `Reconciling` until the end; then `Complete`, or `Failed` and `Stalled`. The API server derives them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<crate::upstream::Condition>")]

@@ -33,6 +33,20 @@ impl Phase {
     }
 }
 
+/// The counters that limit the retries of an operation across leaders. Time without a leader is not counted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Retries {
+    /// The time spent retrying errors.
+    pub failing_milliseconds: u64,
+    /// The time spent waiting for a lock on the repository.
+    pub locked_milliseconds: u64,
+    /// The time spent waiting for a restore.
+    pub queued_milliseconds: u64,
+    /// The number of attempts that a lost connection or a restore interrupted.
+    pub interruptions: u32,
+}
+
 /// The progress of a transfer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
