@@ -29,6 +29,8 @@ pub enum Step {
     Start,
     /// Run the rehearsal's command.
     Test,
+    /// Remove the leftovers of a finished or deleted restore.
+    CleanUp,
     /// Execute these writes.
     Write(Vec<Action>),
     /// Wait for this object.
@@ -51,7 +53,7 @@ pub fn next_step(world: &World, restore: &Restore) -> Step {
         RestorePhase::Replacing => Step::Replace,
         RestorePhase::Starting => return Step::Start,
         RestorePhase::Testing => return wait_for_sets(world, &namespace).unwrap_or(Step::Test),
-        RestorePhase::Completed | RestorePhase::Failed => return Step::Enter(phase),
+        RestorePhase::Completed | RestorePhase::Failed => return Step::CleanUp,
     };
     prepare_claims(world, restore, &namespace)
         .or_else(|| stop_pods(world, restore, &namespace))

@@ -1,0 +1,105 @@
+//! The decisions that the driver in `storage-controller` needs to run an operation of any kind.
+//!
+//! **Invariant: every limit that ends an operation is counted in its status**, so a new leader continues the count.
+
+pub mod backup;
+mod failure;
+pub mod group_snapshot;
+pub mod maintenance;
+mod repository;
+pub mod restore;
+#[cfg(test)]
+mod tests;
+mod volume_move;
+
+use std::sync::Arc;
+
+use apimachinery::patch::merge;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::{Metadata, Resource};
+use planner::objects::{name, namespace, status_patch};
+use planner::{Plan, World};
+use serde::Serialize;
+use serde_json::json;
+
+pub use failure::{Failure, Reason, Streak, milliseconds};
+pub use repository::Check;
+
+/// The driver's next action.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Next<S> {
+    /// Execute this step. Every step can be repeated.
+    Run(S),
+    /// Execute these writes. If there are none, wait until the next action differs.
+    Write(Plan),
+    /// Handle this obstacle like a failed step, and continue as soon as it is gone.
+    Fail(Reason, String),
+}
+
+/// An object that describes long-running work.
+pub trait Operation: HasStatus {
+    /// The work that needs more than API writes.
+    type Step: PartialEq + Send + Sync;
+
+    /// Returns whether any step is left.
+    fn has_work(&self) -> bool;
+
+    /// Returns the next action of an operation that has work.
+    fn next_step(&self, world: &World, now: Timestamp) -> Next<Self::Step>;
+
+    /// Returns the writes after a failure. They either end the operation, or have a delay in `requeue_after`.
+    fn after_failure(&self, world: &World, failure: &Failure, now: Timestamp) -> Plan;
+
+    /// Returns whether the delay that follows `step` ends early.
+    fn ends_delay(&self, _world: &World, _step: &Self::Step) -> bool {
+        false
+    }
+}
+
+/// An object with a typed status.
+pub trait HasStatus: Resource + Metadata<Ty = ObjectMeta> + Send + Sync + Sized + 'static {
+    /// The type of the status.
+    type Status: Clone + PartialEq + Serialize;
+
+    /// Returns the status.
+    fn status(&self) -> &Self::Status;
+
+    /// Returns the version of this object in `world`, unless it has been deleted or recreated.
+    fn latest<'w>(&self, world: &'w World) -> Option<&'w Arc<Self>>;
+
+    /// Returns a merge patch of the fields that `change` modifies, or no write if it modifies none.
+    fn update(&self, change: impl FnOnce(&mut Self::Status)) -> Plan {
+        let (old, mut new) = (self.status(), self.status().clone());
+        change(&mut new);
+        let write = (new != *old).then(|| status_patch(self, &merge::diff(&json!(old), &json!(new))));
+        Plan { actions: Vec::from_iter(write), ..Plan::default() }
+    }
+}
+
+macro_rules! has_status {
+    ($($table:ident: $module:ident::{$kind:ident, $status:ident};)*) => {$(
+        impl HasStatus for stead_api::$module::$kind {
+            type Status = stead_api::$module::$status;
+
+            fn status(&self) -> &Self::Status {
+                &self.status
+            }
+
+            fn latest<'w>(&self, world: &'w World) -> Option<&'w Arc<Self>> {
+                let meta = &self.metadata;
+                world.$table.get(namespace(meta), name(meta)).filter(|found| found.metadata.uid == meta.uid)
+            }
+        }
+    )*};
+}
+
+has_status! {
+    backups: backup::{Backup, BackupStatus};
+    backup_maintenances: maintenance::{BackupMaintenance, BackupMaintenanceStatus};
+    backup_repositories: backup::{BackupRepository, BackupRepositoryStatus};
+    group_snapshots: group::{GroupSnapshot, GroupSnapshotStatus};
+    restores: restore::{Restore, RestoreStatus};
+    standby_copies: standby::{StandbyCopy, StandbyCopyStatus};
+    volume_moves: volume_move::{VolumeMove, VolumeMoveStatus};
+}

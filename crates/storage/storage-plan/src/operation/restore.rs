@@ -1,0 +1,91 @@
+//! The phase changes and retries of a Restore.
+
+use std::time::Duration;
+
+use backoff::Backoff;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use planner::world::object_ref;
+use planner::{EventType, Plan, World};
+
+use super::{Failure, HasStatus, Next, Operation, Reason};
+use crate::restore::{Restore, RestorePhase, RestoreStatus, Step, next_step};
+
+/// The delays between attempts at a step.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
+/// The time for which a phase is retried as long as no data has been replaced. Later ones are retried indefinitely.
+const RETRY_PERIOD: Duration = Duration::from_secs(120);
+
+impl Operation for Restore {
+    type Step = Step;
+
+    fn has_work(&self) -> bool {
+        self.has_work()
+    }
+
+    fn next_step(&self, world: &World, _now: Timestamp) -> Next<Step> {
+        Next::Run(if self.is_running() { next_step(world, self) } else { Step::CleanUp })
+    }
+
+    fn after_failure(&self, _world: &World, failure: &Failure, now: Timestamp) -> Plan {
+        if !self.is_running() {
+            // The message has the result, which an error of the cleanup must not replace.
+            return failure.retry(&BACKOFF, Plan::default());
+        }
+        let (message, mut retries) = (failure.message.clone(), self.status.retries);
+        let may_retry = match (failure.reason, self.status.phase) {
+            (reason, _) if is_fatal(reason) => false,
+            (Reason::Locked, _) | (_, RestorePhase::Replacing | RestorePhase::Starting) => true,
+            _ => failure.charge(&mut retries.get_or_insert_default().failing_milliseconds, RETRY_PERIOD),
+        };
+        if !may_retry {
+            return finish(self, Some(message), now);
+        }
+        failure.retry(&BACKOFF, self.update(|status| (status.message, status.retries) = (message, retries)))
+    }
+
+    fn ends_delay(&self, _world: &World, step: &Step) -> bool {
+        !self.is_running() && *step != Step::CleanUp
+    }
+}
+
+/// Returns whether an error ends a restore in any phase.
+pub fn is_fatal(reason: Reason) -> bool {
+    matches!(reason, Reason::Rejected | Reason::Denied | Reason::Damaged)
+}
+
+fn set_phase(status: &mut RestoreStatus, phase: RestorePhase, now: Timestamp) {
+    (status.phase, status.last_transition_time) = (phase, Some(Time(now)));
+    (status.message, status.progress, status.retries) = Default::default();
+}
+
+/// Returns the write that enters a phase which is not final.
+pub fn enter(restore: &Restore, phase: RestorePhase, now: Timestamp) -> Plan {
+    restore.update(|status| {
+        set_phase(status, phase, now);
+        status.replaced = phase > RestorePhase::Replacing;
+        // From the first exchange to the last, the volumes are from different times.
+        if phase >= RestorePhase::Replacing {
+            status.volumes.iter_mut().for_each(|volume| volume.incomplete = phase == RestorePhase::Replacing);
+        }
+    })
+}
+
+/// Returns the writes that end a restore.
+pub fn finish(restore: &Restore, error: Option<String>, now: Timestamp) -> Plan {
+    let created = restore.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
+    let seconds = now.duration_since(created).as_secs();
+    let (phase, reason, event_type) = match error {
+        Some(_) => (RestorePhase::Failed, "Failed", EventType::Warning),
+        None => (RestorePhase::Completed, "Complete", EventType::Normal),
+    };
+    let mut plan = restore.update(|status| {
+        set_phase(status, phase, now);
+        (status.message, status.duration_seconds) = (error.clone().unwrap_or_default(), Some(seconds));
+    });
+    if !restore.spec.dry_run {
+        let message = error.unwrap_or_else(|| format!("completed in {seconds} s"));
+        plan.record(&object_ref(restore), event_type, reason, message);
+    }
+    plan
+}
