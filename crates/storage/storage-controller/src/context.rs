@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use planner::{EventType, ObjectRef, World};
 use serde_json::{Value, json};
 use storage_plan::backup::SYSTEM_NAMESPACE;
+use storage_plan::operation::HasStatus;
 use tokio::sync::{Mutex, watch};
 use tunnel::service::NodeServices;
 
@@ -93,6 +94,21 @@ impl Context {
     pub async fn patch_status(&self, object: &ObjectRef, status: Value) -> anyhow::Result<()> {
         let patch = json!({"metadata": {"uid": object.uid}, "status": status});
         Ok(self.executor.patch_status(object, &patch).await?)
+    }
+
+    /// Returns the latest version of an object, or the object itself if it has been deleted.
+    pub(crate) fn latest<O: HasStatus>(&self, object: &Arc<O>) -> Arc<O> {
+        Arc::clone(object.latest(&self.informers.world()).unwrap_or(object))
+    }
+
+    /// Writes the fields that `change` modifies in an object's latest status. The world has the result on return.
+    pub(crate) async fn update_status<O: HasStatus>(
+        &self,
+        object: &O,
+        change: impl FnOnce(&mut O::Status),
+    ) -> crate::Result<()> {
+        let latest = object.latest(&self.informers.world()).cloned();
+        Ok(self.executor.execute(&latest.as_deref().unwrap_or(object).update(change)).await?)
     }
 
     /// Returns a receiver that is notified after each change of the world.

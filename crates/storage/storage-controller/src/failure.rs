@@ -1,6 +1,8 @@
-//! The errors that statuses report.
+//! Converts untyped errors to and from [`Error`].
 
-use restic_repo::Error;
+use storage_plan::operation::Reason;
+
+use crate::error::{Error, api_reason, repository_reason};
 
 /// The reason and message for the status of an operation that cannot proceed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -13,48 +15,62 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The repository's object or Secret is missing or invalid, or the namespace may not use it.
-    pub const MISCONFIGURED: &str = "RepositoryMisconfigured";
-    /// The location has no repository.
-    pub const MISSING: &str = "RepositoryMissing";
     /// The password opens no key of the repository.
-    pub const WRONG_PASSWORD: &str = "WrongPassword";
-    /// Another operation holds a conflicting lock.
-    pub const LOCKED: &str = "RepositoryLocked";
-    /// The repository cannot be read or written.
-    pub const UNAVAILABLE: &str = "RepositoryUnavailable";
-    /// Data in the repository is corrupt.
-    pub const DAMAGED: &str = "RepositoryDamaged";
-    /// Any other error.
-    pub const OTHER: &str = "Error";
+    pub const WRONG_PASSWORD: &str = Reason::WrongPassword.as_str();
+}
 
-    /// Returns whether a retry may succeed without action by the user.
-    pub fn is_transient(&self) -> bool {
-        matches!(self.reason, Self::LOCKED | Self::UNAVAILABLE | Self::OTHER)
+/// An error that a retry cannot fix.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Fatal(pub(crate) String);
+
+pub(crate) fn classify(error: &anyhow::Error) -> Reason {
+    use volume_sync::Error::{NoSpace, Unsupported};
+    if error.is::<Fatal>() || matches!(error.downcast_ref(), Some(NoSpace(_) | Unsupported { .. })) {
+        return Reason::Rejected;
+    }
+    let known = error.downcast_ref().map(Error::reason).or(error.downcast_ref().map(api_reason));
+    known.or(error.downcast_ref().map(repository_reason)).unwrap_or(Reason::Other)
+}
+
+impl From<anyhow::Error> for Error {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Classified(classify(&error), format!("{error:#}"))
+    }
+}
+
+impl From<Failure> for Error {
+    fn from(Failure { reason, message }: Failure) -> Self {
+        use Reason::*;
+        let all = [
+            Misconfigured,
+            Missing,
+            WrongPassword,
+            Locked,
+            Unavailable,
+            Damaged,
+            RemovalRefused,
+            Interrupted,
+            Other,
+        ];
+        Self::Classified(all.into_iter().find(|known| known.as_str() == reason).unwrap_or(Rejected), message)
     }
 }
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let (reason, advice) = match error {
-            Error::InvalidLocation { .. } | Error::NoCredentials { .. } | Error::Settings { .. } => {
-                (Self::MISCONFIGURED, "")
-            }
-            Error::Missing { .. } => {
-                (Self::MISSING, ": mount its disk, or add --init if this is to be the first backup there")
-            }
-            Error::Password { .. } => (Self::WRONG_PASSWORD, ""),
-            Error::Locked { .. } => (Self::LOCKED, ""),
-            Error::Repository { .. } | Error::Unavailable { .. } => (Self::UNAVAILABLE, ""),
-            Error::Damaged { .. } | Error::Corrupt { .. } => (Self::DAMAGED, ""),
-            _ => (Self::OTHER, ""),
-        };
-        Self { reason, message: format!("{error}{advice}") }
+        Self { reason: error.reason().as_str(), message: error.to_string() }
+    }
+}
+
+impl From<restic_repo::Error> for Failure {
+    fn from(error: restic_repo::Error) -> Self {
+        Error::from(error).into()
     }
 }
 
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
-        Self { reason: Self::OTHER, message: format!("{error:#}") }
+        Error::from(error).into()
     }
 }

@@ -4,33 +4,28 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
 use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
-use jiff::Timestamp;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use node_rpc::{receive, send};
 use planner::objects::namespace;
 use planner::snapshot::types::VolumeSnapshotStatus;
-use planner::world::object_ref;
-use planner::{Action, EventType};
-use serde_json::{Value, json};
+use planner::{Action, Plan};
+use serde_json::Value;
 use storage_plan::backup::Phase;
 use storage_plan::group::GroupSnapshot;
 use storage_plan::group::GroupSnapshotExt;
 use storage_plan::group::snapshot::sources;
+use storage_plan::operation::group_snapshot::complete;
 use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tunnel::freeze::{FreezeError, FreezeErrorKind};
 use tunnel::group_copy::Stage;
 use tunnel::service::ServiceStream;
 
-use crate::Context;
+use crate::driver::Execute;
 use crate::freeze::freeze;
+use crate::{Context, Error, Result};
 
-/// The number of attempts after which a snapshot fails.
-const MAX_ATTEMPTS: u32 = 3;
 /// The time for which a Ready node may be disconnected, as it is after a change of leader.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
@@ -39,67 +34,34 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for a node to report why it closed a stream.
 const ERROR_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A copy whose stream ended early.
-#[derive(Debug, thiserror::Error)]
-#[error("node {node} stopped copying the data of volumesnapshot/{snapshot}")]
-struct CopyInterrupted {
-    node: String,
-    snapshot: String,
-}
+impl Execute for GroupSnapshot {
+    type Cache = ();
 
-/// Makes one attempt, and records its result.
-pub(crate) async fn run(
-    cx: Arc<Context>,
-    group: Arc<GroupSnapshot>,
-    cancel: CancellationToken,
-) -> Result<()> {
-    let (reference, number) = (object_ref(&*group), group.status.attempts + 1);
-    let Some(result) = cancel.run_until_cancelled(attempt(&cx, &group, number)).await else { return Ok(()) };
-    let mut status = match result {
-        Ok((time, frozen)) => json!({
-            "phase": Phase::Completed, "message": null, "snapshotTime": Time(time),
-            "frozenMilliseconds": u64::try_from(frozen.as_millis()).unwrap_or(u64::MAX),
-        }),
-        Err(error) => {
-            let error = find_cause(&cx, &reference.namespace, error).await;
-            let is_transient = error.is::<CopyInterrupted>()
-                || error
-                    .downcast_ref()
-                    .is_some_and(|error: &FreezeError| error.kind != FreezeErrorKind::Hook);
-            let message = format!("{error:#}");
-            if is_transient && number < MAX_ATTEMPTS {
-                return cx.patch_status(&reference, json!({"message": message, "snapshots": null})).await;
-            }
-            cx.event(&reference, EventType::Warning, storage_plan::group::reasons::FAILED, &message);
-            json!({"phase": Phase::Failed, "message": message, "snapshots": null})
+    async fn execute(
+        self: &Arc<Self>,
+        cx: &Arc<Context>,
+        claims: &Self::Step,
+        (): &mut (),
+        _: &CancellationToken,
+    ) -> Result<Plan> {
+        let result = attempt(cx, self, claims).await;
+        // The node may report why it interrupted a copy.
+        if let Err(Error::CopyInterrupted { snapshot, .. }) = &result {
+            let reported = wait_for_status(cx, namespace(&self.metadata), snapshot, |_| None);
+            return timeout(ERROR_TIMEOUT, reported).await.unwrap_or(result);
         }
-    };
-    status["completionTime"] = json!(MicroTime(cx.now()));
-    cx.patch_status(&reference, status).await
+        result
+    }
 }
 
-/// Replaces the error of an interrupted copy with the one that its node reports, if any.
-async fn find_cause(cx: &Context, namespace: &str, error: anyhow::Error) -> anyhow::Error {
-    let Some(CopyInterrupted { snapshot, .. }) = error.downcast_ref() else { return error };
-    let reported = timeout(ERROR_TIMEOUT, wait_for_status(cx, namespace, snapshot, |_| None::<()>)).await;
-    reported.ok().and_then(Result::err).unwrap_or(error)
-}
-
-/// Returns the captured instant and the duration of the freeze.
-async fn attempt(cx: &Context, group: &GroupSnapshot, number: u32) -> Result<(Timestamp, Duration)> {
-    let namespace = namespace(&group.metadata);
-    let claims = cx
-        .wait_for(|world| {
-            (!group.is_queued(world)).then(|| sources(world, namespace, &group.spec.stateful_set))
-        })
-        .await
-        .map_err(anyhow::Error::msg)?;
+async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, String)]) -> Result<Plan> {
+    let (namespace, number) = (namespace(&group.metadata), group.status.attempts + 1);
     // Connect first, so that no objects are left for a node that is down.
     let streams = try_join_all(claims.iter().map(|(node, _)| connect(cx, node))).await?;
     let members: Vec<Value> = claims.iter().map(|(_, claim)| group.new_member(claim, number)).collect();
     let names: Vec<String> = members.iter().map(|member| member.name().to_owned()).collect();
-    let status = json!({"phase": Phase::Running, "attempts": number, "snapshots": names});
-    cx.patch_status(&object_ref(group), status).await?;
+    let started = (Phase::Running, number, names.clone());
+    cx.update_status(&**group, |status| (status.phase, status.attempts, status.snapshots) = started).await?;
     let mut copies = Vec::new();
     for (index, (member, stream)) in members.into_iter().zip(streams).enumerate() {
         let mut copy = MemberCopy { node: claims[index].0.clone(), snapshot: names[index].clone(), stream };
@@ -109,13 +71,13 @@ async fn attempt(cx: &Context, group: &GroupSnapshot, number: u32) -> Result<(Ti
     wait_for_stage(&mut copies, Stage::Seeded).await?;
     release(&mut copies, Stage::Seeded).await?;
     wait_for_stage(&mut copies, Stage::CaughtUp).await?;
-    let frozen = freeze(cx, namespace, &claims).await?;
+    let frozen = freeze(cx, namespace, claims).await?;
     let time = cx.now();
     release(&mut copies, Stage::CaughtUp).await?;
     wait_for_stage(&mut copies, Stage::Captured).await?;
     let duration = frozen.thaw().await?;
     // A restore that began meanwhile may have exchanged some of the volumes.
-    sources(&cx.informers.world(), namespace, &group.spec.stateful_set).map_err(anyhow::Error::msg)?;
+    sources(&cx.informers.world(), namespace, &group.spec.stateful_set).map_err(Error::Rejected)?;
     release(&mut copies, Stage::Captured).await?;
     for mut copy in copies {
         // The node closes the stream once the copy is on disk.
@@ -123,7 +85,7 @@ async fn attempt(cx: &Context, group: &GroupSnapshot, number: u32) -> Result<(Ti
         wait_for_status(cx, namespace, &copy.snapshot, |status| status.ready_to_use.filter(|ready| *ready))
             .await?;
     }
-    Ok((time, duration))
+    Ok(complete(&cx.latest(group), time, duration, cx.now()))
 }
 
 async fn connect(cx: &Context, node: &str) -> io::Result<ServiceStream> {
@@ -152,11 +114,12 @@ async fn wait_for_status<T>(
     let waiting = cx.wait_for(|world| {
         let status = world.snapshots.get(namespace, name)?.status.as_ref()?;
         let error = status.error.as_ref().and_then(|error| error.message.as_ref());
-        error.map(|message| Err(anyhow!("{message}"))).or_else(|| select(status).map(Ok))
+        error.map(|message| Err(Error::Rejected(message.clone()))).or_else(|| select(status).map(Ok))
     });
     let result = timeout(STATUS_TIMEOUT, waiting).await;
-    result
-        .map_err(|_| anyhow!("volumesnapshot/{name} made no progress for {} s", STATUS_TIMEOUT.as_secs()))?
+    result.map_err(|_| {
+        Error::Other(format!("volumesnapshot/{name} made no progress for {} s", STATUS_TIMEOUT.as_secs()))
+    })?
 }
 
 /// The copy of one volume.
@@ -171,31 +134,31 @@ impl MemberCopy {
     async fn start(&mut self, cx: &Context, namespace: &str, member: Value) -> Result<()> {
         let name = &self.snapshot;
         let created = cx.executor.execute_action(&Action::Create(member)).await;
-        created.with_context(|| format!("cannot create volumesnapshot/{name}"))?;
+        created.map_err(|error| Error::Other(format!("cannot create volumesnapshot/{name}: {error}")))?;
         let content =
             wait_for_status(cx, namespace, name, |status| status.bound_volume_snapshot_content_name.clone())
                 .await?;
-        Ok(send(&mut self.stream, &content).await.map_err(|_| self.interrupted())?)
+        send(&mut self.stream, &content).await.map_err(|_| self.interrupted())
     }
 
-    async fn reach(&mut self, stage: Stage) -> Result<(), CopyInterrupted> {
+    async fn reach(&mut self, stage: Stage) -> Result<()> {
         match receive::<Stage>(&mut self.stream).await {
             Ok(reached) if reached == stage => Ok(()),
             _ => Err(self.interrupted()),
         }
     }
 
-    fn interrupted(&self) -> CopyInterrupted {
-        CopyInterrupted { node: self.node.clone(), snapshot: self.snapshot.clone() }
+    fn interrupted(&self) -> Error {
+        Error::CopyInterrupted { node: self.node.clone(), snapshot: self.snapshot.clone() }
     }
 }
 
-async fn wait_for_stage(copies: &mut [MemberCopy], stage: Stage) -> Result<(), CopyInterrupted> {
+async fn wait_for_stage(copies: &mut [MemberCopy], stage: Stage) -> Result<()> {
     try_join_all(copies.iter_mut().map(|copy| copy.reach(stage))).await.map(drop)
 }
 
 /// Lets all copies continue after a stage.
-async fn release(copies: &mut [MemberCopy], stage: Stage) -> Result<(), CopyInterrupted> {
+async fn release(copies: &mut [MemberCopy], stage: Stage) -> Result<()> {
     for copy in copies {
         send(&mut copy.stream, &stage).await.map_err(|_| copy.interrupted())?;
     }

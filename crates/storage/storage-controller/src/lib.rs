@@ -1,8 +1,8 @@
 //! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups, maintenance, volume
 //! moves and standby copies.
 //!
-//! Each unfinished object has one task (`operations`), which records its progress in the object's status, so that
-//! the next leader can resume it. The decisions are in `planner`, and the repository format is in `restic-repo`.
+//! Each unfinished object has one task (`driver`), which records its progress in the object's status, so that
+//! the next leader can resume it. The decisions are in `storage-plan`, and the repository format is in `restic-repo`.
 //!
 //! **Invariant: a repository's key and credentials never leave this process.** Nodes exchange only their own volumes'
 //! data with it, or store ciphertext.
@@ -11,6 +11,8 @@ mod backups;
 mod context;
 mod csi;
 mod data;
+mod driver;
+mod error;
 mod failure;
 mod freeze;
 mod group_snapshot;
@@ -23,6 +25,7 @@ mod restore;
 mod volume_moves;
 
 pub use context::{Context, ExportSettings};
+use error::{Error, Result};
 pub use failure::Failure;
 pub use metrics::encode_metrics;
 pub use operations::run;

@@ -1,11 +1,10 @@
 //! Runs one task for each object that has work left.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use backoff::Backoff;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use planner::objects::uid;
@@ -13,43 +12,37 @@ use planner::{Object, ObjectRef, World};
 use storage_plan::backup::API_VERSION;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::driver::{Execute, drive};
 use crate::{Context, volume_moves};
 
-/// The delays before an operation that left work is run again.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
-/// The time that a cancelled operation has to clean up.
-const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The delay before a task that ended abnormally is started again.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
-/// Returns the work that is left for an object. Nothing happens until the future is polled.
-fn operation(
-    cx: Arc<Context>,
-    object: Object,
-    cancel: CancellationToken,
-) -> Option<BoxFuture<'static, anyhow::Result<()>>> {
-    Some(match object {
-        Object::GroupSnapshot(group) if group.has_work() => {
-            crate::group_snapshot::run(cx, group, cancel).boxed()
-        }
-        Object::Backup(backup) if !backup.status.phase.is_finished() => {
-            crate::backups::run(cx, backup, cancel).boxed()
-        }
-        Object::Restore(restore) if restore.has_work() => crate::restore::run(cx, restore, cancel).boxed(),
-        Object::BackupMaintenance(run) if !run.status.phase.is_finished() => {
-            crate::maintenance::run(cx, run, cancel).boxed()
-        }
-        Object::BackupRepository(repository) if crate::repositories::needs_check(&repository) => {
-            crate::repositories::check(cx, repository, cancel).boxed()
-        }
-        Object::VolumeMove(current) if current.is_running() => {
-            volume_moves::run_move(cx, current, cancel).boxed()
-        }
-        Object::StandbyCopy(copy) if !copy.spec.node_name.is_empty() => {
-            volume_moves::run_standby(cx, copy, cancel).boxed()
-        }
-        _ => return None,
-    })
+type Task = BoxFuture<'static, ()>;
+
+/// Returns the work that is left for an object.
+fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Option<Task> {
+    fn task<O: Execute>(cx: Arc<Context>, object: Arc<O>, cancel: CancellationToken) -> Option<Task> {
+        object.has_work().then(|| drive(cx, object, cancel).boxed())
+    }
+    match object {
+        Object::Backup(object) => task(cx, object, cancel),
+        Object::BackupMaintenance(object) => task(cx, object, cancel),
+        Object::BackupRepository(object) => task(cx, object, cancel),
+        Object::GroupSnapshot(object) => task(cx, object, cancel),
+        Object::Restore(object) => task(cx, object, cancel),
+        Object::VolumeMove(object) => task(cx, object, cancel),
+        Object::StandbyCopy(copy) if !copy.spec.node_name.is_empty() => Some(Box::pin(async move {
+            if let Err(error) = volume_moves::run_standby(cx, copy, cancel.clone()).await {
+                tracing::warn!("retrying a standby sync: {error:#}");
+                cancel.run_until_cancelled(sleep(RESTART_DELAY)).await;
+            }
+        })),
+        _ => None,
+    }
 }
 
 /// Runs operations until `stop` is cancelled.
@@ -67,7 +60,7 @@ async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
         }
     });
     stop.run_until_cancelled(cx.informers.synced()).await;
-    let (mut tasks, mut running) = (JoinSet::new(), HashMap::<ObjectRef, CancellationToken>::new());
+    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<ObjectRef, CancellationToken>::new());
     while !stop.is_cancelled() {
         running
             .iter()
@@ -75,12 +68,17 @@ async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
             .for_each(|(_, cancel)| cancel.cancel());
         let objects = own_objects(&cx.informers.world());
         for object in objects {
-            let reference = object.reference();
-            if !running.contains_key(&reference) && operation(Arc::clone(&cx), object, stop.clone()).is_some()
+            let (reference, cancel) = (object.reference(), stop.child_token());
+            if !running.contains_key(&reference)
+                && let Some(task) = operation(Arc::clone(&cx), object, cancel.clone())
             {
-                let cancel = stop.child_token();
-                running.insert(reference.clone(), cancel.clone());
-                tasks.spawn(supervise(Arc::clone(&cx), reference, cancel));
+                running.insert(reference.clone(), cancel);
+                tasks.spawn(async move {
+                    if AssertUnwindSafe(task).catch_unwind().await.is_err() {
+                        sleep(RESTART_DELAY).await;
+                    }
+                    reference
+                });
             }
         }
         tokio::select! {
@@ -101,25 +99,4 @@ fn own_objects(world: &World) -> Vec<Object> {
 fn find(cx: &Context, reference: &ObjectRef) -> Option<Object> {
     let found = cx.informers.world().find(&reference.kind, &reference.namespace, &reference.name);
     found.filter(|object| uid(object.metadata()) == reference.uid)
-}
-
-/// Repeats an object's operation until no work is left, and returns its reference.
-async fn supervise(cx: Arc<Context>, object: ObjectRef, cancel: CancellationToken) -> ObjectRef {
-    let next =
-        || operation(Arc::clone(&cx), find(&cx, &object).filter(|_| !cancel.is_cancelled())?, cancel.clone());
-    let mut backoff = BACKOFF;
-    while let Some(work) = next() {
-        tokio::select! {
-            biased;
-            outcome = AssertUnwindSafe(work).catch_unwind() => match outcome {
-                _ if cancel.is_cancelled() => {}
-                Ok(Ok(())) => backoff.reset(),
-                Ok(Err(error)) => tracing::warn!(object.kind, object.namespace, object.name, "retrying: {error:#}"),
-                Err(_) => tracing::error!(object.kind, object.namespace, object.name, "retrying after a panic"),
-            },
-            () = cancel.cancelled().then(|()| tokio::time::sleep(CANCEL_TIMEOUT)) => {}
-        }
-        cancel.run_until_cancelled(tokio::time::sleep(backoff.next_delay())).await;
-    }
-    object
 }

@@ -1,58 +1,39 @@
 //! Opens the repository that a BackupRepository describes, and records the result in its status.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::FutureExt;
 use k8s_openapi::api::core::v1::Secret;
 use kube::Api;
 use planner::objects::name;
 use planner::world::object_ref;
-use planner::{Action, EventType, World};
+use planner::{Action, EventType, Plan};
 use restic_repo::settings::{self, CA_BUNDLE, Settings};
 use restic_repo::{Repository, RepositoryLocation, folder};
 use serde_json::json;
 use storage_plan::backup::{
     BackupRepository, BackupRepositoryStatus, PASSWORD_KEY, SYSTEM_NAMESPACE, resolve_repository,
 };
+use storage_plan::operation::{Check, HasStatus, Reason};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use crate::driver::Execute;
 use crate::layout::OBJECTS_PATH;
-use crate::{Context, Failure, blocking};
+use crate::{Context, Error, Failure, Result, blocking};
 
-/// The interval at which a repository that failed to open is tried again.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+impl Execute for BackupRepository {
+    type Cache = ();
 
-/// Returns whether the repository is new, has changed, or failed to open.
-pub(crate) fn needs_check(object: &BackupRepository) -> bool {
-    object.status.observed_generation != object.metadata.generation || !object.status.reason.is_empty()
-}
-
-/// Updates the repository's status. After a failure, returns when another attempt is due.
-pub(crate) async fn check(
-    cx: Arc<Context>,
-    object: Arc<BackupRepository>,
-    cancel: CancellationToken,
-) -> anyhow::Result<()> {
-    let inputs = |world: &World| {
-        let current = world.backup_repositories.get("", name(&object.metadata));
-        let secret = world.secrets.get(SYSTEM_NAMESPACE, &object.spec.secret_name);
-        (current.map(|current| current.metadata.generation), secret.cloned())
-    };
-    let before = inputs(&cx.informers.world());
-    let work = async {
-        if cx.open(&object).await.is_err() {
-            let changed = cx.wait_for(|world| {
-                let current = world.backup_repositories.get("", name(&object.metadata));
-                let is_reset = current.is_some_and(|current| current.status.observed_generation.is_none());
-                (is_reset || inputs(world) != before).then_some(())
-            });
-            let _ = tokio::time::timeout(RECHECK_INTERVAL, changed).await;
-        }
-    };
-    cancel.run_until_cancelled(work).await;
-    Ok(())
+    async fn execute(
+        self: &Arc<Self>,
+        cx: &Arc<Context>,
+        _: &Check,
+        (): &mut (),
+        _: &CancellationToken,
+    ) -> Result<Plan> {
+        cx.open(self).await.map(|_| Plan::default())
+    }
 }
 
 /// Returns the settings in a repository's object and Secret, including the password.
@@ -65,8 +46,8 @@ pub fn saved_settings(object: &BackupRepository, secret: &Secret) -> Settings {
     values.chain(ca_bundle).filter(|(_, value)| !value.is_empty()).collect()
 }
 
-fn misconfigured(message: String) -> Failure {
-    Failure { reason: Failure::MISCONFIGURED, message }
+fn misconfigured(message: String) -> Error {
+    Error::Classified(Reason::Misconfigured, message)
 }
 
 impl Context {
@@ -76,48 +57,41 @@ impl Context {
     ///
     /// Fails if the namespace may use no such repository, or it cannot be opened.
     pub async fn open_repository(&self, namespace: &str, reference: &str) -> Result<Repository, Failure> {
-        self.open(&*self.find_repository(namespace, reference)?).await
+        Ok(self.open(&*self.find_repository(namespace, reference)?).await?)
     }
 
-    pub(crate) fn find_repository(
-        &self,
-        namespace: &str,
-        reference: &str,
-    ) -> Result<Arc<BackupRepository>, Failure> {
+    pub(crate) fn find_repository(&self, namespace: &str, reference: &str) -> Result<Arc<BackupRepository>> {
         let found = resolve_repository(&self.informers.world(), namespace, reference).cloned();
         found.map_err(|error| misconfigured(error.to_string()))
     }
 
-    async fn open(&self, object: &BackupRepository) -> Result<Repository, Failure> {
+    async fn open(&self, object: &BackupRepository) -> Result<Repository> {
         let target = object_ref(object);
         if object.spec.node.is_none() && RepositoryLocation::is_folder(&object.spec.url).unwrap_or(false) {
             // The next leader must use the same directory.
             let patch = json!({"metadata": {"uid": target.uid}, "spec": {"node": self.host}});
-            let action = Action::Patch { target: target.clone(), patch };
-            self.executor.execute_action(&action).await.map_err(anyhow::Error::from)?;
+            let action = Action::Patch { target, patch };
+            self.executor.execute_action(&action).await?;
         }
         let opened = self.open_or_create(object).await;
-        let failure = opened.as_ref().err();
-        let status = BackupRepositoryStatus {
-            observed_generation: object.metadata.generation,
-            initialized: object.status.initialized || opened.is_ok(),
-            reason: failure.map(|failure| failure.reason.to_owned()).unwrap_or_default(),
-            message: failure.map(Failure::to_string).unwrap_or_default(),
+        let error = opened.as_ref().err();
+        let record = |status: &mut BackupRepositoryStatus| {
+            status.observed_generation = object.metadata.generation;
+            status.initialized |= error.is_none();
+            (status.reason, status.message) = error
+                .map(|error| (error.reason().as_str().to_owned(), error.to_string()))
+                .unwrap_or_default();
         };
-        if status != object.status {
-            let mut patch = json!(status);
-            // Another task may have initialized the repository since `object` was read.
-            if let Some(fields) = patch.as_object_mut().filter(|_| opened.is_err()) {
-                fields.remove("initialized");
-            }
-            self.patch_status(&target, patch).await?;
+        // An unchanged result must not answer a request for a new check that has arrived meanwhile.
+        if !object.update(record).actions.is_empty() {
+            self.update_status(object, record).await?;
         }
         Ok(opened?.own_only(OBJECTS_PATH).owned_by(&self.cluster_id()))
     }
 
     /// A repository is created only once: an unmounted disk looks like an empty directory, and backups would then fill
     /// the very disk that they should protect.
-    async fn open_or_create(&self, object: &BackupRepository) -> Result<Repository, Failure> {
+    async fn open_or_create(&self, object: &BackupRepository) -> Result<Repository> {
         let (password, settings) = self.credentials(object).await?;
         let has_changed = object.status.observed_generation != object.metadata.generation;
         if has_changed {
@@ -154,22 +128,23 @@ impl Context {
         Ok(blocking(open).await?)
     }
 
-    /// Returns a function that records an outage in the status. That starts a [`check`], which clears it afterwards.
+    /// Returns a function that records an outage in the status. That starts a [`Check`], which clears it afterwards.
     fn outage_reporter(&self, object: &BackupRepository) -> impl Fn(String) + use<> {
-        let (executor, target, runtime) = (self.executor.clone(), object_ref(object), Handle::current());
+        let (executor, runtime) = (self.executor.clone(), Handle::current());
+        // The status may have changed by then, so both fields are always written.
+        let blank = BackupRepository { metadata: object.metadata.clone(), ..BackupRepository::default() };
         move |message| {
-            let (executor, target) = (executor.clone(), target.clone());
-            let status = json!({"reason": Failure::UNAVAILABLE, "message": message});
-            let patch = json!({"metadata": {"uid": target.uid}, "status": status});
-            runtime.spawn(async move { executor.patch_status(&target, &patch).await });
+            let (executor, reason) = (executor.clone(), Reason::Unavailable.as_str().to_owned());
+            let plan = blank.update(|status| (status.reason, status.message) = (reason, message));
+            runtime.spawn(async move { executor.execute(&plan).await });
         }
     }
 
     /// Returns the password and the other settings. The cache may not have a Secret that was just written.
-    async fn credentials(&self, object: &BackupRepository) -> Result<(String, Settings), Failure> {
+    async fn credentials(&self, object: &BackupRepository) -> Result<(String, Settings)> {
         let secret_name = &object.spec.secret_name;
         let secrets: Api<Secret> = Api::namespaced(self.client.clone(), SYSTEM_NAMESPACE);
-        let secret = secrets.get_opt(secret_name).await.map_err(anyhow::Error::from)?;
+        let secret = secrets.get_opt(secret_name).await?;
         let mut settings = saved_settings(object, &secret.unwrap_or_default());
         match settings.remove(PASSWORD_KEY) {
             Some(password) => Ok((password, settings)),

@@ -5,124 +5,99 @@ mod handoff;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
-use backoff::Backoff;
-use client::send_json;
+use client::{Executor, send_json};
 use http::Method;
-use planner::objects::{namespace, uid};
 use planner::world::object_ref;
 use planner::{ObjectRef, Plan, World};
 use serde_json::json;
+use storage_plan::operation::HasStatus;
 use storage_plan::placement::{generation, home};
-use storage_plan::volume_move::{
-    MovePhase, Step, VolumeMove, VolumeMoveExt, after_failure, fail, next_step, target_volume,
-};
+use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveExt, next_step, target_volume};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 
 use super::milliseconds;
 use super::transfers::{Source, Transfers};
-use crate::Context;
+use crate::driver::Execute;
+use crate::failure::Fatal as Rejected;
+use crate::{Context, Error, Result};
 
-/// The delays after a failed step. They are short, because the pods may be down.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
 /// The number of passes before the pods are stopped, if each is much shorter than the last.
 const MAX_CATCH_UP_PASSES: usize = 5;
 /// A pass that takes less than this leaves few enough changes.
 const SHORT_PASS: Duration = Duration::from_secs(1);
 
-/// An error that another attempt would repeat.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct Rejected(String);
+impl Execute for VolumeMove {
+    type Cache = ();
 
-/// Runs a move until it ends.
-pub(crate) async fn run(cx: Arc<Context>, initial: Arc<VolumeMove>, cancel: CancellationToken) -> Result<()> {
-    let task = Task { cx: &cx, reference: object_ref(&*initial), cancel };
-    let mut backoff = BACKOFF;
-    while let Err(error) = task.run().await {
-        cx.moves.survey_needed.notify_one();
-        let plan = {
-            let (world, message, now) = (cx.informers.world(), format!("{error:#}"), cx.now());
-            let Some(current) = task.find(&world) else { break };
-            if is_permanent(&error) && current.status.phase == MovePhase::Copying {
-                fail(&current, &message, now)
-            } else {
-                after_failure(&world, &current, &message, now)
-            }
-        };
-        task.write(&plan).await?;
-        task.cancel.run_until_cancelled(tokio::time::sleep(backoff.next_delay())).await;
+    async fn execute(
+        self: &Arc<Self>,
+        cx: &Arc<Context>,
+        step: &Step,
+        (): &mut (),
+        cancel: &CancellationToken,
+    ) -> Result<Plan> {
+        let task = Task { cx, object: self, reference: object_ref(&**self), cancel };
+        task.run(self, step).await.inspect_err(|_| cx.moves.survey_needed.notify_one())?;
+        Ok(Plan::default())
     }
-    Ok(())
-}
 
-fn is_permanent(error: &anyhow::Error) -> bool {
-    use volume_sync::Error::{NoSpace, Unsupported};
-    error.is::<Rejected>() || matches!(error.downcast_ref(), Some(NoSpace(_) | Unsupported { .. }))
+    /// Only copies are abandoned at once. The other steps are short, and some hand over several volumes.
+    fn is_critical(step: &Step) -> bool {
+        !matches!(step, Step::Copy | Step::CatchUp(_))
+    }
+
+    fn executor(cx: &Context) -> &Executor {
+        &cx.moves.executor
+    }
 }
 
 struct Task<'a> {
     cx: &'a Context,
+    object: &'a VolumeMove,
     reference: ObjectRef,
-    cancel: CancellationToken,
+    cancel: &'a CancellationToken,
 }
 
 impl Task<'_> {
-    fn find(&self, world: &World) -> Option<Arc<VolumeMove>> {
-        let found = world.volume_moves.get(&self.reference.namespace, &self.reference.name)?;
-        (uid(&found.metadata) == self.reference.uid && found.is_running()).then(|| Arc::clone(found))
-    }
-
     fn plan(&self, world: &World) -> Option<(Step, Arc<VolumeMove>)> {
-        let current = self.find(world).filter(|_| !self.cancel.is_cancelled())?;
-        Some((next_step(world, &current, self.cx.now()), current))
+        let current =
+            self.object.latest(world).filter(|found| found.is_running() && !self.cancel.is_cancelled())?;
+        Some((next_step(world, current, self.cx.now()), Arc::clone(current)))
     }
 
     async fn write(&self, plan: &Plan) -> Result<()> {
         Ok(self.cx.moves.executor.execute(plan).await?)
     }
 
-    async fn run(&self) -> Result<()> {
-        loop {
-            let starting = self.cx.moves.starting.lock().await;
-            let Some((step, current)) = self.plan(&self.cx.informers.world()) else { return Ok(()) };
-            let is_start = current.status.phase == MovePhase::Pending && matches!(step, Step::Write(_));
-            let _starting = is_start.then_some(starting);
-            match step {
-                // These hand over several volumes, and get time to complete after a cancellation.
-                Step::Switch => self.switch(&current).await?,
-                Step::Promote => self.promote(&current).await?,
-                Step::Write(plan) => self.write(&plan).await?,
-                Step::Evict(pod) => self.evict(&pod).await?,
-                Step::Copy => self.unless_cancelled(self.copy(&current)).await?,
-                Step::CatchUp(_) => self.unless_cancelled(self.catch_up(&current)).await?,
-                Step::Wait(ref blocker, ref wait) => {
-                    let message = wait.message(blocker, namespace(&current.metadata));
-                    self.unless_cancelled(self.wait(&step, message)).await?;
-                }
+    async fn run(&self, current: &VolumeMove, step: &Step) -> Result<()> {
+        match step {
+            Step::Write(_) if current.status.phase == MovePhase::Pending => {
+                let _starting = self.cx.moves.starting.lock().await;
+                let Some((Step::Write(plan), _)) = self.plan(&self.cx.informers.world()) else {
+                    return Ok(());
+                };
+                self.write(&plan).await
             }
+            Step::Write(plan) => self.write(plan).await,
+            Step::Switch => Ok(self.switch(current).await?),
+            Step::Promote => Ok(self.promote(current).await?),
+            Step::Evict(pod) => self.evict(pod).await,
+            Step::Copy => self.copy(current).await,
+            Step::CatchUp(_) => self.catch_up(current).await,
+            Step::Wait(..) => unreachable!("the driver waits"),
         }
-    }
-
-    async fn unless_cancelled(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
-        self.cancel.run_until_cancelled(work).await.unwrap_or(Ok(()))
-    }
-
-    async fn wait(&self, step: &Step, message: String) -> Result<()> {
-        self.cx.patch_status(&self.reference, json!({"message": message})).await?;
-        self.cx.wait_for(|world| self.plan(world).is_none_or(|(next, _)| next != *step).then_some(())).await;
-        Ok(())
     }
 
     /// Returns the volumes that have yet to move.
     fn sources(&self, current: &VolumeMove) -> Result<Vec<Source>> {
         let world = self.cx.informers.world();
-        let target =
-            world.nodes.get("", &current.status.target_node).context("the target node was deleted")?;
+        let target = world.nodes.get("", &current.status.target_node);
+        let target = target.ok_or_else(|| Error::Other("the target node was deleted".to_owned()))?;
         let sources = current.remaining(&world).map(|(moved, volume)| {
-            let new = target_volume(&world, &self.reference.namespace, moved, target).map_err(Rejected)?;
+            let new =
+                target_volume(&world, &self.reference.namespace, moved, target).map_err(Error::Rejected)?;
             let node = home(&world, volume).to_owned();
             Ok(Source { node, generation: generation(volume), replica: VolumeSpec::from_volume(&new) })
         });
@@ -134,7 +109,7 @@ impl Task<'_> {
         self.check_new_class(current).await?;
         let transfers =
             Transfers::open(self.cx, &self.sources(current)?, &current.status.target_node).await?;
-        self.cx.patch_status(&self.reference, json!({"message": null})).await?;
+        self.cx.update_status(current, |status| status.message.clear()).await?;
         Ok(transfers)
     }
 
@@ -152,7 +127,7 @@ impl Task<'_> {
         .await
         {
             Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 422) => {
-                bail!(Rejected(status.message))
+                Err(Error::Rejected(status.message))
             }
             response => Ok(response.map(drop)?),
         }
@@ -160,20 +135,16 @@ impl Task<'_> {
 
     async fn copy(&self, current: &VolumeMove) -> Result<()> {
         if self.cx.moves.first_copies.available_permits() == 0 {
-            self.cx
-                .patch_status(
-                    &self.reference,
-                    json!({"message": "waiting for other moves to finish copying"}),
-                )
-                .await?;
+            let message = "waiting for other moves to finish copying".to_owned();
+            self.cx.update_status(current, |status| status.message = message).await?;
         }
-        let _permit = self.cx.moves.first_copies.acquire().await?;
+        let _permit = self.cx.moves.first_copies.acquire().await.expect("the semaphore is never closed");
         let start = Instant::now();
         let mut transfers = self.resume(current).await?;
         transfers.precopy(self.cx, &self.reference).await?;
         transfers.keep();
         self.cx
-            .patch_status(&self.reference, json!({"copyMilliseconds": milliseconds(start.elapsed())}))
+            .update_status(current, |status| status.copy_milliseconds = Some(milliseconds(start.elapsed())))
             .await
     }
 
@@ -202,7 +173,9 @@ impl Task<'_> {
         let path = format!("/api/v1/namespaces/{namespace}/pods/{name}/eviction");
         match send_json(&self.cx.moves.client, Method::POST, &path, &eviction).await {
             Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
-            Err(kube::Error::Api(status)) => bail!("cannot evict pod/{name}: {}", status.message),
+            Err(kube::Error::Api(status)) => {
+                return Err(Error::Other(format!("cannot evict pod/{name}: {}", status.message)));
+            }
             response => drop(response?),
         }
         self.cx.moves.executor.refresh(pod).await?;

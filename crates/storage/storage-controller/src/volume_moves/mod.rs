@@ -15,9 +15,9 @@ use std::sync::Arc;
 use apimachinery::inject::Clock;
 use client::{Clients, Executor, Informers, Recorder};
 use jiff::Timestamp;
+use storage_plan::operation::milliseconds;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
-pub(crate) use execute::run as run_move;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;
 
@@ -60,8 +60,4 @@ impl Shared {
 /// Returns a capture time in the form that replicas record.
 fn nanoseconds(time: Timestamp) -> i64 {
     i64::try_from(time.as_nanosecond()).unwrap_or(i64::MAX)
-}
-
-fn milliseconds(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
