@@ -1,19 +1,15 @@
 //! The streams of `stead move`: frames, directory entries and compressed blocks.
 
 #![cfg_attr(fuzzing, no_main)]
-#![allow(dead_code, unreachable_pub, reason = "included modules are used only in part")]
 
-#[path = "../../crates/storage/move-agent/src/entry.rs"]
-mod entry;
-#[path = "../../crates/storage/move-agent/src/sys.rs"]
-mod sys;
-#[path = "../../crates/storage/move-agent/src/wire.rs"]
-mod wire;
-
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 use blocks::lz4::{compress, decompress};
-use entry::{Entry, EntryKind, Meta};
+use fs_tree::entry::{Entry, EntryKind, Meta};
+use move_agent::{entry, wire};
 
 fuzz::target!();
 
@@ -25,17 +21,17 @@ fn check(input: &[u8]) -> Option<()> {
     let block = decompress(input, 256).ok().map(|block| assert_eq!(block.len(), 256));
     let mut unframer = wire::FrameDecoder::default();
     let frames = input.chunks(7).try_for_each(|chunk| unframer.feed(chunk, |_, _| io::Result::Ok(()))).ok();
-    let entry = Entry::decode(&mut &*input).ok().map(|entry| {
-        let path = entry::full_path("/volume".as_ref(), &entry.path);
+    let entry = entry::decode(&mut &*input).ok().map(|entry| {
+        let path = Path::new("/volume").join(OsStr::from_bytes(&entry.path));
         assert!(path.starts_with("/volume") && path.iter().all(|part| part != ".."), "{path:?}");
-        assert_eq!(Entry::decode(&mut &*encode(&entry)).unwrap(), entry);
+        assert_eq!(entry::decode(&mut &*encode(&entry)).unwrap(), entry);
     });
     block.or(frames).or(entry)
 }
 
 fn encode(entry: &Entry) -> Vec<u8> {
     let mut bytes = Vec::new();
-    entry.write(&mut bytes).unwrap();
+    entry::encode(entry, &mut bytes).unwrap();
     bytes
 }
 

@@ -13,16 +13,15 @@ mod protocol;
 use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 
+use fs_tree::Writer;
+use fs_tree::entry::{Entry, EntryKind, Meta};
 use futures::executor::block_on;
-use move_agent::Applier;
 use move_agent::change::{Decoder, Format, write_end_of_file, write_entry, write_remove, write_truncate};
-use move_agent::entry::{Entry, EntryKind, Meta, is_copied_xattr};
 
 fuzz::target!();
 
 /// A constant checksum lets mutated blocks pass.
-const FORMAT: Format =
-    Format { checksum: |_| [0; 16], is_copied_xattr, lists_directories: false, compresses: true };
+const FORMAT: Format = Format { checksum: |_| [0; 16], compresses: true };
 
 fn check(input: &[u8]) -> Option<()> {
     let frame = block_on(protocol::Frame::read(&mut &*input)).ok().map(drop);
@@ -35,7 +34,7 @@ fn apply(mut input: &[u8]) -> Option<()> {
     let (mut decoder, mut changes) = (Decoder::new(FORMAT), Vec::new());
     while !input.is_empty() && changes.len() < 64 {
         match decoder.decode(&mut input).ok()? {
-            // If the applier has a bug, it must not reach beyond the temporary directory.
+            // If the writer has a bug, it must not reach beyond the temporary directory.
             move_agent::change::Change::Entry {
                 entry: Entry { kind: EntryKind::Symlink(target), .. },
                 ..
@@ -59,8 +58,8 @@ fn apply(mut input: &[u8]) -> Option<()> {
             stat.nlink(),
         )
     };
-    let (before, mut applier) = (observe(), Applier::new(&root, FORMAT));
-    let _ = changes.iter().try_for_each(|change| applier.apply(change)).and_then(|()| applier.finish());
+    let (before, mut writer) = (observe(), Writer::open(&root).unwrap());
+    let _ = changes.iter().try_for_each(|change| change.apply(&mut writer)).and_then(|()| writer.finish());
     assert_eq!(observe(), before);
     Some(())
 }

@@ -10,7 +10,7 @@ use std::{env, fs, io};
 const FOREIGN_COPIER: &str = "STEAD_FOREIGN_COPIER";
 
 fn main() -> io::Result<()> {
-    for input in ["../move-agent", "../blocks", "../../../Cargo.toml", "../../../Cargo.lock"] {
+    for input in ["../move-agent", "../fs-tree", "../blocks", "../../../Cargo.toml", "../../../Cargo.lock"] {
         println!("cargo::rerun-if-changed={input}");
     }
     let out_dir = env_var("OUT_DIR");

@@ -118,6 +118,6 @@ impl NodeStorage for Storage {
             };
             Ok(fill(path, headroom)?)
         });
-        created.map_err(Error::node)
+        created.map_err(|error| error.downcast::<Error>().map_or_else(Error::node, |error| *error))
     }
 }

@@ -1,7 +1,7 @@
 //! Block-level primitives: chunking ([`chunker`]), hashing ([`hash`]) and compression ([`lz4`]).
 //!
 //! **This crate holds exactly the code that processes every byte of user data.** It is optimized even in debug builds,
-//! so its users (`restic-repo`, `move-agent`) need not be. The chunker is written here because it must cut exactly where restic
+//! so its users need not be. The chunker is written here because it must cut exactly where restic
 //! does, with each repository's polynomial.
 //!
 //! ```

@@ -100,6 +100,11 @@ pub fn copier_pod(
     if let Some(secrets) = template["spec"].get("imagePullSecrets") {
         spec["imagePullSecrets"] = secrets.clone();
     }
+    if has_sys_admin(set) {
+        let context = &mut spec["containers"][0]["securityContext"];
+        context["capabilities"] = json!({"add": ["SYS_ADMIN"]});
+        context["allowPrivilegeEscalation"] = true.into();
+    }
     if let Some(policy) = pull_policy(set, image) {
         spec["containers"][0]["imagePullPolicy"] = policy.clone();
     }
@@ -135,6 +140,19 @@ pub fn images(set: &Value) -> BTreeSet<&str> {
 fn containers(set: &Value) -> impl Iterator<Item = &Value> {
     let spec = &set["spec"]["template"]["spec"];
     ["initContainers", "containers"].into_iter().flat_map(|list| spec[list].as_array().into_iter().flatten())
+}
+
+/// Returns whether the application can write `security.*` and `trusted.*` attributes, which the copier then needs too.
+fn has_sys_admin(set: &Value) -> bool {
+    let spec = &set["spec"]["template"]["spec"];
+    let mut contexts =
+        spec["containers"].as_array().into_iter().flatten().map(|container| &container["securityContext"]);
+    spec["hostUsers"] != false
+        && contexts.any(|context| {
+            let mut added = context["capabilities"]["add"].as_array().into_iter().flatten();
+            context["privileged"] == true
+                || added.any(|name| matches!(name.as_str(), Some("SYS_ADMIN" | "CAP_SYS_ADMIN" | "ALL")))
+        })
 }
 
 /// Returns the StatefulSet's pull policy for `image`, which may have been loaded onto the nodes manually.
@@ -300,5 +318,18 @@ mod tests {
             pinned["spec"]["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
                 .is_object()
         );
+    }
+
+    #[test]
+    fn copier_has_sys_admin_only_if_the_application_has_it() {
+        for (added, host_users, expected) in
+            [("SYS_ADMIN", true, true), ("SYS_ADMIN", false, false), ("KILL", true, false)]
+        {
+            let (mut set, context) = (set(), json!({"capabilities": {"add": [added]}}));
+            set["spec"]["template"]["spec"] =
+                json!({"hostUsers": host_users, "containers": [{"securityContext": context}]});
+            let pod = copier_pod(&set, "new", 0, &[], "busybox", Placement::Anywhere, "1");
+            assert_eq!(pod.to_string().contains("SYS_ADMIN"), expected, "{added} {host_users}");
+        }
     }
 }

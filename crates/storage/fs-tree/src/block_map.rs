@@ -1,6 +1,7 @@
 //! Keeps the blocks of a file that have changed since it was first read.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -21,7 +22,7 @@ pub struct BlockMap {
 impl BlockMap {
     /// Creates the map of an empty base. `total_bytes` is the size of all files that are tracked together.
     pub fn new(total_bytes: u64) -> Self {
-        static SEED: LazyLock<u64> = LazyLock::new(rand::random);
+        static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
         Self {
             base_size: 0,
             size: 0,

@@ -1,36 +1,47 @@
-//! Finds what has changed in a file tree that is in use, so that a consistent copy needs only a short freeze.
+//! The tree walker, change detector and writer behind snapshots, clones, backups, volume moves and `stead move`.
 //!
 //! [`Root::scan`] lists a tree with the [`Version`] of each file. A file that was read after [`Root::settle`] need not
 //! be read again while its version stays the same. For a file that does change, a [`BlockMap`] finds the blocks that
-//! differ from the first read, and keeps them in a [`Stage`]. The crate does not freeze writers, and is independent of
-//! where the data is copied to. All calls block.
+//! differ from the first read, and keeps them in a [`Stage`]. [`Writer`] and [`Target`] write a copy. The crate does
+//! not freeze writers. All calls block. It uses no procedural macros, because the copier's build compiles it again.
 //!
-//! **Invariant: a file counts as unchanged only if every write to it would have changed its version.**
+//! **Invariant: a file counts as unchanged only if every write to it would have changed its version. No operation
+//! follows a symbolic link in a tree.**
 
+mod beneath;
 mod block_map;
+pub mod entry;
 mod file;
 mod fingerprints;
+mod items;
 mod parallel;
 mod scan;
 mod stage;
+mod sys;
+mod target;
 mod version;
+mod writer;
+pub mod xattr;
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 pub use block_map::BlockMap;
-pub use file::{OpenFile, SEGMENT_BYTES, Xattrs};
+pub use file::{OpenFile, SEGMENT_BYTES};
 pub use fingerprints::{Fingerprints, Segment};
+pub use items::Item;
 pub use parallel::{for_each, threads};
-pub use scan::{Details, Entry, ListedFile, Listing, Root};
+pub use scan::{Details, DirEntry, ListedFile, Listing, Root};
 pub use stage::{Stage, Staged};
+pub use target::{Target, set_metadata, write_sparse};
 pub use version::{FileKey, Time, Version};
+pub use writer::Writer;
+pub use xattr::Xattrs;
 
 /// An error from reading a tree or staging its changes.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum Error {
     /// A file cannot be read.
-    #[error("cannot read {}: {reason}", path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -38,13 +49,10 @@ pub enum Error {
         reason: io::Error,
     },
     /// A file was removed or replaced after it was listed.
-    #[error("{} was removed or replaced while it was being read", .0.display())]
     Replaced(PathBuf),
     /// The tree contains a mount point.
-    #[error("another file system is mounted at {}: unmount it, or give it its own volume", .0.display())]
     Mounted(PathBuf),
     /// The changed blocks cannot be stored or read back.
-    #[error("cannot keep the changed blocks in {}: {reason}", dir.display())]
     Stage {
         /// The staging directory.
         dir: PathBuf,
@@ -56,5 +64,32 @@ pub enum Error {
 impl Error {
     fn read<E: Into<io::Error>>(path: &Path) -> impl Fn(E) -> Self {
         move |reason| Self::Read { path: path.to_owned(), reason: reason.into() }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Read { path, reason } => write!(f, "cannot read {}: {reason}", path.display()),
+            Self::Replaced(path) => {
+                write!(f, "{} was removed or replaced while it was being read", path.display())
+            }
+            Self::Mounted(path) => write!(
+                f,
+                "another file system is mounted at {}: unmount it, or give it its own volume",
+                path.display()
+            ),
+            Self::Stage { dir, reason } => {
+                write!(f, "cannot keep the changed blocks in {}: {reason}", dir.display())
+            }
+        }
+    }
+}
+
+impl std::error::Error for Error {}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        Self::other(error)
     }
 }

@@ -2,23 +2,22 @@
 //! redirect the scan.
 
 use std::collections::BTreeMap;
-use std::ffi::{CStr, OsStr};
+use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, SeekFrom, Stat, fstat, openat2, readlinkat, seek,
-    statat,
+    AtFlags, FileType, Mode, OFlags, SeekFrom, Stat, fstat, lgetxattr, llistxattr, readlinkat, seek, statat,
 };
 use rustix::io::Errno;
 
-use crate::file::{self, OpenFile, Xattrs};
+use crate::beneath::{self, fd_path};
+use crate::file::{self, OpenFile};
 use crate::version::{self, FileKey, Version};
-use crate::{Error, for_each, threads};
+use crate::{Error, Time, Xattrs, for_each, threads, xattr};
 
 const MAX_SCAN_THREADS: usize = 8;
 
@@ -29,17 +28,20 @@ pub struct Root {
     pub(crate) file: File,
     metadata: fs::Metadata,
     pub(crate) has_reliable_versions: bool,
+    excluded: &'static [u8],
 }
 
 /// A directory entry.
 #[derive(Debug)]
-pub struct Entry {
+pub struct DirEntry {
     /// The name, which is empty for the root.
     pub name: Box<OsStr>,
     /// The file's identity.
     pub key: FileKey,
     /// The size and times.
     pub version: Version,
+    /// The access time.
+    pub atime: Time,
     /// `st_mode`.
     pub mode: u32,
     /// The owner.
@@ -54,7 +56,7 @@ pub struct Entry {
     pub details: Option<Box<Details>>,
 }
 
-impl Entry {
+impl DirEntry {
     /// Returns the file type.
     pub fn file_type(&self) -> FileType {
         FileType::from_raw_mode(self.mode)
@@ -76,9 +78,9 @@ pub struct Details {
 #[derive(Debug)]
 pub struct Listing {
     /// The root itself.
-    pub root: Entry,
+    pub root: DirEntry,
     /// The entries of each directory, by its path relative to the root.
-    pub dirs: BTreeMap<PathBuf, Vec<Entry>>,
+    pub dirs: BTreeMap<PathBuf, Vec<DirEntry>>,
 }
 
 /// A regular file in a listing.
@@ -87,7 +89,7 @@ pub struct ListedFile<'a> {
     /// Its directory, relative to the root.
     pub dir: &'a Path,
     /// Its entry.
-    pub entry: &'a Entry,
+    pub entry: &'a DirEntry,
 }
 
 impl Listing {
@@ -116,7 +118,12 @@ impl Root {
         let file = File::open(path).map_err(Error::read(path))?;
         let metadata = file.metadata().map_err(Error::read(path))?;
         let has_reliable_versions = !kind.is_block_device() && version::has_reliable_versions(&file);
-        Ok(Self { path: path.to_owned(), file, metadata, has_reliable_versions })
+        Ok(Self { path: path.to_owned(), file, metadata, has_reliable_versions, excluded: b"" })
+    }
+
+    /// Leaves a name in the root directory out of all scans.
+    pub fn without(self, excluded: &'static [u8]) -> Self {
+        Self { excluded, ..self }
     }
 
     /// Returns whether the root is a directory.
@@ -157,7 +164,7 @@ impl Root {
         }
     }
 
-    fn root_entry(&self) -> Result<Entry, Errno> {
+    fn root_entry(&self) -> Result<DirEntry, Errno> {
         let mut entry = self.entry(OsStr::new(""), &fstat(&self.file)?);
         if self.is_dir() {
             entry.details =
@@ -169,43 +176,41 @@ impl Root {
         Ok(entry)
     }
 
-    fn list(&self, path: &Path, is_live: bool) -> Result<Vec<Entry>, Errno> {
-        let dir = self.open_beneath(&Path::new(".").join(path), OFlags::RDONLY | OFlags::DIRECTORY)?;
-        let mut entries = Vec::new();
-        for name in Dir::read_from(&dir)? {
-            let name = name?;
-            if matches!(name.file_name().to_bytes(), b"." | b"..") {
-                continue;
-            }
-            match self.read_entry(&dir, name.file_name()) {
+    fn list(&self, path: &Path, is_live: bool) -> Result<Vec<DirEntry>, Errno> {
+        let dir = beneath::handle(&self.file, path.as_os_str().as_bytes(), OFlags::DIRECTORY)?;
+        let names = beneath::names(&dir)?;
+        let mut entries = Vec::with_capacity(names.len());
+        for name in names.iter().filter(|name| !path.as_os_str().is_empty() || *name != self.excluded) {
+            match self.read_entry(&dir, name) {
                 Err(Errno::NOENT | Errno::INVAL | Errno::STALE) if is_live => {}
                 entry => entries.push(entry?),
             }
         }
-        entries.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        entries.shrink_to_fit();
         Ok(entries)
     }
 
-    fn read_entry(&self, dir: &OwnedFd, name: &CStr) -> Result<Entry, Errno> {
+    fn read_entry(&self, dir: &File, name: &[u8]) -> Result<DirEntry, Errno> {
         let stat = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let mut entry = self.entry(OsStr::from_bytes(name.to_bytes()), &stat);
+        let mut entry = self.entry(OsStr::from_bytes(name), &stat);
         let target = match entry.file_type() {
             FileType::RegularFile => return Ok(entry),
             FileType::Symlink => readlinkat(dir, name, Vec::new())?.into_bytes(),
             _ => Vec::new(),
         };
-        let xattrs = file::xattrs_at(&fd_path(dir).join(&*entry.name))?;
+        let path = fd_path(dir).join(&*entry.name);
+        let xattrs =
+            xattr::read(|names| llistxattr(&path, names), |name, value| lgetxattr(&path, name, value))?;
         entry.details = Some(Box::new(Details { target, device: stat.st_rdev, xattrs }));
         Ok(entry)
     }
 
     #[allow(clippy::useless_conversion, reason = "st_nlink has 32 bits on arm64")]
-    fn entry(&self, name: &OsStr, stat: &Stat) -> Entry {
-        Entry {
+    fn entry(&self, name: &OsStr, stat: &Stat) -> DirEntry {
+        DirEntry {
             name: name.into(),
             key: FileKey { device: stat.st_dev ^ self.metadata.dev(), inode: stat.st_ino },
             version: Version::from_stat(stat),
+            atime: Time::from(stat.st_atime) * 1_000_000_000 + Time::from(stat.st_atime_nsec),
             mode: stat.st_mode,
             uid: stat.st_uid,
             gid: stat.st_gid,
@@ -229,24 +234,17 @@ impl Root {
         let path = listed.dir.join(&*listed.entry.name);
         let open = || {
             // Check the type first: opening a device that has replaced the file could have side effects.
-            let handle = self.open_beneath(&path, OFlags::PATH)?;
+            let handle = beneath::handle(&self.file, path.as_os_str().as_bytes(), OFlags::empty())?;
             let found = self.entry(OsStr::new(""), &fstat(&handle)?);
             if found.key != listed.entry.key || found.file_type() != FileType::RegularFile {
                 return Err(Errno::STALE);
             }
-            rustix::fs::open(
-                fd_path(&handle),
-                OFlags::RDONLY | OFlags::NOATIME | OFlags::CLOEXEC,
-                Mode::empty(),
-            )
+            let open = |flags| rustix::fs::open(fd_path(&handle), OFlags::CLOEXEC | flags, Mode::empty());
+            // Only a privileged process may leave the access time of another user's file unchanged.
+            open(OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY))
         };
         let file = open().map_err(|errno| self.error(&path, errno))?.into();
         Ok(OpenFile { file, size, path: self.path.join(path) })
-    }
-
-    fn open_beneath(&self, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
-        let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
-        openat2(&self.file, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve)
     }
 
     fn error(&self, path: &Path, errno: Errno) -> Error {
@@ -257,10 +255,6 @@ impl Root {
             _ => Error::Read { path, reason: errno.into() },
         }
     }
-}
-
-fn fd_path(fd: &OwnedFd) -> PathBuf {
-    format!("/proc/self/fd/{}", fd.as_raw_fd()).into()
 }
 
 #[cfg(test)]

@@ -9,7 +9,6 @@ use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{Stat, fstat, fstatfs, syncfs};
-use serde::{Deserialize, Serialize};
 
 use crate::{Error, ListedFile, Root};
 
@@ -25,7 +24,7 @@ const RELIABLE_FILE_SYSTEMS: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2
 pub type Time = i128;
 
 /// Identifies a file within a tree, across renames and reboots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FileKey {
     /// Zero for the device of the root, whose number can change. Nested btrfs subvolumes have others.
     pub device: u64,
@@ -34,7 +33,7 @@ pub struct FileKey {
 }
 
 /// The metadata that changes with a file's content.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Version {
     /// The length in bytes.
     pub size: u64,

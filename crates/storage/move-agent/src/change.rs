@@ -1,13 +1,13 @@
 //! The records of a change stream: renames, removals and truncations, then entries in traversal order with blocks.
 
-use std::ffi::CStr;
 use std::io::{self, Read, Write};
 
 use blocks::hash::{Hash, block_hash};
 use blocks::is_zero;
 use blocks::lz4::{compress, decompress};
+use fs_tree::entry::{Entry, EntryKind};
 
-use super::entry::{Entry, EntryKind, is_copied_xattr, read_path};
+use super::entry::{self, read_path};
 use super::scan::BLOCK_SIZE;
 use super::wire::{corrupt_stream, read_bytes, read_varint, write_bytes, write_varint};
 
@@ -40,10 +40,6 @@ pub(crate) mod mark {
 pub struct Format {
     /// Returns the checksum of a block.
     pub checksum: fn(&[u8]) -> Hash,
-    /// Returns whether an extended attribute is copied.
-    pub is_copied_xattr: fn(&CStr) -> bool,
-    /// Whether a directory's entry lists its contents, so that other names are removed.
-    pub lists_directories: bool,
     /// Whether the sender compresses blocks.
     pub compresses: bool,
 }
@@ -104,7 +100,7 @@ pub fn write_truncate(out: &mut impl Write, path: &[u8], size: u64) -> io::Resul
 /// Writes a [`Change::Entry`].
 pub fn write_entry(out: &mut impl Write, entry: &Entry, is_new: bool) -> io::Result<()> {
     write_varint(out, mark::ENTRY)?;
-    entry.write(out)?;
+    entry::encode(entry, out)?;
     if matches!(entry.kind, EntryKind::File(_)) { write_varint(out, is_new.into()) } else { Ok(()) }
 }
 
@@ -121,8 +117,7 @@ pub(crate) fn write_zeros(out: &mut impl Write, offset: u64, length: usize, is_h
 
 impl Format {
     /// The format of `stead move`.
-    pub(crate) const MOVE: Self =
-        Self { checksum: block_hash, is_copied_xattr, lists_directories: true, compresses: true };
+    pub(crate) const MOVE: Self = Self { checksum: block_hash, compresses: true };
 
     /// Writes data of any length as [`Change::Block`] records.
     pub fn write_blocks(
@@ -169,12 +164,13 @@ pub struct Decoder {
     format: Format,
     /// The size of the file whose blocks are expected.
     file_size: Option<u64>,
+    has_entries: bool,
 }
 
 impl Decoder {
     /// Creates a decoder for the start of a stream.
     pub fn new(format: Format) -> Self {
-        Self { format, file_size: None }
+        Self { format, file_size: None, has_entries: false }
     }
 
     /// Returns whether a file has been started and not completed.
@@ -190,11 +186,15 @@ impl Decoder {
     pub fn decode(&mut self, input: &mut impl Read) -> io::Result<Change> {
         Ok(match (read_varint(input)?, self.file_size) {
             (mark::HEARTBEAT, _) => Change::Heartbeat,
+            (mark::REMOVE..=mark::RENAME, _) if self.has_entries => {
+                return Err(corrupt_stream("a change is out of order"));
+            }
             (mark::REMOVE, None) => Change::Remove(read_path(input)?),
             (mark::RENAME, None) => Change::Rename(read_path(input)?, read_path(input)?),
             (mark::TRUNCATE, None) => Change::Truncate(read_path(input)?, read_varint(input)?),
             (mark::ENTRY, None) => {
-                let entry = Entry::decode(input)?;
+                let entry = entry::decode(input)?;
+                self.has_entries = true;
                 if let EntryKind::File(size) = entry.kind {
                     self.file_size = Some(size);
                 }

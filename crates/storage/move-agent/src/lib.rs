@@ -4,7 +4,7 @@
 //! The destination sends an index of block hashes, and the source responds with the blocks that differ
 //! ([`execute_job`]). `cluster-move` embeds a static build of the binary; `stead move` uploads it and relays its frames
 //! ([`wire`]). Dependencies are kept minimal, because they are compiled twice and uploaded to every pod.
-//! `volume-sync` uses the same records ([`change`]) and [`Applier`] between nodes.
+//! `volume-sync` uses the same records ([`change`]) between nodes.
 //!
 //! **Invariant: a copy may be interrupted at any point.** The copier keeps no state outside the tree, so the next run
 //! transfers the remaining differences.
@@ -15,7 +15,6 @@ mod compare;
 mod connectivity;
 pub mod entry;
 mod scan;
-mod sys;
 #[cfg(test)]
 mod tests;
 pub mod wire;
@@ -23,7 +22,6 @@ pub mod wire;
 use std::io::{self, BufReader, Read, Write};
 use std::path::Path;
 
-pub use apply::Applier;
 use wire::{END, ERROR, FrameWriter};
 
 /// The result of applying changes to a directory tree.

@@ -1,16 +1,15 @@
 //! Tests for synchronizing directory trees.
 
-use std::ffi::CString;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 
+use fs_tree::entry::{Entry, EntryKind, Meta};
 use tempfile::TempDir;
 
-use super::entry::{Entry, EntryKind, Meta};
 use super::wire::{DATA, END, ERROR, FrameDecoder};
-use super::{Outcome, execute_job, sys};
+use super::{Outcome, execute_job};
 
 const MEGABYTE: usize = 1 << 20;
 
@@ -77,74 +76,6 @@ fn random_bytes(length: usize, seed: u64) -> Vec<u8> {
 }
 
 #[test]
-fn copy_preserves_metadata_links_and_holes() {
-    let pair = DirPair::new();
-    let source_path = |name: &str| pair.from.join(name);
-    fs::create_dir_all(source_path("base/deep")).expect("folders");
-    pair.write("base/deep/page", &random_bytes(200_000, 1));
-    pair.write("base/empty", b"");
-    fs::hard_link(source_path("base/deep/page"), source_path("base/same")).expect("a link");
-    symlink("/elsewhere/../x", source_path("base/link")).expect("a link");
-    let sparse = File::create(source_path("sparse")).expect("a file");
-    sparse.set_len(64 * MEGABYTE as u64).expect("a length");
-    sparse.write_all_at(b"in the middle", 33_333_333).expect("written");
-    fs::set_permissions(source_path("base/empty"), Permissions::from_mode(0o4751)).expect("a mode");
-    fs::set_permissions(source_path("base"), Permissions::from_mode(0o2700)).expect("a mode");
-    let name = CString::new("user.note").expect("text");
-    let has_attributes = sys::set_attribute(&source_path("base/empty"), &name, b"kept").is_ok();
-    sys::create_special(&source_path("pipe"), 0o010_640, 0).expect("a pipe");
-    if can_chown(&pair.from) {
-        for name in ["base/empty", "base/link"] {
-            lchown(source_path(name), Some(1234), Some(4321)).expect("an owner");
-        }
-    }
-    sys::set_modified(&source_path("base/link"), (1_000_000_000, 5)).expect("a time");
-    sys::set_modified(&source_path("base/deep"), (1_100_000_000, 7)).expect("a time");
-
-    let (_, outcome) = pair.copy();
-    assert!(outcome.metadata_matches);
-    let both = |name: &str| {
-        [&pair.from, &pair.to]
-            .map(|root| fs::symlink_metadata(root.join(name)).unwrap_or_else(|e| panic!("{name}: {e}")))
-    };
-    for name in ["", "base", "base/deep", "base/deep/page", "base/empty", "base/link", "sparse", "pipe"] {
-        let stats = both(name).map(|m| (m.mode(), m.uid(), m.gid(), m.mtime(), m.mtime_nsec(), m.nlink()));
-        assert_eq!(stats[0], stats[1], "{name}");
-    }
-    assert_eq!(both("base/same")[1].ino(), both("base/deep/page")[1].ino());
-    assert_eq!(fs::read(pair.to.join("base/same")).expect("a file"), random_bytes(200_000, 1));
-    assert_eq!(fs::read_link(pair.to.join("base/link")).expect("a link"), Path::new("/elsewhere/../x"));
-    let [source, destination] = both("sparse");
-    assert_eq!(
-        (source.len(), source.blocks()),
-        (destination.len(), destination.blocks()),
-        "holes stay holes"
-    );
-    assert_eq!(
-        fs::read(source_path("sparse")).expect("a file"),
-        fs::read(pair.to.join("sparse")).expect("a file")
-    );
-    if has_attributes {
-        let value = sys::attribute(&pair.to.join("base/empty"), &name).expect("read");
-        assert_eq!(value.as_deref(), Some(&b"kept"[..]));
-    }
-    let (bytes, outcome) = pair.copy();
-    assert!(
-        outcome.metadata_matches && outcome.written == 0 && bytes < 1000,
-        "nothing is left to do: {bytes} bytes"
-    );
-}
-
-/// Returns whether this process can change the owner of a file.
-fn can_chown(dir: &Path) -> bool {
-    let file = dir.join("probe");
-    File::create(&file).expect("a file");
-    let succeeded = lchown(&file, Some(1), Some(1)).is_ok();
-    fs::remove_file(file).expect("removed");
-    succeeded
-}
-
-#[test]
 fn only_changed_blocks_are_sent() {
     let pair = DirPair::new();
     pair.write("table", &random_bytes(32 * MEGABYTE, 3));
@@ -159,6 +90,8 @@ fn only_changed_blocks_are_sent() {
     assert!(outcome.metadata_matches);
     assert!(bytes < MEGABYTE / 4, "{bytes} bytes for three pages");
     assert_eq!(fs::read(pair.from.join("table")).ok(), fs::read(pair.to.join("table")).ok());
+    let (bytes, outcome) = pair.copy();
+    assert!(outcome.written == 0 && bytes < 1000, "nothing is left to do: {bytes} bytes");
 }
 
 #[test]
@@ -259,7 +192,7 @@ fn symlinks_do_not_lead_out_of_the_tree() {
         for (path, kind) in entries {
             changes.push(1);
             let entry = Entry { path: path.into(), meta: meta.clone(), kind };
-            entry.write(&mut changes).expect("encoded");
+            super::entry::encode(&entry, &mut changes).expect("encoded");
             if entry.kind == EntryKind::File(0) {
                 changes.extend([0, 0]);
             }

@@ -1,18 +1,13 @@
 //! File metadata as stored in the repository: type, owner, mode, times, extended attributes (including ACLs and
 //! capabilities) and hard links.
 
-use std::ffi::{CString, OsStr};
-use std::fs::{self, Permissions};
+use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{PermissionsExt, lchown};
-use std::path::Path;
 
-use fs_tree::{Entry, Time, Xattrs};
+use fs_tree::entry::{EntryKind, Meta, split_time};
+use fs_tree::{DirEntry, Time, Xattrs};
 use jiff::Timestamp;
-use rustix::fs::{
-    AtFlags, CWD, FileType, Mode, Timespec, Timestamps, XattrFlags, lsetxattr, mknodat, utimensat,
-};
+use rustix::fs::{FileType, UTIME_OMIT};
 
 use crate::format::tree::{Attribute, Kind, Node};
 
@@ -26,7 +21,7 @@ const SOCKET: u32 = 1 << 24;
 const CHAR_DEVICE: u32 = 1 << 21;
 
 /// Converts an entry to a node, without its content and its identity.
-pub(crate) fn to_node(entry: &Entry) -> io::Result<Node> {
+pub(crate) fn to_node(entry: &DirEntry) -> io::Result<Node> {
     let (kind, type_bits) = match entry.file_type() {
         FileType::RegularFile => (Kind::File, 0),
         FileType::Directory => (Kind::Dir, DIR),
@@ -62,39 +57,31 @@ pub(crate) fn timestamp(time: Time) -> Option<Timestamp> {
     Timestamp::from_nanosecond(time).ok().filter(|_| time >= YEAR_ZERO)
 }
 
-/// Creates a symlink, device, FIFO or socket.
-pub(crate) fn create_special(path: &Path, node: &Node) -> io::Result<()> {
-    let kind = match node.kind {
-        Kind::Symlink => return std::os::unix::fs::symlink(OsStr::from_bytes(node.target()), path),
-        Kind::Dev => FileType::BlockDevice,
-        Kind::Chardev => FileType::CharacterDevice,
-        Kind::Fifo => FileType::Fifo,
-        Kind::Socket => FileType::Socket,
-        Kind::File | Kind::Dir => return Err(io::ErrorKind::InvalidInput.into()),
-    };
-    Ok(mknodat(CWD, path, kind, Mode::RUSR | Mode::WUSR, node.device.unwrap_or_default())?)
+pub(crate) fn to_kind(node: &Node) -> EntryKind {
+    let special = |kind: FileType| EntryKind::Special(kind.as_raw_mode(), node.device.unwrap_or_default());
+    match node.kind {
+        Kind::File => EntryKind::File(node.size),
+        Kind::Dir => EntryKind::Directory(Vec::new()),
+        Kind::Symlink => EntryKind::Symlink(node.target().to_vec()),
+        Kind::Dev => special(FileType::BlockDevice),
+        Kind::Chardev => special(FileType::CharacterDevice),
+        Kind::Fifo => special(FileType::Fifo),
+        Kind::Socket => special(FileType::Socket),
+    }
 }
 
-/// Applies the node's metadata to the file at `path`.
-pub(crate) fn write(path: &Path, node: &Node) -> io::Result<()> {
-    // Order matters: chown clears capabilities and setuid bits, and setting an ACL affects the mode.
-    lchown(path, node.uid, node.gid)?;
-    if let Some(mode) = node.mode.filter(|_| node.kind != Kind::Symlink) {
-        fs::set_permissions(path, Permissions::from_mode(from_stored(mode)))?;
-    }
-    for attribute in &node.extended_attributes {
-        let name = CString::new(&*attribute.name)?;
-        lsetxattr(path, &name, &attribute.value, XattrFlags::empty())?;
-    }
-    let Some(modified) = node.mtime else { return Ok(()) };
-    // Before 1970 jiff's nanoseconds are negative, which the kernel rejects.
-    let time = |at: Timestamp| Timespec {
-        tv_sec: at.as_second() - i64::from(at.subsec_nanosecond() < 0),
-        tv_nsec: at.subsec_nanosecond().rem_euclid(1_000_000_000).into(),
-    };
-    let times =
-        Timestamps { last_access: time(node.atime.unwrap_or(modified)), last_modification: time(modified) };
-    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+/// Returns a node's metadata. A missing owner or time becomes the value that the kernel ignores.
+pub(crate) fn to_meta(node: &Node) -> io::Result<Meta> {
+    let time = |time: Timestamp| split_time(time.as_nanosecond());
+    let xattr = |xattr: &Attribute| Ok((CString::new(&*xattr.name)?, xattr.value.clone()));
+    Ok(Meta {
+        mode: node.mode.map_or(if node.is_dir() { 0o755 } else { 0o600 }, from_stored),
+        user: node.uid.unwrap_or(u32::MAX),
+        group: node.gid.unwrap_or(u32::MAX),
+        modified: node.mtime.map_or((0, UTIME_OMIT), time),
+        accessed: node.atime.or(node.mtime).map(time),
+        attributes: node.extended_attributes.iter().map(xattr).collect::<io::Result<_>>()?,
+    })
 }
 
 fn to_stored(mode: u32) -> u32 {
@@ -117,23 +104,4 @@ pub(crate) fn from_xattrs(xattrs: &Xattrs) -> io::Result<Vec<Attribute>> {
         Err(_) => Err(io::Error::other("an extended attribute name is not valid UTF-8")),
     });
     attributes.collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::{Duration, UNIX_EPOCH};
-
-    use tempfile::NamedTempFile;
-
-    use super::*;
-
-    #[test]
-    fn restores_a_fractional_mtime_before_1970() {
-        let (source, target) = (NamedTempFile::new().unwrap(), NamedTempFile::new().unwrap());
-        let mtime = UNIX_EPOCH - Duration::from_millis(1250);
-        source.as_file().set_modified(mtime).unwrap();
-        let listing = fs_tree::Root::open(source.path()).unwrap().scan(false).unwrap();
-        write(target.path(), &to_node(&listing.root).unwrap()).unwrap();
-        assert_eq!(target.as_file().metadata().unwrap().modified().unwrap(), mtime);
-    }
 }

@@ -48,10 +48,27 @@ pub(crate) trait BlobStore: Sync {
 /// A file of the parent backup whose content is still valid if it has this version.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ParentFile {
+    #[serde(with = "FileKeyFields")]
     pub(crate) key: FileKey,
+    #[serde(with = "VersionFields")]
     pub(crate) version: Version,
     pub(crate) xattrs: Vec<Attribute>,
     pub(crate) content: Vec<Id>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "FileKey")]
+struct FileKeyFields {
+    device: u64,
+    inode: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Version")]
+struct VersionFields {
+    size: u64,
+    mtime: fs_tree::Time,
+    ctime: fs_tree::Time,
 }
 
 /// A file as it was last read.

@@ -127,6 +127,9 @@ pub enum Error {
     /// A node, or the connection to it, has failed. The repository is still usable.
     #[error("{0}")]
     Node(String),
+    /// A node's file system cannot hold a restored file. No retry helps.
+    #[error("{0}")]
+    DoesNotFit(String),
     /// The operation was cancelled.
     #[error("the operation was cancelled")]
     Cancelled,

@@ -17,7 +17,7 @@ pub enum Error {
     /// The source is missing or unmounted, or was replaced during the session.
     #[error("{0}")]
     SourceUnavailable(String),
-    /// The data does not fit.
+    /// The data, a path or an extended attribute does not fit.
     #[error("{0}")]
     NoSpace(String),
     /// The replica does not exist.
@@ -62,7 +62,10 @@ impl Error {
 
     fn from_io(error: &io::Error, message: String) -> Self {
         match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::NoSpace(message),
+            io::ErrorKind::StorageFull
+            | io::ErrorKind::QuotaExceeded
+            | io::ErrorKind::InvalidFilename
+            | fs_tree::xattr::TOO_LARGE => Self::NoSpace(message),
             _ => Self::Failed(message),
         }
     }

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::io;
 
+use fs_tree::entry::{Entry, EntryKind, Meta};
 use fs_tree::{FileKey, Fingerprints, Version};
-use move_agent::entry::{Entry, EntryKind, Meta};
+use move_agent::entry;
 use move_agent::wire::{corrupt_stream, read_varint, write_varint};
 
 /// The limit for the memory of a received index, which allows about four million files.
@@ -50,7 +51,7 @@ impl Indexed {
 
 pub(crate) fn write_entry(out: &mut Vec<u8>, entry: &Entry, tree_bytes: u64) -> io::Result<()> {
     write_varint(out, ENTRY)?;
-    entry.write(out)?;
+    entry::encode(entry, out)?;
     write_varint(out, tree_bytes)
 }
 
@@ -76,7 +77,7 @@ impl IndexDecoder {
         while !records.is_empty() {
             match read_varint(&mut records)? {
                 ENTRY => {
-                    let Entry { path, meta, kind } = Entry::decode(&mut records)?;
+                    let Entry { path, meta, kind } = entry::decode(&mut records)?;
                     if matches!(&kind, EntryKind::Directory(names) if !names.is_empty()) {
                         return Err(invalid());
                     }

@@ -5,7 +5,7 @@ mod limits;
 use std::fs::File;
 use std::io::Write;
 
-use fs_tree::{Fingerprints, Root, threads};
+use fs_tree::{Fingerprints, Item, Root, threads};
 use move_agent::change::Decoder;
 use rustix::fs::syncfs;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use crate::replica::journal::Journal;
 use crate::replica::lock::ReplicaLock;
 use crate::replica::writer::Writer;
 use crate::serve::Leader;
-use crate::tree::{self, Item};
+use crate::tree;
 use crate::{Error, index};
 use limits::{Reserve, check_fits, check_record};
 

@@ -1,5 +1,6 @@
 //! Tests of sessions between two nodes in this process. They need root.
 
+mod contract;
 mod faults;
 mod harness;
 mod random;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use fs_tree::{Entry, FileKey, Listing};
+use fs_tree::{DirEntry, FileKey, Listing};
 use serde::{Deserialize, Serialize};
 
 use super::{FileState, Pipeline};
@@ -37,7 +37,7 @@ pub(super) fn store(
     pipeline: &Pipeline<'_>,
 ) -> Result<Captured, Error> {
     let mut totals = Totals::default();
-    let mut to_node = |dir: &Path, entry: &Entry, subtrees: &mut HashMap<&Path, Id>| {
+    let mut to_node = |dir: &Path, entry: &DirEntry, subtrees: &mut HashMap<&Path, Id>| {
         let path = || dir.join(&*entry.name);
         let mut node = attributes::to_node(entry).map_err(|reason| Error::file("read", &path())(reason))?;
         if node.kind == Kind::Dir {

@@ -12,7 +12,7 @@ use fs_tree::Stage;
 use serde_json::Value;
 
 use super::connection::Connection;
-use super::message::{ImportedImages, Outcome, Reply, Request, Source, Step};
+use super::message::{DOES_NOT_FIT, ImportedImages, Outcome, Reply, Request, Source, Step};
 use super::restore;
 use crate::capture::{BlobStore, Capture, Pipeline};
 use crate::error::Error;
@@ -59,7 +59,11 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
         .map(Reply::Restored),
         _ => Err(Error::unexpected_message()),
     });
-    if connection.send(&reply.unwrap_or_else(|error| Reply::Failed(error.to_string())), &[]).is_ok() {
+    let payload = match &reply {
+        Err(Error::File { reason, .. }) if reason.kind() == fs_tree::xattr::TOO_LARGE => DOES_NOT_FIT,
+        _ => &[],
+    };
+    if connection.send(&reply.unwrap_or_else(|error| Reply::Failed(error.to_string())), payload).is_ok() {
         // Closing first could reset the stream before the peer has read the reply.
         while connection.receive_request().is_ok() {}
     }

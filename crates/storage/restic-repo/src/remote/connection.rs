@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, BufWriter};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-use super::message::{ImportedImages, Reply, Request};
+use super::message::{DOES_NOT_FIT, ImportedImages, Reply, Request};
 use crate::error::Error;
 use crate::locked;
 
@@ -98,6 +98,7 @@ impl Connection {
 
     pub(super) fn receive_reply(&self) -> Result<(Reply, Bytes), Error> {
         match self.receive(Some(REPLY_TIMEOUT))? {
+            (Reply::Failed(reason), payload) if payload == DOES_NOT_FIT => Err(Error::DoesNotFit(reason)),
             (Reply::Failed(reason), _) => Err(Error::Node(reason)),
             reply => Ok(reply),
         }

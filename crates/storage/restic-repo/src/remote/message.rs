@@ -99,6 +99,9 @@ pub(super) enum Reply {
     Failed(String),
 }
 
+/// The payload of a [`Reply::Failed`] that no retry fixes. Older releases ignore it.
+pub(super) const DOES_NOT_FIT: &[u8] = b"doesNotFit";
+
 /// The result of a step for one source.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -1,32 +1,29 @@
-//! Writes restored files to disk.
-//!
-//! Names come from nodes that are not trusted. Every entry is created exclusively, and only then written to or
-//! descended into, so a symbolic link in a backup cannot redirect a write.
+//! Writes restored files to disk. Their names come from nodes that are not trusted.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use bytes::Bytes;
+use fs_tree::entry::EntryKind;
+use fs_tree::{set_metadata, write_sparse};
 use rustix::fs::{Advice, fadvise, statvfs};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use crate::attributes::{to_kind, to_meta};
 use crate::error::Error;
 use crate::format::base64_bytes;
 use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::tree::{Kind, Node};
+use crate::locked;
 use crate::transfer::Progress;
-use crate::{attributes, locked};
-
-/// The block size for skipping zeros when writing sparse files.
-const SPARSE_BLOCK_BYTES: usize = 64 << 10;
 
 /// A path relative to the root of a restore. It need not be UTF-8.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -83,6 +80,8 @@ pub(crate) trait Target: Sync {
 /// Restores to a local path.
 pub(crate) struct Extractor<'a> {
     root: &'a Path,
+    /// The root, once it has been created.
+    tree: OnceLock<fs_tree::Target>,
     /// The number of bytes to leave free.
     headroom: u64,
     progress: &'a Progress,
@@ -92,35 +91,62 @@ pub(crate) struct Extractor<'a> {
 
 impl<'a> Extractor<'a> {
     pub(crate) fn new(root: &'a Path, headroom: u64, progress: &'a Progress) -> Self {
-        Self { root, headroom, progress, unfinished: Mutex::default() }
+        Self { root, tree: OnceLock::new(), headroom, progress, unfinished: Mutex::default() }
     }
 
     /// Creates the hard links and sets the attributes. A directory comes after its entries, which change its times.
     pub(crate) fn finish(self) -> Result<(), Error> {
         locked(&self.unfinished).iter().rev().try_for_each(|entry| {
-            let path = entry.path.below(self.root);
-            match &entry.link_to {
-                Some(first) => {
-                    fs::hard_link(first.below(self.root), &path).map_err(Error::file("link", &path))
-                }
-                None => attributes::write(&path, &entry.node)
-                    .map_err(Error::file("write the attributes of", &path)),
-            }
+            let finished = self.tree().and_then(|tree| match &entry.link_to {
+                Some(first) => tree.create(&entry.path.0, &EntryKind::HardLink(first.0.clone())).map(drop),
+                None => set_metadata(&tree.handle(&entry.path.0)?, &to_meta(&entry.node)?),
+            });
+            finished.map_err(Error::file("write", &entry.path.below(self.root)))
         })
+    }
+
+    fn tree(&self) -> io::Result<&fs_tree::Target> {
+        self.tree.get().ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    /// Creates the root, unless it exists. The image of a block volume may be larger than the backup.
+    fn create_root(&self, node: &Node) -> io::Result<()> {
+        match node.kind {
+            Kind::Dir if self.root.is_dir() => {}
+            Kind::Dir => fs::create_dir(self.root)?,
+            Kind::File => {
+                let file = File::options().create(true).append(true).mode(0o600).open(self.root)?;
+                file.set_len(file.metadata()?.len().max(node.size))?;
+            }
+            _ => return Err(io::Error::other("the backup has neither a directory nor a file for it")),
+        }
+        self.tree.set(fs_tree::Target::open(self.root)?).map_err(|_| io::ErrorKind::AlreadyExists.into())
+    }
+
+    /// A backup does not record holes, so every block of zeros becomes one.
+    fn write_chunk(&self, write: &Write, bytes: &[u8]) -> io::Result<()> {
+        let (tree, path) = (self.tree()?, &write.path.0);
+        if let Some(node) = &write.file {
+            let file =
+                tree.create(path, &EntryKind::File(node.size))?.expect("a regular file is returned open");
+            write_sparse(&file, bytes, 0, 0)?;
+            return set_metadata(&file, &to_meta(node)?);
+        }
+        let file = tree.open_file(path)?;
+        write_sparse(&file, bytes, write.offset, 0)?;
+        // This hint starts the writeback, which then overlaps with the restore instead of following it.
+        let _ = fadvise(&file, write.offset, NonZeroU64::new(bytes.len() as u64), Advice::DontNeed);
+        Ok(())
     }
 }
 
 impl Target for Extractor<'_> {
     fn create(&self, entry: Entry) -> Result<(), Error> {
-        let (path, is_root) = (entry.path.below(self.root), entry.path.is_root());
-        let created = match entry.node.kind {
-            _ if entry.link_to.is_some() => Ok(()),
-            Kind::Dir if is_root && path.is_dir() => Ok(()),
-            Kind::Dir => fs::create_dir(&path),
-            Kind::File => create_file(&path, is_root).and_then(|file| {
-                if file.metadata()?.len() < entry.node.size { file.set_len(entry.node.size) } else { Ok(()) }
-            }),
-            _ => attributes::create_special(&path, &entry.node),
+        let path = entry.path.below(self.root);
+        let created = match entry.link_to {
+            Some(_) => Ok(()),
+            None if entry.path.is_root() => self.create_root(&entry.node),
+            None => self.tree().and_then(|tree| tree.create(&entry.path.0, &to_kind(&entry.node))).map(drop),
         };
         created.map_err(Error::file("create", &path))?;
         self.progress.add_done(entry.hole_bytes);
@@ -137,42 +163,9 @@ impl Target for Extractor<'_> {
             let bytes = chunks.split_to(write.length.min(chunks.len()));
             let plain = Encoded { bytes, uncompressed_length: write.uncompressed_length }.decode(&write.id);
             let plain = plain.map_err(io::Error::other).map_err(Error::file("restore", &path))?;
-            write_chunk(&path, &write, &plain).map_err(Error::file("write", &path))?;
+            self.write_chunk(&write, &plain).map_err(Error::file("write", &path))?;
             self.progress.add_done(plain.len() as u64);
         }
         Ok(())
     }
-}
-
-fn create_file(path: &Path, may_exist: bool) -> io::Result<File> {
-    File::options().create(true).truncate(false).create_new(!may_exist).write(true).mode(0o600).open(path)
-}
-
-fn write_chunk(path: &Path, write: &Write, bytes: &[u8]) -> io::Result<()> {
-    if let Some(node) = &write.file {
-        let file = create_file(path, false)?;
-        if write_sparse(&file, bytes, 0)? < bytes.len() {
-            file.set_len(node.size)?;
-        }
-        return attributes::write(path, node);
-    }
-    let file = File::options().write(true).open(path)?;
-    write_sparse(&file, bytes, write.offset)?;
-    // This hint starts the writeback, which then overlaps with the restore instead of following it.
-    let _ = fadvise(&file, write.offset, NonZeroU64::new(bytes.len() as u64), Advice::DontNeed);
-    Ok(())
-}
-
-/// Writes only the non-zero blocks, leaving holes in a new file and the existing zeros in a disk image. Returns the
-/// number of bytes written.
-fn write_sparse(file: &File, bytes: &[u8], offset: u64) -> io::Result<usize> {
-    let (mut start, mut written) = (0, 0);
-    while start < bytes.len() {
-        let data = bytes[start..].chunks(SPARSE_BLOCK_BYTES).take_while(|block| !blocks::is_zero(block));
-        let length: usize = data.map(<[u8]>::len).sum();
-        file.write_all_at(&bytes[start..start + length], offset + start as u64)?;
-        written += length;
-        start += length + SPARSE_BLOCK_BYTES;
-    }
-    Ok(written)
 }

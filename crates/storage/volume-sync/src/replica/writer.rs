@@ -5,13 +5,12 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use move_agent::Applier;
+use fs_tree::entry::{EntryKind, parent};
 use move_agent::change::Change;
-use move_agent::entry::{EntryKind, parent};
 use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
 use volumes::Replica;
 
-use crate::{Error, tree};
+use crate::Error;
 
 /// With more changed entries than this, the whole file system is synced, which also waits for other volumes' writes.
 const MAX_SYNCED_ENTRIES: usize = 128;
@@ -20,7 +19,7 @@ pub(crate) struct Writer {
     /// The data directory, or the image of a block volume.
     root: File,
     /// A block volume has none: its image keeps its size and is never sparse.
-    applier: Option<Applier>,
+    tree: Option<fs_tree::Writer>,
     /// The paths to sync, or `None` for the whole file system.
     changed: Option<BTreeSet<Vec<u8>>>,
 }
@@ -31,13 +30,13 @@ impl Writer {
         let root = OpenOptions::new().read(true).write(is_device).open(&path)?;
         Ok(Self {
             root,
-            applier: (!is_device).then(|| Applier::new(&path, tree::FORMAT)),
+            tree: (!is_device).then(|| fs_tree::Writer::open(&path)).transpose()?,
             changed: Some(BTreeSet::new()),
         })
     }
 
     pub(crate) fn apply(&mut self, change: &Change) -> io::Result<()> {
-        let Some(applier) = &mut self.applier else {
+        let Some(tree) = &mut self.tree else {
             if let Change::Block { offset, data, .. } = change {
                 self.root.write_all_at(data, *offset)?;
             }
@@ -56,11 +55,11 @@ impl Writer {
             changed.extend(paths.into_iter().flatten().map(|path| [b"./", path].concat()));
         }
         self.changed.take_if(|changed| changed.len() > MAX_SYNCED_ENTRIES);
-        applier.apply(change)
+        change.apply(tree)
     }
 
     pub(crate) fn finish(self) -> Result<(), Error> {
-        self.applier.map_or(Ok(()), Applier::finish)?;
+        self.tree.map_or(Ok(()), fs_tree::Writer::finish)?;
         let Some(changed) = self.changed else { return Ok(syncfs(&self.root)?) };
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
         for path in changed.into_iter().rev() {

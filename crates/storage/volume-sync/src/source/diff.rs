@@ -6,14 +6,14 @@
 use std::collections::{HashMap, HashSet};
 use std::mem::discriminant;
 
-use fs_tree::{Fingerprints, Root};
+use fs_tree::entry::{EntryKind, parent};
+use fs_tree::{Fingerprints, Item, Root};
 use move_agent::change::{write_remove, write_rename, write_truncate};
-use move_agent::entry::{EntryKind, parent};
 
 use super::output::Output;
 use crate::Error;
 use crate::index::{Index, Indexed};
-use crate::tree::{self, Item};
+use crate::tree;
 
 pub(super) struct Diff<'a, 'o> {
     pub(super) root: &'a Root,
@@ -166,7 +166,10 @@ impl Diff<'_, '_> {
             );
         }
         self.output.visit(&entry, known.created_in == self.pass, !known.matches(&entry))?;
-        self.output.write_file(&entry.path, &file, listed.allocated < file.size, &mut known.blocks)?;
+        // Space that is reserved beyond the end of a file can outweigh its holes.
+        let has_holes =
+            listed.allocated < file.size || self.root.is_dir() && file.next_extent(0) != (0..file.size);
+        self.output.write_file(&entry.path, &file, has_holes, &mut known.blocks)?;
         (known.kind, known.meta) = (entry.kind, Some(entry.meta));
         known.key = Some(listed.key);
         known.settled = is_settled.then_some((listed.key, listed.version));

@@ -3,12 +3,13 @@
 use std::io;
 use std::sync::Mutex;
 
+use apimachinery::size::format_bytes;
+use fs_tree::entry::{Entry, display_path, parent};
 use fs_tree::{Fingerprints, OpenFile, Stage, Staged, threads};
 use move_agent::change::{Format, write_end_of_file, write_entry};
-use move_agent::entry::{Entry, parent};
 
 use crate::index::Index;
-use crate::protocol::{FRAME_BYTES, Message, Usage};
+use crate::protocol::{FRAME_BYTES, MAX_FRAME_BYTES, Message, Usage};
 use crate::serve::Leader;
 use crate::{Error, lock};
 
@@ -20,6 +21,8 @@ const PARALLEL_FILE_BYTES: u64 = 2 << 20;
 const REFLINK_FILE_BYTES: u64 = 32 << 20;
 /// Each reflink holds a descriptor.
 const MAX_REFLINKS: usize = 256;
+/// An entry with its path and link target must fit in a frame that is almost full.
+const MAX_XATTR_BYTES: usize = MAX_FRAME_BYTES - FRAME_BYTES - (16 << 10);
 
 /// Captured passes that have not been sent.
 pub(super) struct Spool {
@@ -94,6 +97,14 @@ impl<'a> Output<'a> {
 
     /// Advances to an entry in traversal order. All of its ancestors must have been visited.
     pub(super) fn visit(&mut self, entry: &Entry, is_new: bool, has_changed: bool) -> Result<(), Error> {
+        if entry.meta.xattr_bytes() > MAX_XATTR_BYTES {
+            let [size, limit] =
+                [entry.meta.xattr_bytes(), MAX_XATTR_BYTES].map(|bytes| format_bytes(bytes as u64));
+            return Err(Error::NoSpace(format!(
+                "{:.200} has {size} of extended attributes, but a transfer allows {limit}: remove some",
+                display_path(&entry.path)
+            )));
+        }
         while self.visited.pop_if(|last| Some(last.entry.path.as_slice()) != parent(&entry.path)).is_some() {}
         self.visited.push(Visited { entry: entry.clone(), is_new, is_written: false });
         if has_changed { self.write_visited() } else { Ok(()) }

@@ -1,11 +1,12 @@
 //! Rejects changes that the replica cannot hold, before they are committed.
 
+use std::io;
 use std::path::Path;
 
 use apimachinery::size::format_bytes;
+use fs_tree::entry::{Entry, EntryKind, Meta, display_path};
 use move_agent::change::Change;
-use move_agent::entry::{Entry, EntryKind, Meta, display_path};
-use rustix::fs::{XattrFlags, fsetxattr, statvfs};
+use rustix::fs::statvfs;
 use volumes::{Backing, Replica, VolumeSpec};
 
 use crate::Error;
@@ -87,7 +88,10 @@ pub(super) fn check_record(spec: &VolumeSpec, data: &Path, change: &Change) -> R
             }
             check_entry(data, entry).map_err(|reason| {
                 let path: String = display_path(&entry.path).chars().take(200).collect();
-                Error::Failed(format!("the copy of volume {} cannot hold {path}: {reason}", spec.name))
+                io::Error::new(
+                    reason.kind(),
+                    format!("the copy of volume {} cannot hold {path}: {reason}", spec.name),
+                )
             })?;
             Ok(PAGE_BYTES + entry.meta.xattr_bytes() as u64)
         }
@@ -99,18 +103,13 @@ pub(super) fn check_record(spec: &VolumeSpec, data: &Path, change: &Change) -> R
     }
 }
 
-fn check_entry(data: &Path, entry: &Entry) -> Result<(), String> {
+fn check_entry(data: &Path, entry: &Entry) -> io::Result<()> {
     if data.as_os_str().len() + 1 + entry.path.len() >= PATH_MAX {
-        return Err("the path is too long".to_owned());
+        return Err(io::Error::new(io::ErrorKind::InvalidFilename, "the path is too long: shorten it"));
     }
     if entry.meta.xattr_bytes() > PORTABLE_XATTR_BYTES {
-        let probe = tempfile::tempfile_in(data.join("..")).map_err(|error| error.to_string())?;
-        for (name, value) in
-            entry.meta.attributes.iter().filter(|(name, _)| name.to_bytes().starts_with(b"user."))
-        {
-            let set = fsetxattr(&probe, name, value, XattrFlags::empty());
-            set.map_err(|errno| format!("its extended attributes do not fit: {errno}"))?;
-        }
+        // A directory accepts every kind of attribute.
+        fs_tree::xattr::write(tempfile::tempdir_in(data.join(".."))?.path(), &entry.meta.attributes)?;
     }
     Ok(())
 }

@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use fs_tree::entry::{Entry, EntryKind, Meta};
 use move_agent::change::{write_end_of_file, write_entry, write_remove, write_rename, write_truncate};
-use move_agent::entry::{Entry, EntryKind, Meta};
 use rustix::fs::{XattrFlags, lsetxattr};
 use volumes::{FsType, ReplaceRequest, ReplaceStep, VolumeSpec, Volumes};
 

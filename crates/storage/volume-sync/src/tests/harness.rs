@@ -189,5 +189,6 @@ fn xattrs(path: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
         let length = lgetxattr(path, name, &mut value[..]).unwrap();
         (name.to_vec(), value[..length].to_vec())
     };
-    names.map(read).collect()
+    // XFS lists each ACL a second time.
+    names.filter(|name| !name.starts_with(b"trusted.SGI_")).map(read).collect()
 }

@@ -1,33 +1,28 @@
 //! Copies file contents: with reflinks where the file system supports them, otherwise by reading and writing, skipping
 //! holes.
 
-use std::os::fd::{AsFd, BorrowedFd};
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 
-use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fstat, fstatvfs, ftruncate, ioctl_ficlone, seek};
-use rustix::io::{Errno, pread, pwrite};
+use fs_tree::OpenFile;
+use rustix::fs::{FallocateFlags, fallocate, fstatvfs, ioctl_ficlone};
+use rustix::io::Errno;
 
 /// The number of bytes read and written at a time.
 const CHUNK_SIZE: usize = 1 << 20;
 /// The number of bytes written between checks of the free space.
 const SPACE_CHECK_BYTES: u64 = 64 << 20;
 
-/// The handling of source holes where the copy may have data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Holes {
-    /// Punch holes in the copy.
-    Punched,
-    /// Zero the range and keep it allocated, because the space is guaranteed.
-    Zeros,
-}
-
 /// Copies one file after another.
 pub(crate) struct FileCopier<'a> {
     /// Whether to try reflinks. Cleared once the file system rejects them.
-    pub(crate) use_reflinks: bool,
+    use_reflinks: bool,
     /// Bytes that stay free on the file system of the copies.
-    pub(crate) headroom: u64,
+    headroom: u64,
     /// Returns whether the copy is still needed.
-    pub(crate) is_wanted: &'a dyn Fn() -> bool,
+    is_wanted: &'a dyn Fn() -> bool,
     written: u64,
     unchecked_bytes: u64,
     buffers: [Vec<u8>; 2],
@@ -50,101 +45,65 @@ impl<'a> FileCopier<'a> {
         std::mem::take(&mut self.written)
     }
 
-    /// Gives `to` the length and contents of `from`. Unchanged data is not rewritten. `fresh` means that `to` is empty.
-    /// Returns `Errno::CANCELED` if the copy is no longer needed.
-    pub(crate) fn copy(
-        &mut self,
-        from: BorrowedFd<'_>,
-        to: BorrowedFd<'_>,
-        fresh: bool,
-    ) -> Result<(), Errno> {
+    /// Gives `to`, which has the same length, the contents of `from`. Unchanged data is not rewritten. `fresh` means
+    /// that `to` has only zeros. Fails if the copy is no longer needed.
+    pub(crate) fn copy(&mut self, from: &OpenFile, to: &File, fresh: bool) -> io::Result<()> {
         if self.use_reflinks {
             // A clone does not truncate a longer target.
-            ftruncate(to, 0)?;
-            match ioctl_ficlone(to, from) {
+            to.set_len(0)?;
+            match ioctl_ficlone(to, &from.file) {
                 Ok(()) => return Ok(()),
                 Err(Errno::OPNOTSUPP | Errno::XDEV | Errno::NOTTY | Errno::NOSYS) => {
                     self.use_reflinks = false;
                 }
                 // This file cannot be cloned, for example a nodatacow file on btrfs.
                 Err(Errno::INVAL | Errno::TXTBSY) => {}
-                Err(errno) => return Err(errno),
+                Err(errno) => return Err(errno.into()),
             }
+            to.set_len(from.size)?;
+            return self.copy_data(from, to, true, FallocateFlags::PUNCH_HOLE);
         }
-        let length = length(from)?;
-        if length != self::length(to)? {
-            ftruncate(to, length)?;
-        }
-        self.copy_data(from, to, length, fresh, Holes::Punched)
+        self.copy_data(from, to, fresh, FallocateFlags::PUNCH_HOLE)
     }
 
-    /// Copies the first `length` bytes of `from`.
+    /// Copies without reflinks. Where `from` has holes, `to` is cleared with the mode `holes`.
     pub(crate) fn copy_data(
         &mut self,
-        from: BorrowedFd<'_>,
-        to: BorrowedFd<'_>,
-        length: u64,
+        from: &OpenFile,
+        to: &File,
         fresh: bool,
-        holes: Holes,
-    ) -> Result<(), Errno> {
+        holes: FallocateFlags,
+    ) -> io::Result<()> {
         let mut offset = 0;
-        while offset < length {
-            let data = match seek(from, SeekFrom::Data(offset)) {
-                Ok(data) => data.min(length),
-                Err(Errno::NXIO) => length,
-                Err(errno) => return Err(errno),
-            };
-            if data > offset && !fresh {
-                let flags = match holes {
-                    Holes::Punched => FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                    Holes::Zeros => FallocateFlags::ZERO_RANGE | FallocateFlags::KEEP_SIZE,
-                };
-                fallocate(to, flags, offset, data - offset)?;
+        while offset < from.size {
+            let extent = from.next_extent(offset);
+            if extent.start > offset && !fresh {
+                fallocate(to, holes | FallocateFlags::KEEP_SIZE, offset, extent.start - offset)?;
             }
-            if data == length {
-                break;
-            }
-            offset = match seek(from, SeekFrom::Hole(data)) {
-                Ok(hole) => hole.min(length),
-                // The source was truncated concurrently.
-                Err(Errno::NXIO) => break,
-                Err(errno) => return Err(errno),
-            };
-            self.copy_range(from, to, data, offset, fresh)?;
+            offset = extent.end;
+            self.copy_range(from, to, extent, fresh)?;
         }
         Ok(())
     }
 
-    fn copy_range(
-        &mut self,
-        from: BorrowedFd<'_>,
-        to: BorrowedFd<'_>,
-        mut offset: u64,
-        end: u64,
-        fresh: bool,
-    ) -> Result<(), Errno> {
-        while offset < end {
+    fn copy_range(&mut self, from: &OpenFile, to: &File, range: Range<u64>, fresh: bool) -> io::Result<()> {
+        for offset in range.clone().step_by(CHUNK_SIZE) {
             if !(self.is_wanted)() {
-                return Err(Errno::CANCELED);
+                return Err(Errno::CANCELED.into());
             }
-            let chunk_len = usize::try_from(end - offset).unwrap_or(CHUNK_SIZE).min(CHUNK_SIZE);
-            let [chunk, existing] = &mut self.buffers;
-            let read = pread(from, &mut chunk[..chunk_len], offset)?;
-            if read == 0 {
-                return Ok(());
+            let length = (range.end - offset).min(CHUNK_SIZE as u64);
+            let [chunk, existing] = self.buffers.each_mut().map(|buffer| &mut buffer[..length as usize]);
+            from.read_data(chunk, offset)?;
+            if fresh || to.read_exact_at(existing, offset).is_err() || chunk != existing {
+                to.write_all_at(chunk, offset)?;
+                self.record_written(to, length)?;
             }
-            let is_same = !fresh && has_same_bytes(to, &chunk[..read], &mut existing[..read], offset)?;
-            if !is_same {
-                write_all(to, &self.buffers[0][..read], offset)?;
-                self.record_written(to, read as u64)?;
-            }
-            offset += read as u64;
         }
         Ok(())
     }
 
     /// Counts written bytes and enforces the headroom. Even a briefly full file system would break other writers.
-    fn record_written(&mut self, to: BorrowedFd<'_>, bytes: u64) -> Result<(), Errno> {
+    fn record_written(&mut self, to: &File, bytes: u64) -> Result<(), Errno> {
         self.written += bytes;
         self.unchecked_bytes += bytes;
         if self.unchecked_bytes >= SPACE_CHECK_BYTES {
@@ -156,34 +115,4 @@ impl<'a> FileCopier<'a> {
         }
         Ok(())
     }
-}
-
-fn length(file: impl AsFd) -> Result<u64, Errno> {
-    Ok(u64::try_from(fstat(file)?.st_size).unwrap_or(0))
-}
-
-/// Returns whether the copy already has these bytes at this offset.
-fn has_same_bytes(
-    to: BorrowedFd<'_>,
-    expected: &[u8],
-    buffer: &mut [u8],
-    offset: u64,
-) -> Result<bool, Errno> {
-    let mut read = 0;
-    while read < expected.len() {
-        match pread(to, &mut buffer[read..], offset + read as u64)? {
-            0 => return Ok(false),
-            count => read += count,
-        }
-    }
-    Ok(buffer == expected)
-}
-
-fn write_all(to: BorrowedFd<'_>, mut bytes: &[u8], mut offset: u64) -> Result<(), Errno> {
-    while !bytes.is_empty() {
-        let written = pwrite(to, bytes, offset)?;
-        offset += written as u64;
-        bytes = &bytes[written..];
-    }
-    Ok(())
 }

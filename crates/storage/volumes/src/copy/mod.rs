@@ -11,7 +11,6 @@
 //! Copies are staged in `.copying`, and moved once they are complete and synced. Anything there while no copy runs was
 //! interrupted, and is removed.
 
-mod attributes;
 mod contents;
 mod populate;
 mod tree;
@@ -26,6 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use fs_tree::OpenFile;
 use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, ioctl_ficlone, renameat_with, syncfs};
 
 use crate::error::VolumeError;
@@ -37,7 +37,7 @@ use crate::mounts;
 use crate::persistent::{DATA, Volumes};
 use crate::record::{self, Backing, FsType, VolumeSpec};
 use crate::usage;
-use contents::{FileCopier, Holes};
+use contents::FileCopier;
 use tree::TreeCopy;
 
 /// The staging directory. It cannot collide with a volume, whose name begins with a letter or digit.
@@ -180,7 +180,9 @@ impl Volumes {
     /// Makes the directory `to` an exact copy of `from`, which does not change.
     pub(crate) fn mirror(from: &Path, to: &Path) -> Result<(), VolumeError> {
         let target = File::open(to).map_err(VolumeError::io("open", to))?;
-        TreeCopy::new(from, to, FileCopier::new(true, 0, &|| true))?.round(false)?;
+        TreeCopy::new(from, to, FileCopier::new(true, 0, &|| true))
+            .and_then(|mut copy| copy.round(false))
+            .map_err(copy_error(from, &NoWriters))?;
         syncfs(&target).map_err(VolumeError::io("sync", to))
     }
 
@@ -243,6 +245,15 @@ impl Volumes {
         mounts::unmount_all(&staging)?;
         let dir = File::open(&staging_root).map_err(VolumeError::io("open", &staging_root))?;
         crate::tree::reclaim(dir.as_fd(), OsStr::new(name), &staging)
+    }
+}
+
+/// Returns a `map_err` function for the errors of a round.
+fn copy_error(from: &Path, writers: &dyn Writers) -> impl Fn(io::Error) -> VolumeError {
+    move |error| match error.kind() {
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => VolumeError::CopyFull,
+        _ if !writers.is_copy_wanted() => VolumeError::Cancelled,
+        _ => VolumeError::io("copy", from)(error),
     }
 }
 
@@ -397,8 +408,10 @@ impl CopyJob<'_> {
         // An image may be filled completely.
         let headroom = if self.spec.backing == Backing::Image { 0 } else { self.volumes.headroom()? };
         let is_wanted = || self.writers.is_copy_wanted();
-        let mut copy = TreeCopy::new(from, &to, FileCopier::new(true, headroom, &is_wanted))?;
-        self.run_rounds(is_frozen, &mut |is_live| copy.round(is_live))
+        let error = copy_error(from, self.writers);
+        let mut copy =
+            TreeCopy::new(from, &to, FileCopier::new(true, headroom, &is_wanted)).map_err(&error)?;
+        self.run_rounds(is_frozen, &mut |is_live| copy.round(is_live).map_err(&error))
     }
 
     /// Copies a block device. If `is_frozen` is set, the source does not change.
@@ -414,11 +427,13 @@ impl CopyJob<'_> {
         } else {
             self.volumes.create_image(self.staging, self.spec)?;
         }
-        let holes = if is_snapshot { Holes::Punched } else { Holes::Zeros };
+        // A volume stays allocated, because its space is guaranteed.
+        let holes = if is_snapshot { FallocateFlags::PUNCH_HOLE } else { FallocateFlags::ZERO_RANGE };
         let source = File::open(from).map_err(VolumeError::io("open", from))?;
         let target = OpenOptions::new().read(true).write(true).open(&to);
         let target = target.map_err(VolumeError::io("open", &to))?;
         let length = source.metadata().map_err(VolumeError::io("stat", from))?.len();
+        let source = OpenFile { file: source, path: from.to_owned(), size: length };
         let headroom = if is_snapshot { self.volumes.headroom()? } else { 0 };
         let is_wanted = || self.writers.is_copy_wanted();
         let mut contents = FileCopier::new(false, headroom, &is_wanted);
@@ -426,12 +441,7 @@ impl CopyJob<'_> {
         self.run_rounds(is_frozen, &mut |_| {
             self.flush()?;
             let fresh = std::mem::replace(&mut is_fresh, false);
-            let copied = contents.copy_data(source.as_fd(), target.as_fd(), length, fresh, holes);
-            copied.map_err(|errno| match errno {
-                rustix::io::Errno::NOSPC => VolumeError::CopyFull,
-                rustix::io::Errno::CANCELED => VolumeError::Cancelled,
-                errno => VolumeError::io("copy", from)(errno),
-            })?;
+            contents.copy_data(&source, &target, fresh, holes).map_err(copy_error(from, self.writers))?;
             Ok(contents.take_written())
         })
     }

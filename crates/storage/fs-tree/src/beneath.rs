@@ -1,0 +1,63 @@
+//! Resolves paths below an open directory, without following a symbolic link or crossing a mount.
+
+use std::fs::File;
+use std::os::fd::AsRawFd;
+use std::path::PathBuf;
+
+use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, openat, openat2};
+use rustix::io::{Errno, fcntl_dupfd_cloexec};
+
+/// Returns a handle of an entry of any type, which does not open it. The empty path is the root.
+pub(crate) fn handle(root: &File, path: &[u8], flags: OFlags) -> Result<File, Errno> {
+    if path.is_empty() {
+        return Ok(fcntl_dupfd_cloexec(root, 0)?.into());
+    }
+    let flags = flags | OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_XDEV | ResolveFlags::NO_SYMLINKS;
+    match openat2(root, path, flags, Mode::empty(), resolve) {
+        // `stead move` also runs in clusters whose kernel or seccomp profile predates Linux 5.6.
+        Err(Errno::NOSYS | Errno::PERM) => resolve_by_name(root, path, flags),
+        opened => Ok(opened?.into()),
+    }
+}
+
+/// Resolves one name at a time. This does not detect mounts.
+fn resolve_by_name(root: &File, path: &[u8], flags: OFlags) -> Result<File, Errno> {
+    path.split(|byte| *byte == b'/').try_fold(handle(root, b"", flags)?, |dir, name| match name {
+        b".." => Err(Errno::XDEV),
+        _ => Ok(openat(dir, name, flags, Mode::empty())?.into()),
+    })
+}
+
+/// Returns a path that leads to the handle's own inode, even if that is a symbolic link.
+pub(crate) fn fd_path(handle: &File) -> PathBuf {
+    format!("/proc/self/fd/{}", handle.as_raw_fd()).into()
+}
+
+/// Returns the sorted names in a directory.
+pub(crate) fn names(dir: &File) -> Result<Vec<Vec<u8>>, Errno> {
+    let entries = Dir::new(openat(dir, c".", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)?;
+    let names = entries.map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
+    let mut names = names.collect::<Result<Vec<_>, Errno>>()?;
+    names.retain(|name| !matches!(&name[..], b"." | b".."));
+    names.sort_unstable();
+    Ok(names)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_resolvers_stay_below_the_root() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("a/b")).unwrap();
+        std::os::unix::fs::symlink("a", dir.path().join("link")).unwrap();
+        let root = File::open(dir.path()).unwrap();
+        for resolve in [handle, resolve_by_name] {
+            let stat = |path: &[u8]| resolve(&root, path, OFlags::PATH | OFlags::NOFOLLOW)?.metadata();
+            assert!(stat(b"a/b").unwrap().is_dir() && stat(b"link").unwrap().is_symlink());
+            assert!(stat(b"link/b").is_err() && stat(b"a/../..").is_err() && stat(b"/").is_err());
+        }
+    }
+}
