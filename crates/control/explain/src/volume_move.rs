@@ -10,7 +10,10 @@ use planner::pods::{claim_names, phase};
 use planner::stateful_set::ordinal_of_claim;
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::volume_of;
-use storage_plan::placement::{LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, home, is_unsettled};
+use storage_plan::placement::{
+    COPY_KEPT, DATA_MISSING, LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, USE_BACKUP, USE_NEWEST, home,
+    is_comparing, is_unsettled,
+};
 use storage_plan::standby::{StandbyWait, replication_warning};
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
 
@@ -42,6 +45,11 @@ pub(super) fn standby_sentence(wait: &StandbyWait) -> Sentence {
              StorageClass with standbyCopies"
         ),
     })
+}
+
+fn list_copies(claim: &PersistentVolumeClaim) -> Fix {
+    let (claim, flag) = (name(&claim.metadata), namespace_flag(namespace(&claim.metadata)));
+    Fix::run(Remedy::Inspect, "list its copies", format!("stead volume copies {claim}{flag}"))
 }
 
 impl<'w> Explainer<'w> {
@@ -87,6 +95,7 @@ impl<'w> Explainer<'w> {
                     name(&claim.metadata).to_owned(),
                 ));
                 causes.extend(self.unconfirmed_location(claim));
+                causes.extend(self.kept_copy(claim));
                 causes.extend(self.possible_promotion(claim));
                 causes.extend(self.past_promotions(claim));
             }
@@ -116,6 +125,16 @@ impl<'w> Explainer<'w> {
         {
             return None;
         }
+        let cause = Cause::new(format!("pvc/{claim_name} has no writable copy: {}", message(event)));
+        if let Some(volume) =
+            volume.filter(|volume| is_comparing(volume) && annotation(&volume.metadata, PROMOTION).is_none())
+        {
+            let choose = format!("stead annotate pv {} --overwrite {UNVERIFIED}", name(&volume.metadata));
+            return Some(cause.fix(list_copies(claim).then(format!(
+                "start the missing nodes or declare them off, or choose a copy with `{choose}={USE_NEWEST}` or \
+                 `{choose}={USE_BACKUP}`; newer copies are kept"
+            ))));
+        }
         let mut advice = "start that node with its disks, or declare it off if it is lost".to_owned();
         if let Some(volume) = volume
             && let Some(key) =
@@ -126,11 +145,20 @@ impl<'w> Explainer<'w> {
                 name(&volume.metadata)
             );
         }
-        Some(Cause::new(format!("pvc/{claim_name} has no writable copy: {}", message(event))).fix(advice))
+        Some(cause.fix(advice))
     }
 
-    /// Advises a promotion if the PVC's node is lost. A user who cannot see nodes gets the advice once the pod has lost
-    /// its node and the syncs fail.
+    fn kept_copy(&self, claim: &PersistentVolumeClaim) -> Option<Cause> {
+        let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+        let event = self.latest_event(PVC, ns, claim_name, &[COPY_KEPT])?;
+        let advice =
+            "on that node, give it to a PVC with `stead volume adopt`, or delete it with `stead volume rm`";
+        let cause = Cause::new(format!("pvc/{claim_name} continued from older data: {}", message(event)));
+        Some(cause.fix(list_copies(claim).then(advice)))
+    }
+
+    /// Advises a promotion if the PVC's node or data is lost. A user who cannot see nodes gets the advice once the pod
+    /// has lost its node and the syncs fail.
     fn possible_promotion(&self, claim: &'w PersistentVolumeClaim) -> Option<Cause> {
         let (world, ns, claim_name) = (self.world, namespace(&claim.metadata), name(&claim.metadata));
         let copy = world.standby_copies.get(ns, claim_name)?;
@@ -141,6 +169,7 @@ impl<'w> Explainer<'w> {
         {
             _ if moves_of(world, claim).any(|running| running.spec.promote) => return None,
             Some(node) if is_lost(world, node) => format!("is on node {node}, which is lost"),
+            _ if copy.status.message.contains(DATA_MISSING) => "has lost its data or its disk".to_owned(),
             None if !copy.status.message.is_empty()
                 && pods_using_claim(world, ns, claim_name).next().is_none() =>
             {

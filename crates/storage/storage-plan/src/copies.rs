@@ -6,8 +6,13 @@
 //! **Invariant: stead never overwrites, deletes or passes over the newest copy of a volume, unless the user has named
 //! that copy.** Every such decision goes through [`compare`].
 
-use jiff::Timestamp;
+use std::cmp::Ordering;
+
+use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
+
+/// The number of forks that a lineage keeps. A copy from before them counts as diverged.
+const MAX_FORKS: usize = 32;
 
 /// An event after which a volume continued from earlier data: a restore, a rollback or a promotion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +32,21 @@ impl Lineage {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Returns the time of the last fork.
+    pub fn forked_at(&self) -> Option<Timestamp> {
+        self.0.last().map(|fork| fork.at)
+    }
+
+    /// Returns the version of the copy to which pods wrote. It has all writes of its lineage, whatever any clock shows.
+    pub fn head(&self) -> Version {
+        Version { lineage: self.clone(), time: Timestamp::MAX }
+    }
+
+    /// Returns the version that the volume had at `time`, for a copy whose node records no lineage.
+    pub fn as_of(&self, time: Timestamp) -> Version {
+        Version { lineage: Self(self.0.iter().copied().filter(|fork| fork.at <= time).collect()), time }
+    }
 }
 
 /// The writes that a copy has.
@@ -41,12 +61,21 @@ pub struct Version {
 impl Version {
     /// Returns the lineage of a volume that continues from this copy.
     pub fn fork(&self, at: Timestamp) -> Lineage {
-        Lineage(self.lineage.0.iter().copied().chain([Fork { from: self.time, at }]).collect())
+        // Forks stay in order if a clock is behind.
+        let latest = self.lineage.forked_at().unwrap_or_default().max(self.time);
+        let at = at.max(latest.checked_add(SignedDuration::from_nanos(1)).unwrap_or(at));
+        let mut forks = [&self.lineage.0[..], &[Fork { from: self.time, at }]].concat();
+        if forks.len() > MAX_FORKS {
+            let dropped = forks.remove(0);
+            forks[0].from = forks[0].from.min(dropped.from);
+        }
+        Lineage(forks)
     }
 
     fn includes(&self, other: &Self) -> bool {
-        let later_forks = self.lineage.0.strip_prefix(&other.lineage.0[..]);
-        later_forks.is_some_and(|forks| other.time <= forks.first().map_or(self.time, |fork| fork.from))
+        let mut forks = self.lineage.0.iter();
+        let descends = other.lineage.forked_at().is_none_or(|at| forks.any(|fork| fork.at == at));
+        descends && other.time <= forks.next().map_or(self.time, |fork| fork.from)
     }
 }
 
@@ -80,12 +109,94 @@ pub fn compare(copy: &Version, other: &Version) -> Relation {
     }
 }
 
+/// Orders copies by recency. Of two that have diverged, the volume continued with the one that forked last.
+pub fn by_recency(copy: &Version, other: &Version) -> Ordering {
+    match compare(copy, other) {
+        Relation::Same => Ordering::Equal,
+        Relation::Newer => Ordering::Greater,
+        Relation::Older => Ordering::Less,
+        Relation::Diverged => copy.lineage.forked_at().cmp(&other.lineage.forked_at()),
+    }
+}
+
+/// The purpose of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Role {
+    /// The data under the PV's name.
+    Live,
+    /// A replica that a standby sync or a move has committed.
+    Standby,
+    /// Data under another name, which no timer deletes.
+    Superseded,
+    /// A snapshot.
+    Snapshot,
+    /// A volume in a backup.
+    Backup,
+    /// An entry of the trash.
+    Trash,
+}
+
+/// A copy on a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredCopy {
+    /// Its purpose.
+    pub role: Role,
+    /// Its name on disk.
+    pub name: String,
+    /// The PV of which it is a copy.
+    pub volume: String,
+    /// The PVC's namespace.
+    pub namespace: String,
+    /// The PVC's name.
+    pub claim: String,
+    /// The writes that it has.
+    pub version: Version,
+}
+
+impl StoredCopy {
+    /// Returns whether a restore or a rollback has replaced this data, which the user therefore gave up.
+    pub fn is_replaced(&self) -> bool {
+        self.name.strip_prefix(&self.volume).is_some_and(|suffix| suffix.starts_with(".replaced-"))
+    }
+}
+
+/// Returns the PV from whose name the name of a copy on disk is derived.
+pub fn volume_of_copy(name: &str) -> &str {
+    let suffixes = ["-superseded-", "-moved-", "-standby", ".replaced-"];
+    &name[..suffixes.iter().filter_map(|suffix| name.rfind(suffix)).max().unwrap_or(name.len())]
+}
+
+/// Converts the capture time of a replica or a snapshot.
+pub fn from_nanoseconds(time: i64) -> Timestamp {
+    Timestamp::from_nanosecond(time.into()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn version(lineage: Lineage, second: i64) -> Version {
         Version { lineage, time: Timestamp::from_second(second).unwrap() }
+    }
+
+    #[test]
+    fn long_lineage_is_bounded_and_never_covers_lost_writes() {
+        let mut history = vec![version(Lineage::default(), 10)];
+        for round in 2..100 {
+            // The clock is stuck in 1970.
+            history.push(version(history.last().unwrap().fork(Timestamp::UNIX_EPOCH), round * 10));
+        }
+        let live = history.pop().unwrap();
+        assert_eq!(live.lineage.0.len(), MAX_FORKS);
+        for (age, old) in history.iter().rev().enumerate() {
+            assert!(age >= MAX_FORKS - 1 || compare(&live, old) == Relation::Newer, "{age}");
+            let lost = version(old.lineage.clone(), old.time.as_second() + 1);
+            assert_eq!(
+                (compare(&live, &lost), by_recency(&live, &lost)),
+                (Relation::Diverged, Ordering::Greater)
+            );
+        }
     }
 
     #[test]

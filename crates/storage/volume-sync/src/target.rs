@@ -25,6 +25,8 @@ const MAX_INDEX_THREADS: usize = 4;
 
 pub(crate) struct Target {
     journal: Journal,
+    /// The record that the replica has after a commit.
+    spec: VolumeSpec,
     is_same_node: bool,
     /// The usage of the replica's data.
     usage: Usage,
@@ -52,12 +54,23 @@ impl Target {
         if !is_same_node {
             check_not_live(volumes, &spec.name)?;
         }
-        let mut journal = Journal::open(volumes.ensure_replica(spec)?)?;
+        // The data keeps its lineage until the next commit.
+        let lineage =
+            volumes.replica(&spec.name).map_or_else(|| spec.lineage.clone(), |old| old.spec.lineage);
+        let mut journal = Journal::open(volumes.ensure_replica(&VolumeSpec { lineage, ..spec.clone() })?)?;
         journal.replay()?;
         journal.unprepare()?;
         journal.remove_unused()?;
         let (usage, next_usage) = Default::default();
-        Ok(Self { journal, is_same_node, usage, next_usage, replay_bytes: 0, _lock: lock })
+        Ok(Self {
+            journal,
+            spec: spec.clone(),
+            is_same_node,
+            usage,
+            next_usage,
+            replay_bytes: 0,
+            _lock: lock,
+        })
     }
 
     pub(crate) fn serve(mut self, leader: &Leader, seed: u64) -> Result<(), Error> {
@@ -82,6 +95,7 @@ impl Target {
                 }
                 Message::Commit => {
                     self.journal.commit()?;
+                    self.journal.replica.set_lineage(&self.spec.lineage)?;
                     (self.usage, self.replay_bytes) = (self.next_usage, 0);
                 }
                 _ => return Err(Error::unexpected_message()),

@@ -162,8 +162,9 @@ pub enum VolumeError {
         claim: String,
     },
     /// The volume's directory does not exist.
-    #[error("volume {name} has no directory {}: its data is missing; mount its disk, or restore it from a backup",
-            path.display())]
+    #[error("volume {name} has no directory {}: {}; mount its disk, or recover it from its newest copy (see \
+             `stead volume copies`)",
+            path.display(), storage_plan::placement::DATA_MISSING)]
     Missing {
         /// The volume.
         name: String,

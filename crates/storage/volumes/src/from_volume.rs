@@ -31,7 +31,6 @@ impl VolumeSpec {
         let claim = spec.claim_ref.unwrap_or_default();
         let is_image = provisioner::backing(volume) == parameters::Backing::Image;
         Self {
-            lineage: Default::default(),
             name: volume.metadata.name.clone().unwrap_or_default(),
             capacity_bytes: u64::try_from(matching::capacity(volume).value()).unwrap_or(0),
             namespace: claim.namespace.unwrap_or_default(),
@@ -43,7 +42,7 @@ impl VolumeSpec {
             mount_options: spec.mount_options.unwrap_or_default(),
             disk: provisioner::disk(volume).map(Into::into),
             enforce_size: provisioner::enforces_size(volume),
-            snapshot: None,
+            ..Self::default()
         }
     }
 }

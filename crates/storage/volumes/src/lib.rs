@@ -33,6 +33,7 @@
 //!   is stopped, and an interrupted one leaves a volume to adopt.
 
 mod block_device;
+mod copies;
 mod copy;
 mod disks;
 mod empty_dir;

@@ -108,6 +108,9 @@ impl Volumes {
         existing: Option<&VolumeSpec>,
         spec: &VolumeSpec,
     ) -> Result<PathBuf, VolumeError> {
+        // The version belongs to the data, which is kept.
+        let data = existing.unwrap_or(spec);
+        let spec = &VolumeSpec { lineage: data.lineage.clone(), time: data.time, ..spec.clone() };
         if existing != Some(spec) {
             record::write(volume_dir, spec)?;
         }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use storage_plan::copies::Lineage;
 
@@ -86,6 +87,9 @@ pub struct VolumeSpec {
     /// The history of the data.
     #[serde(default, skip_serializing_if = "Lineage::is_empty")]
     pub lineage: Lineage,
+    /// The time of the data, if it is staged, set aside or in a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<Timestamp>,
 }
 
 /// The source and time of a snapshot.

@@ -8,8 +8,10 @@ use std::io;
 use std::path::Path;
 use std::time::SystemTime;
 
+use jiff::Timestamp;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
+use storage_plan::copies::Version;
 
 use crate::files::{ensure_dir, entries, sync};
 use crate::image::IMAGE;
@@ -24,7 +26,7 @@ const MARKER: &str = "restored-by";
 pub struct ReplaceRequest {
     /// The name of the PV.
     pub volume: String,
-    /// The staged volume.
+    /// The staged volume. In a commit, its time is the leader's current time, which the replaced data gets.
     pub staged: VolumeSpec,
     /// The step.
     pub step: ReplaceStep,
@@ -63,7 +65,12 @@ impl Volumes {
         let ReplaceRequest { volume, staged, step } = request;
         match step {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
-            ReplaceStep::StageSnapshot(snapshot) => self.copy(staged, snapshot, &NoWriters).map(drop),
+            ReplaceStep::StageSnapshot(snapshot) => {
+                // The snapshot may have expired since an earlier attempt, whose copy is kept.
+                let Version { lineage, time } = self.describe(snapshot).unwrap_or_default().version();
+                self.copy(&VolumeSpec { lineage, time: Some(time), ..staged.clone() }, snapshot, &NoWriters)
+                    .map(drop)
+            }
             ReplaceStep::StageTrashed => {
                 if !self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists() {
                     self.undelete(&staged.name)?;
@@ -88,13 +95,18 @@ impl Volumes {
 
     fn exchange(&self, volume: &str, staged: &VolumeSpec, operation: &str) -> Result<(), VolumeError> {
         let (live_dir, staged_dir) = (self.find_dir(volume)?, self.volume_dir(&staged.name)?);
+        let now = staged.time.unwrap_or_else(Timestamp::now);
         if !is_marked(&live_dir, operation) {
             // The PVC may have been expanded since the staged volume was created.
             if self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {
                 self.grow(&staged.name, staged.capacity_bytes)?;
                 self.grow_file_system(&staged.name)?;
             }
-            mark(&staged_dir, operation)?;
+            if !is_marked(&staged_dir, operation) {
+                let spec = self.describe(&staged.name)?;
+                record::write(&staged_dir, &VolumeSpec { lineage: spec.version().fork(now), ..spec })?;
+                mark(&staged_dir, operation)?;
+            }
             self.close_image(&staged.name, &staged_dir)?;
             self.close_image(volume, &live_dir)?;
             // The volume's directory may have been lost.
@@ -103,9 +115,9 @@ impl Volumes {
                 .map_err(VolumeError::io("replace", &live_dir))?;
         }
         sync(&self.dir)?;
-        for (dir, name) in [(&live_dir, volume), (&staged_dir, &staged.name)] {
+        for (dir, name, time) in [(&live_dir, volume, None), (&staged_dir, &staged.name, Some(now))] {
             if let Some(spec) = record::read(dir) {
-                record::write(dir, &VolumeSpec { name: name.to_owned(), ..spec })?;
+                record::write(dir, &VolumeSpec { name: name.to_owned(), time, ..spec })?;
             }
         }
         Ok(())
@@ -187,6 +199,8 @@ fn rename(from: &Path, to: &Path, parent: &Path) -> Result<(), VolumeError> {
 
 #[cfg(test)]
 mod tests {
+    use storage_plan::copies::{Relation, Role, compare};
+
     use super::*;
     use crate::persistent::tests::{open, spec};
 
@@ -214,7 +228,32 @@ mod tests {
                     assert_eq!(entries(&live).unwrap(), [expected], "{operation}, external: {is_external}");
                 }
             }
-            assert_eq!(volumes.describe("live").unwrap(), spec("live"));
+            let mut record = volumes.describe("live").unwrap();
+            assert_eq!(std::mem::take(&mut record.lineage).0.len(), usize::from(!is_external));
+            assert_eq!(record, spec("live"));
+        }
+    }
+
+    #[test]
+    fn rollback_and_undo_fork_the_lineage() {
+        let (_dir, volumes) = open();
+        volumes.provision(&spec("live")).unwrap();
+        let snapshot = Some(crate::SnapshotSource { volume: "live".into(), taken_at: 0 });
+        volumes.copy(&VolumeSpec { snapshot, ..spec("snap") }, "live", &NoWriters).unwrap();
+        let request = |step| ReplaceRequest { staged: spec("live.replaced-1"), ..request(step) };
+        let before = volumes.copies().unwrap().remove(0).version;
+        for (stage, expected) in [
+            (ReplaceStep::StageSnapshot("snap".into()), Relation::Diverged),
+            (ReplaceStep::StageTrashed, Relation::Newer),
+        ] {
+            let commit = ReplaceStep::Commit { operation: format!("{stage:?}"), keep_empty: true };
+            [stage, commit].into_iter().for_each(|step| volumes.replace(&request(step), None).unwrap());
+            volumes.provision(&spec("live")).unwrap();
+            let [live, snapshot, replaced] = &volumes.copies().unwrap()[..] else { panic!("three copies") };
+            assert_eq!([live.role, snapshot.role, replaced.role], [Role::Live, Role::Snapshot, Role::Trash]);
+            let relations =
+                [&before, &snapshot.version, &replaced.version].map(|other| compare(&live.version, other));
+            assert_eq!(relations, [expected, Relation::Newer, Relation::Diverged]);
         }
     }
 

@@ -8,6 +8,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use storage_plan::copies::Lineage;
+
 use crate::files::{ensure_dir, entries, sync};
 use crate::fs_tools::{self, E2FSPROGS};
 use crate::image::{IMAGE, whole_pages};
@@ -127,6 +129,19 @@ impl Replica {
         } else {
             Err(VolumeError::Missing { name: self.spec.name.clone(), path })
         }
+    }
+
+    /// Durably records the lineage of its data.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn set_lineage(&mut self, lineage: &Lineage) -> Result<(), VolumeError> {
+        if self.spec.lineage != *lineage {
+            self.spec.lineage.clone_from(lineage);
+            record::write(&self.dir, &self.spec)?;
+        }
+        Ok(())
     }
 
     /// Checks that its disk has `bytes` available, besides the host's reserve.

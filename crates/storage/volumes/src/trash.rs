@@ -21,6 +21,8 @@ use crate::tree;
 /// The trash directory. It cannot collide with a volume, whose name begins with a letter or digit. It is inside the
 /// volumes directory, so that deletion is a rename.
 const TRASH: &str = ".trash";
+/// The empty file in an entry that does not expire, because it may be the newest copy of its volume.
+const HELD: &str = "held";
 
 /// A deleted volume that still has its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,13 @@ pub struct TrashedVolume {
     pub dir: PathBuf,
     /// The volume's record, if it is readable.
     pub spec: Option<VolumeSpec>,
+}
+
+impl TrashedVolume {
+    /// Returns whether the entry is exempt from expiry.
+    pub fn is_held(&self) -> bool {
+        self.dir.join(HELD).exists()
+    }
 }
 
 impl Volumes {
@@ -81,15 +90,40 @@ impl Volumes {
     ///
     /// Fails if the trash cannot be read.
     pub fn trash(&self) -> Result<Vec<TrashedVolume>, VolumeError> {
+        self.trash_where(&|_| true)
+    }
+
+    /// Sets whether the entries with this name are exempt from expiry.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn hold_trashed(&self, name: &str, is_held: bool) -> Result<(), VolumeError> {
+        let _locks = self.available_disks().iter().map(Self::lock_trash).collect::<Result<Vec<_>, _>>()?;
+        for entry in
+            self.trash_where(&|entry| entry == name)?.iter().filter(|entry| entry.is_held() != is_held)
+        {
+            let path = entry.dir.join(HELD);
+            let changed = if is_held { File::create(&path).map(drop) } else { std::fs::remove_file(&path) };
+            changed.map_err(VolumeError::io("write", &path))?;
+            sync(&entry.dir)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn trash_where(
+        &self,
+        matches: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<TrashedVolume>, VolumeError> {
         let mut all = Vec::new();
         for disk in self.available_disks() {
-            all.extend(disk.trash_of_disk()?);
+            all.extend(disk.trash_of_disk(matches)?);
         }
         all.sort_by(|a, b| (&a.name, a.deleted_at, &a.dir).cmp(&(&b.name, b.deleted_at, &b.dir)));
         Ok(all)
     }
 
-    fn trash_of_disk(&self) -> Result<Vec<TrashedVolume>, VolumeError> {
+    fn trash_of_disk(&self, matches: &dyn Fn(&str) -> bool) -> Result<Vec<TrashedVolume>, VolumeError> {
         let trash = self.trash_dir();
         if !trash.exists() {
             return Ok(Vec::new());
@@ -97,7 +131,7 @@ impl Volumes {
         let all = entries(&trash)?
             .into_iter()
             .filter_map(|entry| {
-                let (name, deleted_at) = parse(&entry)?;
+                let (name, deleted_at) = parse(&entry).filter(|(name, _)| matches(name))?;
                 let directory = trash.join(&entry);
                 Some(TrashedVolume {
                     name: name.to_owned(),
@@ -117,9 +151,18 @@ impl Volumes {
     ///
     /// Fails if the volume is not in the trash, another volume has its name, or on an I/O error.
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
+        self.undelete_as(name, name)
+    }
+
+    /// Like [`Volumes::undelete`], but the entry in the trash is named `trash_name`.
+    ///
+    /// # Errors
+    ///
+    /// See [`Volumes::undelete`].
+    pub fn undelete_as(&self, name: &str, trash_name: &str) -> Result<(), VolumeError> {
         let existing = self.find_dir(name)?;
         let _locks = self.available_disks().iter().map(Self::lock_trash).collect::<Result<Vec<_>, _>>()?;
-        let last = self.trash()?.into_iter().rfind(|trashed| trashed.name == name);
+        let last = self.trash()?.into_iter().rfind(|trashed| trashed.name == trash_name);
         let Some(trashed) = last else {
             return Err(VolumeError::NotInTrash { name: name.to_owned() });
         };
@@ -132,6 +175,8 @@ impl Volumes {
             Err(Errno::EXIST) => return Err(VolumeError::NameTaken { name: name.to_owned() }),
             Err(errno) => return Err(VolumeError::io("restore", &trashed.dir)(errno)),
         }
+        // Few entries are held, and a leftover only delays an expiry.
+        let _ = std::fs::remove_file(disk.volume_dir(name)?.join(HELD));
         sync(&disk.dir)?;
         sync(&disk.trash_dir())
     }
@@ -162,7 +207,9 @@ impl Volumes {
         let mut removed = Vec::new();
         for name in entries(&trash)? {
             let Some((_, deleted_at)) = parse(&name) else { continue };
-            if now.duration_since(deleted_at).is_ok_and(|age| age >= retention) {
+            if now.duration_since(deleted_at).is_ok_and(|age| age >= retention)
+                && !trash.join(&name).join(HELD).exists()
+            {
                 match tree::reclaim(directory.as_fd(), name.as_ref(), &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "cannot remove a deleted volume from the trash"),
@@ -247,6 +294,10 @@ mod tests {
         assert_eq!(volumes.list().unwrap(), []);
         let trashed = dir.path().join("volumes/.trash/pvc-1@1000/data/row");
         assert_eq!(volumes.empty_trash(at(1000) + DAY - Duration::from_secs(1), DAY).unwrap(), [""; 0]);
+        volumes.hold_trashed("pvc-1", true).unwrap();
+        assert_eq!(volumes.empty_trash(at(1000) + DAY, DAY).unwrap(), [""; 0]);
+        assert_eq!(volumes.history("pvc-1").unwrap().held, ["pvc-1"]);
+        volumes.hold_trashed("pvc-1", false).unwrap();
         assert_eq!(fs::read_to_string(&trashed).unwrap(), "1");
         assert_eq!(volumes.empty_trash(at(1000) + DAY, DAY).unwrap(), ["pvc-1@1000"]);
         assert!(!trashed.exists());

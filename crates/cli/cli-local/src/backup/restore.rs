@@ -20,10 +20,12 @@ use storage_controller::layout::{
     BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
     SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
 };
+use storage_plan::backup::gaps::{Gap, GapKind};
 use storage_plan::backup::recovery::{NodeChoice, Recovery};
+use storage_plan::copies::Version;
 use volumes::{Backing, VolumeSpec};
 
-use self::report::Report;
+use self::report::{Failed, Report};
 use self::repository::Source;
 use self::state::populate_store;
 use super::{Env, RepositoryArgs, gaps, registration};
@@ -93,7 +95,7 @@ pub(super) fn run(
             instance.end_restore().map(|()| report)
         });
     if let Err(error) = &restored {
-        if matches!(error.downcast_ref(), Some(Error::Unavailable { .. } | Error::Repository { .. })) {
+        if is_outage(error) {
             bail!(
                 "{error:#}; the finished volumes are kept: to resume, restore backup {} again with the same flags",
                 backup.id
@@ -101,8 +103,14 @@ pub(super) fn run(
         }
         instance.purge().context("cannot remove the incomplete restore")?;
     }
-    restored.context("nothing was restored")?.print(&backup.id, &instance);
-    Ok(())
+    let report = restored.context("nothing was restored")?;
+    report.print(&backup.id, &instance);
+    report.check_complete()
+}
+
+/// Returns whether the repository could not be read, so that the restore can be resumed.
+fn is_outage(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Error::Unavailable { .. } | Error::Repository { .. }))
 }
 
 fn select(repository: &Repository, id: Option<&str>, at: Option<Timestamp>) -> Result<Backup> {
@@ -152,13 +160,21 @@ fn restore_files(
     let lines = contents.read(OBJECTS_PATH.as_ref())?;
     let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
-    let specs = volume_specs(contents)?;
+    let (mut specs, mut failed) = volume_specs(contents)?;
+    let unreadable =
+        failed.keys().map(|volume| Gap { kind: GapKind::Missing, volume: volume.clone(), ..Gap::default() });
+    let version = |spec: &VolumeSpec| Version {
+        lineage: spec.lineage.clone(),
+        time: spec.time.unwrap_or(backup.started_at),
+    };
     let recovery = Recovery {
         backup: backup.id.clone(),
         leader: metadata.node.clone(),
         is_single_node: backup.origin().cluster.is_none(),
         volumes: specs.iter().map(|spec| (spec.name.clone(), data_path(instance, spec))).collect(),
-        gaps: metadata.gaps.clone(),
+        versions: specs.iter().map(|spec| (spec.name.clone(), version(spec))).collect(),
+        now: Timestamp::now(),
+        gaps: metadata.gaps.iter().cloned().chain(unreadable).collect(),
         repository: source.name(&objects),
         cluster: new_uid(),
         nodes: NodeChoice {
@@ -188,12 +204,16 @@ fn restore_files(
     }
     save_identity(instance, &recovered.objects, &node)?;
     let [applied, mut omitted] = restore_settings(instance, contents)?;
+    for spec in specs.iter_mut().filter(|spec| spec.snapshot.is_none()) {
+        (spec.lineage, spec.time) = (version(spec).fork(recovery.now), None);
+    }
     let local = specs.iter().filter(|spec| recovered.local_volumes.contains(&spec.name));
-    disks::restore_volumes(instance, contents, local, &mut recovered.objects)?;
+    failed.extend(disks::restore_volumes(instance, contents, local, &mut recovered.objects)?);
+    recovered.local_volumes.retain(|volume| !failed.contains_key(volume));
     omitted.append(&mut recovered.floating_addresses);
     omitted.sort();
     omitted.dedup();
-    Ok(Report { flags: [applied, omitted], recovered, gaps })
+    Ok(Report { flags: [applied, omitted], recovered, gaps, failed })
 }
 
 /// Saves the node's name and address ranges. They come from the objects, which the backups of all releases have.
@@ -259,13 +279,19 @@ fn mark_unready(pod: &mut Value) {
     containers.into_iter().flatten().for_each(|container| container["ready"] = false.into());
 }
 
-fn volume_specs(contents: &Contents) -> Result<Vec<VolumeSpec>> {
-    let read = |name: String| {
-        let spec =
-            serde_json::from_slice(&contents.read(&Path::new(VOLUMES_PATH).join(&name).join(SPEC_FILE))?)?;
-        Ok(VolumeSpec { name, ..spec })
+fn volume_specs(contents: &Contents) -> Result<(Vec<VolumeSpec>, Failed)> {
+    let read = |name: &str| -> Result<VolumeSpec> {
+        Ok(serde_json::from_slice(&contents.read(&Path::new(VOLUMES_PATH).join(name).join(SPEC_FILE))?)?)
     };
-    contents.list_dir(VOLUMES_PATH.as_ref())?.into_iter().map(read).collect()
+    let (mut specs, mut failed) = (Vec::new(), Failed::new());
+    for name in contents.list_dir(VOLUMES_PATH.as_ref())? {
+        match read(&name) {
+            Ok(spec) => specs.push(VolumeSpec { name, ..spec }),
+            Err(error) if is_outage(&error) => return Err(error),
+            Err(error) => drop(failed.insert(name, error)),
+        }
+    }
+    Ok((specs, failed))
 }
 
 /// Returns the path for a volume's PV. It only informs users: a node finds its volumes by name.

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::time::SystemTime;
 
+use jiff::Timestamp;
 use planner::volume_binder::adoption::OrphanedVolume;
+use storage_plan::copies::from_nanoseconds;
 use storage_plan::placement::{DiskStep, LocalCopy, Replica};
 use volume_sync::replica;
 use volumes::Volumes;
@@ -31,21 +33,42 @@ pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
         replica: replica
             .map(|state| Replica { committed: state.captured_at, prepared: state.prepared_at })
             .or(remains),
+        history: Some(volumes.history(name)?),
     })
 }
 
 pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Result<LocalCopy> {
+    // The data under the volume's name is from its handoff or its capture, if it has one.
+    let mut time = volumes.placement(name)?.and_then(|record| record.replica);
     for step in steps {
+        if matches!(step, DiskStep::Trash(_) | DiskStep::SetAside(_)) {
+            volumes.record_time(name, time.map_or_else(Timestamp::now, from_nanoseconds));
+        }
         match step {
             DiskStep::Record(placement) => volumes.set_placement(name, placement)?,
             DiskStep::CommitReplica => replica::commit_prepared(volumes, name)?,
             DiskStep::ActivateReplica(time) if read(volumes, name)?.replica_time() != Some(*time) => {
                 return Err(format!("the replica of volume {name} changed before its activation").into());
             }
-            DiskStep::ActivateReplica(_) => replica::activate(volumes, name)?,
+            DiskStep::ActivateReplica(captured_at) => {
+                replica::activate(volumes, name)?;
+                time = Some(*captured_at);
+            }
             DiskStep::DiscardReplica => replica::discard(volumes, name)?,
             DiskStep::Trash(new_name) => drop(volumes.delete_as(name, new_name, SystemTime::now())?),
-            DiskStep::SetAside(new_name) => volumes.rename(name, new_name)?,
+            DiskStep::SetAside(new_name) => {
+                // Generations can repeat after a disaster recovery.
+                let mut free = new_name.clone();
+                while volumes.has_data(&free) {
+                    free += "-1";
+                }
+                volumes.rename(name, &free)?;
+            }
+            DiskStep::ForkReplica(lineage) => {
+                volumes.replica(name).map(|mut replica| replica.set_lineage(lineage)).transpose()?;
+            }
+            DiskStep::HoldTrashed(entry, is_held) => volumes.hold_trashed(entry, *is_held)?,
+            DiskStep::Undelete(entry) => volumes.undelete_as(name, entry)?,
         }
         tracing::info!(volume = name, ?step, "changed the placement of a volume");
     }

@@ -47,7 +47,11 @@ impl Worker {
         // Once a container has run, file ownership is no longer changed.
         let in_use = self.handle.has_run();
         let pvc_check = if in_use { Ok(()) } else { claims::check_not_in_use(&self.host, &pod).await };
-        let is_running = matches!(lock(&self.state).sandbox, SandboxPhase::Alive { .. });
+        // A sandbox is also created for a pod whose volumes were refused, so it does not prove that they are used.
+        let is_running = in_use && {
+            let state = lock(&self.state);
+            matches!(state.sandbox, SandboxPhase::Alive { .. }) && state.mount_failure.is_none()
+        };
         let check_writable =
             || if is_running { Ok(()) } else { crate::placement::check_writable(&self.host, &pod) };
         let outcome = match pvc_check.and_then(|()| check_writable()) {

@@ -177,28 +177,105 @@ fn restore_onto_three(mut offsite: OffsiteStorage, time: &str, old_nodes: &str) 
     offsite.check_with_restic(offsite.repository.as_ref());
 }
 
+/// Returns a StatefulSet with one replica.
+fn single(name: &str, class: &str) -> String {
+    let set = SET.replace("replicas: 3", "replicas: 1").replace(": db", &format!(": {name}"));
+    set.replace("{accessModes", &format!("{{storageClassName: {class}, accessModes")) + "---"
+}
+
+fn wait_for_why(stead: &Stead, object: &str, expected: &str) -> String {
+    poll(|| match stead.run(&format!("why {object}")) {
+        text if text.contains(expected) => Ok(text),
+        text => Err(text),
+    })
+}
+
+/// Waits until the standby copy of a set's volume on `node` has this row.
+fn wait_for_standby(server: &Stead, node: &Stead, set: &str, row: &str) {
+    let volume = server.field(&format!("pvc/data-{set}-0"), ".spec.volumeName");
+    let replica = node.dir().join("volumes/.replicas").join(volume);
+    until("the standby copy has the row", || {
+        let read = |file| fs::read_to_string(replica.join(file)).unwrap_or_default();
+        read("data/row").trim() == row && read("replica.json").contains("\"capturedAt\":1")
+    });
+}
+
+/// Returns the rows in the standby copies that a node has set aside.
+fn kept_rows(node: &Stead) -> Vec<String> {
+    let entries = fs::read_dir(node.dir().join("volumes")).expect("a directory").flatten();
+    let kept = entries.filter(|entry| entry.file_name().to_string_lossy().contains("-standby-"));
+    kept.map(|entry| fs::read_to_string(entry.path().join("data/row")).expect("a row")).collect()
+}
+
 #[test]
 #[ignore = "needs root"]
 fn surviving_worker_reconnects_and_keeps_its_newer_data() {
     let (offsite, hosts) = (OffsiteStorage::new(), Hosts::new(2));
     let mut lost = hosts.up(0, &["busybox"], &[]);
-    let _worker = hosts.join(1, &lost.run("node token --worker"), &["busybox"], &[]);
+    lost.apply(
+        "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: safe}, provisioner: stead.dev/local, \
+         volumeBindingMode: WaitForFirstConsumer, parameters: {standbyCopies: '1', standbyInterval: 1s}}",
+    );
+    lost.apply(&[single("synced", "safe"), single("early", "safe"), single("moved", "standard")].concat());
+    let pods = ["synced-0", "early-0", "moved-0", "db-0", "db-1"];
+    pods[..3].iter().for_each(|pod| lost.wait_for_pod_ready(pod));
+    let mut worker = hosts.join(1, &lost.run("node token --worker"), &["busybox"], &[]);
     lost.apply(&SET.replace("replicas: 3", "replicas: 2"));
-    let pods = &PODS[..2];
     for pod in pods {
         lost.wait_for_pod_ready(pod);
         lost.shell(pod, "echo old > /data/row");
     }
     lost.run(&offsite.backup_command("create", "--init"));
+    lost.run("volume move data-moved-0 --to b");
     pods.iter().for_each(|pod| drop(lost.shell(pod, "echo new > /data/row")));
+    ["synced", "early"].iter().for_each(|set| wait_for_standby(&lost, &worker, set, "new"));
+    worker.kill();
     lost.kill();
     drop(lost);
 
     let (stead, _) =
         Stead::start_prepared_on(&hosts.share(0), &offsite.backup_command("restore", "--keep-nodes"));
+    // One volume continues without the worker, at the user's request.
+    let advice = wait_for_why(&stead, "sts/early", "node b may have the latest copy");
+    let command = advice.split('`').find(|part| part.ends_with("=use-backup")).expect("a command");
+    stead.run(command.trim_start_matches("stead "));
+    stead.wait_for_pod_ready("early-0");
+    assert_eq!(stead.field("pod/synced-0", ".status.phase"), "Pending");
+    worker.up();
+    until("the pods follow their newest copies", || {
+        stead.try_run("get pod synced-0 moved-0 -o 'jsonpath={.items[*].spec.nodeName}'").stdout == b"b b"
+    });
     for pod in pods {
         stead.wait_for_pod_ready(pod);
         let has_survived = stead.field(&format!("pod/{pod}"), ".spec.nodeName") == "b";
+        assert!(has_survived || !["synced-0", "moved-0"].contains(&pod), "{pod}");
         assert_eq!(stead.shell(pod, "cat /data/row"), if has_survived { "new\n" } else { "old\n" });
     }
+    wait_for_standby(&stead, &worker, "early", "old");
+    assert_eq!(kept_rows(&worker), ["new\n"]);
+    wait_for_why(&stead, "sts/early", "continued from older data: node b has a copy");
+    restore_past_the_standby(&stead, &worker);
+}
+
+/// A restore overwrites the standby copy only if that is not the last copy of its writes.
+fn restore_past_the_standby(stead: &Stead, worker: &Stead) {
+    stead.run("backup create");
+    stead.shell("synced-0", "echo mistake > /data/row");
+    wait_for_standby(stead, stead, "synced", "mistake");
+    stead.run("backup restore --only sts/synced --yes");
+    wait_for_standby(stead, stead, "synced", "new");
+    assert_eq!(kept_rows(stead), [""; 0]);
+
+    stead.wait_for_pod_ready("synced-0");
+    stead.shell("synced-0", "echo last > /data/row");
+    wait_for_standby(stead, stead, "synced", "last");
+    let volume = stead.field("pvc/data-synced-0", ".spec.volumeName");
+    fs::rename(worker.dir().join("volumes").join(volume), worker.dir().join("lost")).expect("moved");
+    let advice = wait_for_why(stead, "sts/synced", "its data is missing");
+    assert!(advice.contains(" promote data-synced-0 --yes"), "{advice}");
+    let error = stead.expect_failure("backup restore --only sts/synced --yes");
+    assert!(error.contains("on node a, which is newer than the backup"), "{error}");
+    stead.run("backup restore --only sts/synced --at '2999-12-20 12:00' --yes");
+    wait_for_standby(stead, stead, "synced", "new");
+    assert_eq!(kept_rows(stead), ["last\n"]);
 }

@@ -140,4 +140,20 @@ fn s3_outage_is_explained_and_recovery_resumes() {
             fs::read(new.join(&rows)).expect("a file") == fs::read(stead.dir().join(&rows)).expect("a file")
         );
     }
+
+    // One damaged volume does not stop the recovery of the other.
+    bucket.throttle(None);
+    let pack = bucket.dir().join("db/data").join(&first[..2]).join(&first);
+    let mut bytes = fs::read(&pack).expect("a pack");
+    bytes[2 << 20] ^= 1;
+    fs::write(&pack, bytes).expect("a pack");
+    fs::remove_dir_all(&new).expect("removed");
+    let error = stead.expect_failure(&restore);
+    assert!(
+        error.contains("1 volume could not be") && error.contains(&format!("PVC default/{}: ", pods[0])),
+        "{error}"
+    );
+    let volumes =
+        pods.map(|pod| new.join("volumes").join(stead.field(&format!("pvc/{pod}"), ".spec.volumeName")));
+    assert_eq!(volumes.map(|dir| dir.exists()), [false, true]);
 }

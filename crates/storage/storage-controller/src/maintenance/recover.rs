@@ -11,6 +11,7 @@ use serde_json::json;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
 use storage_plan::backup::recovery::is_awaited;
+use storage_plan::placement::{Recovered, home, is_comparing};
 use storage_plan::restore::{HOLD, held_by};
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
@@ -34,7 +35,17 @@ pub(super) async fn run(
             "no machine has joined as node {node}; run the command from `stead node token` on one, with --node-name {node}"
         );
         cx.patch_status(&target, json!({"message": message})).await?;
-        cx.wait_for(|world| has_joined(world).then_some(())).await;
+        // A volume that continues with a copy on another node does not need this one.
+        let mut left: Vec<&String> = spec.volumes.iter().collect();
+        while let Some(index) = cx
+            .wait_for(|world| {
+                let moved = left.iter().position(|volume| belongs_on(world, volume, node) == Some(false));
+                (moved.is_some() || has_joined(world)).then_some(moved)
+            })
+            .await
+        {
+            release(cx, run, left.remove(index)).await?;
+        }
     }
     let transfer = Transfer { cancel: cancel.clone(), ..Transfer::default() };
     let counters = || (transfer.progress.done(), transfer.progress.total());
@@ -43,6 +54,12 @@ pub(super) async fn run(
         return Err(error);
     }
     Ok(completed(format!("restored the volumes of node {node} from backup {}", spec.backup)))
+}
+
+/// Returns whether a volume or snapshot is restored on `node`, or `None` while its copies are being compared.
+fn belongs_on(world: &World, volume: &str, node: &str) -> Option<bool> {
+    let Some(volume) = world.volumes.get("", volume) else { return Some(true) };
+    (!is_comparing(volume)).then(|| home(world, volume) == node)
 }
 
 async fn restore(
@@ -59,10 +76,21 @@ async fn restore(
         anyhow::Ok((lock, Arc::new(contents)))
     };
     let (lock, contents) = blocking(open).await?;
-    let mut outcome = Ok(());
-    for volume in &spec.volumes {
+    let (mut outcome, mut left) = (Ok(()), Vec::from_iter(&spec.volumes));
+    while !left.is_empty() {
+        let decided = |world: &World| {
+            left.iter()
+                .enumerate()
+                .find_map(|(index, volume)| Some((index, belongs_on(world, volume, &spec.node)?)))
+        };
+        let (index, is_needed) = cx.wait_for(decided).await;
+        let volume = left.remove(index);
         // One damaged volume must not hold back the others.
-        let restored = restore_volume(cx, &contents, volume, &spec.node, transfer).await;
+        let restored = if is_needed {
+            restore_volume(cx, &contents, volume, &spec.node, transfer).await
+        } else {
+            Ok(())
+        };
         let released = if restored.is_ok() { release(cx, run, volume).await } else { restored };
         outcome = outcome.and(released.with_context(|| format!("cannot restore volume {volume}")));
     }
@@ -78,10 +106,14 @@ async fn restore_volume(
     transfer: &Transfer,
 ) -> Result<()> {
     let (reader, path) = (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume).join(SPEC_FILE));
-    let spec = VolumeSpec {
+    let mut spec = VolumeSpec {
         name: volume.to_owned(),
         ..serde_json::from_slice(&blocking(move || reader.read(&path)).await?)?
     };
+    let recovered = cx.informers.world().volumes.get("", volume).and_then(|volume| Recovered::of(volume));
+    if let Some(recovered) = recovered {
+        (spec.lineage, spec.time) = (recovered.lineage(), None);
+    }
     data::restore_volume(cx, Arc::clone(contents), volume, node, &spec, transfer.clone()).await?;
     Ok(())
 }

@@ -22,6 +22,7 @@ use super::{Fatal, Job, custom};
 
 impl Job {
     pub(super) async fn resolve(&self, source: &Source) -> Result<()> {
+        self.check_is_newest(source).await?;
         let (volumes, mut warnings) =
             plan(&self.cx.informers.world(), &self.restore, source).map_err(Fatal)?;
         let (mut reverted, mut permissions) = (Vec::new(), BTreeSet::new());

@@ -1,10 +1,12 @@
 //! Has the nodes stage and exchange the data of volumes.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{FutureExt, StreamExt, TryStreamExt};
+use jiff::Timestamp;
 use node_rpc::{receive, send};
 use planner::objects::{name, uid};
 use restic_repo::Transfer;
@@ -17,8 +19,10 @@ use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
 use super::source::{Data, Source};
 use super::{Fatal, Job};
-use crate::csi;
 use crate::data::restore_volume;
+use crate::layout::{SPEC_FILE, VOLUMES_PATH};
+use crate::volume_moves::newer_standby;
+use crate::{blocking, csi};
 
 /// The number of volumes that are staged at once.
 const CONCURRENCY: usize = 3;
@@ -64,6 +68,22 @@ impl Job {
         Ok(receive(&mut stream).await?)
     }
 
+    /// Fails if the user has not chosen the backup, and a lost volume has a newer standby copy.
+    pub(super) async fn check_is_newest(&self, source: &Source) -> Result<()> {
+        let is_chosen = self.restore.spec.backup.is_some() || self.restore.spec.at.is_some();
+        let Some((backup, _)) = source.backup.as_ref().filter(|_| !is_chosen) else { return Ok(()) };
+        for claim in source.data.keys() {
+            if let Some(copy) = newer_standby(&self.cx, &self.namespace, claim, backup.started_at).await {
+                bail!(Fatal(format!(
+                    "{copy}, which is newer than the backup: run `stead volume promote {claim} -n {}`, or name backup {} \
+                     to restore the older data",
+                    self.namespace, backup.id
+                )));
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn stage(&self, source: &Source) -> Result<()> {
         let transfer = Transfer { cancel: self.cancel.child_token(), ..Transfer::default() };
         let _stop_transfers = transfer.cancel.clone().drop_guard();
@@ -77,7 +97,8 @@ impl Job {
             let target = self.target(volume)?;
             csi::annotate(&self.cx, &target.volume, RESTORE_NODE, Some(&target.node)).await?;
             volume.staged_as.clone_from(&target.staged.name);
-            work.push(self.stage_volume(target, data, transfer.clone()).boxed());
+            let time = source.backup.as_ref().map(|(backup, _)| backup.started_at);
+            work.push(self.stage_volume(target, data, time, transfer.clone()).boxed());
         }
         self.patch_status(json!({"volumes": volumes})).await?;
         let mut staged =
@@ -96,18 +117,27 @@ impl Job {
         }
     }
 
-    async fn stage_volume(&self, target: Target, data: &Data, transfer: Transfer) -> Result<()> {
+    async fn stage_volume(
+        &self,
+        target: Target,
+        data: &Data,
+        time: Option<Timestamp>,
+        transfer: Transfer,
+    ) -> Result<()> {
         let context = || format!("cannot restore pvc/{}", target.staged.claim);
         let step = match data {
             Data::Backup { contents, volume, .. } => {
-                let restored = restore_volume(
-                    &self.cx,
-                    Arc::clone(contents),
-                    volume,
-                    &target.node,
-                    &target.staged,
-                    transfer,
-                );
+                let (reader, path) =
+                    (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume).join(SPEC_FILE));
+                let stored: VolumeSpec =
+                    serde_json::from_slice(&blocking(move || reader.read(&path)).await?)?;
+                let staged = VolumeSpec {
+                    lineage: stored.lineage,
+                    time: stored.time.or(time),
+                    ..target.staged.clone()
+                };
+                let restored =
+                    restore_volume(&self.cx, Arc::clone(contents), volume, &target.node, &staged, transfer);
                 return restored.await.map(drop).with_context(context);
             }
             Data::Snapshot(handle) => ReplaceStep::StageSnapshot(handle.clone()),
@@ -121,7 +151,8 @@ impl Job {
         for volume in &self.current().status.volumes {
             let operation = uid(&self.restore.metadata).to_owned();
             let step = ReplaceStep::Commit { operation, keep_empty: volume.had_data };
-            let target = self.target(volume)?;
+            let mut target = self.target(volume)?;
+            target.staged.time = Some(self.cx.now());
             csi::mount_on(&self.cx, &target.volume, Some(&target.node)).await;
             let result = self.request(&target, step).await?;
             if result.is_err() {

@@ -4,11 +4,14 @@
 //! each in the order of the PVCs' names.
 
 mod execute;
+mod images;
 mod locks;
+mod newest;
 mod placement;
 mod standby;
 mod survey;
 mod transfers;
+mod unbound;
 
 use std::sync::Arc;
 
@@ -18,8 +21,10 @@ use jiff::Timestamp;
 use storage_plan::operation::milliseconds;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
+pub(crate) use newest::newer_standby;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;
+pub(crate) use unbound::copy_and_trash;
 
 use locks::Locks;
 

@@ -7,10 +7,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures::future::join_all;
 use node_rpc::{receive, send};
+use planner::EventType;
+use planner::volume_binder::inventory::bound_claim;
+use planner::world::object_ref;
 use serde::de::DeserializeOwned;
 use storage_plan::placement::protocol::{Command, Request};
 use storage_plan::placement::{
-    Copies, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted, home, next_repair, point_at,
+    COPY_KEPT, Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted,
+    home, kept_message, next_repair, point_at, preserve_replica,
 };
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -84,12 +88,52 @@ impl<'a> Session<'a> {
             match repair {
                 None => return Ok(None),
                 Some(Repair::Wait(obstacle)) => return Ok(Some(obstacle)),
-                Some(Repair::Disk(node, steps)) => self.run(&node, Command::Execute(steps)).await?,
+                Some(Repair::Disk(node, steps)) => self.execute(&node, steps).await?,
                 Some(Repair::Write(action)) => self.cx.moves.executor.execute_action(&action).await?,
                 Some(Repair::PointAt(owner)) => self.point_at(&owner).await?,
             }
         }
         bail!("the nodes' records of volume {} do not converge", self.volume)
+    }
+
+    /// Sets the replica on `target` aside if a sync would overwrite writes that the volume lacks.
+    pub(super) async fn preserve_replica(&mut self, target: &str) -> Result<()> {
+        let steps = {
+            let world = self.cx.informers.world();
+            let volume = world.volumes.get("", &self.volume).context("the PV was deleted")?;
+            preserve_replica(&world, volume, &self.copies, target)
+        };
+        let name = self.volume.clone();
+        match steps {
+            Some(steps) if steps.is_empty() => Ok(()),
+            Some(steps) => self.execute(target, steps).await,
+            None if self.copies[target].has_volume => bail!(volume_sync::Error::LiveVolume { name }),
+            None => {
+                bail!(volume_sync::Error::SourceUnavailable(format!(
+                    "volume {name} cannot be read: {DATA_MISSING}"
+                )))
+            }
+        }
+    }
+
+    /// Executes steps, and reports on the PVC if they set a copy aside.
+    async fn execute(&mut self, node: &str, steps: Vec<DiskStep>) -> Result<()> {
+        let volume = self.cx.informers.world().volumes.get("", &self.volume).cloned();
+        let message = volume.and_then(|volume| kept_message(&volume, node, self.copies.get(node)?, &steps));
+        self.run(node, Command::Execute(steps)).await?;
+        message.inspect(|message| self.warn(COPY_KEPT, message));
+        Ok(())
+    }
+
+    /// Records a warning on the volume's PVC.
+    pub(super) fn warn(&self, reason: &str, message: &str) {
+        let world = self.cx.informers.world();
+        match bound_claim(&world, &self.volume)
+            .and_then(|(namespace, claim)| world.claims.get(&namespace, &claim))
+        {
+            Some(claim) => self.cx.event(&object_ref(&**claim), EventType::Warning, reason, message),
+            None => tracing::warn!(volume = self.volume, reason, "{message}"),
+        }
     }
 
     async fn point_at(&mut self, owner: &Placement) -> Result<()> {

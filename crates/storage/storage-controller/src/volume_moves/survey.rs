@@ -1,5 +1,5 @@
 //! Finds the volumes that need a repair: after a restart or a restore, when a node returns, and when a move or a
-//! standby copy ends. It does nothing in between.
+//! standby copy ends. In between, it looks once an hour.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,11 +12,11 @@ use k8s_openapi::api::core::v1::Node;
 use planner::nodes::{is_out_of_service, is_ready};
 use planner::objects::{annotation, name};
 use planner::state_restore::UNCONFIRMED;
-use planner::volume_binder::inventory::bound_claim;
-use planner::world::object_ref;
-use planner::{Change, EventType, Object, World};
+use planner::{Change, Object, World};
 use storage_plan::placement::protocol::{Listed, Request};
-use storage_plan::placement::{LOCATION_UNKNOWN, is_unsettled, next_repair};
+use storage_plan::placement::{
+    LOCATION_UNKNOWN, PROMOTION, RECOVERED, UNVERIFIED, is_unsettled, next_repair,
+};
 use storage_plan::{standby, volume_move};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -26,6 +26,8 @@ use crate::Context;
 
 /// The delays between surveys while work is left.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// The delay between other surveys. No object changes when data disappears, and the trash expires after a day.
+const IDLE_INTERVAL: Duration = Duration::from_hours(1);
 /// The number of volumes that a node may report.
 const MAX_VOLUMES: usize = 100_000;
 /// The longest name of a volume or a node.
@@ -46,7 +48,7 @@ pub(crate) async fn run(cx: &Context) {
     cx.informers.synced().await;
     let mut backoff = BACKOFF;
     loop {
-        let delay = if survey(cx, &tracked).await { Duration::MAX } else { backoff.next_delay() };
+        let delay = if survey(cx, &tracked).await { IDLE_INTERVAL } else { backoff.next_delay() };
         if timeout(delay, cx.moves.survey_needed.notified()).await.is_ok() {
             backoff.reset();
         }
@@ -69,7 +71,9 @@ fn needs_survey(change: &Change, tracked: &BTreeSet<String>) -> bool {
             tracked.contains(name(&volume.metadata))
         }
         (Some(Object::PersistentVolume(old)), Some(Object::PersistentVolume(new))) => {
-            is_unsettled(old) != is_unsettled(new)
+            [PROMOTION, RECOVERED, UNVERIFIED]
+                .iter()
+                .any(|key| annotation(&old.metadata, key) != annotation(&new.metadata, key))
         }
         _ => false,
     }
@@ -149,10 +153,6 @@ async fn repair(cx: &Context, volume: &str, nodes: &BTreeSet<String>) -> bool {
         Ok(Some(obstacle)) => obstacle.to_string(),
         Err(error) => format!("{error:#}"),
     };
-    let world = cx.informers.world();
-    match bound_claim(&world, volume).and_then(|(namespace, claim)| world.claims.get(&namespace, &claim)) {
-        Some(claim) => cx.event(&object_ref(&**claim), EventType::Warning, LOCATION_UNKNOWN, &message),
-        None => tracing::warn!(volume, "cannot repair the placement of a volume yet: {message}"),
-    }
+    session.warn(LOCATION_UNKNOWN, &message);
     false
 }

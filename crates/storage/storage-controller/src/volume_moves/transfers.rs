@@ -120,7 +120,19 @@ impl Transfers {
 
 /// Starts a transfer. If that finds a standby copy gone, or has replaced it for another class, its age is withdrawn.
 async fn start(cx: &Context, source: &Source, target: &str) -> Result<Session> {
-    let session = Session::open(&*cx.nodes, &source.node, target, &source.replica).await?;
+    let nodes = BTreeSet::from([source.node.clone(), target.to_owned()]);
+    let mut placement = placement::Session::open(cx, &source.replica.name, &nodes).await;
+    for node in &nodes {
+        // The transfer itself reports a release that lacks both services.
+        if !placement.copies.contains_key(node) {
+            placement.require(node)?;
+        }
+    }
+    placement.preserve_replica(target).await?;
+    let lineage = placement.copies[&source.node].lineage().cloned().unwrap_or_default();
+    drop(placement);
+    let replica = VolumeSpec { lineage, ..source.replica.clone() };
+    let session = Session::open(&*cx.nodes, &source.node, target, &replica).await?;
     let copy =
         cx.informers.world().standby_copies.get(&source.replica.namespace, &source.replica.claim).cloned();
     if let Some(copy) = copy.filter(|copy| copy.spec.node_name == target && !session.is_committed()) {

@@ -12,6 +12,7 @@ mod workloads;
 use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::ObjectExt;
+use jiff::Timestamp;
 pub use nodes::NodeChoice;
 pub use planner::nodes::is_awaited;
 use planner::relocation::Relocation;
@@ -23,6 +24,7 @@ use serde_json::{Value, json};
 
 use super::gaps::{Gap, GapKind};
 use super::{API_VERSION, SUSPENDED_BY_RESTORE, SYSTEM_NAMESPACE};
+use crate::copies::Version;
 use crate::placement;
 use crate::restore::HOLD;
 
@@ -41,6 +43,10 @@ pub struct Recovery {
     pub is_single_node: bool,
     /// The volumes in the backup, with their new data paths.
     pub volumes: BTreeMap<String, String>,
+    /// The versions of those volumes.
+    pub versions: BTreeMap<String, Version>,
+    /// The time of the recovery.
+    pub now: Timestamp,
     /// The data that the backup lacks.
     pub gaps: Vec<Gap>,
     /// The name of the BackupRepository from which other nodes are restored.
@@ -104,13 +110,7 @@ impl Recovery {
             Relocation { nodes: &names, volumes: &self.volumes, missing: &missing }.apply(objects);
         for object in &mut objects {
             let name = object.name().to_owned();
-            // The new cluster has only the backup's copy of each volume.
-            if let Some(annotations) =
-                object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut)
-            {
-                annotations
-                    .retain(|key, _| ![placement::PROMOTION, placement::UNVERIFIED].contains(&key.as_str()));
-            }
+            remove(object, "/metadata/annotations", &[placement::PROMOTION, placement::UNVERIFIED]);
             let volume = text(&object["spec"]["volumeName"]).to_owned();
             match (text(&object["apiVersion"]), text(&object["kind"])) {
                 ("v1", "Namespace") if name == SYSTEM_NAMESPACE => {
@@ -150,8 +150,35 @@ impl Recovery {
                 .filter(|owner| is_core(owner, "Namespace") && owner["name"] == SYSTEM_NAMESPACE);
             system.for_each(|owner| owner["uid"] = json!(self.cluster));
         }
+        self.mark_volumes(&mut objects, &result);
         objects.extend(result.awaited_nodes.iter().map(|(node, volumes)| self.run(node, volumes)));
         Ok(Recovered { objects, ..result })
+    }
+
+    /// Records each volume's backup on its PV. If other nodes may return, no pod starts before they have reported their
+    /// copies.
+    fn mark_volumes(&self, objects: &mut [Value], result: &Recovered) {
+        let has_others = objects.iter().filter(|object| is_core(object, "Node")).count() > 1;
+        for volume in
+            objects.iter_mut().filter(|object| is_core(object, "PersistentVolume") && is_managed(object))
+        {
+            let is_local = result.local_volumes.iter().any(|name| name == volume.name());
+            let recovered = placement::Recovered {
+                backup: self.versions.get(volume.name()).cloned().unwrap_or_default(),
+                at: self.now,
+                generation: volume
+                    .annotation(placement::GENERATION)
+                    .and_then(|text| text.parse().ok())
+                    .unwrap_or(0),
+                restored_on: is_local.then(|| self.nodes.local.clone()),
+                newest: None,
+            };
+            let annotations = &mut volume["metadata"]["annotations"];
+            annotations[placement::RECOVERED] = json!(recovered).to_string().into();
+            if !result.awaited_nodes.is_empty() || (has_others && self.nodes.keep) {
+                annotations[placement::UNVERIFIED] = placement::COMPARING.into();
+            }
+        }
     }
 
     fn run(&self, node: &str, volumes: &[String]) -> Value {

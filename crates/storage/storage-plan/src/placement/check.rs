@@ -30,8 +30,9 @@ pub fn violations(world: &World, volume: &str, copies: &Copies, repair: &Repair)
         }
         Repair::Disk(node, steps) => {
             let mut copy = copies.get(node).cloned().unwrap_or_default();
+            let is_disowned = matches!(&steps[..], [DiskStep::Record(record), .., DiskStep::SetAside(_)] if record.node != *node);
             for step in steps {
-                let problem = step_violation(step, &mut copy, is_writable, node == home);
+                let problem = step_violation(step, &mut copy, is_writable, node == home, is_disowned);
                 problems.extend(problem.map(|problem| format!("{step:?} on node {node} {problem}")));
             }
         }
@@ -46,22 +47,31 @@ fn step_violation(
     copy: &mut LocalCopy,
     is_writable: bool,
     is_home: bool,
+    is_disowned: bool,
 ) -> Option<&'static str> {
     let was_handed_over = copy.placement.as_ref().is_some_and(|record| record.replica.is_some());
     match step {
-        DiskStep::ActivateReplica(_) if is_writable => return Some("creates a second writable copy"),
-        DiskStep::ActivateReplica(_) if copy.has_volume => return Some("replaces a volume"),
+        DiskStep::ActivateReplica(_) | DiskStep::Undelete(_) if is_writable && !is_disowned => {
+            return Some("creates a second writable copy");
+        }
+        DiskStep::ActivateReplica(_) | DiskStep::Undelete(_) if copy.has_volume => {
+            return Some("replaces a volume");
+        }
         DiskStep::ActivateReplica(time) if copy.replica_time() != Some(*time) => {
             return Some("has no such replica");
         }
-        DiskStep::ActivateReplica(_) => copy.has_volume = true,
+        DiskStep::ActivateReplica(_) | DiskStep::Undelete(_) => copy.has_volume = true,
         DiskStep::Trash(_) | DiskStep::SetAside(_) if is_writable && is_home => {
             return Some("removes the writable copy");
         }
         DiskStep::Trash(_) if !was_handed_over => return Some("deletes data that was not handed over"),
         DiskStep::Trash(_) | DiskStep::SetAside(_) => copy.has_volume = false,
         DiskStep::DiscardReplica if !is_writable => return Some("removes a replica that a handoff may need"),
-        DiskStep::DiscardReplica | DiskStep::CommitReplica | DiskStep::Record(_) => {}
+        DiskStep::DiscardReplica
+        | DiskStep::CommitReplica
+        | DiskStep::Record(_)
+        | DiskStep::ForkReplica(_)
+        | DiskStep::HoldTrashed(..) => {}
     }
     None
 }

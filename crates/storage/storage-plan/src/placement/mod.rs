@@ -15,8 +15,12 @@
 
 pub mod check;
 mod dependents;
+mod newest;
 pub mod protocol;
+mod recovered;
 mod repair;
+#[cfg(test)]
+mod scenarios;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,8 +35,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use dependents::{PlacementPlanner, point_at, update_claim};
+pub use newest::{COPY_KEPT, History, kept_message, passed_over, preserve_replica};
+pub use recovered::{COMPARING, Newest, RECOVERED, Recovered, USE_BACKUP, USE_NEWEST, is_comparing};
 pub use repair::{Obstacle, Repair, commit_interrupted, next_repair, superseded_name};
 pub use stead_api::volume_move::USER;
+
+use crate::copies::Lineage;
 
 /// The PV annotation with the [`Placement::generation`] of the copy that the PV points at.
 pub const GENERATION: &str = "stead.dev/volume-generation";
@@ -46,6 +54,8 @@ pub const UNVERIFIED: &str = "stead.dev/unverified-location";
 pub const KNOWN_TO_HAVE_MOVED: &str = "moved";
 /// The phrase in a pod's FailedMount event if its node does not have the writable copy.
 pub const NOT_WRITABLE: &str = "is not writable on this node";
+/// The phrase in the errors of a node that lacks a volume's data.
+pub const DATA_MISSING: &str = "its data is missing";
 /// The reason of the event on a PVC whose volume has no writable copy.
 pub const LOCATION_UNKNOWN: &str = "VolumeLocationUnconfirmed";
 
@@ -107,6 +117,9 @@ pub struct LocalCopy {
     pub has_volume: bool,
     /// The copy that a transfer writes, and that pods cannot mount.
     pub replica: Option<Replica>,
+    /// The lineages; `None` from a release that records none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history: Option<History>,
 }
 
 /// The state of a replica. Times are in nanoseconds since 1970.
@@ -133,7 +146,8 @@ impl LocalCopy {
 /// The copies of one volume, by node. Nodes that did not respond are absent.
 pub type Copies = BTreeMap<String, LocalCopy>;
 
-/// An atomic and durable change to a node's copies of a volume.
+/// An atomic and durable change to a node's copies of a volume. Only a node that reports a [`History`] knows the last
+/// three.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskStep {
     /// Replace the node's record.
@@ -148,6 +162,12 @@ pub enum DiskStep {
     Trash(String),
     /// Keep the volume under this name.
     SetAside(String),
+    /// Replace the lineage of a replica that is about to be promoted.
+    ForkReplica(Lineage),
+    /// Set whether this entry of the trash is exempt from expiry.
+    HoldTrashed(String, bool),
+    /// Turn this entry of the trash into the volume.
+    Undelete(String),
 }
 
 /// Returns the node that a PV points at, which may no longer exist.
@@ -178,8 +198,12 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
         let has_moved =
             known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION))
                 || known[UNVERIFIED] == KNOWN_TO_HAVE_MOVED;
-        annotations
-            .insert(UNVERIFIED.to_owned(), if has_moved { KNOWN_TO_HAVE_MOVED } else { "true" }.into());
+        let state = match has_moved {
+            _ if known[UNVERIFIED] == COMPARING && promotion.is_none() && !has_moved => COMPARING,
+            true => KNOWN_TO_HAVE_MOVED,
+            false => "true",
+        };
+        annotations.insert(UNVERIFIED.to_owned(), state.into());
     }
 }
 
@@ -201,6 +225,7 @@ pub fn check_mount(
         _ if annotation(&volume.metadata, PROMOTION).is_some() => {
             "is being replaced by its standby copy".to_owned()
         }
+        _ if is_comparing(volume) => "may have a copy that is newer than the backup".to_owned(),
         _ if is_unsettled(volume) => {
             "may have moved since the snapshot from which the state was restored".to_owned()
         }

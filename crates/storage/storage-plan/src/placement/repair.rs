@@ -2,17 +2,22 @@
 
 use std::fmt;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::fencing::is_lost;
+use planner::nodes::is_ready;
 use planner::objects::{annotation, guarded_patch, name};
 use planner::state_restore::unconfirmed_nodes;
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::{Action, World};
 use serde_json::json;
 
+use super::newest::{hold_moved, is_redundant, kept_name, version};
 use super::{
-    Copies, DiskStep, KNOWN_TO_HAVE_MOVED, LocalCopy, PROMOTION, Placement, UNVERIFIED, generation, home,
+    Copies, DiskStep, KNOWN_TO_HAVE_MOVED, LocalCopy, Newest, PROMOTION, Placement, Recovered, UNVERIFIED,
+    USE_BACKUP, USE_NEWEST, generation, home, is_comparing, preserve_replica,
 };
+use crate::copies::{Lineage, compare, from_nanoseconds};
 use crate::{standby, volume_move};
 
 /// The next step towards one writable copy and no leftovers.
@@ -37,11 +42,24 @@ pub enum Obstacle {
     CopyLost(String),
     /// This node reports a newer copy, and nothing else confirms that the volume was handed to it.
     Disputed(String),
+    /// The copies of this other volume of the same pod have not been compared yet.
+    Sibling(String),
+    /// The volume's newest copy does not match that of this other PVC of the same pod.
+    Inconsistent(Newest, String, Newest),
 }
 
 impl fmt::Display for Obstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Sibling(volume) => {
+                write!(f, "the copies of its pod's other volume {volume} are being compared")
+            }
+            Self::Inconsistent(own, claim, other) => {
+                write!(
+                    f,
+                    "its newest copy is {own}, but that of pvc/{claim}, which the same pod uses, is {other}"
+                )
+            }
             Self::Disputed(node) => write!(
                 f,
                 "node {node} reports a newer copy: if you trust it, set the PV's annotation {UNVERIFIED} to \
@@ -63,7 +81,7 @@ pub fn next_repair(world: &World, volume_name: &str, copies: &Copies) -> Option<
         Some(volume) if is_provisioned_by_stead(volume) => {
             Situation { world, volume, copies, home: home(world, volume) }.next()?
         }
-        _ => remove_orphaned_replica(volume_name, copies)?,
+        _ => clean_up_orphan(volume_name, copies)?,
     };
     debug_assert_eq!(super::check::violations(world, volume_name, copies, &repair), Vec::<String>::new());
     Some(repair)
@@ -83,22 +101,37 @@ pub fn commit_interrupted<'c>(replicas: &[(&'c str, &LocalCopy)]) -> Vec<&'c str
     replicas.iter().filter(|(_, copy)| is_behind(copy)).map(|(volume, _)| *volume).collect()
 }
 
-/// A complete replica goes to the trash, because it may be the last copy of a volume whose node was lost.
-fn remove_orphaned_replica(volume: &str, copies: &Copies) -> Option<Repair> {
-    let (node, copy) = copies.iter().find(|(_, copy)| copy.replica.is_some())?;
-    let steps = match copy.replica_time().filter(|_| !copy.has_volume) {
-        Some(time) => vec![DiskStep::ActivateReplica(time), DiskStep::Trash(format!("{volume}-standby"))],
-        None => vec![DiskStep::DiscardReplica],
+/// The copies of a volume without a PV expire only if a node has the volume, or has deleted it. Otherwise they may be
+/// the last ones of a volume that is newer than the restored state.
+fn clean_up_orphan(volume: &str, copies: &Copies) -> Option<Repair> {
+    let is_needed = |lineage: Option<&Lineage>, time| {
+        let covers = |kept: &Lineage| compare(&kept.head(), &version(lineage, kept, time)).covers();
+        !copies.values().any(|copy| {
+            let mut given_up = copy.trash().filter(|entry| entry.name == volume || entry.is_replaced());
+            (copy.has_volume && copy.lineage().is_none_or(covers))
+                || given_up.any(|entry| covers(&entry.version.lineage))
+        })
     };
-    Some(Repair::Disk(node.clone(), steps))
+    copies.iter().find_map(|(node, copy)| {
+        let lineage = copy.history.as_ref().map(|history| &history.replica);
+        let steps = match copy.replica_time().filter(|_| !copy.has_volume) {
+            Some(time) if is_needed(lineage, from_nanoseconds(time)) => {
+                vec![DiskStep::ActivateReplica(time), DiskStep::SetAside(kept_name(volume, time))]
+            }
+            Some(time) => vec![DiskStep::ActivateReplica(time), DiskStep::Trash(format!("{volume}-standby"))],
+            None if copy.replica.is_some() => vec![DiskStep::DiscardReplica],
+            None => vec![hold_moved(copy, |moved| is_needed(Some(&moved.lineage), moved.time))?],
+        };
+        Some(Repair::Disk(node.clone(), steps))
+    })
 }
 
-struct Situation<'a> {
-    world: &'a World,
-    volume: &'a PersistentVolume,
-    copies: &'a Copies,
+pub(super) struct Situation<'a> {
+    pub(super) world: &'a World,
+    pub(super) volume: &'a PersistentVolume,
+    pub(super) copies: &'a Copies,
     /// The node that the PV points at.
-    home: &'a str,
+    pub(super) home: &'a str,
 }
 
 impl Situation<'_> {
@@ -113,8 +146,14 @@ impl Situation<'_> {
             // A promotion is never taken back, because the pod's other volumes may have completed theirs.
             return self.complete(&handoff).or(Some(Repair::Wait(Obstacle::CopyLost(handoff.node))));
         }
+        if let Some(recovered) = Recovered::of(self.volume).filter(|_| is_comparing(self.volume)) {
+            return Some(self.recover(&recovered));
+        }
         if let Some(placement) = self.newer_placement() {
             return Some(self.follow(placement));
+        }
+        if let Some(repair) = self.hold_trash() {
+            return Some(repair);
         }
         let at_home = self.copies.get(self.home)?;
         if self.is_unverified() {
@@ -128,6 +167,22 @@ impl Situation<'_> {
         copies.find_map(|(node, copy)| Some(Repair::Disk(node.clone(), self.clean_up(node, copy)?)))
     }
 
+    /// The source of a move is the newest copy again if the target is lost.
+    fn hold_trash(&self) -> Option<Repair> {
+        let live = self.copies.get(self.home);
+        if live.is_none() && self.world.nodes.get("", self.home).is_some_and(|node| is_ready(node)) {
+            return None;
+        }
+        self.copies.iter().find_map(|(node, copy)| {
+            let step = hold_moved(copy, |moved| !self.is_redundant(Some(&moved.lineage), moved.time))?;
+            Some(Repair::Disk(node.clone(), vec![step]))
+        })
+    }
+
+    fn is_redundant(&self, lineage: Option<&Lineage>, time: Timestamp) -> bool {
+        self.copies.get(self.home).is_some_and(|live| is_redundant(self.volume, live, lineage, time))
+    }
+
     fn is_unverified(&self) -> bool {
         annotation(&self.volume.metadata, UNVERIFIED).is_some()
     }
@@ -136,6 +191,9 @@ impl Situation<'_> {
     fn awaited_node(&self) -> Option<&str> {
         let nodes = self.world.nodes.iter().map(|node| name(&node.metadata));
         let silent = nodes.filter(|node| !self.copies.contains_key(*node) && !is_lost(self.world, node));
+        let has_chosen =
+            matches!(annotation(&self.volume.metadata, UNVERIFIED), Some(USE_BACKUP | USE_NEWEST));
+        let silent = silent.filter(|node| !has_chosen || *node == self.home);
         unconfirmed_nodes(self.world).chain(silent).next().filter(|_| self.is_unverified())
     }
 
@@ -193,6 +251,7 @@ impl Situation<'_> {
             Some(time) => {
                 // A volume beside the replica is the source of a move between two disks, or a leftover.
                 steps.extend(copy.has_volume.then(|| self.retire(copy)));
+                steps.extend(self.fork(copy, placement));
                 steps.extend([DiskStep::Record(placement.clone()), DiskStep::ActivateReplica(time)]);
             }
             // The node crashed after the activation.
@@ -201,6 +260,15 @@ impl Situation<'_> {
         }
         steps.push(DiskStep::Record(owned));
         Some(Repair::Disk(target.clone(), steps))
+    }
+
+    /// A promoted replica continues without the later writes of its source. The generation is the promotion's time.
+    fn fork(&self, copy: &LocalCopy, handoff: &Placement) -> Option<DiskStep> {
+        annotation(&self.volume.metadata, PROMOTION)?;
+        let replica = copy.replica_version(&copy.history.as_ref()?.replica)?;
+        let at = Timestamp::from_second(handoff.generation.try_into().ok()?).ok()?;
+        let is_repeated = replica.lineage.0.last().is_some_and(|fork| fork.from == replica.time);
+        (!is_repeated).then(|| DiskStep::ForkReplica(replica.fork(at)))
     }
 
     /// Returns a volume to the source of a handoff that cannot be completed. The PV has not pointed at the target, so
@@ -228,14 +296,18 @@ impl Situation<'_> {
     fn clean_up(&self, node: &str, copy: &LocalCopy) -> Option<Vec<DiskStep>> {
         let current =
             Placement { generation: generation(self.volume), node: self.home.to_owned(), replica: None };
-        if copy.has_volume && node != self.home && (current.generation > 0 || copy.placement.is_some()) {
+        let has_changed_hands =
+            || current.generation > 0 || copy.placement.is_some() || Recovered::of(self.volume).is_some();
+        if copy.has_volume && node != self.home && has_changed_hands() {
             return Some(vec![self.retire(copy), DiskStep::Record(current)]);
         }
         let is_used = || {
             standby::node_of(self.world, self.volume) == Some(node)
                 || volume_move::is_target(self.world, name(&self.volume.metadata), node)
         };
-        (copy.replica.is_some() && !is_used()).then(|| vec![DiskStep::DiscardReplica])
+        copy.replica.filter(|_| !is_used())?;
+        let steps = preserve_replica(self.world, self.volume, self.copies, node)?;
+        Some(if steps.is_empty() { vec![DiskStep::DiscardReplica] } else { steps })
     }
 
     /// A copy that was handed over has no data that its successor lacks. Any other may have, and is kept.
@@ -243,14 +315,16 @@ impl Situation<'_> {
         let volume = name(&self.volume.metadata);
         let latest = self.latest_after(0).map_or(0, |latest| latest.generation).max(generation(self.volume));
         match &copy.placement {
-            Some(Placement { generation, replica: Some(_), .. }) if *generation == latest => {
+            Some(Placement { generation, replica: Some(time), .. })
+                if *generation == latest && self.is_redundant(copy.lineage(), from_nanoseconds(*time)) =>
+            {
                 DiskStep::Trash(format!("{volume}-moved-{generation}"))
             }
             _ => DiskStep::SetAside(superseded_name(volume, copy.generation())),
         }
     }
 
-    fn remove_annotation(&self, key: &str) -> Repair {
+    pub(super) fn remove_annotation(&self, key: &str) -> Repair {
         Repair::Write(guarded_patch(self.volume, json!({"metadata": {"annotations": {key: null}}})))
     }
 }

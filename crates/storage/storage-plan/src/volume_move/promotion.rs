@@ -13,6 +13,7 @@ use planner::{Plan, World};
 use serde_json::json;
 
 use super::{MovePhase, MoveWait, MovedVolume, Step, Unit, VolumeMove, enter, fail, start};
+use crate::copies::{Lineage, Relation, Version, compare};
 use crate::placement::{Copies, PROMOTION, Placement, generation, home, superseded_name};
 use crate::standby;
 use crate::volume_move::VolumeMoveExt;
@@ -99,6 +100,42 @@ pub fn plan(world: &World, current: &VolumeMove, copies: &CopiesByVolume, now: T
     try_plan(world, current, copies, now).unwrap_or_else(|message| fail(current, &message, now))
 }
 
+/// Returns a node with newer replicas of all volumes than the assigned one, which a restored state or an interrupted
+/// move can leave. If the pods cannot run there, those replicas are set aside after the promotion.
+fn newer_target<'w>(
+    world: &'w World,
+    current: &VolumeMove,
+    unit: &Unit<'_>,
+    copies: &CopiesByVolume,
+    assigned: &str,
+) -> Option<&'w str> {
+    let versions = |node: &str| -> Option<Vec<Version>> {
+        let all = unit.volumes.values().map(|(_, volume)| {
+            let copy =
+                copies.get(name(&volume.metadata))?.get(node).filter(|_| home(world, volume) != node)?;
+            copy.replica_version(&Lineage::default())
+        });
+        all.collect::<Option<Vec<_>>>().filter(|all| all.iter().all(|each| each.time == all[0].time))
+    };
+    // A node that could name itself would attract the pods and their Secrets, so any other is the last resort.
+    let was_chosen = |node: &str| {
+        let mut moves = world.volume_moves.in_namespace(namespace(&current.metadata));
+        moves.any(|other| other.includes(&current.spec.claim_name) && other.status.target_node == node)
+    };
+    let old = versions(assigned).unwrap_or_default();
+    let nodes = world.nodes.iter().filter(|node| {
+        current.status.phase == MovePhase::Pending
+            && (old.is_empty() || was_chosen(name(&node.metadata)))
+            && unit.check_node(world, node).is_ok()
+    });
+    let newer = nodes.filter_map(|node| {
+        let new = versions(name(&node.metadata))?;
+        let is_newer = new.iter().zip(&old).all(|(new, old)| compare(new, old) == Relation::Newer);
+        is_newer.then_some((new.first()?.time, name(&node.metadata)))
+    });
+    newer.max().map(|(_, node)| node)
+}
+
 fn try_plan(
     world: &World,
     current: &VolumeMove,
@@ -107,7 +144,8 @@ fn try_plan(
 ) -> Result<Plan, String> {
     let ns = namespace(&current.metadata);
     let unit = unit(world, current);
-    let target = target(world, current, &unit)?;
+    let assigned = target(world, current, &unit)?;
+    let target = newer_target(world, current, &unit, copies, assigned).unwrap_or(assigned);
     let (mut plan, mut moved, mut times) = (Plan::default(), Vec::new(), BTreeSet::new());
     let mut is_justified = current.is_past_return(world);
     for (claim, (_, volume)) in &unit.volumes {

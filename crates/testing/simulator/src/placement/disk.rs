@@ -27,7 +27,12 @@ impl Disk {
         let [committed, prepared] =
             [&self.committed, &self.prepared].map(|capture| Some(capture.as_ref()?.0));
         let replica = committed.or(prepared).map(|_| Replica { committed, prepared });
-        LocalCopy { placement: self.placement.clone(), has_volume: self.volume.is_some(), replica }
+        LocalCopy {
+            placement: self.placement.clone(),
+            has_volume: self.volume.is_some(),
+            replica,
+            history: None,
+        }
     }
 
     pub(super) fn execute(&mut self, step: &DiskStep) {
@@ -41,6 +46,9 @@ impl Disk {
             DiskStep::DiscardReplica => (self.committed, self.prepared) = (None, None),
             DiskStep::Trash(_) => self.volume = None,
             DiskStep::SetAside(_) => self.set_aside.extend(self.volume.take()),
+            DiskStep::ForkReplica(_) | DiskStep::HoldTrashed(..) | DiskStep::Undelete(_) => {
+                panic!("{step:?} was sent to a node that reports no history")
+            }
         }
     }
 

@@ -8,24 +8,26 @@ use cluster::settings::{EffectiveSettings, RawSettings};
 use datadir::Instance;
 use planner::volume_binder::provisioner::{DISK, ENFORCE_SIZE};
 use restic_repo::Contents;
-use serde_json::Value;
+use serde_json::{Value, json};
 use storage_controller::layout::VOLUMES_PATH;
+use storage_plan::copies::Version;
+use storage_plan::placement::{RECOVERED, Recovered};
 use volumes::{VolumeSpec, Volumes};
 
-use super::is_core;
+use super::{Failed, is_core, is_outage};
 use crate::backup::print_progress;
 
 /// Creates volumes with their contents, and updates their PVs in `objects`. The settings must be restored already.
-/// The complete volumes of an interrupted restore are kept.
+/// The complete volumes of an interrupted restore are kept. Only an outage of the repository stops the others.
 pub(super) fn restore_volumes<'s>(
     instance: &Instance,
     contents: &Contents,
     mut specs: impl Iterator<Item = &'s VolumeSpec>,
     objects: &mut [Value],
-) -> Result<()> {
+) -> Result<Failed> {
     let volumes = Volumes::open(&instance.dir.join("volumes"))?;
     volumes.remove_unfinished_copies()?;
-    let restored = specs.try_for_each(|spec| {
+    let mut restore = |spec: &VolumeSpec| {
         print_progress("restoring", spec);
         if spec.disk.is_some() {
             let effective = EffectiveSettings::resolve(&RawSettings::default(), &instance.dir, &[])?;
@@ -44,9 +46,24 @@ pub(super) fn restore_volumes<'s>(
             update_volume(volume, &spec, &path);
         }
         anyhow::Ok(())
+    };
+    let mut failed = Failed::new();
+    let restored = specs.try_for_each(|spec| match restore(spec) {
+        Err(error) if !is_outage(&error) => {
+            failed.insert(spec.name.clone(), error.context(format!("PVC {}/{}", spec.namespace, spec.claim)));
+            Ok(())
+        }
+        result => result,
     });
+    // Any copy on a node is better than a backup that cannot be restored.
+    for volume in objects.iter_mut().filter(|object| failed.contains_key(object.name())) {
+        if let Some(Ok(recovered)) = volume.annotation(RECOVERED).map(serde_json::from_str::<Recovered>) {
+            let recovered = Recovered { backup: Version::default(), ..recovered };
+            volume["metadata"]["annotations"][RECOVERED] = json!(recovered).to_string().into();
+        }
+    }
     // This process leaves no mounts behind.
-    restored.and(volumes.close_all().map_err(Into::into))
+    restored.and(volumes.close_all().map_err(Into::into)).map(|()| failed)
 }
 
 /// Drops the properties that this machine cannot provide, with a warning: they must not prevent a recovery.

@@ -1,5 +1,7 @@
 //! Prints the result of a disaster recovery and the remaining steps.
 
+use std::collections::BTreeMap;
+
 use cli::outln;
 use datadir::Instance;
 use storage_plan::backup::gaps::{self, Gap};
@@ -7,7 +9,11 @@ use storage_plan::backup::recovery::Recovered;
 
 use crate::backup::format_volume_count;
 
+/// The volumes that could not be restored, with the reasons.
+pub(super) type Failed = BTreeMap<String, anyhow::Error>;
+
 pub(super) struct Report {
+    pub(super) failed: Failed,
     pub(super) recovered: Recovered,
     pub(super) gaps: Vec<Gap>,
     /// The old flags that were applied, and those that were not.
@@ -16,7 +22,7 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn print(&self, backup: &str, instance: &Instance) {
-        let Self { recovered, gaps, flags: [applied, omitted] } = self;
+        let Self { recovered, gaps, flags: [applied, omitted], .. } = self;
         outln!(
             "{}backup {backup} is restored to {}, with {} and {} objects: start it with `{}`",
             if gaps::is_partial(gaps) { "partial " } else { "" },
@@ -53,10 +59,30 @@ impl Report {
         }
     }
 
+    /// Fails with the names of the volumes that could not be restored.
+    pub(super) fn check_complete(&self) -> anyhow::Result<()> {
+        let lines: Vec<String> =
+            self.failed.iter().map(|(volume, error)| format!("{volume}: {error:#}")).collect();
+        anyhow::ensure!(
+            lines.is_empty(),
+            "{} could not be restored, and no pod starts without its data: start the cluster, then restore each PVC \
+             with --only pvc/NAME, from another backup if this one is damaged\n  {}",
+            format_volume_count(lines.len()),
+            lines.join("\n  ")
+        );
+        Ok(())
+    }
+
     fn print_joins(&self, instance: &Instance) {
         let Recovered { awaited_nodes, servers, .. } = &self.recovered;
         if awaited_nodes.keys().any(|node| servers.contains(node)) {
             outln!("before other servers join, run `{} etcd`", instance.command("store move"));
+        }
+        if !awaited_nodes.is_empty() {
+            outln!(
+                "pods with volumes wait for the other nodes, which may have newer data; if one will not return, run `{} NAME`",
+                instance.command("node off")
+            );
         }
         for (node, volumes) in awaited_nodes {
             outln!(

@@ -111,7 +111,7 @@ async fn repair_all(sessions: &mut [Session<'_>]) -> Result<Option<Obstacle>> {
     let mut lost = None;
     for result in futures::future::join_all(sessions.iter_mut().map(Session::repair)).await {
         match result? {
-            Some(obstacle @ (Obstacle::NoResponse(_) | Obstacle::Disputed(_))) => bail!("{obstacle}"),
+            Some(obstacle) if !matches!(obstacle, Obstacle::CopyLost(_)) => bail!("{obstacle}"),
             obstacle => lost = lost.or(obstacle),
         }
     }

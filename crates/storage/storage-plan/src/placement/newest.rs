@@ -1,0 +1,139 @@
+//! Applies the rule of [`crate::copies`] to syncs and cleanups.
+//!
+//! A copy that may have writes that the volume lacks is kept under another name. No sync therefore waits for the user.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::World;
+use planner::objects::name;
+use serde::{Deserialize, Serialize};
+
+use super::{Copies, DiskStep, LocalCopy, Placement, Recovered, generation, home};
+use crate::copies::{Lineage, StoredCopy, Version, compare, from_nanoseconds};
+
+/// The reason of the event on a PVC of which a copy with other writes was set aside.
+pub const COPY_KEPT: &str = "VolumeCopyKept";
+
+/// The lineages of a node's copies of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct History {
+    /// The lineage of the data under the volume's name.
+    pub volume: Lineage,
+    /// The lineage of the replica.
+    pub replica: Lineage,
+    /// The latest entries of the trash, without snapshots.
+    pub trash: Vec<StoredCopy>,
+    /// The names of those that do not expire.
+    pub held: Vec<String>,
+}
+
+impl LocalCopy {
+    /// Returns the version of the replica, if it is complete. `assumed` stands in for a lineage that is not recorded.
+    pub fn replica_version(&self, assumed: &Lineage) -> Option<Version> {
+        let lineage = self.history.as_ref().map(|history| &history.replica);
+        Some(version(lineage, assumed, from_nanoseconds(self.replica_time()?)))
+    }
+
+    /// Returns the lineage of the data under the volume's name, unless the node's release records none.
+    pub fn lineage(&self) -> Option<&Lineage> {
+        self.history.as_ref().map(|history| &history.volume)
+    }
+
+    pub(super) fn trash(&self) -> impl Iterator<Item = &StoredCopy> {
+        self.history.iter().flat_map(|history| &history.trash)
+    }
+}
+
+pub(super) fn version(recorded: Option<&Lineage>, assumed: &Lineage, time: Timestamp) -> Version {
+    recorded.map_or_else(|| assumed.as_of(time), |lineage| Version { lineage: lineage.clone(), time })
+}
+
+/// Returns whether the writable copy, `live`, has all writes of another copy, or the user has given them up.
+pub(super) fn is_redundant(
+    volume: &PersistentVolume,
+    live: &LocalCopy,
+    lineage: Option<&Lineage>,
+    time: Timestamp,
+) -> bool {
+    // A PVC that a restored state shows as Pending gets an empty volume with the old one's name.
+    if !live.has_volume || volume.metadata.creation_timestamp.as_ref().is_some_and(|created| time < created.0)
+    {
+        return false;
+    }
+    let Some(own) = live.lineage() else {
+        let assumed = Recovered::of(volume).map(|recovered| recovered.lineage()).unwrap_or_default();
+        return compare(&assumed.head(), &assumed.as_of(time)).covers();
+    };
+    let replaced = live.trash().filter(|entry| entry.is_replaced()).map(|entry| &entry.version.lineage);
+    replaced.chain([own]).any(|kept| compare(&kept.head(), &version(lineage, kept, time)).covers())
+}
+
+/// Returns the steps that `node` must execute before its replica is overwritten or discarded: none if it is redundant.
+/// Returns `None` if the replica must stay as it is, because the volume is unavailable or the node cannot rename it.
+pub fn preserve_replica(
+    world: &World,
+    volume: &PersistentVolume,
+    copies: &Copies,
+    node: &str,
+) -> Option<Vec<DiskStep>> {
+    let (home, copy) = (home(world, volume), copies.get(node)?);
+    let Some(time) = copy.replica_time() else { return Some(Vec::new()) };
+    let live = copies.get(home).filter(|live| live.has_volume)?;
+    let lineage = copy.history.as_ref().map(|history| &history.replica);
+    if is_redundant(volume, live, lineage, from_nanoseconds(time)) {
+        return Some(Vec::new());
+    }
+    // The record keeps pods from the data while that has the volume's name.
+    let current = Placement { generation: generation(volume), node: home.to_owned(), replica: None };
+    let kept = DiskStep::SetAside(kept_name(name(&volume.metadata), time));
+    (!copy.has_volume).then(|| vec![DiskStep::Record(current), DiskStep::ActivateReplica(time), kept])
+}
+
+/// Returns the name under which a replica with this capture time is kept.
+pub(super) fn kept_name(volume: &str, time: i64) -> String {
+    format!("{volume}-standby-{}", from_nanoseconds(time).as_second())
+}
+
+/// Returns the message of [`COPY_KEPT`] if the steps set aside data whose loss no promotion has announced.
+pub fn kept_message(
+    volume: &PersistentVolume,
+    node: &str,
+    copy: &LocalCopy,
+    steps: &[DiskStep],
+) -> Option<String> {
+    let is_late_survivor = Recovered::of(volume).is_some_and(|recovered| {
+        recovered.restored_on.as_deref() != Some(node)
+            && copy.lineage().is_none_or(|lineage| lineage.forked_at() < Some(recovered.at))
+    });
+    let kept = match steps {
+        [.., DiskStep::ActivateReplica(_), DiskStep::SetAside(kept)] => kept,
+        [DiskStep::SetAside(kept), ..] if is_late_survivor => kept,
+        _ => return None,
+    };
+    Some(format!(
+        "node {node} has a copy that may have writes that the volume lacks, and keeps it as volume {kept}"
+    ))
+}
+
+/// Returns the step that keeps the source of a move in the trash for as long as `is_needed` holds for it.
+pub(super) fn hold_moved(copy: &LocalCopy, is_needed: impl Fn(&Version) -> bool) -> Option<DiskStep> {
+    let held = &copy.history.as_ref()?.held;
+    copy.trash().filter(|entry| entry.name.starts_with(&format!("{}-moved-", entry.volume))).find_map(
+        |entry| {
+            let is_held = is_needed(&entry.version);
+            (is_held != held.contains(&entry.name))
+                .then(|| DiskStep::HoldTrashed(entry.name.clone(), is_held))
+        },
+    )
+}
+
+/// Returns the node and the time of a replica that a restore of the data from `time` would pass over, because the
+/// volume itself is lost.
+pub fn passed_over<'c>(copies: &'c Copies, home: &str, time: Timestamp) -> Option<(&'c str, Timestamp)> {
+    let others = copies.iter().filter(|_| copies.get(home).is_none_or(|live| !live.has_volume));
+    let replicas =
+        others.filter_map(|(node, copy)| Some((&**node, copy.replica_version(&Lineage::default())?)));
+    let newer = replicas.filter(|(_, replica)| !compare(&replica.lineage.as_of(time), replica).covers());
+    newer.map(|(node, replica)| (node, replica.time)).max_by_key(|(_, time)| *time)
+}

@@ -1,0 +1,198 @@
+//! Chooses the copy with which a volume continues after a disaster recovery that keeps other nodes.
+//!
+//! Each PV first records its newest copy. It continues with that once the other volumes of its pods have recorded the
+//! same node and instant. A surviving node's volumes are restored only afterwards, so any data there is its own.
+
+use apimachinery::time::format_seconds;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use planner::objects::{annotation, guarded_patch, name};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::newest::version;
+use super::repair::Situation;
+use super::{DiskStep, LocalCopy, Obstacle, PROMOTION, Placement, Repair, UNVERIFIED, generation};
+use crate::copies::{Lineage, Version, by_recency, from_nanoseconds};
+use crate::volume_move::Unit;
+
+/// The annotation of a PV from a backup, with a [`Recovered`].
+pub const RECOVERED: &str = "stead.dev/recovered";
+/// The value of [`UNVERIFIED`] while the nodes' copies are compared with the backup.
+pub const COMPARING: &str = "recovered";
+/// The value with which the user chooses the newest copy on the nodes that respond, regardless of other volumes.
+pub const USE_NEWEST: &str = "use-newest";
+/// The value with which the user chooses the backup, unless the PV's own node still has the volume.
+pub const USE_BACKUP: &str = "use-backup";
+
+/// The state of a volume's disaster recovery.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Recovered {
+    /// The version in the backup; the default if the backup lacks the volume.
+    pub backup: Version,
+    /// The time of the recovery.
+    pub at: Timestamp,
+    /// The PV's generation in the backup.
+    pub generation: u64,
+    /// The first machine, if the volume was restored there.
+    pub restored_on: Option<String>,
+    /// The newest copy, once the nodes have reported theirs.
+    pub newest: Option<Newest>,
+}
+
+/// The location of a volume's newest copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Newest {
+    /// The backup, or the volume on the PV's node.
+    InPlace,
+    /// The volume on this node, to which it moved after the backup.
+    Volume(String),
+    /// The replica on this node, with its capture time.
+    Standby(String, i64),
+}
+
+impl Recovered {
+    /// Reads the annotation.
+    pub fn of(volume: &PersistentVolume) -> Option<Self> {
+        serde_json::from_str(annotation(&volume.metadata, RECOVERED)?).ok()
+    }
+
+    /// Returns the lineage of the volume if it continues from the backup.
+    pub fn lineage(&self) -> Lineage {
+        self.backup.fork(self.at)
+    }
+}
+
+/// Returns whether the PV still waits for the choice between its backup and the nodes' copies.
+pub fn is_comparing(volume: &PersistentVolume) -> bool {
+    matches!(annotation(&volume.metadata, UNVERIFIED), Some(COMPARING | USE_NEWEST | USE_BACKUP))
+}
+
+struct Candidate<'a> {
+    version: Version,
+    generation: u64,
+    location: Newest,
+    /// The node and the name of an entry of the trash.
+    trashed: Option<(&'a str, &'a str)>,
+}
+
+impl Situation<'_> {
+    /// Returns the next step for a PV that [`is_comparing`].
+    pub(super) fn recover(&self, recovered: &Recovered) -> Repair {
+        if generation(self.volume) > recovered.generation {
+            return self.remove_annotation(UNVERIFIED);
+        }
+        let choice = annotation(&self.volume.metadata, UNVERIFIED);
+        let best = self.newest(recovered).filter(|_| choice != Some(USE_BACKUP));
+        let (newest, trashed) = best.map_or((Newest::InPlace, None), |best| (best.location, best.trashed));
+        if recovered.newest.as_ref() != Some(&newest) {
+            return self.annotate(
+                RECOVERED,
+                &json!(Recovered { newest: Some(newest), ..recovered.clone() }).to_string(),
+            );
+        }
+        if let Some(repair) = self.agree(&newest).filter(|_| choice == Some(COMPARING)) {
+            return repair;
+        }
+        let latest = self.copies.values().map(LocalCopy::generation).fold(recovered.generation, u64::max);
+        let next = latest.saturating_add(1).max(u64::try_from(recovered.at.as_second()).unwrap_or(0));
+        let node = match &newest {
+            Newest::Standby(node, time) => {
+                let handoff = Placement { generation: next, node: node.clone(), replica: Some(*time) };
+                return self.annotate(PROMOTION, &handoff.to_string());
+            }
+            Newest::Volume(node) => node,
+            Newest::InPlace => self.home,
+        };
+        let own = DiskStep::Record(Placement { generation: next, node: node.to_owned(), replica: None });
+        if let Some((node, entry)) = trashed {
+            return Repair::Disk(node.to_owned(), vec![own, DiskStep::Undelete(entry.to_owned())]);
+        }
+        let Some(copy) = self.copies.get(node) else { return self.remove_annotation(UNVERIFIED) };
+        let is_owner = match &copy.placement {
+            Some(record) => record.is_owned_by(node) && record.generation == latest,
+            None => latest == recovered.generation,
+        };
+        match copy.placement.clone() {
+            _ if is_owner && node == self.home => self.remove_annotation(UNVERIFIED),
+            Some(record) if is_owner && latest > recovered.generation => Repair::PointAt(record),
+            _ => Repair::Disk(node.to_owned(), vec![own]),
+        }
+    }
+
+    /// Returns the most recent copy on the nodes, if that is more recent than the backup.
+    fn newest(&self, recovered: &Recovered) -> Option<Candidate<'_>> {
+        let histories = self.copies.values().filter_map(|copy| copy.history.as_ref());
+        let lineages = histories.map(|history| &history.replica).chain([&recovered.backup.lineage]);
+        let (assumed, mut found) = (lineages.max_by_key(|lineage| lineage.forked_at())?, Vec::new());
+        for (node, copy) in self.copies {
+            let is_home = node == self.home;
+            let location = if is_home { Newest::InPlace } else { Newest::Volume(node.clone()) };
+            let generation = copy.generation().max(if is_home { recovered.generation } else { 0 });
+            let mut add =
+                |version, location, trashed| found.push(Candidate { version, generation, location, trashed });
+            if let Some((version, time)) = copy.replica_version(assumed).zip(copy.replica_time()) {
+                add(version, Newest::Standby(node.clone(), time), None);
+            }
+            for entry in copy.trash().filter(|entry| !copy.has_volume && !entry.is_replaced()) {
+                add(entry.version.clone(), location.clone(), Some((&**node, &*entry.name)));
+            }
+            let written_until = match &copy.placement {
+                _ if !copy.has_volume || recovered.restored_on.as_ref() == Some(node) => continue,
+                _ if generation < recovered.generation => continue,
+                Some(Placement { replica: Some(time), .. }) => from_nanoseconds(*time),
+                Some(record) if record.node != *node => continue,
+                _ => Timestamp::MAX,
+            };
+            add(version(copy.lineage(), assumed, written_until), location, None);
+        }
+        found.retain(|candidate| by_recency(&candidate.version, &recovered.backup).is_gt());
+        found
+            .into_iter()
+            .max_by(|a, b| by_recency(&a.version, &b.version).then(a.generation.cmp(&b.generation)))
+    }
+
+    /// Returns `None` if the newest copies of all volumes of the pods are from one instant.
+    fn agree(&self, newest: &Newest) -> Option<Repair> {
+        let claim = self.volume.spec.as_ref()?.claim_ref.as_ref()?;
+        let unit = Unit::for_failover(self.world, claim.namespace.as_ref()?, claim.name.as_ref()?);
+        let mut obstacle = None;
+        for (sibling, (_, volume)) in &unit.volumes {
+            // An excluded PVC has a new volume.
+            let Some(recovered) = Recovered::of(volume) else { continue };
+            let other = match recovered.newest {
+                None if is_comparing(volume) => {
+                    return Some(Repair::Wait(Obstacle::Sibling(name(&volume.metadata).to_owned())));
+                }
+                other => other.unwrap_or(Newest::InPlace),
+            };
+            if let Newest::Standby(node, time) = &other
+                && self.copies.get(node).and_then(|copy| copy.replica?.prepared) == Some(*time)
+            {
+                return Some(Repair::Disk(node.clone(), vec![DiskStep::CommitReplica]));
+            }
+            if other != *newest {
+                obstacle = Some(Obstacle::Inconsistent(newest.clone(), (*sibling).to_owned(), other));
+            }
+        }
+        obstacle.map(Repair::Wait)
+    }
+
+    fn annotate(&self, key: &str, value: &str) -> Repair {
+        Repair::Write(guarded_patch(self.volume, json!({"metadata": {"annotations": {key: value}}})))
+    }
+}
+
+impl std::fmt::Display for Newest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::InPlace => write!(f, "the backup or the volume on its own node"),
+            Self::Volume(node) => write!(f, "the volume on node {node}"),
+            Self::Standby(node, time) => {
+                write!(f, "the standby copy of {} on node {node}", format_seconds(from_nanoseconds(*time)))
+            }
+        }
+    }
+}
