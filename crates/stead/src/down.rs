@@ -53,9 +53,11 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     let is_member = instance.has_joined() || instance.is_ha_server();
     // A purge deletes the data that an ordered shutdown protects, except for the data of peers on other nodes.
     let is_graceful = !down.purge || is_member && instance.lock_holder().is_some();
+    // A volume needs its final sync even if its pod stopped before.
+    let has_pods = has_running_pods(&instance);
     if is_graceful
-        && has_running_pods(&instance)
-        && let Err(error) = shutdown::run(&instance)
+        && (has_pods || !down.purge)
+        && let Err(error) = shutdown::run(&instance, has_pods)
     {
         eprintln!("warning: {error:#}: stopping the remaining pods without DNS and the API");
     }

@@ -1,7 +1,8 @@
 //! Stops the pods from within `stead up`, so that DNS, Services and the API outlive them.
 //!
-//! `stead down` connects to a Unix socket. The daemon responds with [`ACCEPTED`], one line for each stopped pod, and an
-//! empty line. It exits when the connection closes, so it completes the shutdown even if `stead down` is killed.
+//! `stead down` connects to a Unix socket. The daemon responds with [`ACCEPTED`], the name of each stopped pod,
+//! sentences about the final sync of standby copies, and an empty line. It exits when the connection closes, so it
+//! completes the shutdown even if `stead down` is killed.
 
 use std::fs::{File, Permissions};
 use std::io::{BufRead, BufReader};
@@ -42,14 +43,14 @@ pub(crate) fn listen(instance: &Instance) -> Result<UnixListener> {
     bind().with_context(|| format!("cannot listen on {}", path.display()))
 }
 
-/// Waits for a request, stops the node's pods, and then cancels `done`.
+/// Waits for a request, stops the node's pods, syncs its standby copies, and then cancels `done`.
 pub(crate) async fn serve(listener: UnixListener, node: Node, done: CancellationToken) {
     let mut client = match listener.accept().await {
         Ok((client, _)) => client,
         Err(error) => return tracing::warn!("cannot accept a shutdown request: {error}"),
     };
     tracing::info!("stopping all pods");
-    // Holds at most one line for each pod, so that a stalled client does not delay the shutdown.
+    // A stalled client must not delay the shutdown. The pods and the timeout of the final sync limit the lines.
     let (lines, mut pending) = mpsc::unbounded_channel();
     let stop = async move {
         let _ = lines.send(ACCEPTED.to_owned());
@@ -61,6 +62,11 @@ pub(crate) async fn serve(listener: UnixListener, node: Node, done: Cancellation
         if let Err(error) = node.stop_pods(&report).await {
             tracing::warn!("cannot stop the pods: {error}");
         }
+        let report = |line: String| {
+            tracing::info!("{line}");
+            let _ = lines.send(line.replace(char::is_control, " "));
+        };
+        node.sync_standby_copies(&report).await;
         let _ = lines.send(String::new());
     };
     let respond = async {
@@ -73,11 +79,14 @@ pub(crate) async fn serve(listener: UnixListener, node: Node, done: Cancellation
     done.cancel();
 }
 
-/// Has the daemon stop its pods, and then stops the daemon. If none runs, or one of an earlier release, starts one for
-/// this purpose. After an error, pods and the daemon may still be running.
-pub(crate) fn run(instance: &Instance) -> Result<()> {
+/// Has the daemon stop its pods, and then stops the daemon. If none runs, or one of an earlier release, starts one if
+/// there are pods. After an error, pods and the daemon may still be running.
+pub(crate) fn run(instance: &Instance, has_pods: bool) -> Result<()> {
     if let Ok(daemon) = UnixStream::connect(socket(instance)) {
         return follow(instance, &daemon);
+    }
+    if !has_pods {
+        return Ok(());
     }
     stop::terminate(instance)?;
     if !instance.has_state() && !instance.has_joined() {
@@ -93,13 +102,15 @@ fn follow(instance: &Instance, daemon: &UnixStream) -> Result<()> {
     if lines.next().as_deref() != Some(ACCEPTED) {
         bail!("stead did not respond");
     }
-    // From here on, the pods' grace periods are the limit.
+    // From here on, the pods' grace periods and the timeout of the final sync are the limit.
     daemon.set_read_timeout(None)?;
-    for pod in lines {
-        if pod.is_empty() {
-            return stop::terminate(instance).map(drop);
+    for line in lines {
+        match line.split_once(' ') {
+            None if line.is_empty() => return stop::terminate(instance).map(drop),
+            None => outln!("stopped pod {line}"),
+            Some(("warning:", _)) => eprintln!("{line}"),
+            Some(_) => outln!("{line}"),
         }
-        outln!("stopped pod {pod}");
     }
     bail!("stead exited before its pods had stopped")
 }

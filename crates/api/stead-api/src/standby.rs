@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Progress;
+use crate::volume_move::RejectedNode;
 
 /// The asynchronous copy of the PVC with the same name. stead creates one if the StorageClass sets `standbyCopies`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -47,6 +48,38 @@ pub struct StandbyCopyStatus {
     pub progress: Option<Progress>,
     /// The time for which the last sync froze the pods.
     pub frozen_milliseconds: u64,
+    /// Whether the volume's node has begun an orderly shutdown, and has not started since.
+    pub source_shut_down: bool,
+    /// Identifies the shutdown of the volume's node if the last sync began after its pods had stopped.
+    pub final_sync: Option<String>,
+    /// A second copy on a more suitable node, which replaces this one once it is complete.
+    pub relocation: Option<Relocation>,
+    /// The nodes that recently lacked the space for the copy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejected_nodes: Vec<RejectedNode>,
+}
+
+/// The future location of a standby copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Relocation {
+    /// The node that receives the copy.
+    pub node_name: String,
+    /// `Copying`, `Copied` or `Synced`.
+    pub phase: RelocationPhase,
+}
+
+/// The step that a relocation is in.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum RelocationPhase {
+    /// The new node lacks only the recent changes.
+    Copied,
+    /// The new copy is complete, and newer than the old one.
+    Synced,
+    /// The data is copied to the new node, while the old copy is still synced.
+    #[default]
+    #[serde(other)]
+    Copying,
 }
 
 crate::resource!(StandbyCopy, NamespaceResourceScope, "standbycopies");

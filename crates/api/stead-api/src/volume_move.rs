@@ -75,6 +75,9 @@ pub struct VolumeMoveStatus {
     pub message: String,
     /// The node that receives the volumes.
     pub target_node: String,
+    /// The nodes that were selected earlier, and could not take the volumes or the pods.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rejected_nodes: Vec<RejectedNode>,
     /// The volumes that move.
     pub volumes: Vec<MovedVolume>,
     /// The progress of the copy.
@@ -94,6 +97,19 @@ pub struct VolumeMoveStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<crate::upstream::Condition>")]
     pub conditions: Vec<Condition>,
+}
+
+/// A node that turned out to be unsuitable during a copy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RejectedNode {
+    /// The name of the node.
+    pub name: String,
+    /// The error.
+    pub message: String,
+    /// The time of the error.
+    #[schemars(with = "Option<crate::upstream::MicroTime>")]
+    pub time: Option<MicroTime>,
 }
 
 /// One volume of a move.

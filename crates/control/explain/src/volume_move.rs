@@ -40,6 +40,11 @@ pub(super) fn standby_sentence(wait: &StandbyWait) -> Sentence {
         StandbyWait::FirstSync { progress: Some(progress), .. } => format!("is not complete yet: {progress}"),
         StandbyWait::FirstSync { error, .. } => format!("is not complete yet{}", failure(error)),
         StandbyWait::Stale { age, error } => format!("is {} old{}", human_duration(*age), failure(error)),
+        StandbyWait::MissedFinalSync => {
+            "missed the final sync when its volume's node shut down, so it is not promoted automatically: start that \
+             node, or give up the last writes with `stead volume promote`"
+                .to_owned()
+        }
         StandbyWait::UnprotectedSibling(claim) => format!(
             "cannot be promoted, because its pod also uses pvc/{claim}, which has no standby copy: move that PVC to a \
              StorageClass with standbyCopies"

@@ -12,6 +12,8 @@ pub const GROUP_COPY: &str = "group-copy";
 pub const HISTORY: &str = "history";
 /// Sends an imported image to another node, without frames.
 pub const IMAGE: &str = "image";
+/// Fetches the images of a pod that will move to the node (`storage_plan::volume_move::images`).
+pub const IMAGE_PREFETCH: &str = "image-prefetch";
 /// Serves the kubelet's endpoints (`apiserver::kubelet`).
 pub const KUBELET: &str = "kubelet";
 /// Reads the logs of earlier containers (`pod_logs::protocol`).

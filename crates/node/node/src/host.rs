@@ -20,6 +20,7 @@ use planner::world::object_ref;
 use planner::{EventType, field_path};
 use runtime::Runtime;
 use tokio::sync::{Notify, Semaphore, watch};
+use tokio_util::sync::CancellationToken;
 use volumes::Volumes;
 
 use crate::admission::Admission;
@@ -178,6 +179,10 @@ pub(crate) struct Host {
     pub(crate) tokens: Tokens,
     /// The pod workers and their background tasks.
     pub(crate) work: PodTasks,
+    /// The reason and the message of the Node's shutdown condition.
+    pub(crate) shutdown: Mutex<Option<(&'static str, String)>>,
+    /// Cancelled when the node agent ends, which in a shutdown is later than `work`.
+    pub(crate) exiting: CancellationToken,
     /// Triggers a node status update.
     pub(crate) status_changed: Arc<Notify>,
     /// The host's current addresses, and what blocks pod traffic.
@@ -239,6 +244,8 @@ impl Host {
             pressure: PressureMonitor::default(),
             tokens: Tokens::default(),
             work: PodTasks::default(),
+            shutdown: Mutex::default(),
+            exiting: CancellationToken::new(),
             status_changed: Arc::default(),
         }
     }

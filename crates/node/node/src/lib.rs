@@ -25,6 +25,7 @@ mod env_file;
 mod etc_files;
 mod exec;
 mod fence;
+mod final_sync;
 mod floating;
 mod freeze;
 mod health_checks;
@@ -44,6 +45,7 @@ mod offline_termination;
 mod overlay;
 mod placement;
 mod pod_files;
+mod pod_images;
 mod pod_volumes;
 mod policies;
 mod pressure;
@@ -251,6 +253,7 @@ impl Node {
     pub async fn run(self, shutdown: impl Future<Output = ()>) {
         let mut tasks = self.tasks();
         shutdown.await;
+        self.host.exiting.cancel();
         tasks.shutdown().await;
         self.host.work.shut_down().await;
     }

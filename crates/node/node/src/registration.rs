@@ -22,7 +22,7 @@ use planner::overlay::{POD_CIDR, TRANSPORT, pod_cidr_of};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use crate::host::{Host, now};
+use crate::host::{Host, lock, now};
 use crate::host_network::{firewall_message, routing_message};
 use crate::{Error, kubelet_port, lease, runtime_handlers};
 
@@ -147,6 +147,9 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
         condition("PIDPressure", "False", "KubeletHasSufficientPID", "stead has sufficient PIDs"),
         condition("Ready", "True", "KubeletReady", "stead is posting ready status"),
     ];
+    if let Some((reason, message)) = &*lock(&host.shutdown) {
+        conditions.push(condition(storage_plan::standby::shutdown::CONDITION, "True", reason, message));
+    }
     conditions.extend(network_conditions(host, current, condition));
     let os = read("/etc/os-release");
     let os = os.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');

@@ -47,6 +47,7 @@ impl Node {
     /// Fails if the sandboxes cannot be listed.
     pub fn stop_pods<'a>(&'a self, report: Report<'a>) -> BoxFuture<'a, Result<(), runtime::Error>> {
         Box::pin(async move {
+            crate::final_sync::announce(&self.host).await;
             self.host.work.shut_down().await;
             stop_all(&self.host.runtime, Some(&self.host), &self.host.csi.publisher, Order::Graceful, report)
                 .await

@@ -16,7 +16,7 @@ impl Node {
     pub async fn serve_transfer(self, stream: ServiceStream) -> io::Result<()> {
         tokio::select! {
             biased;
-            () = self.host.work.stopped() => Ok(()),
+            () = self.host.exiting.cancelled() => Ok(()),
             served = volume_sync::serve(Volumes::clone(&self.host.volumes), stream) => served,
         }
     }

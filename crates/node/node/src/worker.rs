@@ -14,7 +14,6 @@ mod pull;
 mod references;
 mod resize;
 mod setup;
-mod shared_images;
 mod start;
 mod waiting_events;
 

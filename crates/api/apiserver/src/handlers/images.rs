@@ -1,4 +1,5 @@
-//! `GET /images?node=&image=&namespace=&pod=`: relays an imported image from `node` to the node that runs the pod.
+//! `GET /images?node=&image=&namespace=&pod=`: relays an imported image from `node` to the node that runs the pod,
+//! or that receives its volumes.
 
 use apimachinery::status::Status;
 use futures::StreamExt;
@@ -23,10 +24,13 @@ pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiRespon
         .map(|key| request.query.get(key).unwrap_or_default().to_owned());
     let requester = nodes::node_identity(request.user.subject()).map(str::to_owned);
     let pod = api.reader().find(&format!("/core/pods/{namespace}/{pod}")).await?;
-    if !pod
-        .zip(requester)
-        .is_some_and(|(pod, node)| pod["spec"]["nodeName"] == node && uses_image(&pod, &image))
-    {
+    let is_allowed = match pod.filter(|pod| uses_image(pod, &image)).zip(requester) {
+        Some((pod, node)) => {
+            pod["spec"]["nodeName"] == node || receives_volume(api, &node, &namespace, &pod).await?
+        }
+        None => false,
+    };
+    if !is_allowed {
         return Err(Status::new(403, "Forbidden", "a node may copy only the images of its own pods"));
     }
     let unavailable = |error: std::io::Error| Status::new(503, "ServiceUnavailable", error.to_string());
@@ -39,6 +43,26 @@ pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiRespon
         "application/zstd",
         chunks.take_until(api.shutdown_token().clone().cancelled_owned()).boxed(),
     ))
+}
+
+/// Returns whether a move or a standby copy sends a volume of the pod to the node.
+async fn receives_volume(api: &ApiServer, node: &str, namespace: &str, pod: &Value) -> Result<bool, Status> {
+    let is_mounted = |claim: &Value| {
+        let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+        claim.is_string() && volumes.any(|volume| volume["persistentVolumeClaim"]["claimName"] == *claim)
+    };
+    let moves = api.reader().list_objects(&format!("/stead.dev/volumemoves/{namespace}/")).await?;
+    let copies = api.reader().list_objects(&format!("/stead.dev/standbycopies/{namespace}/")).await?;
+    let is_target = moves.iter().map(|found| &found["status"]).any(|status| {
+        let mut volumes = status["volumes"].as_array().into_iter().flatten();
+        status["phase"] == "Copying"
+            && status["targetNode"] == node
+            && volumes.any(|moved| is_mounted(&moved["claim"]))
+    });
+    Ok(is_target
+        || copies
+            .iter()
+            .any(|copy| copy["spec"]["nodeName"] == node && is_mounted(&copy["metadata"]["name"])))
 }
 
 fn uses_image(pod: &Value, image: &str) -> bool {

@@ -23,6 +23,8 @@ pub enum StandbyWait {
         /// The error of the last attempt, or empty.
         error: String,
     },
+    /// The volume's node was shut down, and has writes that the copy may lack.
+    MissedFinalSync,
     /// Another PVC of the same pod has no standby copy, so the pod could not start on this one.
     UnprotectedSibling(String),
 }

@@ -1,26 +1,29 @@
 //! Decides which images to pull, and pulls them (`pkg/kubelet/images/image_manager.go`).
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backoff::Backoff;
-use images::{Image, Progress, PullError, PullOptions, PullSecret, Reference};
+use images::{Image, PullError};
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_plan::pod_actions::{ImageState, Record};
 use planner::EventType;
-use planner::image_sharing::accepts_untrusted;
 
 use super::actions::time_after;
 use super::progress::{PROGRESS_INTERVAL, ProgressReporter};
 use super::{State, Worker, lock};
 use crate::host::now;
-use crate::pull_secrets;
+use crate::pod_images::PodImages;
 use crate::required_images::{self, ImageConsumer, RequiredImage};
 
 /// The backoff after a failed pull (upstream's image back-off).
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(5));
 
 impl Worker {
+    fn images<'a>(&'a self, pod: &'a Pod) -> PodImages<'a> {
+        PodImages { host: &self.host, pod, secrets: &[] }
+    }
+
     /// Decides whether each image volume, and each container that is not running, needs a pull. The decision is made
     /// once per container start, and once per pod for a volume.
     pub(super) fn update_image_states(&self, pod: &Pod, records: &[Record], state: &mut State) {
@@ -39,10 +42,10 @@ impl Worker {
             }
             let new_state = match state.images.get(consumer) {
                 Some(ImageState::Present | ImageState::Needed) => continue,
-                None => self.initial_image_state(pod, &required),
+                None => self.images(pod).initial_state(&required),
                 // It may have been imported, or pulled for another pod, meanwhile.
                 Some(current @ (ImageState::Pulling | ImageState::Failed { .. }))
-                    if self.initial_image_state(pod, &required) == ImageState::Present =>
+                    if self.images(pod).initial_state(&required) == ImageState::Present =>
                 {
                     if *current == ImageState::Pulling {
                         state.pulled.insert(consumer.clone());
@@ -55,52 +58,13 @@ impl Worker {
                     if state
                         .tried_image_sources
                         .get(&required.image)
-                        .is_some_and(|tried| *tried != self.image_sources(pod, &required.image)) =>
+                        .is_some_and(|tried| *tried != self.images(pod).sources(&required.image)) =>
                 {
                     ImageState::Needed
                 }
                 Some(_) => continue,
             };
             state.images.insert(required.consumer, new_state);
-        }
-    }
-
-    /// Returns the image if it is present and the pod may use it. As in the kubelet, any other image is handled as
-    /// absent, so that the registry checks the pod's credentials.
-    pub(super) fn accessible_image(&self, pod: &Pod, name: &str) -> Option<Image> {
-        self.host
-            .images
-            .resolve_for_pod(name, |image| self.pull_secrets(pod, image))
-            .filter(|image| !image.is_untrusted() || accepts_untrusted(pod, name))
-    }
-
-    fn pull_secrets(&self, pod: &Pod, image: &Reference) -> Vec<PullSecret> {
-        let world = self.host.informers.world();
-        let secrets =
-            pull_secrets::names(pod).filter_map(|name| world.secrets.get(&self.handle.key.namespace, name));
-        pull_secrets::for_image(&secrets.map(|secret| &**secret).collect::<Vec<_>>(), image)
-    }
-
-    fn initial_image_state(&self, pod: &Pod, required: &RequiredImage) -> ImageState {
-        let RequiredImage { image: name, policy, .. } = required;
-        match (self.accessible_image(pod, name), policy.as_str()) {
-            (Some(image), "Always" | "IfNotPresent") if self.newer_import(pod, name, &image).is_some() => {
-                ImageState::Needed
-            }
-            // An image that was imported by hand has no registry that could have a newer one.
-            (Some(image), "Always") if image.imported => ImageState::Present,
-            (_, "Always") => ImageState::Needed,
-            (Some(_), _) => ImageState::Present,
-            (None, "Never") => ImageState::Failed {
-                reason: "ErrImageNeverPull".to_owned(),
-                message: format!(
-                    "Container image \"{name}\" is not present with pull policy of Never: \
-                     import it (stead image import) or change {}",
-                    required.policy_field()
-                ),
-                retry_at: None,
-            },
-            (None, _) => ImageState::Needed,
         }
     }
 
@@ -179,7 +143,10 @@ impl Worker {
         name: &str,
     ) -> Result<Image, PullError> {
         let progress = Arc::default();
-        let fetching = self.fetch_from_any_source(pod, name, &progress);
+        let images = self.images(pod);
+        let fetching = images.fetch(name, &progress, |tried| {
+            lock(&self.state).tried_image_sources.insert(name.to_owned(), tried);
+        });
         tokio::pin!(fetching);
         let mut reporter = ProgressReporter::default();
         loop {
@@ -192,49 +159,6 @@ impl Worker {
                 }
             }
         }
-    }
-
-    /// Tries each credential in turn, or pulls anonymously if there are none.
-    pub(super) async fn fetch_with_credentials(
-        &self,
-        name: &str,
-        credentials: Vec<PullSecret>,
-        progress: &Arc<Mutex<Progress>>,
-    ) -> Result<Image, PullError> {
-        let mirrors = self.host.config.mirrors.clone();
-        let certs = Some(self.host.config.registry_certs.clone());
-        let eviction_threshold = Some(self.host.disk_eviction_threshold());
-        let mut options = PullOptions { mirrors, certs, eviction_threshold, ..PullOptions::default() };
-        let mut remaining = credentials.into_iter();
-        loop {
-            if let Some(PullSecret { uid, auth }) = remaining.next() {
-                (options.secret_uid, options.auth) = (Some(uid), auth);
-            }
-            let shared_progress = Arc::clone(progress);
-            let pulling = self.host.images.pull(name, &options, move |now| *lock(&shared_progress) = now);
-            let outcome = pulling.await;
-            if outcome.is_ok() || remaining.len() == 0 {
-                return outcome;
-            }
-        }
-    }
-
-    /// Returns the pod's credentials for an image. Missing Secrets only cause a warning event, because the pull may
-    /// work without them.
-    pub(super) fn credentials(&self, pod: &Pod, name: &str) -> Vec<PullSecret> {
-        let Ok(image) = Reference::parse(name) else { return Vec::new() };
-        let world = self.host.informers.world();
-        let is_missing = |secret: &&str| world.secrets.get(&self.handle.key.namespace, secret).is_none();
-        let missing: Vec<&str> = pull_secrets::names(pod).filter(is_missing).collect();
-        drop(world);
-        if !missing.is_empty() {
-            let message = format!(
-                "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
-                missing.join(", ")
-            );
-            self.host.event(pod, EventType::Warning, "FailedToRetrieveImagePullSecret", &message);
-        }
-        self.pull_secrets(pod, &image)
     }
 
     fn failed_pull(
@@ -278,7 +202,7 @@ impl Worker {
     pub(super) fn recheck_images(&self, pod: &Pod, container: &Container) -> Result<(), String> {
         let mut outcome = Ok(());
         for required in required_images::for_container(pod, container) {
-            if self.accessible_image(pod, &required.image).is_none() {
+            if self.images(pod).accessible(&required.image).is_none() {
                 lock(&self.state).images.remove(&required.consumer);
                 outcome = Err(format!("image {} is no longer present on the node", required.image));
             }

@@ -5,7 +5,9 @@ mod disks;
 mod drain;
 mod ledger;
 mod servers;
+mod shutdown;
 mod standby;
+mod targets;
 
 use std::fs;
 use std::path::PathBuf;
@@ -14,9 +16,10 @@ use crate::harness::{Hosts, Stead, poll};
 
 /// Three nodes, of which at least `a` is a server.
 struct Cluster {
-    a: Stead,
     b: Stead,
     c: Stead,
+    /// Dropped last, because a worker that shuts down waits for the server to sync its standby copies.
+    a: Stead,
     _hosts: Hosts,
 }
 

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 
-use super::milliseconds;
 use super::transfers::{Source, Transfers};
+use super::{images, milliseconds};
 use crate::driver::Execute;
 use crate::failure::Fatal as Rejected;
 use crate::{Context, Error, Result};
@@ -96,8 +96,8 @@ impl Task<'_> {
         let target = world.nodes.get("", &current.status.target_node);
         let target = target.ok_or_else(|| Error::Other("the target node was deleted".to_owned()))?;
         let sources = current.remaining(&world).map(|(moved, volume)| {
-            let new =
-                target_volume(&world, &self.reference.namespace, moved, target).map_err(Error::Rejected)?;
+            let new = target_volume(&world, &self.reference.namespace, moved, target)
+                .map_err(|error| Error::Rejected(error.to_string()))?;
             let node = home(&world, volume).to_owned();
             Ok(Source { node, generation: generation(volume), replica: VolumeSpec::from_volume(&new) })
         });
@@ -107,6 +107,10 @@ impl Task<'_> {
     /// Opens the transfers, and clears the message of an earlier wait or error.
     async fn resume(&self, current: &VolumeMove) -> Result<Transfers> {
         self.check_new_class(current).await?;
+        images::fetch_for_move(self.cx, current).await.map_err(|error| match error {
+            images::Error::Unavailable { .. } => Error::Rejected(error.to_string()),
+            images::Error::Disconnected(..) => Error::Other(error.to_string()),
+        })?;
         let transfers =
             Transfers::open(self.cx, &self.sources(current)?, &current.status.target_node).await?;
         self.cx.update_status(current, |status| status.message.clear()).await?;

@@ -1,10 +1,12 @@
-//! Syncs standby copies at their interval.
+//! Syncs standby copies at their interval, and at a shutdown.
+
+mod relocation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -14,20 +16,33 @@ use planner::{ObjectRef, World};
 use serde_json::{Value, json};
 use storage_plan::group::freeze_limit;
 use storage_plan::placement::generation;
+use storage_plan::standby::schedule::{Attempt, Trigger};
 use storage_plan::standby::{StandbyCopy, sync_group};
-use tokio::time::{Instant, sleep_until};
+use storage_plan::volume_move::RejectedNode;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use tunnel::freeze::{Request, freeze};
 use volumes::VolumeSpec;
 
 use super::transfers::{Source, Transfers};
-use super::{milliseconds, nanoseconds};
+use super::{images, milliseconds, nanoseconds};
 use crate::Context;
 
 /// The delays after a sync that failed or could not start.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
-/// Between two syncs, the pods run for at least this many times the duration of the freeze.
-const MIN_RUN_PER_FREEZE: u32 = 10;
+
+/// Marks an error of the source, which another target would not resolve.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot capture the changes")]
+struct CaptureFailed;
+
+fn is_target_full(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(volume_sync::Error::NoSpace(_))) && !error.is::<CaptureFailed>()
+}
+
+fn find<'w>(world: &'w World, copy: &ObjectRef) -> Option<&'w StandbyCopy> {
+    world.standby_copies.get(&copy.namespace, &copy.name).map(|copy| &**copy)
+}
 
 /// One sync of a group.
 #[derive(PartialEq)]
@@ -37,11 +52,12 @@ struct Job {
     target: String,
     interval: Duration,
     freeze_limit: Result<Duration, String>,
+    shutdown: Option<String>,
 }
 
 impl Job {
     fn plan(world: &World, copy: &ObjectRef) -> Option<Self> {
-        let copy = world.standby_copies.get(&copy.namespace, &copy.name)?;
+        let copy = find(world, copy)?;
         let group = sync_group(world, copy)?;
         let source = |volume: &PersistentVolume| Source {
             node: group.source.to_owned(),
@@ -54,29 +70,36 @@ impl Job {
             target: copy.spec.node_name.clone(),
             interval: group.interval,
             freeze_limit: freeze_limit(&group.unit.pods),
+            shutdown: group.shutdown.map(str::to_owned),
         })
     }
 
-    /// Returns the time before which the copies now have all writes, or `None` if a move or a restore has intervened.
+    /// Returns the time before which the copies on `node` have all writes, or `None` if the job is outdated.
     /// Sets `frozen` to the duration of the freeze, even on an error.
     async fn run(
         &self,
         cx: &Context,
+        node: &str,
         is_new_group: bool,
         frozen: &mut Duration,
     ) -> Result<Option<Timestamp>> {
         let is_current = || Self::plan(&cx.informers.world(), &self.copies[0]).as_ref() == Some(self);
-        let mut transfers = Transfers::open(cx, &self.sources, &self.target).await?;
+        let mut transfers = Transfers::open(cx, &self.sources, node).await?;
         let mut time = cx.now();
         // The replicas of a new group need a common capture time even if they are idle.
         let has_changed = !transfers.precopy(cx, &self.copies[0]).await? || is_new_group;
         if has_changed && is_current() {
-            let pods = freeze(&*cx.nodes, self.freeze_request()?).await?;
+            let pods = match self.shutdown {
+                Some(_) => None,
+                None => Some(freeze(&*cx.nodes, self.freeze_request()?).await?),
+            };
             time = cx.now();
             let (start, captured) = (Instant::now(), transfers.capture().await);
-            *frozen = start.elapsed();
-            captured?;
-            *frozen = pods.thaw().await?;
+            *frozen = pods.as_ref().map_or(Duration::ZERO, |_| start.elapsed());
+            captured.context(CaptureFailed)?;
+            if let Some(pods) = pods {
+                *frozen = pods.thaw().await?;
+            }
         } else if has_changed {
             transfers.keep();
             return Ok(None);
@@ -99,6 +122,49 @@ impl Job {
         Ok(BTreeMap::from([(self.sources[0].node.clone(), request)]))
     }
 
+    /// Returns `status.rejectedNodes` with the entry of `node` replaced or removed.
+    fn rejected_nodes(&self, cx: &Context, node: &str, error: Option<&anyhow::Error>) -> Vec<RejectedNode> {
+        let world = cx.informers.world();
+        let known = find(&world, &self.copies[0]).into_iter().flat_map(|copy| &copy.status.rejected_nodes);
+        let time = Some(MicroTime(cx.now()));
+        let new =
+            error.map(|error| RejectedNode { name: node.to_owned(), message: format!("{error:#}"), time });
+        known.filter(|known| known.name != node).cloned().chain(new).collect()
+    }
+
+    /// Syncs the copies and reports the result. Returns whether they are current. `last` is the last successful job.
+    async fn sync(&self, cx: &Context, last: Option<&Self>, frozen: &mut Duration) -> Result<bool> {
+        if self.shutdown.is_some() {
+            // The node does not wait long for a sync that has an error.
+            self.report(cx, json!({"message": null})).await?;
+        }
+        let is_new = last.is_none_or(|last| last.copies != self.copies || last.shutdown != self.shutdown);
+        let result = self.run(cx, &self.target, is_new, frozen).await;
+        let full = result.as_ref().err().filter(|error| is_target_full(error));
+        let mut status = match &result {
+            Ok(None) => return Ok(false),
+            Ok(Some(time)) => {
+                json!({"syncTime": MicroTime(*time), "frozenMilliseconds": milliseconds(*frozen),
+                "finalSync": self.shutdown, "message": null, "progress": null})
+            }
+            Err(error) => {
+                // A disk may have come back with the volume that a promotion replaced.
+                if matches!(error.downcast_ref(), Some(volume_sync::Error::LiveVolume { .. })) {
+                    cx.moves.survey_needed.notify_one();
+                }
+                json!({"message": format!("{error:#}"), "progress": null})
+            }
+        };
+        status["rejectedNodes"] =
+            json!(Some(self.rejected_nodes(cx, &self.target, full)).filter(|all| !all.is_empty()));
+        self.report(cx, status).await?;
+        // A copy that has never accepted this source's data may be the newer one.
+        if result.is_ok() || full.is_some() || last.is_some_and(|last| last.sources == self.sources) {
+            relocation::sync(cx, self, frozen).await?;
+        }
+        Ok(result.is_ok())
+    }
+
     async fn report(&self, cx: &Context, status: Value) -> Result<()> {
         for copy in &self.copies {
             cx.patch_status(copy, status.clone()).await?;
@@ -109,35 +175,34 @@ impl Job {
 
 /// Syncs the copy's group, whenever this copy stands for it, until the task is cancelled.
 pub(crate) async fn run(cx: Arc<Context>, copy: Arc<StandbyCopy>, cancel: CancellationToken) -> Result<()> {
-    cancel.run_until_cancelled(sync_forever(&cx, &copy)).await.unwrap_or(Ok(()))
+    let reference = object_ref(&*copy);
+    tokio::select! {
+        biased;
+        () = cancel.cancelled() => Ok(()),
+        result = sync_forever(&cx, &reference) => result,
+        never = relocation::copy_forever(&cx, &reference) => never,
+        never = images::fetch_for_standby(&cx, &copy) => never,
+    }
 }
 
-async fn sync_forever(cx: &Context, copy: &StandbyCopy) -> Result<()> {
-    let (reference, mut backoff, mut synced) = (object_ref(copy), BACKOFF, Vec::new());
+async fn sync_forever(cx: &Context, copy: &ObjectRef) -> Result<()> {
+    let (mut backoff, mut last) = (BACKOFF, None);
+    let current_trigger = |world: &World| Some(Trigger::of(world, find(world, copy)?));
     loop {
-        let (job, start) = (Job::plan(&cx.informers.world(), &reference), Instant::now());
-        let (mut next, mut frozen) = (None, Duration::ZERO);
-        if let Some(job) = job {
-            match job.run(cx, job.copies != synced, &mut frozen).await {
-                Ok(Some(time)) => {
-                    let status = json!({"syncTime": MicroTime(time), "frozenMilliseconds": milliseconds(frozen),
-                        "message": null, "progress": null});
-                    job.report(cx, status).await?;
-                    next = Some(start + job.interval);
-                    synced = job.copies;
-                    backoff.reset();
-                }
-                Ok(None) => {}
-                Err(error) => {
-                    // A disk may have come back with the volume that a promotion replaced.
-                    if matches!(error.downcast_ref(), Some(volume_sync::Error::LiveVolume { .. })) {
-                        cx.moves.survey_needed.notify_one();
-                    }
-                    job.report(cx, json!({"message": format!("{error:#}"), "progress": null})).await?;
-                }
-            }
+        let Some(trigger) = current_trigger(&cx.informers.world()) else { return Ok(()) };
+        let (job, start, mut frozen) =
+            (Job::plan(&cx.informers.world(), copy), Instant::now(), Duration::ZERO);
+        let mut attempt = Attempt::Failed(backoff.next_delay());
+        if let Some(job) = job
+            && job.sync(cx, last.as_ref(), &mut frozen).await?
+        {
+            attempt = Attempt::Synced { interval: job.interval, took: start.elapsed() };
+            last = Some(job);
+            backoff.reset();
         }
-        let next = next.unwrap_or_else(|| Instant::now() + backoff.next_delay().min(copy.interval()));
-        sleep_until(next.max(Instant::now() + frozen * MIN_RUN_PER_FREEZE)).await;
+        let changed = cx.wait_for(|world| (current_trigger(world).as_ref() != Some(&trigger)).then_some(()));
+        if timeout(trigger.delay(attempt, frozen), changed).await.is_ok() {
+            backoff.reset();
+        }
     }
 }

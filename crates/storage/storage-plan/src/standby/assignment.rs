@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::fencing::is_lost;
 use planner::nodes::is_ready;
-use planner::objects::{delete, guarded_patch, is_namespace_terminating, name};
+use planner::objects::{delete, guarded_patch, guarded_status_patch, is_namespace_terminating, name};
 use planner::volume_binder::capacity::{self, Unfit};
 use planner::volume_binder::matching::volume_name;
 use planner::volume_binder::parameters::Parameters;
@@ -13,13 +14,16 @@ use planner::volume_binder::volume_of;
 use planner::{Action, Plan, World};
 use serde_json::json;
 
-use super::{interval, node_of, of_volume};
+use super::{Relocation, RelocationPhase, StandbyCopy, interval, is_relocated, next_node_of, of_volume};
 use crate::backup;
 use crate::placement::{home, is_unsettled};
-use crate::volume_move::{Unit, check_disk, holder};
+use crate::volume_move::{Obstacle, Selection, Unit, holder, moves_of};
+
+/// The time after which a node that lacked space is considered again.
+const REJECTION_TTL: SignedDuration = SignedDuration::from_mins(30);
 
 /// Plans the writes that give each volume of a namespace the copy that its StorageClass requires.
-pub(super) fn do_plan_copies(world: &World, ns: &str, plan: &mut Plan) {
+pub(super) fn do_plan_copies(world: &World, ns: &str, now: Timestamp, plan: &mut Plan) {
     for copy in world.standby_copies.in_namespace(ns) {
         let claim = world.claims.get(ns, name(&copy.metadata));
         let volume = world.volumes.get("", &copy.spec.volume_name);
@@ -35,12 +39,17 @@ pub(super) fn do_plan_copies(world: &World, ns: &str, plan: &mut Plan) {
         if needs_copy && !planned.contains(name(&claim.metadata)) {
             let unit = Unit::of(world, ns, name(&claim.metadata));
             planned.extend(unit.volumes.keys().copied());
-            do_plan_unit(world, ns, &unit, plan);
+            do_plan_unit(world, ns, &unit, now, plan);
         }
     }
 }
 
-fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, plan: &mut Plan) {
+fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, now: Timestamp, plan: &mut Plan) {
+    let copies: Vec<_> = unit.volumes.values().filter_map(|(_, volume)| of_volume(world, volume)).collect();
+    if let Some(relocated) = copies.iter().find(|copy| is_relocated(copy)) {
+        plan.actions.extend(complete_relocation(world, relocated, &copies));
+        return;
+    }
     let is_stable = unit.volumes.values().all(|(claim, volume)| {
         let source = world.nodes.get("", home(world, volume));
         let has_disk = |node| {
@@ -56,14 +65,26 @@ fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, plan: &mut Plan) {
     let volumes = unit.volumes.values().map(|(_, volume)| *volume);
     let volumes: Vec<&PersistentVolume> =
         volumes.filter(|volume| interval(world, volume).is_some()).collect();
-    let node = select_node(world, unit, &volumes);
+    let node = select_node(world, unit, volumes, copies, now);
+    let is_moving = unit.volumes.values().any(|(claim, _)| moves_of(world, claim).next().is_some());
     for (claim, (_, volume)) in &unit.volumes {
         let Some(seconds) = interval(world, volume).map(|interval| interval.as_secs()) else { continue };
+        let is_gone = |node: &str| is_lost(world, node) || node == home(world, volume);
         match of_volume(world, volume) {
             // A new object, so that no status of the old node carries over.
-            Some(copy) if is_stable && copy.spec.node_name != node => plan.actions.push(delete(copy)),
+            Some(copy) if is_stable && copy.spec.node_name != node && is_gone(&copy.spec.node_name) => {
+                plan.actions.push(delete(copy))
+            }
             Some(copy) if copy.spec.interval_seconds != seconds => {
                 plan.actions.push(guarded_patch(copy, json!({"spec": {"intervalSeconds": seconds}})));
+            }
+            Some(copy) if is_stable => {
+                let next = Some(node).filter(|node| !is_moving && !["", &copy.spec.node_name].contains(node));
+                if next != copy.status.relocation.as_ref().map(|next| &*next.node_name) {
+                    let next =
+                        next.map(|node| Relocation { node_name: node.to_owned(), ..Relocation::default() });
+                    plan.actions.push(guarded_status_patch(copy, &json!({"relocation": next})));
+                }
             }
             Some(_) => {}
             None => plan.actions.push(Action::Create(json!({
@@ -75,25 +96,58 @@ fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, plan: &mut Plan) {
     }
 }
 
-/// Keeps the current node unless it is lost and another can replace it. A new node is preferably one on which the pods
-/// could run. Returns an empty name if there is none.
-fn select_node<'w>(world: &'w World, unit: &Unit<'_>, volumes: &[&PersistentVolume]) -> &'w str {
-    let is_other = |node: &str| volumes.iter().all(|volume| home(world, volume) != node);
-    let mut assigned = volumes.iter().filter_map(|volume| node_of(world, volume));
-    let current = assigned.find(|node| is_other(node) && world.nodes.get("", node).is_some());
-    if let Some(node) = current.filter(|node| !is_lost(world, node)) {
-        return node;
+/// Points the copies that were synced together with `relocated` at their new node, and only then ends the relocation.
+fn complete_relocation(world: &World, relocated: &StandbyCopy, copies: &[&StandbyCopy]) -> Vec<Action> {
+    let node = relocated.status.relocation.as_ref().map_or("", |next| &next.node_name);
+    let members = copies.iter().copied().filter(|copy| {
+        let next = copy.status.relocation.as_ref().filter(|next| next.node_name == node);
+        next.is_some_and(|next| match next.phase {
+            RelocationPhase::Synced => true,
+            RelocationPhase::Copied => copy.spec.node_name == relocated.spec.node_name,
+            RelocationPhase::Copying => false,
+        })
+    });
+    let (synced, unmarked): (Vec<_>, Vec<_>) = members.partition(|copy| is_relocated(copy));
+    if !unmarked.is_empty() {
+        let status = json!({"relocation": relocated.status.relocation});
+        return unmarked.into_iter().map(|copy| guarded_status_patch(copy, &status)).collect();
     }
-    let fits = |node: &&Node| {
-        is_ready(node)
-            && is_other(name(&node.metadata))
-            && volumes.iter().all(|volume| check_disk(world, volume, node).is_ok())
-    };
-    let rank = |node: &&Node| {
-        let candidate = name(&node.metadata);
-        let copies = world.standby_copies.iter().filter(|copy| copy.spec.node_name == candidate).count();
-        (unit.check_node(world, node).is_err(), unit.replicas_on(world, candidate), copies)
-    };
-    let best = world.nodes.iter().map(|node| &**node).filter(fits).min_by_key(rank);
-    best.map(|node| name(&node.metadata)).or(current).unwrap_or_default()
+    if is_lost(world, node) || synced.iter().all(|copy| copy.spec.node_name == node) {
+        return synced
+            .into_iter()
+            .map(|copy| guarded_status_patch(copy, &json!({"relocation": null})))
+            .collect();
+    }
+    let remaining = synced.into_iter().filter(|copy| copy.spec.node_name != node);
+    remaining.map(|copy| guarded_patch(copy, json!({"spec": {"nodeName": node}}))).collect()
+}
+
+/// Keeps the current node unless another is more suitable. Returns an empty name if no node can store the copies.
+fn select_node<'w>(
+    world: &'w World,
+    unit: &Unit<'w>,
+    volumes: Vec<&'w PersistentVolume>,
+    mut copies: Vec<&'w StandbyCopy>,
+    now: Timestamp,
+) -> &'w str {
+    let sources: Vec<&str> = volumes.iter().map(|volume| home(world, volume)).collect();
+    copies.sort_by_key(|copy| copy.sync_time().is_none());
+    let assigned = copies.iter().map(|copy| &*copy.spec.node_name).filter(|node| !sources.contains(node));
+    let current = assigned.clone().find_map(|node| world.nodes.get("", node));
+    let preferred = assigned.chain(volumes.iter().filter_map(|volume| next_node_of(world, volume))).collect();
+    let rejected = copies.iter().flat_map(|copy| &copy.status.rejected_nodes).filter(|rejected| {
+        rejected.time.as_ref().is_some_and(|time| now.duration_since(time.0) < REJECTION_TTL)
+    });
+    let selection = Selection { unit, volumes, preferred, rejected: rejected.collect() };
+    let current_name = current.map_or("", |node| name(&node.metadata));
+    // A node that is only restarting keeps its copies.
+    if !is_lost(world, current_name)
+        && current
+            .is_some_and(|node| matches!(selection.check(world, node), Ok(()) | Err(Obstacle::NotReady)))
+    {
+        return current_name;
+    }
+    let best = selection.rank(world, &sources).into_iter().next();
+    best.filter(|(_, obstacle)| !obstacle.as_ref().is_some_and(Obstacle::prevents_copy))
+        .map_or(current_name, |(node, _)| node)
 }

@@ -52,12 +52,16 @@ pub(super) fn do_plan_promotions(world: &World, ns: &str, plan: &mut Plan) {
             .values()
             .flat_map(|(claim, _)| moves_of(world, claim))
             .any(|other| other.spec.promote);
-        let mut stranded = unit.volumes.iter().filter(|(_, (_, volume))| {
-            home(world, volume) == source && super::of_volume(world, volume).is_some()
+        let mut stranded = unit.volumes.iter().filter(|(claim, (_, volume))| {
+            home(world, volume) == source
+                && super::of_volume(world, volume).is_some()
+                && Unit::for_failover(world, ns, claim).replica.is_some()
         });
         let is_first = stranded.next().is_some_and(|(first, _)| *first == claim_name);
         let has_copy = copy.sync_time().is_some() && !is_lost(world, &copy.spec.node_name);
-        if is_wanted && is_first && has_copy && !is_running && existing.is_none() {
+        let mut copies = unit.volumes.values().filter_map(|(_, volume)| super::of_volume(world, volume));
+        let is_behind = copies.any(|copy| super::shutdown::lacks_final_sync(world, copy));
+        if is_wanted && is_first && has_copy && !is_behind && !is_running && existing.is_none() {
             plan.actions.push(Action::Create(json!({
                 "apiVersion": backup::API_VERSION, "kind": "VolumeMove",
                 "metadata": {"name": promotion, "namespace": ns},

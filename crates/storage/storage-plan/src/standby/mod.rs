@@ -2,10 +2,14 @@
 //!
 //! This planner selects the nodes, and creates the promotions of `stead.dev/when-node-lost: promote`. The leader runs
 //! the syncs ([`sync_group`]). **Invariant: a copy keeps its node while the volume's own node is not Ready**, because
-//! it may then be the only one.
+//! it may then be the only one. A copy that can still be reached is replaced only by a complete and newer one.
 
 mod assignment;
 mod failover;
+pub mod schedule;
+pub mod shutdown;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
@@ -21,6 +25,7 @@ pub use failover::replication_warning;
 pub use planner::cause::StandbyWait;
 pub use stead_api::standby::*;
 
+use self::shutdown::Source;
 use crate::backup;
 use crate::placement::{self, home};
 use crate::restore::held_by;
@@ -50,6 +55,17 @@ pub fn node_of<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w st
     (!node.is_empty() && node != home(world, volume)).then_some(node)
 }
 
+/// Returns the node to which a PV's standby copy is being relocated.
+pub fn next_node_of<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w str> {
+    let node = &*of_volume(world, volume)?.status.relocation.as_ref()?.node_name;
+    (node != home(world, volume)).then_some(node)
+}
+
+/// Returns whether the copy on the next node is the newer one, so that the current one must not be synced again.
+fn is_relocated(copy: &StandbyCopy) -> bool {
+    copy.status.relocation.as_ref().is_some_and(|next| next.phase == RelocationPhase::Synced)
+}
+
 /// Returns the sync interval if the volume must have a standby copy. A copy outlives its StorageClass, which is deleted
 /// and recreated to change a parameter.
 pub fn interval(world: &World, volume: &PersistentVolume) -> Option<Duration> {
@@ -70,20 +86,26 @@ pub struct SyncGroup<'w> {
     pub interval: Duration,
     /// The PVCs and pods.
     pub unit: Unit<'w>,
+    /// The shutdown that has stopped the pods. They then need no freeze, and the sync is the final one.
+    pub shutdown: Option<&'w str>,
+    /// The relocation of all members.
+    pub relocation: Option<Relocation>,
 }
 
 /// Returns the group that is synced together with `copy`. Returns `None` if another member stands for the group, or if
-/// the volumes are being moved, restored or promoted.
+/// the volumes are being moved, restored or promoted, or their node is stopping its pods.
 pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGroup<'w>> {
     let (target, unit) =
         (&*copy.spec.node_name, Unit::of(world, namespace(&copy.metadata), name(&copy.metadata)));
     let source = home(world, unit.volumes.get(name(&copy.metadata))?.1);
+    let state = Some(Source::of(world, copy)).filter(|state| *state != Source::StoppingPods)?;
     let mut members = Vec::new();
     for (claim, volume) in unit.volumes.values() {
         // A move that changes the class needs the replica for itself.
         let takes_replica = moves_of(world, claim)
             .any(|running| running.status.target_node == target && running.spec.storage_class_name.is_some());
         if takes_replica
+            || of_volume(world, volume).is_some_and(is_relocated)
             || holder(world, claim).is_some()
             || held_by(claim).is_some()
             || placement::is_unsettled(volume)
@@ -99,7 +121,21 @@ pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGro
         }
     }
     let interval = members.iter().map(|(member, _)| member.interval()).min()?;
-    (members[0].0.metadata.uid == copy.metadata.uid).then_some(SyncGroup { source, members, interval, unit })
+    let relocations: Option<Vec<_>> =
+        members.iter().map(|(member, _)| member.status.relocation.as_ref()).collect();
+    let relocation = relocations
+        .filter(|all| state == Source::Running && all.iter().all(|next| next.node_name == all[0].node_name))
+        .and_then(|all| all.into_iter().min_by_key(|next| next.phase != RelocationPhase::Copying).cloned())
+        .filter(|next| ![source, target].contains(&&*next.node_name));
+    let shutdown = state.shutdown_id();
+    (members[0].0.metadata.uid == copy.metadata.uid).then_some(SyncGroup {
+        source,
+        members,
+        interval,
+        unit,
+        shutdown,
+        relocation,
+    })
 }
 
 /// Manages the StandbyCopies of a namespace. One plan covers all, so that the volumes of a pod get the same node.
@@ -129,7 +165,11 @@ impl Planner for StandbyPlanner {
         let ns = namespace(object.metadata());
         let mut keys: Vec<Key> = match object {
             Object::StandbyCopy(_) => vec![Key::new(ns, "")],
-            Object::StatefulSet(_) | Object::VolumeMove(_) | Object::PersistentVolumeClaim(_)
+            Object::StatefulSet(_)
+            | Object::CronJob(_)
+            | Object::Deployment(_)
+            | Object::VolumeMove(_)
+            | Object::PersistentVolumeClaim(_)
                 if world.standby_copies.in_namespace(ns).next().is_some() =>
             {
                 vec![Key::new(ns, "")]
@@ -155,11 +195,20 @@ impl Planner for StandbyPlanner {
             return plan;
         }
         failover::do_plan_promotions(world, &key.namespace, &mut plan);
-        assignment::do_plan_copies(world, &key.namespace, &mut plan);
+        let copies = world.standby_copies.in_namespace(&key.namespace);
+        let records: Vec<_> = copies.filter_map(|copy| shutdown::record(world, copy)).collect();
+        // Two guarded writes of one object would conflict.
+        if records.is_empty() {
+            assignment::do_plan_copies(world, &key.namespace, now, &mut plan);
+        }
+        plan.actions.extend(records);
         for copy in world.standby_copies.in_namespace(&key.namespace).map(|copy| &**copy) {
             let Some(problem) = copy.problem(world, now) else { continue };
-            let reason =
-                if matches!(problem, StandbyWait::Stale { .. }) { reasons::STALE } else { reasons::MISSING };
+            let reason = if matches!(problem, StandbyWait::Stale { .. } | StandbyWait::MissedFinalSync) {
+                reasons::STALE
+            } else {
+                reasons::MISSING
+            };
             plan.wait(copy, copy, reason, WaitCause::Standby(problem));
         }
         plan
@@ -187,6 +236,13 @@ impl StandbyCopyExt for StandbyCopy {
         let Some(synced) = self.sync_time() else {
             return Some(StandbyWait::FirstSync { progress: self.status.progress, error });
         };
+        let volume = world.volumes.get("", &self.spec.volume_name);
+        let source = volume.and_then(|volume| world.nodes.get("", home(world, volume)));
+        if shutdown::lacks_final_sync(world, self)
+            && !source.is_some_and(|node| planner::nodes::is_ready(node))
+        {
+            return Some(StandbyWait::MissedFinalSync);
+        }
         let age = Duration::try_from(now.duration_since(synced)).unwrap_or_default();
         if !error.is_empty() || age > self.interval() * 2 + STALE_MARGIN.unsigned_abs() {
             return Some(StandbyWait::Stale { age, error });

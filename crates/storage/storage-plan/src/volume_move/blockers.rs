@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use planner::disruption::covers;
-use planner::objects::{annotation, is_terminating, name, namespace};
+use planner::objects::{annotation, controller_of, is_terminating, name, namespace};
 use planner::pods::{is_ready, phase};
 use planner::scheduler::SELECTED_NODE;
 use planner::stateful_set::{Ordinals, ordinal_of};
@@ -14,7 +14,7 @@ use planner::world::object_ref;
 use planner::{ObjectRef, World};
 
 use super::steps::users;
-use super::{MovePhase, MoveWait, Step, Unit, VolumeMove};
+use super::{MoveError, MovePhase, MoveWait, Step, Unit, VolumeMove};
 use crate::backup::Phase;
 use crate::restore::held_by;
 
@@ -114,6 +114,30 @@ fn operation_on(world: &World, claim: &PersistentVolumeClaim) -> Option<ObjectRe
         .chain(snapshots.map(|snapshot| object_ref(&**snapshot)))
         .chain(clones.map(|clone| object_ref(&**clone)))
         .next()
+}
+
+/// Rejects a budget that allows the pods to stop only one after another, for which the move would wait forever.
+/// A budget that allows no disruption at all is a deliberate hold, which its owner lifts.
+pub(super) fn check_budgets(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<(), MoveError> {
+    let count = |pods: Option<i32>| usize::try_from(pods.unwrap_or(0)).unwrap_or(0);
+    let stays_up = |pod: &Pod| {
+        is_ready(pod)
+            && !is_terminating(&pod.metadata)
+            && controller_of(&pod.metadata).is_none_or(|owner| owner.kind != "Job")
+    };
+    for budget in world.pod_disruption_budgets.in_namespace(namespace(&current.metadata)) {
+        let status =
+            budget.status.as_ref().filter(|status| status.observed_generation >= budget.metadata.generation);
+        let Some(status) = status else { continue };
+        let allowed = count(status.expected_pods).saturating_sub(count(status.desired_healthy));
+        let covered = unit.pods.iter().filter(|pod| stays_up(pod) && covers(budget, &pod.metadata));
+        let needed = covered.count().min(count(status.expected_pods));
+        if (1..needed).contains(&allowed) {
+            let (claim, budget) = (current.spec.claim_name.clone(), name(&budget.metadata).to_owned());
+            return Err(MoveError::BudgetTooSmall { claim, budget, needed, allowed });
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the budget allows the eviction of all pods, so that none is stopped in vain. The Eviction API has

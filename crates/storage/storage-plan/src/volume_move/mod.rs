@@ -5,9 +5,15 @@
 //! moment.** It has no finalizer, and the hold that keeps pods from being scheduled ends with the object ([`holder`]).
 
 mod blockers;
+mod error;
+pub mod images;
 pub mod promotion;
 mod start;
 mod steps;
+mod target;
+mod templates;
+#[cfg(test)]
+pub(crate) mod tests;
 mod unit;
 
 use jiff::{SignedDuration, Timestamp};
@@ -17,12 +23,14 @@ use planner::objects::{delete, is_terminating, namespace};
 use planner::world::object_ref;
 use planner::{Key, KindName, Object, Plan, Planner, SuggestedFix, Waiting, World};
 
+pub use error::{MoveError, StorageError};
 pub use planner::cause::MoveWait;
 pub use planner::holds::{holder, moves_of};
-pub(crate) use start::check_disk;
 pub use start::target_volume;
 pub use stead_api::volume_move::*;
-pub use steps::{Step, after_failure, enter, fail, next_step};
+pub use steps::{Step, after_failure, enter, fail, next_step, reject_target};
+pub use target::Obstacle;
+pub(crate) use target::Selection;
 pub use unit::Unit;
 
 use crate::{backup, placement};
@@ -40,13 +48,15 @@ pub mod reasons {
     pub const FAILED: &str = "VolumeMoveFailed";
 }
 
-/// Returns whether a move needs a replica of the volume on the node.
+/// Returns whether a move, or the relocation of a standby copy, needs a replica of the volume on the node.
 pub fn is_target(world: &World, volume: &str, node: &str) -> bool {
-    world.volume_moves.iter().any(|found| {
-        found.is_running()
-            && found.status.target_node == node
-            && found.remaining(world).any(|(moved, _)| moved.volume == volume)
-    })
+    let next = world.volumes.get("", volume).and_then(|volume| crate::standby::next_node_of(world, volume));
+    next == Some(node)
+        || world.volume_moves.iter().any(|found| {
+            found.is_running()
+                && found.status.target_node == node
+                && found.remaining(world).any(|(moved, _)| moved.volume == volume)
+        })
 }
 
 /// Reports what VolumeMoves are waiting for, and deletes old ones.

@@ -37,7 +37,7 @@ pub fn unit<'w>(world: &'w World, current: &'w VolumeMove) -> Unit<'w> {
 
 /// Returns the first step of a promotion, or the message with which it fails.
 pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<Step, String> {
-    let (_, volume) = start::named_volume(world, current, unit)?;
+    let (_, volume) = start::named_volume(world, current, unit).map_err(|error| error.to_string())?;
     let others = world.volume_moves.in_namespace(namespace(&current.metadata));
     let mut started = others.filter(|other| {
         other.spec.promote

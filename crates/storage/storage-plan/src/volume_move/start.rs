@@ -1,31 +1,33 @@
 //! Checks the request of a move, and selects its volumes and its target.
 
-use std::cmp::Reverse;
-
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use planner::fencing::is_lost;
 use planner::objects::{name, namespace};
-use planner::volume_binder::parameters::{Parameters, unsupported_reason};
+use planner::volume_binder::parameters::unsupported_reason;
 use planner::volume_binder::provisioner::{self, PROVISIONER};
-use planner::volume_binder::{capacity, matching, volume_of};
+use planner::volume_binder::volume_of;
 use planner::world::object_ref;
 use planner::{World, nodes};
 use serde_json::json;
 
+use super::target::check_disks;
 use super::unit::BoundVolume;
-use super::{MovePhase, MoveWait, MovedVolume, Step, Unit, VolumeMove, blockers, enter};
+use super::{
+    MoveError, MovePhase, MoveWait, MovedVolume, Selection, Step, StorageError, Unit, VolumeMove, blockers,
+    enter,
+};
 use crate::placement::{self, home};
 use crate::restore::is_ephemeral_claim;
 use crate::standby;
 
-/// Returns the first step of a move, or the message with which it fails.
+/// Returns the first step of a move.
 pub(super) fn start(
     world: &World,
     current: &VolumeMove,
     unit: &Unit<'_>,
     now: Timestamp,
-) -> Result<Step, String> {
+) -> Result<Step, MoveError> {
     let (_, volume) = named_volume(world, current, unit)?;
     if let Some(earlier) = blockers::earlier_move(world, current, unit) {
         return Ok(Step::Wait(object_ref(earlier), MoveWait::Queued));
@@ -47,15 +49,14 @@ pub(super) fn start(
     if let Some(MovedVolume { claim, source_node, .. }) =
         volumes.iter().find(|moved| !is_up(&moved.source_node))
     {
-        let state = if is_lost(world, source_node) { "lost" } else { "not Ready" };
-        return Err(format!(
-            "pvc/{claim} is on node {source_node}, which is {state}: start that node, promote a standby copy, or restore \
-             a backup"
-        ));
+        let is_lost = is_lost(world, source_node);
+        return Err(MoveError::SourceDown { claim: claim.clone(), node: source_node.clone(), is_lost });
     }
     let node = check_pods(world, unit, target)?;
-    check_storage(world, current, &volumes, node)
-        .map_err(|problem| format!("cannot move to node {target}: {problem}"))?;
+    target_volumes(world, current, &volumes, node)
+        .and_then(|volumes| check_disks(world, &volumes, node))
+        .map_err(|problem| MoveError::Storage(target.to_owned(), problem))?;
+    blockers::check_budgets(world, current, unit)?;
     Ok(Step::Write(enter(
         current,
         MovePhase::Copying,
@@ -69,27 +70,23 @@ pub(super) fn named_volume<'w>(
     world: &World,
     current: &VolumeMove,
     unit: &Unit<'w>,
-) -> Result<BoundVolume<'w>, String> {
+) -> Result<BoundVolume<'w>, MoveError> {
     let (ns, claim_name) = (namespace(&current.metadata), &*current.spec.claim_name);
     unit.volumes.get(claim_name).copied().ok_or_else(|| match world.claims.get(ns, claim_name) {
-        None => format!("pvc/{claim_name} does not exist in namespace {ns}"),
-        Some(claim) if is_ephemeral_claim(claim) => {
-            format!("pvc/{claim_name} is ephemeral, and is deleted with its pod: evict the pod instead")
-        }
-        Some(claim) if volume_of(world, claim).is_none() => format!("pvc/{claim_name} has no volume to move"),
-        Some(_) => format!(
-            "the volume of pvc/{claim_name} was not provisioned by {PROVISIONER}: back it up and restore it instead"
-        ),
+        None => MoveError::NoClaim { namespace: ns.to_owned(), claim: claim_name.to_owned() },
+        Some(claim) if is_ephemeral_claim(claim) => MoveError::Ephemeral(claim_name.to_owned()),
+        Some(claim) if volume_of(world, claim).is_none() => MoveError::Unbound(claim_name.to_owned()),
+        Some(_) => MoveError::ForeignVolume(claim_name.to_owned()),
     })
 }
 
 /// Repeats the checks whose result may have changed during the copy.
-pub(super) fn check_unchanged(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<(), String> {
+pub(super) fn check_unchanged(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<(), MoveError> {
     let target = &current.status.target_node;
     if let Some(new) =
         moved_volumes(world, current, unit, target).iter().find(|moved| !current.includes(&moved.claim))
     {
-        return Err(format!("the pods began to use pvc/{} during the move: repeat the move", new.claim));
+        return Err(MoveError::NewClaim(new.claim.clone()));
     }
     check_pods(world, unit, target).map(drop)
 }
@@ -110,75 +107,52 @@ fn moved_volumes(world: &World, current: &VolumeMove, unit: &Unit<'_>, target: &
     volumes.filter(|moved| moved.source_node != target || moved.storage_class_name.is_some()).collect()
 }
 
-fn check_pods<'w>(world: &'w World, unit: &Unit<'_>, target: &str) -> Result<&'w Node, String> {
-    let node = world.nodes.get("", target).ok_or_else(|| format!("there is no node {target}"))?;
+fn check_pods<'w>(world: &'w World, unit: &Unit<'_>, target: &str) -> Result<&'w Node, MoveError> {
+    let node = world.nodes.get("", target).ok_or_else(|| MoveError::NoNode(target.to_owned()))?;
     unit.check_recreated(world)?;
     // Pods that are down lose nothing, and a node with a full disk takes no pods until a volume has left that disk.
     let stays = unit.volumes.values().all(|(_, volume)| home(world, volume) == target);
     if stays && !unit.pods.iter().any(|pod| planner::pods::is_ready(pod)) {
         return Ok(node);
     }
-    unit.check_node(world, node)
-        .map_err(|problem| format!("the pods cannot run on node {target}: {problem}"))?;
+    unit.check_workloads(world, node)
+        .map_err(|problem| MoveError::PodsDoNotFit(target.to_owned(), problem))?;
     Ok(node)
 }
 
-fn check_storage(
+fn target_volumes(
     world: &World,
     current: &VolumeMove,
     volumes: &[MovedVolume],
     node: &Node,
-) -> Result<(), String> {
-    for moved in volumes {
-        let volume = target_volume(world, namespace(&current.metadata), moved, node)?;
-        // A standby copy already has its space.
-        let has_replica = standby::node_of(world, &volume) == Some(name(&node.metadata));
-        if moved.storage_class_name.is_some() || !has_replica {
-            check_disk(world, &volume, node)?;
-        }
-    }
-    Ok(())
-}
-
-/// Checks that a node can store a copy of the volume.
-pub(crate) fn check_disk(world: &World, volume: &PersistentVolume, node: &Node) -> Result<(), String> {
-    let class = volume
-        .spec
-        .as_ref()
-        .and_then(|spec| world.storage_classes.get("", spec.storage_class_name.as_ref()?));
-    if let Some(class) = class.filter(|class| {
-        provisioner::allowed_nodes(world, class).all(|allowed| allowed.metadata.name != node.metadata.name)
-    }) {
-        return Err(format!("it is not in the allowedTopologies of StorageClass {}", name(&class.metadata)));
-    }
-    let bytes = u64::try_from(matching::capacity(volume).value()).unwrap_or(0);
-    capacity::check(node, &Parameters::of_volume(volume), bytes).map_err(|problem| format!("it {problem}"))
+) -> Result<Vec<PersistentVolume>, StorageError> {
+    volumes.iter().map(|moved| target_volume(world, namespace(&current.metadata), moved, node)).collect()
 }
 
 /// Returns a PV with the name, size, disk and backing that the volume will have after the move.
 ///
 /// # Errors
 ///
-/// Returns a message if the new StorageClass cannot provide the volume.
+/// Fails if the new StorageClass cannot provide the volume.
 pub fn target_volume(
     world: &World,
     ns: &str,
     moved: &MovedVolume,
     node: &Node,
-) -> Result<PersistentVolume, String> {
+) -> Result<PersistentVolume, StorageError> {
     let bound = world.claims.get(ns, &moved.claim).and_then(|claim| Some((claim, volume_of(world, claim)?)));
-    let (claim, old) = bound.ok_or_else(|| format!("pvc/{} has no volume", moved.claim))?;
+    let (claim, old) = bound.ok_or_else(|| StorageError::Unbound(moved.claim.clone()))?;
     let Some(class_name) = &moved.storage_class_name else { return Ok(old.clone()) };
     let class = world.storage_classes.get("", class_name);
-    let class = class.ok_or_else(|| format!("there is no StorageClass {class_name}"))?;
+    let class = class.ok_or_else(|| StorageError::NoClass(class_name.clone()))?;
     if class.provisioner != PROVISIONER {
-        return Err(format!(
-            "StorageClass {class_name} has the provisioner {}: choose a class of {PROVISIONER}",
-            class.provisioner
-        ));
+        return Err(StorageError::ForeignClass {
+            class: class_name.clone(),
+            provisioner: class.provisioner.clone(),
+        });
     }
     if let Some(reason) = unsupported_reason(claim, class) {
-        return Err(reason);
+        return Err(StorageError::Unsupported(reason));
     }
     let mut new = provisioner::new_volume(claim, class, node, "");
     new.metadata.name.clone_from(&old.metadata.name);
@@ -207,40 +181,51 @@ fn target_of_sibling<'w>(
     siblings.max_by_key(|other| &other.metadata.creation_timestamp).map(|other| &*other.status.target_node)
 }
 
-/// Selects the node of the standby copy, or else the one with the fewest replicas of the workload and the fewest
-/// volumes.
+/// Returns whether the move may still change its target. After a switch has begun, a node may have recorded it.
+pub(super) fn has_choice(current: &VolumeMove) -> bool {
+    let VolumeMove { spec, status, .. } = current;
+    spec.from_node.is_some()
+        && spec.to_node.is_none()
+        && status.phase == MovePhase::Copying
+        && status.attempts == 0
+        && status.volumes.iter().any(|moved| moved.source_node != status.target_node)
+}
+
+/// Returns whether the selected target can no longer run the pods, and another node can.
+pub(super) fn has_better_target(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> bool {
+    let target = world.nodes.get("", &current.status.target_node);
+    has_choice(current)
+        && target.is_none_or(|node| !nodes::is_ready(node) || unit.check_workloads(world, node).is_err())
+        && named_volume(world, current, unit)
+            .is_ok_and(|(_, volume)| select_target(world, current, unit, volume).is_ok())
+}
+
+/// Selects the best node without an obstacle, preferably that of a complete standby copy.
 fn select_target<'w>(
     world: &'w World,
     current: &VolumeMove,
     unit: &Unit<'_>,
     volume: &PersistentVolume,
-) -> Result<&'w str, String> {
-    let (mut fitting, mut problems) = (Vec::new(), Vec::new());
-    for node in world.nodes.iter().filter(|node| name(&node.metadata) != home(world, volume)) {
-        let volumes = moved_volumes(world, current, unit, name(&node.metadata));
-        match unit.check_node(world, node).and_then(|()| check_storage(world, current, &volumes, node)) {
-            Ok(()) => fitting.push(&**node),
-            Err(problem) => problems.push(format!("{}: {problem}", name(&node.metadata))),
-        }
-    }
-    let sibling = target_of_sibling(world, current, unit, home(world, volume));
-    let rank = |node: &&Node| {
-        let candidate = name(&node.metadata);
-        let is_here = |volume: &PersistentVolume| {
-            home(world, volume) == candidate || super::is_target(world, name(&volume.metadata), candidate)
-        };
-        (
-            sibling != Some(candidate),
-            standby::node_of(world, volume) != Some(candidate),
-            unit.replicas_on(world, candidate),
-            world.volumes.iter().filter(|volume| is_here(volume)).count(),
-            Reverse(capacity::free_bytes(node, provisioner::disk(volume))),
-        )
+) -> Result<&'w str, MoveError> {
+    let (source, claim) = (home(world, volume), current.spec.claim_name.clone());
+    let Some(other) = world.nodes.iter().find(|node| name(&node.metadata) != source) else {
+        return Err(MoveError::NoTarget { claim, obstacles: Vec::new() });
     };
-    let problems =
-        if problems.is_empty() { "there is no other node".to_owned() } else { problems.join("; ") };
-    let best = fitting.into_iter().min_by_key(rank).map(|node| name(&node.metadata));
-    best.ok_or_else(|| {
-        format!("no node can take pvc/{} ({problems}): add a node that fits", current.spec.claim_name)
-    })
+    // The sizes and disks are the same on every node.
+    let volumes = target_volumes(world, current, &moved_volumes(world, current, unit, ""), other)
+        .map_err(|problem| MoveError::Storage(name(&other.metadata).to_owned(), problem))?;
+    let standby = standby::of_volume(world, volume).filter(|copy| copy.sync_time().is_some());
+    let sibling = target_of_sibling(world, current, unit, source);
+    let selection = Selection {
+        unit,
+        volumes: volumes.iter().collect(),
+        preferred: sibling.into_iter().chain(standby.map(|copy| &*copy.spec.node_name)).collect(),
+        rejected: current.status.rejected_nodes.iter().collect(),
+    };
+    let mut obstacles = Vec::new();
+    for (node, obstacle) in selection.rank(world, &[source]) {
+        let Some(obstacle) = obstacle else { return Ok(node) };
+        obstacles.push((node.to_owned(), obstacle));
+    }
+    Err(MoveError::NoTarget { claim, obstacles })
 }

@@ -13,7 +13,9 @@ use planner::world::object_ref;
 use planner::{EventType, ObjectRef, Plan, World, nodes};
 use serde_json::{Value, json};
 
-use super::{MovePhase, MoveWait, Unit, VolumeMove, blockers, promotion, reasons, start};
+use super::{
+    MoveError, MovePhase, MoveWait, RejectedNode, Unit, VolumeMove, blockers, promotion, reasons, start,
+};
 use crate::placement::{self, home};
 use crate::volume_move::VolumeMoveExt;
 
@@ -49,13 +51,16 @@ pub fn next_step(world: &World, current: &VolumeMove, now: Timestamp) -> Step {
         true => promotion::unit(world, current),
         false => Unit::of(world, namespace(&current.metadata), &current.spec.claim_name),
     };
+    let failed = |error: &dyn std::fmt::Display| Step::Write(fail(current, &error.to_string(), now));
     let step = match current.status.phase {
-        MovePhase::Pending if current.spec.promote => promotion::start(world, current, &unit),
+        MovePhase::Pending if current.spec.promote => {
+            return promotion::start(world, current, &unit).unwrap_or_else(|error| failed(&error));
+        }
         MovePhase::Pending => start::start(world, current, &unit, now),
         MovePhase::Starting => Ok(finish(world, current, &unit, now)),
         _ => advance(world, current, &unit, now),
     };
-    step.unwrap_or_else(|message| Step::Write(fail(current, &message, now)))
+    step.unwrap_or_else(|error| failed(&error))
 }
 
 /// Returns the write that enters a phase and sets the other fields in `status`.
@@ -71,6 +76,22 @@ pub fn fail(current: &VolumeMove, message: &str, now: Timestamp) -> Plan {
     let mut plan = enter(current, MovePhase::Failed, json!({"message": message}), now);
     plan.record(&object_ref(current), EventType::Warning, reasons::FAILED, message.to_owned());
     plan
+}
+
+/// Returns the writes after the copy has failed in a way that another attempt on the same target would repeat.
+pub fn reject_target(current: &VolumeMove, message: &str, now: Timestamp) -> Plan {
+    if !start::has_choice(current) {
+        return fail(current, message, now);
+    }
+    let (name, mut rejected) = (current.status.target_node.clone(), current.status.rejected_nodes.clone());
+    rejected.push(RejectedNode { name, message: message.to_owned(), time: Some(MicroTime(now)) });
+    select_again(current, &rejected, now)
+}
+
+fn select_again(current: &VolumeMove, rejected: &[RejectedNode], now: Timestamp) -> Plan {
+    let status = json!({"rejectedNodes": rejected, "targetNode": null, "volumes": null, "progress": null,
+        "copyMilliseconds": null});
+    enter(current, MovePhase::Pending, status, now)
 }
 
 /// Returns the writes after a step has failed. Where possible, the pods run on the old copies until the next attempt.
@@ -90,8 +111,8 @@ pub fn after_failure(world: &World, current: &VolumeMove, error: &str, now: Time
     }
 }
 
-/// Returns the next step from the first copy to the switch, or the message with which the move fails.
-fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) -> Result<Step, String> {
+/// Returns the next step from the first copy to the switch.
+fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) -> Result<Step, MoveError> {
     let (status, enter) = (&current.status, |phase, status| enter(current, phase, status, now));
     check_claims(world, current)?;
     if current.remaining(world).next().is_none() {
@@ -100,11 +121,14 @@ fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp)
         let downtime = stopped.and_then(|since| u64::try_from(now.duration_since(since).as_millis()).ok());
         return Ok(Step::Write(enter(MovePhase::Starting, json!({"downtimeMilliseconds": downtime}))));
     }
+    if start::has_better_target(world, current, unit) {
+        return Ok(Step::Write(select_again(current, &status.rejected_nodes, now)));
+    }
     let sources =
         current.remaining(world).filter(|_| !current.spec.promote).map(|(_, volume)| home(world, volume));
     let involved: Vec<&str> = sources.chain([&*status.target_node]).collect();
     if let Some(node) = involved.iter().find(|node| is_lost(world, node)) {
-        return Err(format!("node {node} was lost during the move"));
+        return Err(MoveError::NodeLost((*node).to_owned()));
     }
     if status.phase == MovePhase::Copying && !current.is_past_return(world) {
         let mut involved = involved.iter().filter_map(|node| world.nodes.get("", node));
@@ -119,6 +143,7 @@ fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp)
         if status.copy_milliseconds.is_none() {
             return Ok(Step::Copy);
         }
+        blockers::check_budgets(world, current, unit)?;
         if let Some(wait) = blockers::before_stopping(world, current, unit) {
             return Ok(wait);
         }
@@ -137,14 +162,14 @@ fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp)
     })
 }
 
-fn check_claims(world: &World, current: &VolumeMove) -> Result<(), String> {
+fn check_claims(world: &World, current: &VolumeMove) -> Result<(), MoveError> {
     for moved in &current.status.volumes {
         let claim = world.claims.get(namespace(&current.metadata), &moved.claim);
         // A terminating PVC would be deleted together with its data as soon as its pod is evicted.
         let volume =
             claim.filter(|claim| !is_terminating(&claim.metadata)).and_then(|claim| volume_of(world, claim));
         if volume.is_none_or(|volume| name(&volume.metadata) != moved.volume) {
-            return Err(format!("pvc/{} was deleted during the move", moved.claim));
+            return Err(MoveError::ClaimDeleted(moved.claim.clone()));
         }
     }
     Ok(())
@@ -161,17 +186,14 @@ pub(super) fn users<'w>(world: &'w World, current: &'w VolumeMove) -> Vec<&'w Po
     pods
 }
 
-fn stop_pods(world: &World, current: &VolumeMove) -> Option<Result<Step, String>> {
+fn stop_pods(world: &World, current: &VolumeMove) -> Option<Result<Step, MoveError>> {
     let users = users(world, current);
     let Some(pod) = users.iter().find(|pod| !is_terminating(&pod.metadata)) else {
         return Some(Ok(Step::Wait(object_ref(*users.first()?), MoveWait::PodTerminating)));
     };
     let created = pod.metadata.creation_timestamp.as_ref().zip(current.phase_start());
     Some(if created.is_some_and(|(created, held)| created.0.duration_since(held) > SCHEDULING_DELAY) {
-        let pod = name(&pod.metadata);
-        Err(format!(
-            "pod/{pod} was given a node without the scheduler: stop its workload, and repeat the move"
-        ))
+        Err(MoveError::BypassedScheduler(name(&pod.metadata).to_owned()))
     } else if current.spec.promote || current.is_past_return(world) {
         // The pod has no data, so its deletion is no disruption.
         Ok(Step::Write(Plan { actions: vec![delete(*pod)], ..Plan::default() }))

@@ -15,12 +15,20 @@ use planner::volume_binder::inventory::pod_uses_claim;
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::volume_binder::volume_of;
 
+use super::templates::Template;
+use super::{MoveError, Obstacle};
+use crate::placement::home;
 use crate::restore::is_ephemeral_claim;
 
 /// A bound PVC and its PV.
 pub(crate) type BoundVolume<'w> = (&'w PersistentVolumeClaim, &'w PersistentVolume);
 
-/// A PVC, the pods that mount it, their other local volumes, and so on.
+/// Returns the PV of a PVC if stead provisioned it.
+pub(super) fn local_volume<'w>(world: &'w World, ns: &str, claim: &str) -> Option<&'w PersistentVolume> {
+    volume_of(world, world.claims.get(ns, claim)?).filter(|volume| is_provisioned_by_stead(volume))
+}
+
+/// A PVC, the pods and pod templates that mount it, their other local volumes, and so on.
 #[derive(Default)]
 pub struct Unit<'w> {
     /// The volumes that stead provisioned, by the name of their PVC. Ephemeral volumes are recreated instead of moved.
@@ -31,11 +39,20 @@ pub struct Unit<'w> {
     pub replica: Option<(&'w StatefulSet, i64)>,
     /// The pods' other volumes.
     unmanaged: Vec<BoundVolume<'w>>,
+    templates: Vec<Template<'w>>,
 }
 
 impl<'w> Unit<'w> {
     /// Returns the unit of a PVC.
     pub fn of(world: &'w World, namespace: &'w str, claim: &str) -> Self {
+        let node = |claim: &str| Some(home(world, local_volume(world, namespace, claim)?));
+        // A template whose volumes are already apart must not drag a volume off a third node.
+        Self::collect(world, namespace, claim, |other| node(other).is_none() || node(other) == node(claim))
+    }
+
+    /// `follows` selects the PVCs that a template adds to the unit.
+    fn collect(world: &'w World, namespace: &'w str, claim: &str, follows: impl Fn(&str) -> bool) -> Self {
+        let mut templates = Template::all(world, namespace);
         let (mut unit, mut seen, mut queue) = (Self::default(), BTreeSet::new(), vec![claim.to_owned()]);
         while let Some(next) = queue.pop() {
             let claim = world.claims.get(namespace, &next).filter(|claim| !is_ephemeral_claim(claim));
@@ -51,6 +68,11 @@ impl<'w> Unit<'w> {
                 unit.replica.get_or_insert((set, ordinal));
                 queue.extend(stateful_set::claim_names(set, ordinal));
             }
+            for template in templates.extract_if(.., |template| template.claims.contains(&&*next)) {
+                queue
+                    .extend(template.claims.iter().copied().filter(|other| follows(other)).map(String::from));
+                unit.templates.push(template);
+            }
             for pod in world.pods.in_namespace(namespace).map(|pod| &**pod) {
                 let is_new = || !unit.pods.iter().any(|known| std::ptr::eq(*known, pod));
                 if !is_terminal(pod) && pod_uses_claim(pod, &next) && is_new() {
@@ -65,7 +87,19 @@ impl<'w> Unit<'w> {
     /// Like [`Unit::of`], but without the unprotected volumes that a StatefulSet's replica does not need, and without
     /// their pods. A Job that dumps a database to another volume must not block its failover.
     pub fn for_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
-        let mut unit = Self::of(world, namespace, claim);
+        let route = |claim: &str| {
+            let copy =
+                world.standby_copies.get(namespace, claim).filter(|copy| copy.sync_time().is_some())?;
+            Some((home(world, local_volume(world, namespace, claim)?), &copy.spec.node_name))
+        };
+        // Each StatefulSet decides on the promotion of its own volumes.
+        let mut unit = Self::collect(world, namespace, claim, |other| {
+            route(other).is_some_and(|other| Some(other) == route(claim))
+                && world
+                    .stateful_sets
+                    .in_namespace(namespace)
+                    .all(|set| ordinal_of_claim(set, other).is_none())
+        });
         let Some((set, ordinal)) = unit.replica else { return unit };
         let template =
             Pod { spec: set.spec.as_ref().and_then(|spec| spec.template.spec.clone()), ..Pod::default() };
@@ -102,6 +136,12 @@ impl<'w> Unit<'w> {
         owners.filter(|owner| workloads.contains(&*owner.uid)).count()
     }
 
+    /// Like [`Unit::check_node`], but also for the workloads that have no pod at the moment.
+    pub(super) fn check_workloads(&self, world: &World, node: &Node) -> Result<(), Obstacle> {
+        self.check_node(world, node).map_err(Obstacle::Pods)?;
+        self.templates.iter().try_for_each(|template| template.check_node(world, node))
+    }
+
     /// Checks that the pods could be scheduled to the node if the volumes were there.
     pub(crate) fn check_node(&self, world: &World, node: &Node) -> Result<(), String> {
         for (claim, volume) in &self.unmanaged {
@@ -124,21 +164,21 @@ impl<'w> Unit<'w> {
             future.metadata = spec.template.metadata.clone().unwrap_or_default();
             future.metadata.namespace.clone_from(&set.metadata.namespace);
             future.spec.clone_from(&spec.template.spec);
+        } else if let Some(template) = self.templates.first() {
+            future.spec.get_or_insert_default().tolerations.clone_from(&template.spec.tolerations);
         }
         check_move_target(world, &[&future], &self.pods, node)
     }
 
     /// Checks that the pods will be recreated after an eviction, and will then wait for the scheduler.
-    pub(super) fn check_recreated(&self, world: &World) -> Result<(), String> {
+    pub(super) fn check_recreated(&self, world: &World) -> Result<(), MoveError> {
         for pod in self.pods.iter().filter(|pod| !is_terminating(&pod.metadata)) {
             let (namespace, pod_name) = (planner::objects::namespace(&pod.metadata), name(&pod.metadata));
             let Some(owner) = controller_of(&pod.metadata) else {
                 if planner::pods::node_name(pod).is_none() {
                     continue;
                 }
-                return Err(format!(
-                    "pod/{pod_name} has no controller that would recreate it: delete the pod first"
-                ));
+                return Err(MoveError::NoController(pod_name.to_owned()));
             };
             let template = || match &*owner.kind {
                 "StatefulSet" => {
@@ -150,9 +190,7 @@ impl<'w> Unit<'w> {
                 _ => None,
             };
             if let Some(node) = template().and_then(|template| template.spec.as_ref()?.node_name.as_ref()) {
-                return Err(format!(
-                    "the template of pod/{pod_name} sets spec.nodeName to {node}: remove that field first"
-                ));
+                return Err(MoveError::FixedNode { pod: pod_name.to_owned(), node: node.clone() });
             }
         }
         Ok(())

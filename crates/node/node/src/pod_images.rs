@@ -1,0 +1,209 @@
+//! Gets a pod's images from their registries or from other nodes, also before the pod moves to this node.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use images::{Image, Progress, PullError, PullOptions, PullSecret, Reference};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use node_plan::pod_actions::ImageState;
+use node_rpc::{receive, send};
+use planner::image_sharing::{ImageSource, accepts_untrusted, replacement, sources};
+use planner::objects::namespace;
+use planner::{EventType, World};
+use storage_plan::volume_move::images::Prefetch;
+use tokio::io::AsyncReadExt;
+use tunnel::service::ServiceStream;
+
+use crate::host::{Host, lock};
+use crate::required_images::{self, RequiredImage};
+use crate::{Node, image_sharing, pull_secrets};
+
+impl Node {
+    /// Serves a stream of [`node_rpc::services::IMAGE_PREFETCH`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream is closed. Other failures are reported over the stream.
+    pub async fn serve_image_prefetch(self, mut stream: ServiceStream) -> io::Result<()> {
+        let Prefetch { pod, secrets } = receive(&mut stream).await?;
+        let images = PodImages { host: &self.host, pod: &pod, secrets: &secrets };
+        let response = tokio::select! {
+            biased;
+            () = self.host.work.stopped() => return Ok(()),
+            _ = stream.read_u8() => return Ok(()),
+            response = images.fetch_all() => response,
+        };
+        send(&mut stream, &response).await
+    }
+}
+
+/// One pod's access to images.
+pub(crate) struct PodImages<'a> {
+    pub(crate) host: &'a Host,
+    pub(crate) pod: &'a Pod,
+    /// The pull Secrets that the node's cache lacks.
+    pub(crate) secrets: &'a [Secret],
+}
+
+impl PodImages<'_> {
+    /// Gets all images as the start of the pod would, or returns the message of the first failure.
+    async fn fetch_all(&self) -> Result<(), String> {
+        for required in required_images::for_pod(self.pod) {
+            match self.initial_state(&required) {
+                ImageState::Present => {}
+                ImageState::Failed { message, .. } => return Err(message),
+                _ => {
+                    let fetched = self.fetch(&required.image, &Arc::default(), drop).await;
+                    fetched.map_err(|error| format!("{}: {error}", required.image))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn secret<'s>(&'s self, world: &'s World, name: &str) -> Option<&'s Secret> {
+        let given = self.secrets.iter().find(|secret| secret.metadata.name.as_deref() == Some(name));
+        given.or_else(|| world.secrets.get(namespace(&self.pod.metadata), name).map(|secret| &**secret))
+    }
+
+    /// Returns the image if it is present and the pod may use it. As in the kubelet, any other image is handled as
+    /// absent, so that the registry checks the pod's credentials.
+    pub(crate) fn accessible(&self, name: &str) -> Option<Image> {
+        self.host
+            .images
+            .resolve_for_pod(name, |image| self.pull_secrets(image))
+            .filter(|image| !image.is_untrusted() || accepts_untrusted(self.pod, name))
+    }
+
+    fn pull_secrets(&self, image: &Reference) -> Vec<PullSecret> {
+        let world = self.host.informers.world();
+        let secrets = pull_secrets::names(self.pod).filter_map(|name| self.secret(&world, name));
+        pull_secrets::for_image(&secrets.collect::<Vec<_>>(), image)
+    }
+
+    pub(crate) fn initial_state(&self, required: &RequiredImage) -> ImageState {
+        let RequiredImage { image: name, policy, .. } = required;
+        match (self.accessible(name), policy.as_str()) {
+            (Some(image), "Always" | "IfNotPresent") if self.newer_import(name, &image).is_some() => {
+                ImageState::Needed
+            }
+            // An image that was imported by hand has no registry that could have a newer one.
+            (Some(image), "Always") if image.imported => ImageState::Present,
+            (_, "Always") => ImageState::Needed,
+            (Some(_), _) => ImageState::Present,
+            (None, "Never") => ImageState::Failed {
+                reason: "ErrImageNeverPull".to_owned(),
+                message: format!(
+                    "Container image \"{name}\" is not present with pull policy of Never: \
+                     import it (stead image import) or change {}",
+                    required.policy_field()
+                ),
+                retry_at: None,
+            },
+            (None, _) => ImageState::Needed,
+        }
+    }
+
+    /// Tries each credential in turn, or pulls anonymously if there are none.
+    async fn fetch_with_credentials(
+        &self,
+        name: &str,
+        credentials: Vec<PullSecret>,
+        progress: &Arc<Mutex<Progress>>,
+    ) -> Result<Image, PullError> {
+        let mirrors = self.host.config.mirrors.clone();
+        let certs = Some(self.host.config.registry_certs.clone());
+        let eviction_threshold = Some(self.host.disk_eviction_threshold());
+        let mut options = PullOptions { mirrors, certs, eviction_threshold, ..PullOptions::default() };
+        let mut remaining = credentials.into_iter();
+        loop {
+            if let Some(PullSecret { uid, auth }) = remaining.next() {
+                (options.secret_uid, options.auth) = (Some(uid), auth);
+            }
+            let shared_progress = Arc::clone(progress);
+            let pulling = self.host.images.pull(name, &options, move |now| *lock(&shared_progress) = now);
+            let outcome = pulling.await;
+            if outcome.is_ok() || remaining.len() == 0 {
+                return outcome;
+            }
+        }
+    }
+
+    /// Returns the pod's credentials for an image. Missing Secrets only cause a warning event, because the pull may
+    /// work without them.
+    fn credentials(&self, name: &str) -> Vec<PullSecret> {
+        let Ok(image) = Reference::parse(name) else { return Vec::new() };
+        let world = self.host.informers.world();
+        let is_missing = |secret: &&str| self.secret(&world, secret).is_none();
+        let missing: Vec<&str> = pull_secrets::names(self.pod).filter(is_missing).collect();
+        drop(world);
+        if !missing.is_empty() {
+            let message = format!(
+                "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+                missing.join(", ")
+            );
+            self.host.event(self.pod, EventType::Warning, "FailedToRetrieveImagePullSecret", &message);
+        }
+        self.pull_secrets(&image)
+    }
+
+    /// Returns the nodes that can supply the image, in order of preference.
+    pub(crate) fn sources(&self, name: &str) -> Vec<ImageSource> {
+        let Ok(reference) = Reference::parse(name) else { return Vec::new() };
+        sources(&self.host.informers.world(), self.pod, &reference.key())
+    }
+
+    /// Returns the source of a newer import, if `image` is a copy.
+    fn newer_import(&self, name: &str, image: &Image) -> Option<ImageSource> {
+        let origin = image.copied_from.as_ref()?;
+        replacement(&self.sources(name), &image.id, origin.untrusted).cloned()
+    }
+
+    /// Gets the image from a server that has imported it, else from its registry, else from a worker.
+    pub(crate) async fn fetch(
+        &self,
+        name: &str,
+        progress: &Arc<Mutex<Progress>>,
+        on_last_sources: impl FnOnce(Vec<ImageSource>),
+    ) -> Result<Image, PullError> {
+        if let Some(present) = self.accessible(name).filter(|image| image.imported) {
+            // If the update fails, the older copy is better than a pod that does not start.
+            let newer = self.newer_import(name, &present);
+            return Ok(self.copy_from_first(name, newer.as_slice(), progress).await.unwrap_or(present));
+        }
+        let mut trusted = self.sources(name);
+        trusted.retain(|source| !source.image.is_untrusted);
+        if let Some(image) = self.copy_from_first(name, &trusted, progress).await {
+            return Ok(image);
+        }
+        let error = match self.fetch_with_credentials(name, self.credentials(name), progress).await {
+            Ok(image) => return Ok(image),
+            Err(error) => error,
+        };
+        let mut others = self.sources(name);
+        on_last_sources(others.clone());
+        others.retain(|source| !trusted.contains(source));
+        self.copy_from_first(name, &others, progress).await.ok_or(error)
+    }
+
+    /// Tries each source in turn, and records an event for each attempt.
+    async fn copy_from_first(
+        &self,
+        name: &str,
+        sources: &[ImageSource],
+        progress: &Arc<Mutex<Progress>>,
+    ) -> Option<Image> {
+        for source in sources {
+            let subject = format!("image \"{name}\" from node {}", source.node);
+            self.host.event(self.pod, EventType::Normal, "CopyingImage", &format!("Copying {subject}"));
+            match image_sharing::copy(&self.host, self.pod, name, source, Arc::clone(progress)).await {
+                Ok(image) => return Some(image),
+                Err(error) => {
+                    let message = format!("Failed to copy {subject}: {error}");
+                    self.host.event(self.pod, EventType::Warning, "FailedToCopyImage", &message);
+                }
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,162 @@
+use jiff::Timestamp;
+use planner::volume_binder::BIND_COMPLETED;
+use planner::volume_binder::capacity::STORAGE;
+use planner::{Action, Plan, World};
+use serde_json::{Value, json};
+
+use super::{MovePhase, Step, Unit, VolumeMoveStatus, next_step, reject_target};
+
+pub(crate) const NOW: Timestamp = Timestamp::UNIX_EPOCH;
+
+/// The nodes `a`, `b` and `c`, and PVCs of 1Gi on `a`.
+#[derive(Default)]
+pub(crate) struct Cluster(std::collections::BTreeMap<(String, String), Value>);
+
+impl Cluster {
+    pub(crate) fn new(claims: &[&str]) -> Self {
+        let mut cluster = Self::default();
+        for node in ["a", "b", "c"] {
+            cluster.put("Node", node, json!({"metadata": {"labels": {"kubernetes.io/hostname": node}},
+                "status": {"allocatable": {"pods": "9"}, "conditions": [{"type": "Ready", "status": "True"}]}}));
+        }
+        cluster.put("StorageClass", "local", json!({"provisioner": "stead.dev/local"}));
+        for claim in claims {
+            let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
+            let volume = json!({"metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": "stead.dev/local"}},
+                "spec": {"claimRef": {"namespace": "ns", "name": claim, "uid": claim}, "storageClassName": "local",
+                    "capacity": {"storage": "1Gi"},
+                    "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}}});
+            cluster.put("PersistentVolume", claim, volume);
+            let bound = json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}, "spec": {"volumeName": claim},
+                "status": {"phase": "Bound"}});
+            cluster.put("PersistentVolumeClaim", claim, bound);
+        }
+        cluster
+    }
+
+    /// Creates or patches an object.
+    pub(crate) fn put(&mut self, kind: &str, name: &str, mut patch: Value) {
+        (patch["metadata"]["name"], patch["metadata"]["uid"]) = (name.into(), name.into());
+        if !["Node", "PersistentVolume", "StorageClass"].contains(&kind) {
+            patch["metadata"]["namespace"] = "ns".into();
+        }
+        apimachinery::patch::merge::apply(
+            self.0.entry((kind.to_owned(), name.to_owned())).or_default(),
+            &patch,
+        );
+    }
+
+    pub(crate) fn world(&self) -> World {
+        let mut world = World::default();
+        for ((kind, _), object) in &self.0 {
+            world.apply(*World::KINDS.iter().find(|known| known.1 == kind).unwrap(), object.clone()).unwrap();
+        }
+        world
+    }
+
+    pub(crate) fn execute(&mut self, plan: Plan) {
+        for action in plan.actions {
+            match action {
+                Action::Create(new) => self.put(
+                    new["kind"].as_str().unwrap(),
+                    new["metadata"]["name"].as_str().unwrap(),
+                    new.clone(),
+                ),
+                Action::Patch { target, patch } | Action::PatchStatus { target, patch } => {
+                    self.put(&target.kind, &target.name, patch)
+                }
+                Action::RecordEvent { .. } => {}
+                other => panic!("unexpected {other:?}"),
+            }
+        }
+    }
+
+    pub(crate) fn cordon(&mut self, node: &str, is_cordoned: bool) {
+        self.put("Node", node, json!({"spec": {"unschedulable": is_cordoned}}));
+    }
+
+    pub(crate) fn set_free_mebibytes(&mut self, node: &str, free: u64) {
+        let report = json!({"disks": [{"freeBytes": free << 20}]}).to_string();
+        self.put("Node", node, json!({"metadata": {"annotations": {STORAGE: report}}}));
+    }
+
+    /// Moves `x` off node `a`, until a step needs the nodes.
+    fn drain(&mut self) -> VolumeMoveStatus {
+        self.put("VolumeMove", "m", json!({"spec": {"claimName": "x", "fromNode": "a"}}));
+        loop {
+            let world = self.world();
+            let current = world.volume_moves.get("ns", "m").unwrap();
+            match current.is_running().then(|| next_step(&world, current, NOW)) {
+                Some(Step::Write(plan)) => self.execute(plan),
+                _ => return current.status.clone(),
+            }
+        }
+    }
+}
+
+fn template(claims: &[&str]) -> Value {
+    let volumes =
+        claims.iter().map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
+    json!({"spec": {"containers": [], "volumes": volumes.collect::<Vec<_>>()}})
+}
+
+pub(crate) fn cron_job(claims: &[&str]) -> Value {
+    json!({"spec": {"jobTemplate": {"spec": {"template": template(claims)}}}})
+}
+
+#[test]
+fn volumes_of_a_workload_without_pods_move_together() {
+    for kind in ["CronJob", "Job", "Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"] {
+        let mut cluster = Cluster::new(&["x", "y", "z"]);
+        let workload = json!({"spec": {"replicas": 0, "template": template(&["x", "y"])}});
+        cluster.put(kind, "w", if kind == "CronJob" { cron_job(&["x", "y"]) } else { workload });
+        assert!(cluster.drain().volumes.iter().map(|moved| &moved.claim).eq(["x", "y"]), "{kind}");
+        assert_eq!(Unit::for_failover(&cluster.world(), "ns", "x").volumes.len(), 1, "y has no standby copy");
+    }
+}
+
+#[test]
+fn target_suits_the_next_pod_of_a_cron_job() {
+    let (mut cluster, mut job) = (Cluster::new(&["x"]), cron_job(&["x"]));
+    job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["nodeSelector"] =
+        json!({"kubernetes.io/hostname": "c"});
+    cluster.put("CronJob", "w", job);
+    assert_eq!(cluster.drain().target_node, "c");
+}
+
+#[test]
+fn drain_leaves_a_target_that_is_cordoned_during_the_copy() {
+    let mut cluster = Cluster::new(&["x"]);
+    assert_eq!(cluster.drain().target_node, "b");
+    cluster.cordon("b", true);
+    assert_eq!(cluster.drain().target_node, "c");
+}
+
+#[test]
+fn drain_tries_each_node_once_and_a_small_disk_last() {
+    let mut cluster = Cluster::new(&["x"]);
+    cluster.set_free_mebibytes("b", 100);
+    for node in ["c", "b"] {
+        assert_eq!(cluster.drain().target_node, node);
+        cluster.execute(reject_target(cluster.world().volume_moves.get("ns", "m").unwrap(), "full", NOW));
+    }
+    assert_eq!(cluster.drain().message, "no node can take pvc/x (c: full; b: full): add a node that fits");
+}
+
+#[test]
+fn budget_that_never_lets_the_pods_stop_together_fails_the_move() {
+    for (desired, phase) in [(0, MovePhase::Copying), (1, MovePhase::Failed), (2, MovePhase::Copying)] {
+        let (mut cluster, mut pod) = (Cluster::new(&["x"]), template(&["x"]));
+        pod["metadata"]["ownerReferences"] =
+            json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "controller": true}]);
+        pod["status"] = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
+        cluster.put("Pod", "p", pod.clone());
+        cluster.put("Pod", "q", pod);
+        let budget =
+            json!({"spec": {"selector": {}}, "status": {"expectedPods": 2, "desiredHealthy": desired}});
+        cluster.put("PodDisruptionBudget", "web", budget);
+        let status = cluster.drain();
+        assert_eq!(status.phase, phase, "{status:?}");
+        assert_eq!(status.message.contains("let it allow 2 disruptions"), phase == MovePhase::Failed);
+    }
+}
