@@ -3,12 +3,15 @@
 mod throttle;
 
 use std::io;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
+use std::time::UNIX_EPOCH;
 
 use restic_repo::Error;
 use restic_repo::remote::{self, Connection, Fill, ImportedImages, NodeStorage, Source};
 use serde_json::Value;
+use storage_plan::backup::stored::Root;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
@@ -37,6 +40,7 @@ impl Node {
             csi_volumes: Mutex::default(),
             throttle: Mutex::new(Throttle::new()),
             static_volumes: Mutex::default(),
+            roots: Mutex::default(),
         };
         tokio::select! {
             served = tokio::task::spawn_blocking(move || remote::serve(&connection, &storage)) => Ok(served?),
@@ -53,6 +57,26 @@ struct Storage {
     csi_volumes: Mutex<Vec<Access>>,
     throttle: Mutex<Throttle>,
     static_volumes: Mutex<Vec<StaticVolumeData>>,
+    /// The path and the identity of each open directory that stead did not provision.
+    roots: Mutex<Vec<(Source, PathBuf, String)>>,
+}
+
+/// Identifies a directory across reboots, which can change its device number.
+fn identity(path: &Path) -> Option<String> {
+    let metadata = path.metadata().ok().filter(std::fs::Metadata::is_dir)?;
+    let created = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Some(format!("{}-{}", metadata.ino(), created.unwrap_or_default().as_nanos()))
+}
+
+impl Storage {
+    /// Returns the [`Root`] of a directory, which takes the place of a record. Leaders of 0.2.0 ignore it.
+    fn open_root(&self, source: &Source, path: &Path) -> Option<Value> {
+        let identity = identity(path)?;
+        lock(&self.roots).push((source.clone(), path.to_owned(), identity.clone()));
+        let (path, mounts) = (path.canonicalize().ok()?, volumes::fstab::mount_points()?);
+        let mount_depth = path.ancestors().take_while(|dir| !mounts.iter().any(|mount| mount == dir)).count();
+        serde_json::to_value(Root { identity, mount_depth }).ok()
+    }
 }
 
 impl NodeStorage for Storage {
@@ -76,7 +100,7 @@ impl NodeStorage for Storage {
                 let data = StaticVolumeData::open(&self.host, path, false).map_err(Error::node)?;
                 let path = data.path.clone();
                 lock(&self.static_volumes).push(data);
-                (path, None)
+                (path.clone(), self.open_root(source, &path))
             }
             Source::Csi(name) => {
                 let access = self
@@ -85,13 +109,18 @@ impl NodeStorage for Storage {
                     .map_err(Error::node)?;
                 let path = access.path().to_owned();
                 lock(&self.csi_volumes).push(access);
-                (path, None)
+                (path.clone(), self.open_root(source, &path))
             }
             Source::Image(path) => (self.host.images.dir().join(path), None),
         })
     }
 
     fn flush(&self, source: &Source) -> Result<(), Error> {
+        if let Some((_, path, opened)) = lock(&self.roots).iter().find(|root| root.0 == *source)
+            && identity(path).as_ref() != Some(opened)
+        {
+            return Err(Error::node("its disk was unmounted during the backup"));
+        }
         match source {
             Source::Volume(name) => self.host.volumes.flush_device(name).map_err(Error::node),
             Source::Path(_) | Source::Csi(_) | Source::Image(_) => Ok(()),

@@ -6,6 +6,7 @@ mod custom;
 mod disaster;
 mod faults;
 mod maintenance;
+mod newest;
 mod partial;
 mod schedules;
 mod selective;

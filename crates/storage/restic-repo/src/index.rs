@@ -58,8 +58,14 @@ impl Index {
         Ok(())
     }
 
-    pub(crate) fn remove(&mut self, kind: Kind, id: &Id) {
-        self.locations.remove(&(kind, *id));
+    /// Removes a blob, and returns its pack with only that blob.
+    pub(crate) fn remove(&mut self, kind: Kind, id: Id) -> Option<Pack> {
+        let BlobLocation { pack, offset, length, uncompressed_length } =
+            self.locations.remove(&(kind, id))?;
+        Some(Pack {
+            id: self.packs[pack as usize],
+            blobs: vec![Blob { id, kind, offset, length, uncompressed_length }],
+        })
     }
 
     pub(crate) fn contains(&self, kind: Kind, id: &Id) -> bool {

@@ -5,7 +5,7 @@ use crate::repository::Backup;
 /// The origin of a backup. Backups of earlier releases have none of these fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Origin {
-    /// The ID of the cluster, which is the uid of its `kube-system` namespace.
+    /// The ID of the cluster.
     pub cluster: Option<String>,
     /// The namespace to which the backup is limited, or `None` for the whole cluster.
     pub namespace: Option<String>,
@@ -13,13 +13,21 @@ pub struct Origin {
     pub schedule: Option<String>,
     /// The uid of the Backup object.
     pub uid: Option<String>,
+    /// The position in the cluster's history. Backups of 0.2.0 have none.
+    pub stamp: Option<String>,
 }
 
 impl Origin {
     /// Returns the tags that record this origin.
     pub fn tags(&self) -> Vec<String> {
-        let Self { cluster, namespace, schedule, uid } = self;
-        let fields = [("cluster", cluster), ("namespace", namespace), ("schedule", schedule), ("uid", uid)];
+        let Self { cluster, namespace, schedule, uid, stamp } = self;
+        let fields = [
+            ("cluster", cluster),
+            ("namespace", namespace),
+            ("schedule", schedule),
+            ("uid", uid),
+            ("stamp", stamp),
+        ];
         fields.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value.as_ref()?))).collect()
     }
 }
@@ -33,6 +41,7 @@ impl Backup {
             namespace: value("namespace"),
             schedule: value("schedule"),
             uid: value("uid"),
+            stamp: value("stamp"),
         }
     }
 

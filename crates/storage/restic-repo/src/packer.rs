@@ -16,10 +16,13 @@ use crate::format::id::Id;
 use crate::format::index::{IndexFile, Pack};
 use crate::format::pack::{self, Blob, Kind};
 use crate::format::snapshot::Summary;
+use crate::format::tree::Node;
 use crate::index::Index;
+use crate::inventory::Listing;
 use crate::locked;
 use crate::storage::{self, EncryptedFiles, StorageError};
 use crate::transfer::{RateLimiter, Transfer};
+use crate::tree_reader::TreeReader;
 
 /// The size and the blob count at which a pack is full.
 pub(crate) const TARGET_PACK_BYTES: u64 = 16 << 20;
@@ -38,11 +41,21 @@ pub(crate) struct Packer {
     limiter: RateLimiter,
     /// The blobs that are in the repository.
     index: Mutex<Index>,
+    trees: Mutex<Trees>,
     /// The state, or the reason of the first failure.
     state: Mutex<Result<State, String>>,
 }
 
+#[derive(Default)]
+struct Trees {
+    reader: TreeReader,
+    /// The trees that are intact if the index has them.
+    checked: HashSet<Id>,
+}
+
 struct State {
+    /// The corrupt trees that the repository has no record of.
+    damaged: Vec<Pack>,
     /// The blobs in open packs and in uploads.
     pending: HashSet<(Kind, Id)>,
     /// The open data pack and tree pack. Keeping trees separate makes them faster to read.
@@ -63,6 +76,7 @@ struct OpenPack {
 impl Packer {
     pub(crate) fn new(files: EncryptedFiles, index: Index, transfer: Transfer) -> Self {
         let state = State {
+            damaged: Vec::new(),
             pending: HashSet::new(),
             open: Default::default(),
             uploads: VecDeque::new(),
@@ -75,6 +89,7 @@ impl Packer {
             transfer,
             limiter: RateLimiter::new(),
             index: Mutex::new(index),
+            trees: Mutex::default(),
             state: Mutex::new(Ok(state)),
         }
     }
@@ -97,9 +112,36 @@ impl Packer {
         .map_err(|error| self.error(error))
     }
 
+    /// Reads a tree. A missing or corrupt one yields `None`, and is stored again if the new backup needs it.
+    pub(crate) fn read_tree(&self, id: &Id) -> Result<Option<Vec<Node>>, Error> {
+        let mut trees = locked(&self.trees);
+        let location = self.index().locate(Kind::Tree, id);
+        let nodes = match location.map(|blob| trees.reader.read(&self.files, &blob)) {
+            Ok(Ok(nodes)) => Some(nodes),
+            Ok(Err(StorageError::Missing(_) | StorageError::Damaged { .. } | StorageError::Other(_))) => self
+                .with_state(|state| {
+                    state.damaged.extend(self.index().remove(Kind::Tree, *id));
+                    Ok(None)
+                })?,
+            Ok(Err(error)) => return Err(self.error(error)),
+            Err(_) => None,
+        };
+        trees.checked.insert(*id);
+        Ok(nodes)
+    }
+
+    /// Returns whether the repository has a blob. A tree is read once, because the parent's walk does not reach the
+    /// trees below a corrupt one, or those outside the volumes.
+    fn has(&self, kind: Kind, id: &Id) -> Result<bool, Error> {
+        if kind == Kind::Tree && !locked(&self.trees).checked.contains(id) {
+            self.read_tree(id)?;
+        }
+        Ok(self.index().contains(kind, id))
+    }
+
     /// Stores a blob unless it is a duplicate. The caller has checked its ID.
     pub(crate) fn add(&self, kind: Kind, id: Id, mut blob: Encoded) -> Result<(), Error> {
-        if self.index().contains(kind, &id) {
+        if self.has(kind, &id)? {
             return Ok(());
         }
         if !self.files.compresses {
@@ -157,6 +199,11 @@ impl Packer {
     }
 
     fn start_upload(&self, state: &mut State, kind: Kind) -> Result<(), StorageError> {
+        // The record precedes the second copy of a tree, or readers could choose the corrupt one.
+        if !state.damaged.is_empty() {
+            let record = Listing { damaged: mem::take(&mut state.damaged), ..Listing::default() };
+            self.files.write(storage::Kind::Index, &record)?;
+        }
         let OpenPack { blobs, mut bytes, .. } = mem::take(&mut state.open[kind as usize]);
         if blobs.is_empty() {
             return Ok(());
@@ -205,7 +252,7 @@ impl Packer {
 impl BlobStore for Packer {
     fn put(&self, kind: Kind, plain: &[u8]) -> Result<Id, Error> {
         let id = blob::id(plain);
-        if !self.index().contains(kind, &id) {
+        if !self.has(kind, &id)? {
             self.add(kind, id, Encoded::compress(plain).map_err(|error| self.error(error))?)?;
         }
         Ok(id)

@@ -2,7 +2,6 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::sync::Mutex;
 
 use fs_tree::{FileKey, Version};
 use serde::{Deserialize, Serialize};
@@ -12,11 +11,8 @@ use crate::error::Error;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
 use crate::format::tree::Node;
-use crate::locked;
 use crate::packer::Packer;
 use crate::repository::Backup;
-use crate::storage::StorageError;
-use crate::tree_reader::TreeReader;
 
 /// The number of backups that are searched for a path.
 const MAX_PARENTS: usize = 64;
@@ -60,15 +56,11 @@ impl ParentBatch {
 /// The earlier backups, newest first.
 pub(crate) struct Parents {
     roots: Vec<Id>,
-    trees: Mutex<TreeReader>,
 }
 
 impl Parents {
     pub(crate) fn new(backups: &[Backup]) -> Self {
-        Self {
-            roots: backups.iter().take(MAX_PARENTS).map(|backup| backup.tree).collect(),
-            trees: Mutex::default(),
-        }
+        Self { roots: backups.iter().take(MAX_PARENTS).map(|backup| backup.tree).collect() }
     }
 
     /// Passes on the contents of `path` in the newest backup that has it.
@@ -79,12 +71,12 @@ impl Parents {
         device_id: u64,
         mut send: impl FnMut(ParentBatch) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let found = self.roots.iter().find_map(|root| self.find(packer, *root, path).transpose());
+        let found = self.roots.iter().find_map(|root| Self::find(packer, *root, path).transpose());
         let mut pending = Vec::from_iter(found.transpose()?);
         let (mut batch, mut visited) = (ParentBatch::default(), HashSet::new());
         while let Some(node) = pending.pop() {
             if let Some(tree) = node.subtree.filter(|tree| visited.insert(*tree))
-                && let Some(nodes) = self.read(packer, &tree)?
+                && let Some(nodes) = packer.read_tree(&tree)?
             {
                 batch.other_blobs.push((Kind::Tree, tree));
                 pending.extend(nodes);
@@ -97,26 +89,13 @@ impl Parents {
         Ok(())
     }
 
-    fn find(&self, packer: &Packer, root: Id, path: &Path) -> Result<Option<Node>, Error> {
+    fn find(packer: &Packer, root: Id, path: &Path) -> Result<Option<Node>, Error> {
         let (mut found, mut subtree) = (None, Some(root));
         for name in path.iter().filter(|name| *name != "/") {
             let Some(tree) = subtree else { return Ok(None) };
-            found = self.read(packer, &tree)?.into_iter().flatten().find(|node| node.name() == name);
+            found = packer.read_tree(&tree)?.into_iter().flatten().find(|node| node.name() == name);
             subtree = found.as_ref().and_then(|node| node.subtree);
         }
         Ok(found)
-    }
-
-    /// Reads a tree. A missing or damaged one yields `None`, and is stored again if the new backup needs it.
-    fn read(&self, packer: &Packer, tree: &Id) -> Result<Option<Vec<Node>>, Error> {
-        let location = packer.index().locate(Kind::Tree, tree);
-        match location.and_then(|blob| locked(&self.trees).read(&packer.files, &blob)) {
-            Ok(nodes) => Ok(Some(nodes)),
-            Err(StorageError::Missing(_) | StorageError::Damaged { .. } | StorageError::Other(_)) => {
-                packer.index().remove(Kind::Tree, tree);
-                Ok(None)
-            }
-            Err(error) => Err(packer.error(error)),
-        }
     }
 }

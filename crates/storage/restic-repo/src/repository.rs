@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use blocks::chunker::Chunker;
 use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
 
 use crate::error::Error;
 use crate::format::FormatError;
@@ -42,6 +43,8 @@ pub struct Backup {
     pub added_bytes: u64,
     /// Its restic tags.
     pub tags: Vec<String>,
+    /// The value of [`crate::Writer::set_catalog`], or null. `restic tag` and `restic copy` drop it.
+    pub catalog: Value,
     /// The full snapshot ID.
     pub(crate) snapshot: Id,
     pub(crate) tree: Id,
@@ -53,6 +56,7 @@ pub(crate) struct NewBackup {
     pub(crate) host: String,
     pub(crate) description: String,
     pub(crate) tags: Vec<String>,
+    pub(crate) catalog: Value,
     pub(crate) tree: Id,
     pub(crate) summary: Summary,
 }
@@ -212,6 +216,7 @@ impl Repository {
             hostname: backup.host,
             username: "root".to_owned(),
             tags: backup.tags,
+            catalog: backup.catalog,
             summary: Some(backup.summary),
             description: Some(backup.description),
         };
@@ -271,12 +276,7 @@ impl Repository {
 
     /// Returns whether the root of a backup has this file. `cache` keeps the index between calls.
     fn has_file(&self, backup: &Backup, name: &str, cache: &mut Option<Contents>) -> Result<bool, Error> {
-        let contents = match cache {
-            Some(contents) => contents,
-            None => cache.insert(self.contents(backup)?),
-        };
-        contents.tree = backup.tree;
-        match contents.find(name.as_ref()) {
+        match self.cached_contents(backup, cache)?.find(name.as_ref()) {
             // A damaged backup stays listed, or a restore would silently pick an older one.
             Err(Error::Damaged { .. }) => Ok(true),
             found => Ok(found?.is_some()),
@@ -334,6 +334,7 @@ fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
         size: summary.total_bytes_processed,
         added_bytes: summary.data_added_packed,
         tags: snapshot.tags,
+        catalog: snapshot.catalog,
         snapshot: id,
         tree: snapshot.tree,
     }
@@ -398,6 +399,7 @@ pub(crate) mod tests {
                 username: String::new(),
                 tags: vec![UNFINISHED_TAG.to_owned()],
                 summary: None,
+                catalog: Value::Null,
                 description: Some(String::new()),
             };
             repository.files.write(Kind::Snapshot, &other).unwrap();

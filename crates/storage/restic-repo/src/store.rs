@@ -1,8 +1,9 @@
 //! Stores file trees as backups, and opens them for reading.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::error::Error;
+use crate::format::tree::Kind;
 use crate::index::Index;
 use crate::repository::{Backup, Repository};
 use crate::restore::Contents;
@@ -15,6 +16,24 @@ pub struct Part {
     pub path: PathBuf,
     /// The source of the data.
     pub content: Content,
+}
+
+impl Contents {
+    /// Returns whether `path` exists, and has no regular file at or below it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository is corrupt or cannot be read.
+    pub fn is_blank(&self, path: &Path) -> Result<bool, Error> {
+        let mut pending = vec![path.to_owned()];
+        while let Some(path) = pending.pop() {
+            if self.find(&path)?.is_none_or(|node| node.kind == Kind::File) {
+                return Ok(false);
+            }
+            pending.extend(self.list_dir(&path)?.iter().map(|name| path.join(name)));
+        }
+        Ok(true)
+    }
 }
 
 impl Repository {
@@ -51,6 +70,20 @@ impl Repository {
             writer.add(&part.path, part.content)?;
         }
         writer.commit(host, description, tags)
+    }
+
+    /// Like [`Repository::contents`], but keeps the index in `cache` between calls.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the repository cannot be read.
+    pub fn cached_contents<'c>(
+        &self,
+        backup: &Backup,
+        cache: &'c mut Option<Contents>,
+    ) -> Result<&'c Contents, Error> {
+        let contents = cache.take().map_or_else(|| self.contents(backup), Ok)?;
+        Ok(cache.insert(Contents { tree: backup.tree, backup: backup.id.clone(), ..contents }))
     }
 
     /// Opens a backup for reading.

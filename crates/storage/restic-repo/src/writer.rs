@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Mutex;
 
 use jiff::Timestamp;
+use serde_json::Value;
 
 use crate::capture::{BlobStore, Capture, Captured, Pipeline, Totals};
 use crate::error::Error;
@@ -37,6 +38,7 @@ pub struct Writer {
     pub(crate) parents: Parents,
     started_at: Timestamp,
     root: Mutex<Directory>,
+    catalog: Mutex<Value>,
     lock: Lock,
 }
 
@@ -63,6 +65,7 @@ impl Repository {
             parents: Parents::new(parents),
             started_at,
             root: Mutex::default(),
+            catalog: Mutex::default(),
             lock,
         })
     }
@@ -72,6 +75,11 @@ impl Writer {
     /// Returns the transfer that the backup was started with.
     pub fn transfer(&self) -> &Transfer {
         &self.packer.transfer
+    }
+
+    /// Sets a description of the contents that [`Repository::list`] returns without further requests.
+    pub fn set_catalog(&self, catalog: Value) {
+        *locked(&self.catalog) = catalog;
     }
 
     /// Stores `content` at an absolute path in the backup. Parent directories are implied.
@@ -144,9 +152,10 @@ impl Writer {
             ..added
         };
         let (host, description) = (host.to_owned(), description.to_owned());
+        let catalog = locked(&self.catalog).clone();
         self.repository.commit(
             &self.lock,
-            NewBackup { started_at: self.started_at, host, description, tags, tree, summary },
+            NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary },
         )
     }
 

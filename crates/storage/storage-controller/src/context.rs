@@ -8,7 +8,7 @@ use client::{Clients, Executor, Informers, Recorder};
 use jiff::Timestamp;
 use planner::{EventType, ObjectRef, World};
 use serde_json::{Value, json};
-use storage_plan::backup::SYSTEM_NAMESPACE;
+use storage_plan::backup::ancestry::Stamp;
 use storage_plan::operation::HasStatus;
 use tokio::sync::{Mutex, watch};
 use tunnel::service::NodeServices;
@@ -39,6 +39,8 @@ pub struct Context {
     pub settings: ExportSettings,
     /// Held while a repository may be created, because two creations would write conflicting keys.
     pub(crate) initializing: Arc<Mutex<()>>,
+    /// The stamp of the last backup of this term.
+    pub(crate) last_stamp: Mutex<Option<Stamp>>,
     pub(crate) moves: crate::volume_moves::Shared,
     pub(crate) clock: Clock,
     recorder: Recorder,
@@ -75,6 +77,7 @@ impl Context {
             host,
             settings,
             initializing,
+            last_stamp: Mutex::default(),
             clock,
             recorder,
             changed,
@@ -130,8 +133,7 @@ impl Context {
 
     /// Returns the ID that distinguishes this cluster's backups from others in a repository.
     pub fn cluster_id(&self) -> String {
-        let system = self.informers.world().namespaces.get("", SYSTEM_NAMESPACE).cloned();
-        system.and_then(|namespace| namespace.metadata.uid.clone()).unwrap_or_default()
+        self.ancestry().cluster
     }
 
     /// Records an event.

@@ -1,12 +1,18 @@
 //! The file tree of a backup, which restic can read without stead.
 
+pub(crate) mod catalog;
+
+pub use catalog::{Catalog, volumes_of};
 use serde::{Deserialize, Serialize};
 use storage_plan::backup::gaps::Gap;
+pub use storage_plan::backup::stored::StoredVolume;
 
 /// The version of this layout. Other versions are rejected.
 pub const FORMAT_VERSION: u32 = 1;
 /// The file with the [`BackupMetadata`].
 pub const METADATA_PATH: &str = "/about.json";
+/// The file in the root with the [`StoredVolume`]s. The restic snapshot has them too, unless restic has rewritten it.
+pub const CATALOG_FILE: &str = "catalog.json";
 /// The imported images, in the layout of `DIR/images`. Only a backup of the whole cluster has them.
 pub const IMAGES_PATH: &str = "/images";
 /// The objects at one revision, one per line.

@@ -7,6 +7,7 @@
 //! **Invariant: a repository's key and credentials never leave this process.** Nodes exchange only their own volumes'
 //! data with it, or store ciphertext.
 
+pub mod ancestry;
 mod backups;
 mod context;
 mod csi;

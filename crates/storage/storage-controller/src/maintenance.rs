@@ -69,7 +69,7 @@ async fn attempt(
         }
     };
     let clock = cx.clock.clone();
-    let (cluster, object) = (cx.cluster_id(), Arc::clone(run));
+    let (cluster, object) = (cx.ancestry(), Arc::clone(run));
     let work = blocking(move || {
         execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &clock, &observer)
     });

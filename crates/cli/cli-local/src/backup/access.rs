@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use apimachinery::meta::ObjectExt;
 use http::Method;
 use planner::objects::name;
 use restic_repo::{Repository, RepositoryLocation};
 use serde_json::{Value, json};
+use storage_plan::backup::ancestry::Ancestry;
 use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus};
 use storage_plan::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
 
@@ -24,7 +24,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A way to reach a repository.
 pub(super) enum Access {
-    Direct { repository: Box<Repository>, cluster_id: String, namespace: String },
+    Direct { repository: Box<Repository>, ancestry: Ancestry, namespace: String },
     Leader { cluster: Cluster, reference: String, location: String },
 }
 
@@ -107,22 +107,22 @@ impl Access {
         spec: &BackupMaintenanceSpec,
     ) -> Result<Vec<Self>> {
         let repository = Box::new(args.open(&env.runtime, &env.data_dir())?);
-        let (mut cluster_id, mut namespace) = (String::new(), SYSTEM_NAMESPACE.to_owned());
+        let (mut ancestry, mut namespace) = (Ancestry::default(), SYSTEM_NAMESPACE.to_owned());
         if let Some(prune) = &spec.prune {
             namespace = env.connection.namespace().map_or(namespace, str::to_owned);
             if let Some(id) = &prune.cluster {
-                cluster_id.clone_from(id);
+                ancestry = Ancestry::named(id);
             } else if !prune.retention.is_empty() || !prune.remove.is_empty() {
                 let cluster = cluster.context(
                     "stead is not running, so it is unknown whose backups to prune: add --cluster-id with an ID from \
                      `stead backup ls -o json`",
                 )?;
                 let path = format!("/api/v1/namespaces/{SYSTEM_NAMESPACE}");
-                cluster_id
-                    .push_str(env.runtime.block_on(cluster.send(Method::GET, &path, &Value::Null))?.uid());
+                let mut system = env.runtime.block_on(cluster.send(Method::GET, &path, &Value::Null))?;
+                ancestry = Ancestry::read(&serde_json::from_value(system["metadata"].take())?);
             }
         }
-        Ok(vec![Self::Direct { repository, cluster_id, namespace }])
+        Ok(vec![Self::Direct { repository, ancestry, namespace }])
     }
 
     pub(super) fn location(&self) -> &str {
@@ -135,7 +135,7 @@ impl Access {
     /// Runs an operation, and returns its status if it has completed.
     pub(super) fn run(&self, spec: &BackupMaintenanceSpec, env: &Env) -> Result<BackupMaintenanceStatus> {
         let status = match self {
-            Self::Direct { repository, cluster_id, namespace } => {
+            Self::Direct { repository, ancestry, namespace } => {
                 let (line, started) = (RefCell::new(ProgressLine::new()), Instant::now());
                 let observer = |done, total| {
                     if total > 0 {
@@ -146,7 +146,7 @@ impl Access {
                 storage_controller::maintenance::execute(
                     repository,
                     spec,
-                    (cluster_id, namespace),
+                    (ancestry, namespace),
                     &apimachinery::inject::Clock::new(jiff::Timestamp::now),
                     &observer,
                 )?

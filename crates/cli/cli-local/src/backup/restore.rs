@@ -133,6 +133,14 @@ fn select(repository: &Repository, id: Option<&str>, at: Option<Timestamp>) -> R
         );
     }
     if id.is_none() {
+        if let Some(other) = storage_controller::ancestry::continued_original(repository, &backup, &all)? {
+            bail!(
+                "the latest backup, {}, is of a restored or cloned cluster, and lacks the writes in backup {} of the \
+                 original: name the backup to restore",
+                backup.id,
+                other.id
+            );
+        }
         if all.iter().filter_map(|other| other.origin().cluster).any(|other| Some(other) != origin.cluster) {
             eprintln!(
                 "warning: several clusters use this repository; restoring {}, which node {} wrote",

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::harness::{IDLE_SCRIPT, Stead};
 
 /// Returns the set `db`, whose pods serve `/data` over HTTP and append `/data/row` to `/data/starts` when they start.
-fn stateful_set(namespace: &str, replicas: u32, class: &str) -> Value {
+pub(super) fn stateful_set(namespace: &str, replicas: u32, class: &str) -> Value {
     let script = format!("echo \"[$(cat /data/row)]\" >> /data/starts; httpd -h /data; {IDLE_SCRIPT}");
     json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db", "namespace": namespace},
         "spec": {"replicas": replicas, "serviceName": "db", "selector": {"matchLabels": {"app": "db"}},
@@ -24,7 +24,7 @@ fn stateful_set(namespace: &str, replicas: u32, class: &str) -> Value {
 }
 
 /// Runs a script in a pod (`NAME [-n NAMESPACE]`) of [`stateful_set`] once it has started.
-fn in_pod(stead: &Stead, pod: &str, script: &str) -> String {
+pub(super) fn in_pod(stead: &Stead, pod: &str, script: &str) -> String {
     stead.wait_for_pod_ready(pod);
     stead
         .shell(pod, &format!("until pidof httpd > /dev/null; do sleep 0.1; done; {script}"))

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::id::Id;
 use super::nullable;
@@ -26,6 +27,9 @@ pub(crate) struct Snapshot {
     /// A human-readable description. restic has no such field and ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
+    /// A machine-readable description, which restic ignores too.
+    #[serde(default, skip_serializing_if = "Value::is_null")]
+    pub(crate) catalog: Value,
 }
 
 /// The statistics of a backup, in restic's format.

@@ -48,6 +48,11 @@ impl CapturedTree {
         self.tree.node.is_dir()
     }
 
+    /// Returns whether the source had no regular files.
+    pub fn is_blank(&self) -> bool {
+        self.is_dir() && self.tree.totals.files == 0
+    }
+
     /// Adds the data to the backup that it was captured for.
     ///
     /// # Errors

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use planner::ObjectRef;
-use planner::objects::{label, namespace};
+use planner::objects::{label, namespace, uid};
 use restic_repo::{Content, Origin, Repository, Transfer};
 use serde_json::json;
 use storage_plan::backup::SCHEDULE_LABEL;
 use storage_plan::backup::gaps::Gap;
+use storage_plan::backup::stored::is_complete_for;
 
-use super::volumes::Captured;
+use super::volumes::{Captured, find_previous};
 use super::{Job, objects};
+use crate::ancestry::provenance;
 use crate::layout::{
-    BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, METADATA_PATH, OBJECTS_PATH, PKI_PATH, SETTINGS_FILE,
-    SETTINGS_PATH,
+    BackupMetadata, CATALOG_FILE, CONFIG_DIRS, FORMAT_VERSION, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
+    SETTINGS_FILE, SETTINGS_PATH,
 };
 use crate::{Context, Failure, blocking};
 
@@ -23,6 +25,7 @@ use crate::{Context, Failure, blocking};
 pub(super) struct Stored {
     pub(super) backup: restic_repo::Backup,
     pub(super) gaps: Vec<Gap>,
+    /// The objects that record their last backup, and for which this one is complete.
     pub(super) annotated: Vec<ObjectRef>,
     /// The longest freeze of a group.
     pub(super) frozen: Duration,
@@ -40,23 +43,37 @@ impl Stored {
 
 impl Job {
     pub(super) async fn attempt(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored, Failure> {
-        let (origin, scope) = (self.origin(), self.backup.scope());
+        let mut stored = self.find_or_write(may_repeat, transfer).await?;
+        stored.annotated.retain(|target| is_complete_for(&self.cx.informers.world(), target, &stored.gaps));
+        Ok(stored)
+    }
+
+    async fn find_or_write(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored, Failure> {
+        let (mut origin, scope) = (self.origin(), self.backup.scope());
         let repository = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository).await?;
-        let (repository, mut parents) =
+        let (repository, mut earlier) =
             blocking(move || repository.list().map(|all| (repository, all))).await?;
+        let ancestry = self.cx.ancestry();
+        earlier.retain(|backup| provenance(&ancestry, backup).is_ancestor());
+        earlier.reverse();
+        let mut parents = earlier.clone();
         parents.retain(|parent| {
             let Origin { cluster, namespace, .. } = parent.origin();
             cluster == origin.cluster && (namespace.is_none() || namespace == origin.namespace)
         });
-        parents.reverse();
         if let Some(done) = parents.iter().find(|parent| parent.origin().uid == origin.uid).cloned() {
             return Ok(blocking(move || Stored::read(&repository, done)).await?);
         }
-        let writer = Arc::new(blocking(move || repository.begin(&parents, transfer)).await?);
+        let target = repository.clone();
+        let writer = Arc::new(blocking(move || target.begin(&parents, transfer)).await?);
+        // The objects then include the stamp, so that a cluster which is restored from them inherits this backup.
+        origin.stamp = self.cx.stamp_backup(uid(&self.backup.metadata)).await.map(|stamp| stamp.to_string());
         // Objects are listed first, so that every volume that they refer to already exists.
         let objects = objects::list(&self.cx.client, scope).await?;
-        let Captured { volumes, gaps, frozen } =
-            self.capture_volumes(&writer, &objects.world, may_repeat).await?;
+        let (previous, objects) =
+            blocking(move || (find_previous(&repository, &earlier, &objects.world), objects)).await;
+        let Captured { volumes, catalog, gaps, frozen } =
+            self.capture_volumes(&writer, &objects.world, &previous?, may_repeat).await?;
         let description = format!(
             "{volumes} volume{}, {} objects{}",
             if volumes == 1 { "" } else { "s" },
@@ -76,6 +93,8 @@ impl Job {
             let annotated = objects::annotated(&objects.lines);
             writer.add(METADATA_PATH.as_ref(), Content::Bytes(format!("{:#}", json!(metadata)).into()))?;
             writer.add(OBJECTS_PATH.as_ref(), Content::Bytes(objects.lines))?;
+            writer.add(CATALOG_FILE.as_ref(), Content::Bytes(json!(catalog).to_string().into()))?;
+            writer.set_catalog(json!(catalog));
             for (path, content) in leader.as_deref().map(leader_files).unwrap_or_default() {
                 writer.add(&path, content)?;
             }
@@ -92,6 +111,7 @@ impl Job {
             namespace: self.backup.scope().map(str::to_owned),
             schedule: label(meta, SCHEDULE_LABEL).map(|schedule| format!("{}/{schedule}", namespace(meta))),
             uid: meta.uid.clone(),
+            stamp: None,
         }
     }
 }

@@ -73,25 +73,7 @@ impl Job {
                 (status.gaps, status.frozen_milliseconds) = (gaps.clone(), milliseconds(frozen));
             })
         };
-        if gaps::is_partial(&gaps) {
-            let message = format!("backup {} lacks {}", backup.id, backup.missing().join(", "));
-            return finish(Phase::Partial, "VolumesMissing", &message);
-        }
         for target in annotated {
-            let claims = match &*target.kind {
-                "StatefulSet" => storage_plan::group::of_stateful_set(
-                    &self.cx.informers.world(),
-                    &target.namespace,
-                    &target.name,
-                )
-                .map(|group| group.claims),
-                _ => Some([target.name.clone()].into()),
-            };
-            let is_skipped =
-                |claim: &String| gaps.iter().any(|gap| gap.name == format!("{}/{claim}", target.namespace));
-            if claims.is_none_or(|claims| !claims.is_empty() && claims.iter().all(is_skipped)) {
-                continue;
-            }
             let (uid, id, repository) = (target.uid.clone(), backup.id.clone(), self.repository.clone());
             let last = json!(LastBackup { uid, id, time: backup.started_at, repository }).to_string();
             let patch =
@@ -100,6 +82,10 @@ impl Job {
             if let Err(error) = self.cx.executor.execute_action(&Action::Patch { target, patch }).await {
                 tracing::warn!("cannot record the last backup: {error}");
             }
+        }
+        if gaps::is_partial(&gaps) {
+            let message = format!("backup {} lacks {}", backup.id, backup.missing().join(", "));
+            return finish(Phase::Partial, "VolumesMissing", &message);
         }
         let message = format!("backup {} is stored: {}", backup.id, backup.description);
         finish(Phase::Completed, "Stored", &message)

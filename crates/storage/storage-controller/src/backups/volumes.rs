@@ -6,16 +6,19 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use planner::World;
-use planner::objects::name;
+use planner::objects::{annotation, name};
 use planner::volume_binder::matching::capacity;
-use restic_repo::Writer;
+use restic_repo::{Backup, Error, Repository, Writer};
 use storage_plan::backup::gaps::{Gap, GapKind};
 use storage_plan::backup::selection::{self, Source};
+use storage_plan::backup::stored::{REPLACED_ANNOTATION, StoredVolume, assign_groups};
+use storage_plan::copies::Version;
 use tokio::time::Instant;
 use volumes::{Backing, VolumeSpec};
 
 use super::Job;
 use crate::data::{self, Member};
+use crate::layout::Catalog;
 use crate::{Failure, csi};
 
 /// The reason of an attempt that is repeated because a node disconnected or a restore began.
@@ -27,11 +30,43 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// The names of the volumes on each node, or the reason why the node is unavailable.
 type Inventory = BTreeMap<String, Result<Vec<String>, String>>;
 
+/// The last copies of volumes by name, each after the ID of its backup.
+pub(super) type Previous = BTreeMap<String, (String, StoredVolume)>;
+
+/// Finds the last copies of the volumes that stead did not provision, except those that were replaced on purpose.
+pub(super) fn find_previous(
+    repository: &Repository,
+    newest_first: &[Backup],
+    listed: &World,
+) -> Result<Previous, Error> {
+    let sources =
+        selection::select(listed, None).into_iter().flatten().filter(|source| source.is_external(listed));
+    let mut wanted: BTreeMap<_, _> = sources.map(|source| (source.volume.clone(), source)).collect();
+    let (mut catalog, mut previous) = (Catalog::new(repository), Previous::new());
+    for backup in newest_first {
+        if wanted.is_empty() {
+            break;
+        }
+        for copy in catalog.volumes_of(backup)? {
+            let Some(source) = wanted.remove(&copy.volume) else { continue };
+            let claim =
+                source.claim.and_then(|key| Some(&listed.claims.get(&key.namespace, &key.name)?.metadata));
+            let mut objects =
+                listed.volumes.get("", &copy.volume).map(|volume| &volume.metadata).into_iter().chain(claim);
+            if !objects.any(|meta| annotation(meta, REPLACED_ANNOTATION) == Some(&*backup.id)) {
+                previous.insert(source.volume, (backup.id.clone(), copy));
+            }
+        }
+    }
+    Ok(previous)
+}
+
 /// The outcome of capturing all volumes.
 #[derive(Default)]
 pub(super) struct Captured {
-    /// The number of volumes stored.
+    /// The number of volumes and snapshots stored.
     pub(super) volumes: usize,
+    pub(super) catalog: Vec<StoredVolume>,
     pub(super) gaps: Vec<Gap>,
     /// The longest freeze of a group.
     pub(super) frozen: Duration,
@@ -44,6 +79,7 @@ impl Job {
         &self,
         writer: &Arc<Writer>,
         listed: &World,
+        previous: &Previous,
         may_repeat: bool,
     ) -> Result<Captured, Failure> {
         let (mut captured, scope) = (Captured::default(), self.backup.scope());
@@ -58,7 +94,7 @@ impl Job {
         self.report("", "").await;
         let groups = self.plan_groups(selected, listed, &inventory, &mut captured.gaps);
         for group in groups {
-            let interruption = self.capture_group(writer, listed, &group, &mut captured).await?;
+            let interruption = self.capture_group(writer, listed, previous, &group, &mut captured).await?;
             if let Some(message) = interruption.filter(|_| may_repeat) {
                 return Err(Failure { reason: INTERRUPTED, message });
             }
@@ -70,6 +106,7 @@ impl Job {
             }
         }
         captured.gaps.sort_by(|a, b| a.name.cmp(&b.name));
+        assign_groups(&self.cx.informers.world(), &mut captured.catalog, &captured.gaps);
         Ok(captured)
     }
 
@@ -78,10 +115,11 @@ impl Job {
         &self,
         writer: &Arc<Writer>,
         listed: &World,
+        previous: &Previous,
         group: &[Source],
         captured: &mut Captured,
     ) -> Result<Option<String>, Failure> {
-        let members = group.iter().map(|source| member(listed, source)).collect();
+        let members = group.iter().map(|source| member(listed, source, previous)).collect();
         for source in group.iter().filter(|source| source.is_csi) {
             if is_unused(&self.cx.informers.world(), source) {
                 csi::mount_on(&self.cx, &source.volume, Some(&source.node)).await;
@@ -108,8 +146,12 @@ impl Job {
         let data::GroupResult { volumes, frozen, lost_node } = result?;
         captured.frozen = captured.frozen.max(frozen);
         for (source, outcome) in group.iter().zip(volumes) {
-            match source.check(&self.cx.informers.world(), restored.clone().map_or(outcome, Err)) {
-                Ok(()) => captured.volumes += 1,
+            let read = outcome.as_ref().map(drop).map_err(ToString::to_string);
+            match source.check(&self.cx.informers.world(), restored.clone().map_or(read, Err)) {
+                Ok(()) => {
+                    captured.volumes += 1;
+                    captured.catalog.extend(outcome.ok().filter(|_| !source.is_snapshot()));
+                }
                 Err(gap) => captured.gaps.push(gap),
             }
         }
@@ -175,7 +217,9 @@ fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {
     }
 }
 
-fn member(world: &World, source: &Source) -> Member {
+fn member(world: &World, source: &Source, previous: &Previous) -> Member {
+    let (entry, previous) =
+        (StoredVolume::new(world, source, Version::default()), previous.get(&source.volume).cloned());
     let Source { volume: name, node, claim, local_path, .. } = source.clone();
     let volume = world.volumes.get("", &name);
     let pv = volume.and_then(|volume| volume.spec.clone()).unwrap_or_default();
@@ -191,5 +235,5 @@ fn member(world: &World, source: &Source) -> Member {
         None if source.is_csi => restic_repo::Source::Csi(name.clone()),
         None => restic_repo::Source::Volume(name.clone()),
     };
-    Member { node, name, source, claim: claim.map(|key| (key.namespace, key.name)), spec }
+    Member { node, name, source, claim: claim.map(|key| (key.namespace, key.name)), spec, entry, previous }
 }

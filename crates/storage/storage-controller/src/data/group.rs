@@ -6,8 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use jiff::Timestamp;
 use restic_repo::remote::{CapturedTree, Session};
 use restic_repo::{Content, Error, Source, Writer};
+use serde::Deserialize;
+use storage_plan::backup::stored::{REPLACED_ANNOTATION, Replaced, Root, StoredVolume};
+use storage_plan::copies::Version;
 use tunnel::freeze::{FreezeError, FreezeErrorKind};
 use volumes::VolumeSpec;
 
@@ -32,6 +36,24 @@ pub(crate) struct Member {
     pub(crate) claim: Option<(String, String)>,
     /// The record to store if the node has none.
     pub(crate) spec: VolumeSpec,
+    /// The entry for the catalog, which the capture completes.
+    pub(crate) entry: StoredVolume,
+    /// The copy that this one must continue, after the ID of its backup.
+    pub(crate) previous: Option<(String, StoredVolume)>,
+}
+
+/// The reason why a volume is missing from a backup.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CaptureError {
+    #[error("{0}")]
+    Node(String),
+    #[error("its path is not a {0}, which its volumeMode requires")]
+    VolumeMode(&'static str),
+    #[error(
+        "{sign}, unlike in backup {backup}: mount the disk on node {node}, or accept the change with `stead annotate \
+         {object} {REPLACED_ANNOTATION}={backup} --overwrite`"
+    )]
+    Replaced { sign: Replaced, backup: String, node: String, object: String },
 }
 
 impl Member {
@@ -39,27 +61,69 @@ impl Member {
         Path::new(VOLUMES_PATH).join(&self.name)
     }
 
-    fn add_to(&self, writer: &Writer, mut tree: CapturedTree) -> Result<Result<(), String>, Error> {
-        let record = tree.spec.take().and_then(|spec| serde_json::from_value(spec).ok());
+    /// Returns the catalog's entry, if the tree is the volume's data.
+    fn check(
+        &self,
+        tree: &CapturedTree,
+        spec: &VolumeSpec,
+        time: Timestamp,
+    ) -> Result<StoredVolume, CaptureError> {
+        if tree.is_dir() == spec.is_device() {
+            return Err(CaptureError::VolumeMode(if spec.is_device() {
+                "block device"
+            } else {
+                "directory"
+            }));
+        }
+        let entry = StoredVolume {
+            version: Version { lineage: spec.lineage.clone(), time },
+            is_blank: tree.is_blank() && !matches!(self.source, Source::Volume(_)),
+            root: tree.spec.as_ref().and_then(|root| Root::deserialize(root).ok()),
+            ..self.entry.clone()
+        };
+        if let Some((backup, previous)) = &self.previous
+            && let Err(sign) = entry.check_continues(previous)
+        {
+            let object = match &self.claim {
+                Some((namespace, claim)) => format!("pvc/{claim} -n {namespace}"),
+                None => format!("pv/{}", self.name),
+            };
+            return Err(CaptureError::Replaced {
+                sign,
+                backup: backup.clone(),
+                node: self.node.clone(),
+                object,
+            });
+        }
+        Ok(entry)
+    }
+
+    fn add_to(
+        &self,
+        writer: &Writer,
+        tree: CapturedTree,
+        time: Timestamp,
+    ) -> Result<Result<StoredVolume, CaptureError>, Error> {
+        let record = tree.spec.as_ref().and_then(|spec| VolumeSpec::deserialize(spec).ok());
         let mut spec = VolumeSpec { name: self.name.clone(), ..record.unwrap_or_else(|| self.spec.clone()) };
         // The API decides who owns the data, not the node.
         if let Some(claim) = self.claim.clone() {
             (spec.namespace, spec.claim) = claim;
         }
-        if tree.is_dir() == spec.is_device() {
-            let expected = if spec.is_device() { "block device" } else { "directory" };
-            return Ok(Err(format!("its path is not a {expected}, which its volumeMode requires")));
+        let entry = self.check(&tree, &spec, time);
+        if entry.is_ok() {
+            tree.add_to(writer, &self.path().join(data_name(spec.is_device())))?;
+            let record = format!("{:#}", serde_json::json!(spec));
+            writer.add(&self.path().join(SPEC_FILE), Content::Bytes(record.into()))?;
         }
-        tree.add_to(writer, &self.path().join(data_name(spec.is_device())))?;
-        let record = format!("{:#}", serde_json::json!(spec));
-        writer.add(&self.path().join(SPEC_FILE), Content::Bytes(record.into())).map(Ok)
+        Ok(entry)
     }
 }
 
 /// The outcome of [`capture_group`].
 pub(crate) struct GroupResult {
-    /// For each member, the reason why it is missing from the backup.
-    pub(crate) volumes: Vec<Result<(), String>>,
+    /// For each member, its copy or the reason why there is none.
+    pub(crate) volumes: Vec<Result<StoredVolume, CaptureError>>,
     /// The longest time for which the pods were frozen.
     pub(crate) frozen: Duration,
     /// A node that could not be reached or failed as a whole, so that another attempt may succeed.
@@ -87,9 +151,11 @@ pub(crate) async fn capture_group(
     blocking(move || {
         let volumes =
             members.iter().map(|member| match trees.get_mut(&member.node).and_then(Iterator::next) {
-                Some(Ok(tree)) => member.add_to(&writer, tree),
-                Some(Err(reason)) => Ok(Err(reason)),
-                None => Ok(Err(group.failures.get(&member.node).cloned().unwrap_or_default())),
+                Some(Ok(tree)) => member.add_to(&writer, tree, group.frozen_at),
+                Some(Err(reason)) => Ok(Err(CaptureError::Node(reason))),
+                None => {
+                    Ok(Err(CaptureError::Node(group.failures.get(&member.node).cloned().unwrap_or_default())))
+                }
             });
         Ok(GroupResult {
             volumes: volumes.collect::<Result<_, _>>()?,
@@ -106,6 +172,8 @@ struct Group {
     sessions: BTreeMap<String, Session>,
     failures: BTreeMap<String, String>,
     frozen: Duration,
+    /// An instant during the last freeze.
+    frozen_at: Timestamp,
     lost_node: Option<String>,
 }
 
@@ -197,6 +265,7 @@ impl Group {
             Ok(frozen) => frozen,
             Err(error) => return Ok(Err(error)),
         };
+        self.frozen_at = cx.now();
         let staged = self.step(move |session| session.copy_frozen(may_postpone)).await?;
         Ok(frozen.thaw().await.map(|duration| {
             if !claims.is_empty() {

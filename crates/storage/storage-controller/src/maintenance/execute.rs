@@ -2,7 +2,8 @@
 
 use apimachinery::inject::Clock;
 use apimachinery::size::format_bytes;
-use restic_repo::{Backup, Observer, Origin, Repository, Share};
+use restic_repo::{Backup, Error, Observer, Origin, Repository, Share};
+use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::maintenance::expiry::{self, Candidate, Verdict};
 use storage_plan::backup::maintenance::reasons::DAMAGED;
 use storage_plan::backup::maintenance::{
@@ -11,6 +12,8 @@ use storage_plan::backup::maintenance::{
 use storage_plan::backup::{Phase, SYSTEM_NAMESPACE};
 
 use crate::Failure;
+use crate::ancestry::provenance;
+use crate::layout::Catalog;
 
 /// The number of IDs or paths that a message names.
 const MAX_NAMED: usize = 5;
@@ -25,14 +28,14 @@ const REPAIR_ADVICE: &str = "a new backup repairs the data that the volumes stil
 pub fn execute(
     repository: &Repository,
     spec: &BackupMaintenanceSpec,
-    (cluster, namespace): (&str, &str),
+    (cluster, namespace): (&Ancestry, &str),
     clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status, Failure> {
     let is_visible = |backup: &Backup| {
         let origin = backup.origin();
         namespace == SYSTEM_NAMESPACE
-            || origin.cluster.as_deref() == Some(cluster)
+            || provenance(cluster, backup).is_ancestor()
                 && origin.namespace.is_none_or(|scope| scope == namespace)
     };
     if let Some(spec) = &spec.prune {
@@ -73,14 +76,16 @@ pub fn execute(
 fn prune(
     repository: &Repository,
     spec: &PruneSpec,
-    owner: (&str, &str),
+    (ancestry, namespace): (&Ancestry, &str),
     clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status, Failure> {
-    let (mut considered, mut foreign) = (0, 0);
+    let (mut considered, mut foreign, mut newest) = (0, 0, String::new());
     let select = |backups: Vec<Backup>| {
-        let candidates: Vec<_> = backups.iter().map(candidate).collect();
-        let verdicts = expiry::decide(&candidates, spec, owner, clock.now());
+        let mut catalog = Catalog::new(repository);
+        let candidates = backups.iter().map(|backup| candidate(&mut catalog, ancestry, backup));
+        let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
+        let verdicts = expiry::decide(&candidates, spec, (&ancestry.cluster, namespace), clock.now());
         let verdicts =
             verdicts.map_err(|refusal| Failure { reason: REFUSED, message: refusal.to_string() })?;
         considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();
@@ -92,6 +97,7 @@ fn prune(
             return Err(Failure { reason: REFUSED, message });
         }
         foreign = backups.len() - considered;
+        newest = describe_newest(&backups, &verdicts);
         let expired = backups.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::Remove);
         Ok::<_, Failure>(expired.map(|(backup, _)| backup).collect())
     };
@@ -109,7 +115,8 @@ fn prune(
         true => format!("would remove {removed} from {location}, keep {kept} and free about {freed}"),
         false => format!("removed {removed} from {location}, kept {kept} and freed {freed}"),
     };
-    if foreign > 0 && owner.1 == SYSTEM_NAMESPACE && spec.schedule.is_none() {
+    message += &newest;
+    if foreign > 0 && namespace == SYSTEM_NAMESPACE && spec.schedule.is_none() {
         message +=
             &format!("; ignored {} of other clusters or earlier releases (see --cluster-id)", count(foreign));
     }
@@ -127,16 +134,33 @@ fn prune(
     })
 }
 
-fn candidate(backup: &Backup) -> Candidate {
+/// Names the expired backups that are kept, and the way to remove them.
+fn describe_newest(backups: &[Backup], verdicts: &[Verdict]) -> String {
+    let kept = backups.iter().zip(verdicts).filter_map(|(backup, verdict)| match verdict {
+        Verdict::Newest(names) => Some(format!("{} ({})", backup.id, abbreviate(names))),
+        _ => None,
+    });
+    match abbreviate(&kept.collect::<Vec<_>>()) {
+        none if none.is_empty() => none,
+        kept => format!(
+            "; these expired backups have the newest copy of a volume, and stay until `stead backup prune --remove \
+             ID`: {kept}"
+        ),
+    }
+}
+
+fn candidate(catalog: &mut Catalog<'_>, ancestry: &Ancestry, backup: &Backup) -> Result<Candidate, Error> {
     let Origin { cluster, namespace, schedule, .. } = backup.origin();
-    Candidate {
+    Ok(Candidate {
         id: backup.full_id(),
         time: backup.started_at,
         cluster,
         namespace,
         schedule,
-        is_complete: backup.is_complete(),
-    }
+        is_diverged: provenance(ancestry, backup) == Provenance::Diverged,
+        missing: backup.missing().into_iter().map(str::to_owned).collect(),
+        volumes: catalog.volumes_of(backup)?,
+    })
 }
 
 /// Describes a backup without the names of objects that `viewer` may not see.

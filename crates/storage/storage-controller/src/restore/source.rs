@@ -11,13 +11,16 @@ use planner::stateful_set::ordinal_of_claim;
 use restic_repo::{Backup, Contents, Lock, Repository};
 use serde_json::Value;
 use storage_plan::backup::SYSTEM_NAMESPACE;
+use storage_plan::backup::ancestry::{Ancestry, Provenance};
+use storage_plan::backup::stored::{StoredVolume, supersedes};
 use storage_plan::restore::{Restore, RestorePhase, placement};
 
 use super::adapt::{self, CLAIM, id, kind};
 use super::migrate::migrate;
 use super::{Fatal, Job, custom, selection};
+use crate::ancestry::provenance;
 use crate::blocking;
-use crate::layout::{OBJECTS_PATH, VOLUMES_PATH};
+use crate::layout::{OBJECTS_PATH, VOLUMES_PATH, volumes_of};
 
 /// The origin of a PVC's new data.
 pub(super) enum Data {
@@ -50,7 +53,7 @@ pub(super) struct Source {
 /// The criteria for choosing a backup.
 struct Search {
     restore: Arc<Restore>,
-    cluster: String,
+    ancestry: Ancestry,
     namespace_uid: Option<String>,
     is_admin: bool,
 }
@@ -80,24 +83,58 @@ impl Search {
         let mut backups = repository.list()?;
         let clusters: BTreeSet<String> =
             backups.iter().filter_map(|backup| backup.origin().cluster).collect();
-        backups.sort_by_key(|backup| std::cmp::Reverse(backup.started_at));
-        for backup in backups {
-            let origin = backup.origin();
-            let is_candidate = backup.is_complete()
-                && origin.namespace.is_none_or(|only| only == ns)
-                && spec.at.as_ref().is_none_or(|at| backup.started_at.as_second() <= at.0.as_second());
-            let is_unambiguous = clusters.len() < 2 || origin.cluster.as_ref() == Some(&self.cluster);
-            if is_candidate
-                && let Some(found) = self.read(repository, backup, self.is_admin && is_unambiguous)?
-            {
-                return Ok(found);
-            }
+        backups.reverse();
+        backups.retain(|backup| {
+            backup.origin().namespace.is_none_or(|only| only == ns)
+                && spec.at.as_ref().is_none_or(|at| backup.started_at.as_second() <= at.0.as_second())
+        });
+        let (own, mut others): (Vec<_>, Vec<_>) =
+            backups.into_iter().partition(|backup| provenance(&self.ancestry, backup).is_ancestor());
+        if let Some(mut found) = self.latest(repository, &own, self.is_admin)? {
+            found.warn_of_later(repository, &own, "lacks part of the selection")?;
+            found.warn_of_later(repository, &others, "was made by another copy of this cluster")?;
+            return Ok(found);
+        }
+        // A new cluster adopts a repository of one other cluster. Without a stamp, a backup may be an ancestor.
+        let is_unambiguous = clusters.len() < 2;
+        let is_adopted = is_unambiguous && !clusters.contains(&self.ancestry.cluster);
+        others.retain(|backup| is_adopted || backup.origin().stamp.is_none());
+        if let Some(found) = self.latest(repository, &others, self.is_admin && is_unambiguous)? {
+            return Ok(found);
         }
         let time = spec.at.as_ref().map(|at| format!(" made by {}", at.0)).unwrap_or_default();
         bail!(Fatal(format!(
             "no complete backup{time} contains {subject}namespace {ns}: check the name and -n, or name a backup from \
              `stead backup ls`"
         )))
+    }
+
+    /// Returns the backup with the newest data among those that have all of the selection.
+    fn latest(
+        &self,
+        repository: &Repository,
+        newest_first: &[Backup],
+        any_uid: bool,
+    ) -> Result<Option<SelectedBackup>> {
+        let (mut latest, mut copies) = (None, Vec::new());
+        // The selected PVCs that later backups lacked, so that a long outage does not have all its backups read.
+        let mut lacked = BTreeSet::new();
+        for backup in newest_first {
+            let missing = backup.missing();
+            let is_newer = latest.is_none() || supersedes(&recorded_volumes(repository, backup)?, &copies);
+            if is_newer
+                && !missing.iter().any(|name| lacked.contains(*name))
+                && let Some(found) = self.read(repository, backup.clone(), any_uid)?
+            {
+                let absent: Vec<String> =
+                    found.claims().filter(|claim| missing.contains(&&**claim)).collect();
+                if absent.is_empty() {
+                    copies = latest.insert(found).copies(repository)?;
+                }
+                lacked.extend(absent);
+            }
+        }
+        Ok(latest)
     }
 
     /// Reads a backup if it has the selection. A namespace with the same name but another uid may have had another
@@ -136,7 +173,45 @@ impl Search {
     }
 }
 
+/// Returns the volumes of a backup that records their versions. Others are ordered by their start time alone.
+fn recorded_volumes(repository: &Repository, backup: &Backup) -> Result<Vec<StoredVolume>> {
+    Ok(if backup.catalog.is_null() { Vec::new() } else { volumes_of(repository, backup)? })
+}
+
 impl SelectedBackup {
+    /// Returns `NAMESPACE/NAME` of the selected PVCs.
+    fn claims(&self) -> impl Iterator<Item = String> {
+        let claims = self.selected.iter().filter(|object| kind(object) == CLAIM);
+        claims.map(|claim| format!("{}/{}", claim.namespace(), claim.name()))
+    }
+
+    /// Returns the copies of the selected PVCs.
+    fn copies(&self, repository: &Repository) -> Result<Vec<StoredVolume>> {
+        let (claims, mut copies): (BTreeSet<_>, _) =
+            (self.claims().collect(), volumes_of(repository, &self.backup)?);
+        copies.retain(|copy| claims.contains(&copy.label()));
+        Ok(copies)
+    }
+
+    /// Warns of the last of these backups that has a later copy of a selected volume.
+    fn warn_of_later(&mut self, repository: &Repository, newest_first: &[Backup], flaw: &str) -> Result<()> {
+        let chosen = self.copies(repository)?;
+        for backup in newest_first.iter().take_while(|backup| backup.started_at > self.backup.started_at) {
+            let copies = recorded_volumes(repository, backup)?;
+            let has_later = |own: &&StoredVolume| {
+                copies.iter().any(|copy| copy.volume == own.volume && !own.covers(copy))
+            };
+            if let Some(StoredVolume { claim, .. }) = chosen.iter().find(has_later) {
+                let id = &backup.id;
+                self.warnings.push(format!(
+                    "backup {id} has a later copy of pvc/{claim}, but {flaw}: name it to use it"
+                ));
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Returns a PVC's data. Users control `spec.volumeName`, so the PV must refer back to the PVC.
     fn data_of(&self, claim: &Value) -> Option<Data> {
         // A volume can be stored and found to be inconsistent afterwards.
@@ -275,10 +350,11 @@ impl Job {
         };
         let current = self.cx.informers.world().namespaces.get("", restore.source_namespace()).cloned();
         let namespace_uid = current.map(|current| uid(&current.metadata).to_owned());
-        let search = Search { restore, cluster: self.cx.cluster_id(), namespace_uid, is_admin };
+        let search = Search { restore, ancestry: self.cx.ancestry(), namespace_uid, is_admin };
         let (lock, found) =
             blocking(move || anyhow::Ok((repository.lock_for_reading()?, search.run(&repository)?))).await?;
-        let is_foreign = found.backup.origin().cluster.is_some_and(|cluster| cluster != self.cx.cluster_id());
+        let is_foreign = found.backup.origin().cluster.is_some()
+            && provenance(&self.cx.ancestry(), &found.backup) != Provenance::Own;
         let mut source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
         source.warnings.extend(is_foreign.then(|| "the backup was made by another cluster".to_owned()));
         self.admit_rehearsal(&source.objects).await?;

@@ -2,6 +2,7 @@
 //!
 //! **Invariant: an object outside `kube-system` affects only its own namespace.**
 
+pub mod ancestry;
 pub mod csi;
 mod history;
 pub mod maintenance;
@@ -9,6 +10,7 @@ pub mod recovery;
 mod repository;
 mod schedule;
 pub mod selection;
+pub mod stored;
 
 pub use history::{BackupExt, BackupPlanner, LAST_BACKUP_ANNOTATION, LastBackup};
 pub use repository::{RepositoryError, resolve_repository};

@@ -32,7 +32,27 @@ pub struct Source {
     pub is_csi: bool,
 }
 
+impl From<Gap> for Source {
+    fn from(Gap { name, volume, node, .. }: Gap) -> Self {
+        let claim = name
+            .split_once('/')
+            .filter(|_| !name.contains(':'))
+            .map(|(namespace, claim)| Key::new(namespace, claim));
+        Self { label: name, volume, node, claim, ..Self::default() }
+    }
+}
+
 impl Source {
+    /// Returns whether this is the data of a VolumeSnapshot.
+    pub fn is_snapshot(&self) -> bool {
+        self.label.starts_with("volumesnapshot:")
+    }
+
+    /// Returns whether this is a PV that stead did not provision, and that therefore has no record beside its data.
+    pub fn is_external(&self, world: &World) -> bool {
+        world.volumes.get("", &self.volume).is_some_and(|volume| !is_provisioned_by_stead(volume))
+    }
+
     /// Returns the gap that the absence of this source leaves.
     pub fn gap(&self, kind: GapKind, reason: impl Into<String>) -> Gap {
         let Self { label, volume, node, .. } = self.clone();

@@ -10,13 +10,16 @@ use planner::cause::{BackupWait, WaitCause};
 use planner::objects::{
     delete, is_self_or_namespace_terminating, is_terminating, label, name, namespace, status_patch,
 };
+use planner::snapshot::content_of;
 use planner::world::{Key, KindName, Object, World};
 use planner::{Action, Plan, Planner, SuggestedFix};
 use serde_json::json;
 
 use super::snapshot::{skip_trash, sources};
 use super::{GroupSnapshot, SCHEDULE_LABEL, SnapshotSchedule, reasons};
+use crate::backup::stored::{StoredVolume, irreplaceable};
 use crate::backup::{API_VERSION, Phase, USER};
+use crate::copies::Version;
 use crate::group::GroupSnapshotExt;
 
 /// A last scheduled time further in the future than this was recorded with a wrong clock, and is ignored.
@@ -78,12 +81,19 @@ impl Planner for SnapshotSchedulePlanner {
         plan
     }
 
-    fn status_summary(&self, _world: &World, object: &Object, now: Timestamp) -> Option<String> {
+    fn status_summary(&self, world: &World, object: &Object, now: Timestamp) -> Option<String> {
         let Object::SnapshotSchedule(schedule) = object else { return None };
         let age = schedule.status.last_successful_time.as_ref().map(|time| human_age(time.0, now));
         let last = age.map(|age| format!("; the last complete snapshot is {age} old")).unwrap_or_default();
         let cron = cron(schedule)?;
-        Some(format!("runs next at {}{last}", cron.format_local(cron.next(now)?)))
+        let needed = expired(world, schedule).into_iter().filter(|(_, is_needed)| *is_needed);
+        let kept = needed.fold(String::new(), |text, (group, _)| {
+            let group = name(&group.metadata);
+            format!(
+                "{text}; groupsnapshot/{group} is the last of a former volume, and stays until you delete it"
+            )
+        });
+        Some(format!("runs next at {}{last}{kept}", cron.format_local(cron.next(now)?)))
     }
 }
 
@@ -142,14 +152,44 @@ fn start_due_snapshot(
     due
 }
 
-/// Deletes the complete snapshots that the retention policy does not keep, and all failed ones but the latest.
-fn expire(world: &World, schedule: &SnapshotSchedule, plan: &mut Plan) {
+/// Returns the copies in a snapshot. Its objects have no lineage, and need none: a rollback or a promotion sets aside
+/// data that is newer than all earlier snapshots.
+fn copies(world: &World, group: &GroupSnapshot, time: Timestamp) -> Vec<StoredVolume> {
+    let members =
+        world.snapshots.owned_by(&group.metadata).filter(|member| !is_terminating(&member.metadata));
+    let copies = members.filter_map(|member| {
+        let claim = member.spec.source.persistent_volume_claim_name.as_deref()?;
+        let claim = world.claims.get(namespace(&group.metadata), claim);
+        Some(StoredVolume {
+            volume: content_of(world, member)?.spec.source.volume_handle.clone()?,
+            version: Version { time, ..Version::default() },
+            is_ephemeral: claim.is_some_and(|claim| crate::restore::is_ephemeral_claim(claim)),
+            ..StoredVolume::default()
+        })
+    });
+    copies.collect()
+}
+
+/// Returns the complete snapshots that the retention policy does not keep, and whether each is the newest of a volume.
+fn expired<'w>(world: &'w World, schedule: &'w SnapshotSchedule) -> Vec<(&'w GroupSnapshot, bool)> {
     let mut complete: Vec<_> =
         snapshots(world, schedule).filter_map(|group| Some((group.taken_at()?, group))).collect();
     complete.sort_by_key(|(time, _)| Reverse(*time));
-    let (times, complete): (Vec<_>, Vec<_>) = complete.into_iter().unzip();
-    for (group, is_kept) in complete.into_iter().zip(schedule.spec.retention.keeps(&times)) {
-        if !is_kept && !is_in_use(world, group) {
+    let (times, volumes): (Vec<_>, Vec<_>) =
+        complete.iter().map(|(time, group)| (*time, copies(world, group, *time))).unzip();
+    let series: Vec<_> =
+        volumes.iter().map(Vec::as_slice).zip(schedule.spec.retention.keeps(&times)).collect();
+    let needed = irreplaceable(&series);
+    (0..series.len())
+        .filter(|index| !series[*index].1)
+        .map(|index| (complete[index].1, !needed[index].is_empty()))
+        .collect()
+}
+
+/// Deletes the expired snapshots, and all failed ones but the latest.
+fn expire(world: &World, schedule: &SnapshotSchedule, plan: &mut Plan) {
+    for (group, is_needed) in expired(world, schedule) {
+        if !is_needed && !is_in_use(world, group) {
             let members = world.snapshots.owned_by(&group.metadata);
             plan.actions.extend(members.filter_map(|member| skip_trash(world, member)));
             plan.actions.push(delete(group));
@@ -172,4 +212,36 @@ fn is_in_use(world: &World, group: &GroupSnapshot) -> bool {
     running
         .flat_map(|restore| &restore.spec.snapshots)
         .any(|snapshot| group.status.snapshots.contains(snapshot))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_snapshot_of_a_recreated_pvc_does_not_expire() {
+        const SNAPSHOTS: &str = "snapshot.storage.k8s.io/v1";
+        let mut world = World::default();
+        for (index, volume) in ["old", "old", "new", "new"].into_iter().enumerate() {
+            let id = index.to_string();
+            let group = json!({"metadata": {"name": id, "namespace": "shop", "uid": id, "labels": {SCHEDULE_LABEL: "db"}},
+                "status": {"phase": "Completed", "snapshotTime": format!("2027-01-01T00:00:0{id}Z")}});
+            world.apply((API_VERSION, "GroupSnapshot"), group).unwrap();
+            let mut member = world.group_snapshots.get("shop", &id).unwrap().new_member("data", 1);
+            member["metadata"]["uid"] = json!(format!("member-{id}"));
+            let content = json!({"metadata": {"name": format!("snapcontent-member-{id}")},
+                "spec": {"driver": "stead.dev/local", "deletionPolicy": "Delete", "source": {"volumeHandle": volume},
+                    "volumeSnapshotRef": {"namespace": "shop", "name": member["metadata"]["name"]}}});
+            world.apply((SNAPSHOTS, "VolumeSnapshot"), member).unwrap();
+            world.apply((SNAPSHOTS, "VolumeSnapshotContent"), content).unwrap();
+        }
+        let schedule =
+            json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": {"retention": {"keepLast": 1}}});
+        let mut plan = Plan::default();
+        expire(&world, &serde_json::from_value(schedule).unwrap(), &mut plan);
+        assert_eq!(
+            plan.actions,
+            ["2", "0"].map(|id| delete(&**world.group_snapshots.get("shop", id).unwrap()))
+        );
+    }
 }

@@ -9,6 +9,9 @@ use rand::{RngExt, SeedableRng};
 use rustix::fs::{FallocateFlags, XattrFlags, fallocate, getxattr, setxattr};
 
 use super::*;
+use crate::format::pack;
+use crate::inventory::Inventory;
+use crate::storage::Kind;
 
 #[test]
 #[ignore = "needs root"]
@@ -33,6 +36,26 @@ fn only_changed_files_and_lost_blobs_are_read() {
     let (repaired, read) = fixture.back_up();
     assert_eq!(read, 5 << 20);
     fixture.assert_restores(&repaired, "volume");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn corrupt_trees_of_the_parent_are_replaced() {
+    let fixture = Fixture::new("ext4");
+    shell(&fixture.path(""), "mkdir -p a/b/c d; echo row > a/row");
+    let files = &fixture.repository.files;
+    fixture.back_up();
+    // Each round leaves one more corrupt copy that a reader could choose.
+    for _ in 0..4 {
+        let inventory = Inventory::read(files).unwrap();
+        for pack in inventory.packs().filter(|pack| pack.blobs[0].kind == pack::Kind::Tree) {
+            let path = fixture.dir.join("repository").join(Kind::Pack.path(&pack.id).as_ref());
+            let mut bytes = std::fs::read(&path).unwrap();
+            pack.blobs.iter().for_each(|blob| bytes[blob.offset as usize..][..16].fill(1));
+            std::fs::write(path, bytes).unwrap();
+        }
+        fixture.assert_restores(&fixture.back_up().0, "volume");
+    }
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! Selects the backups that a prune removes.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use jiff::Timestamp;
 
 use super::PruneSpec;
 use crate::backup::SYSTEM_NAMESPACE;
+use crate::backup::retention::Retention;
+use crate::backup::stored::{StoredVolume, irreplaceable};
 
 /// The cluster ID of the backups of earlier releases, which recorded none.
 pub const UNKNOWN_CLUSTER: &str = "unknown";
@@ -24,42 +25,36 @@ pub struct Candidate {
     pub namespace: Option<String>,
     /// `NAMESPACE/NAME` of its schedule.
     pub schedule: Option<String>,
-    /// Whether it has all volumes.
-    pub is_complete: bool,
+    /// Whether a clone with the same cluster ID made it.
+    pub is_diverged: bool,
+    /// The names of the volumes whose absence makes it partial.
+    pub missing: Vec<String>,
+    /// The copies that it holds.
+    pub volumes: Vec<StoredVolume>,
 }
 
 /// The fate of a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// It belongs to another cluster, namespace or schedule.
     Ignore,
     /// The policy keeps it.
     Keep,
+    /// It has expired, but has the newest copy of the volumes with these names.
+    Newest(Vec<String>),
     /// It has expired, or was named.
     Remove,
 }
 
 /// The reason why a named backup cannot be removed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The ID matches no backup in scope, or several.
+    #[error("{0:?} does not identify one backup of this cluster or namespace: see `stead backup ls`")]
     NotFound(String),
     /// No complete backup of its scope would remain.
+    #[error("{0} is the last complete backup, which is never pruned: create another one first")]
     LastComplete(String),
-}
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotFound(id) => write!(
-                f,
-                "{id:?} does not identify one backup of this cluster or namespace: see `stead backup ls`"
-            ),
-            Self::LastComplete(id) => {
-                write!(f, "{id} is the last complete backup, which is never pruned: create another one first")
-            }
-        }
-    }
 }
 
 /// Returns a verdict for each backup, for a prune in `namespace` of `cluster`. The policy applies separately to the
@@ -81,6 +76,7 @@ pub fn decide(
     let mut scopes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, backup) in backups.iter().enumerate().rev() {
         if backup.cluster.as_deref().unwrap_or(UNKNOWN_CLUSTER) == cluster
+            && (!backup.is_diverged || is_system && spec.cluster.is_some())
             && (is_system || backup.namespace.as_deref() == Some(namespace))
             && (schedule.is_none() || backup.schedule == schedule)
         {
@@ -94,24 +90,57 @@ pub fn decide(
             return Err(Refusal::NotFound(id.clone()));
         };
         verdicts[index] = Verdict::Remove;
-        let remains = |other: &usize| backups[*other].is_complete && verdicts[*other] == Verdict::Keep;
-        if backups[index].is_complete && !scopes[&backups[index].namespace].iter().any(remains) {
+        let remains = |other: &usize| {
+            let (verdict, other) = (&verdicts[*other], &backups[*other]);
+            other.missing.is_empty()
+                && *verdict == Verdict::Keep
+                && (!other.is_diverged || backups[index].is_diverged)
+        };
+        if backups[index].missing.is_empty() && !scopes[&backups[index].namespace].iter().any(remains) {
             return Err(Refusal::LastComplete(id.clone()));
         }
     }
-    for mut series in scopes.into_values() {
+    for mut scope in scopes.into_values() {
         // A backup from a clock that was ahead must not displace the ones that are really the newest.
-        series.retain(|index| verdicts[*index] == Verdict::Keep && backups[*index].time <= now);
-        // Partial backups expire among all backups, but never displace a complete one.
-        for is_complete in [false, true] {
-            series.retain(|index| backups[*index].is_complete || !is_complete);
-            let times: Vec<Timestamp> = series.iter().map(|index| backups[*index].time).collect();
-            for (index, is_kept) in series.iter().zip(spec.retention.keeps(&times)) {
-                verdicts[*index] = if is_kept { Verdict::Keep } else { Verdict::Remove };
+        scope.retain(|index| verdicts[*index] == Verdict::Keep && backups[*index].time <= now);
+        let (diverged, own): (Vec<usize>, Vec<usize>) =
+            scope.iter().partition(|index| backups[**index].is_diverged);
+        for indices in [diverged, own] {
+            let series: Vec<_> = indices.iter().map(|index| &backups[*index]).collect();
+            for (index, verdict) in indices.into_iter().zip(expire(&series, &spec.retention)) {
+                verdicts[index] = verdict;
             }
         }
     }
     Ok(verdicts)
+}
+
+/// Applies the policy to all backups, to the complete ones, and to those that are complete for each existing group.
+fn expire(newest_first: &[&Candidate], retention: &Retention) -> Vec<Verdict> {
+    let Some(newest) = newest_first.first() else { return Vec::new() };
+    let all: Vec<usize> = (0..newest_first.len()).collect();
+    let complete = all.iter().copied().filter(|index| newest_first[*index].missing.is_empty()).collect();
+    // Groups change over time, so each is represented by its members.
+    let existing = newest.volumes.iter().map(StoredVolume::label).chain(newest.missing.iter().cloned());
+    let mut by_member: BTreeMap<String, Vec<usize>> = existing.map(|label| (label, Vec::new())).collect();
+    for (index, backup) in newest_first.iter().enumerate() {
+        for volume in backup.volumes.iter().filter(|volume| !volume.is_group_partial) {
+            by_member.entry(volume.label()).and_modify(|indices| indices.push(index));
+        }
+    }
+    let mut series: Vec<_> = newest_first.iter().map(|backup| (&*backup.volumes, false)).collect();
+    for indices in by_member.into_values().chain([all, complete]) {
+        let times: Vec<Timestamp> = indices.iter().map(|index| newest_first[*index].time).collect();
+        for (index, is_kept) in indices.into_iter().zip(retention.keeps(&times)) {
+            series[index].1 |= is_kept;
+        }
+    }
+    let verdicts = series.iter().zip(irreplaceable(&series)).map(|((_, is_kept), needed)| match is_kept {
+        true => Verdict::Keep,
+        false if needed.is_empty() => Verdict::Remove,
+        false => Verdict::Newest(needed.into_iter().map(StoredVolume::label).collect()),
+    });
+    verdicts.collect()
 }
 
 #[cfg(test)]
@@ -119,9 +148,10 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::copies::Version;
 
     /// Backups are `c`omplete, `p`artial, `s`cheduled, of the `n`amespace shop, of an`o`ther cluster, of an `e`arlier
-    /// release, or from the `f`uture. Returns those that remain.
+    /// release, `d`iverged, or from the `f`uture. Returns those that remain.
     fn prune(backups: &str, namespace: &str, spec: &Value) -> Result<String, Refusal> {
         let time = |second| Timestamp::from_second(second).unwrap();
         let candidate = |(index, letter): (i64, char)| Candidate {
@@ -130,13 +160,68 @@ mod tests {
             cluster: (letter != 'e').then(|| if letter == 'o' { "other" } else { "own" }.to_owned()),
             namespace: (letter == 'n').then(|| "shop".to_owned()),
             schedule: (letter == 's').then(|| "kube-system/daily".to_owned()),
-            is_complete: letter != 'p',
+            is_diverged: letter == 'd',
+            missing: Vec::from_iter((letter == 'p').then(|| "shop/data".to_owned())),
+            volumes: Vec::new(),
         };
         let candidates: Vec<_> = (0..).zip(backups.chars()).map(candidate).collect();
         let spec = serde_json::from_value(spec.clone()).unwrap();
         let verdicts = decide(&candidates, &spec, ("own", namespace), time(100))?;
         let show = |(letter, verdict)| if verdict == Verdict::Remove { '.' } else { letter };
         Ok(backups.chars().zip(verdicts).map(show).collect())
+    }
+
+    /// Each word is a backup with one letter per PVC, in upper case if it is missing. `x` and `y` form a group, and `e`
+    /// is ephemeral. The volumes are blank with `0`, recreated with `+`, and restored from the first backup with `<`.
+    fn candidate((index, word): (i64, &str)) -> Candidate {
+        let time = Timestamp::from_second(index).unwrap();
+        let fork = word.contains('<').then(|| Version::default().fork(Timestamp::from_second(2).unwrap()));
+        let volume = |letter: char| StoredVolume {
+            claim: letter.to_string(),
+            volume: format!("{letter}-{}", word.contains('+')),
+            version: Version { lineage: fork.clone().unwrap_or_default(), time },
+            is_group_partial: letter >= 'x' && word.contains(['X', 'Y']),
+            is_ephemeral: letter == 'e',
+            is_blank: word.contains('0'),
+            ..StoredVolume::default()
+        };
+        Candidate {
+            id: index.to_string(),
+            time,
+            missing: word
+                .matches(char::is_uppercase)
+                .map(|name| format!("/{}", name.to_lowercase()))
+                .collect(),
+            volumes: word.chars().filter(char::is_ascii_lowercase).map(volume).collect(),
+            ..Candidate::default()
+        }
+    }
+
+    #[test]
+    fn each_group_has_its_retention_and_each_volume_keeps_its_newest_copy() {
+        for (backups, keep_last, remove, expected) in [
+            ("a Ab AB AB", 1, None, "kk.k"),
+            ("a Ab Ab Ab AB AB", 2, None, "k.kkkk"),
+            ("Axy AxY AxY AXY", 1, None, "k.Nk"),
+            ("Axy AxY A", 1, None, "NNk"),
+            ("ab ab a a", 2, None, ".Nkk"),
+            ("ab a", 1, Some("0"), ".k"),
+            ("ae a", 1, None, ".k"),
+            ("a a a+ a+", 1, None, ".N.k"),
+            ("a a0 a0", 1, None, "N.k"),
+            ("a a a< a<", 1, None, ".N.k"),
+        ] {
+            let candidates: Vec<_> = (0..).zip(backups.split(' ')).map(candidate).collect();
+            let spec = json!({"retention": {"keepLast": keep_last}, "remove": Vec::from_iter(remove)});
+            let owner = (UNKNOWN_CLUSTER, SYSTEM_NAMESPACE);
+            let verdicts = decide(&candidates, &serde_json::from_value(spec).unwrap(), owner, Timestamp::MAX);
+            let show = |verdict| match verdict {
+                Verdict::Remove => '.',
+                Verdict::Newest(_) => 'N',
+                _ => 'k',
+            };
+            assert_eq!(verdicts.unwrap().into_iter().map(show).collect::<String>(), expected, "{backups}");
+        }
     }
 
     #[test]
@@ -150,6 +235,8 @@ mod tests {
             ("ccnn", "web", json!({}), "ccnn"),
             ("eeccoo", SYSTEM_NAMESPACE, json!({"cluster": "other"}), "eecc.o"),
             ("eeccoo", SYSTEM_NAMESPACE, json!({"cluster": UNKNOWN_CLUSTER}), ".eccoo"),
+            ("ccdd", SYSTEM_NAMESPACE, json!({}), ".cdd"),
+            ("ccdd", SYSTEM_NAMESPACE, json!({"cluster": "own"}), ".c.d"),
             ("cssc", SYSTEM_NAMESPACE, json!({"schedule": "daily"}), "c.sc"),
             ("ccc", SYSTEM_NAMESPACE, json!({"remove": ["2"]}), ".c."),
         ] {

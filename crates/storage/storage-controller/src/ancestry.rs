@@ -1,0 +1,88 @@
+//! Reads and extends the cluster's record of its own backups.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use apimachinery::hash::fnv1a_32;
+use planner::Action;
+use planner::objects::uid;
+use planner::world::object_ref;
+use restic_repo::{Backup, Error, Repository};
+use serde_json::json;
+use storage_plan::backup::SYSTEM_NAMESPACE;
+use storage_plan::backup::ancestry::{ANNOTATION, Ancestry, Provenance, Stamp};
+
+use crate::Context;
+use crate::layout::catalog::world_of;
+
+/// Returns the relation of a backup to a cluster.
+pub fn provenance(ancestry: &Ancestry, backup: &Backup) -> Provenance {
+    let origin = backup.origin();
+    let stamp = origin.stamp.as_deref().and_then(Stamp::parse);
+    origin.cluster.map_or(Provenance::Foreign, |cluster| ancestry.provenance(&cluster, stamp))
+}
+
+/// If a restored or cloned cluster made `backup`, returns the last complete backup that its original made since.
+///
+/// # Errors
+///
+/// Fails if the backup cannot be read.
+pub fn continued_original<'b>(
+    repository: &Repository,
+    backup: &Backup,
+    oldest_first: &'b [Backup],
+) -> Result<Option<&'b Backup>, Error> {
+    if oldest_first.iter().all(|other| other.origin().cluster == backup.origin().cluster) {
+        return Ok(None);
+    }
+    let world = world_of(&repository.contents(backup)?)?;
+    let Some(system) = world.namespaces.get("", SYSTEM_NAMESPACE) else { return Ok(None) };
+    let ancestry = Ancestry::read(&system.metadata);
+    let last = oldest_first.iter().rfind(|other| {
+        other.is_complete() && other.origin().cluster.is_some_and(|cluster| ancestry.descends_from(&cluster))
+    });
+    Ok(last.filter(|last| !provenance(&ancestry, last).is_ancestor()))
+}
+
+/// Returns a value that survives a reboot, and differs in a copy of the data directory or of the machine.
+fn machine(data_dir: &Path) -> String {
+    let firmware = std::fs::read_to_string("/sys/class/dmi/id/product_uuid").unwrap_or_default();
+    let Ok((path, metadata)) = data_dir.canonicalize().and_then(|path| Ok((path, data_dir.metadata()?)))
+    else {
+        return String::new();
+    };
+    let created =
+        metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    let facts = format!("{firmware} {} {} {}", path.display(), metadata.ino(), created.as_nanos());
+    format!("{:08x}", fnv1a_32(facts.bytes()))
+}
+
+impl Context {
+    /// Returns the cluster's record of its own backups.
+    pub fn ancestry(&self) -> Ancestry {
+        let (machine, world) = (machine(&self.data_dir), self.informers.world());
+        let Some(system) = world.namespaces.get("", SYSTEM_NAMESPACE) else { return Ancestry::default() };
+        // A machine that joins in place of a removed server has its name, but another uid.
+        let server = world.nodes.get("", &self.host).map(|node| uid(&node.metadata));
+        match server.unwrap_or(&self.host) {
+            "" => Ancestry::read(&system.metadata),
+            server => Ancestry::read_on(&system.metadata, server, &machine),
+        }
+    }
+
+    /// Counts a backup that is about to be written for the object `backup_uid`. If a webhook rejects that, the backup
+    /// gets no stamp, and only the cluster ID identifies it.
+    pub(crate) async fn stamp_backup(&self, backup_uid: &str) -> Option<Stamp> {
+        let mut last = self.last_stamp.lock().await;
+        let target = object_ref(&**self.informers.world().namespaces.get("", SYSTEM_NAMESPACE)?);
+        let mut ancestry = self.ancestry();
+        let stamp = ancestry.count_backup(*last, fnv1a_32(format!("{backup_uid} {}", self.now()).bytes()));
+        let patch = json!({"metadata": {"uid": target.uid, "annotations": {ANNOTATION: json!(ancestry).to_string()}}});
+        if let Err(error) = self.executor.execute_action(&Action::Patch { target, patch }).await {
+            tracing::warn!("cannot record the ancestry of the backup: {error}");
+            return None;
+        }
+        Some(*last.insert(stamp))
+    }
+}

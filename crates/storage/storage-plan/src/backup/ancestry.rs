@@ -1,0 +1,224 @@
+//! Distinguishes a cluster's backups from those of its copies.
+//!
+//! A clone has the same disk, and so any ID that the original has. Two things tell them apart:
+//!
+//! - The state records each server's machine. On another one the cluster gets a new ID, as after a disaster recovery.
+//! - The state counts the backups of each leader's term before they are written, and each backup has its [`Stamp`].
+//!   A backup that the state has not counted was made by another copy of the state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use planner::objects::{annotation, uid};
+use planner::state_restore::REVISION_BUMP;
+use serde::{Deserialize, Serialize};
+
+/// The annotation of the `kube-system` namespace that holds the [`Ancestry`] as JSON.
+pub const ANNOTATION: &str = "stead.dev/backup-ancestry";
+/// Limits the annotation's size. The backups of earlier terms count as diverged.
+const MAX_TERMS: usize = 2000;
+
+/// The position of a backup in a cluster's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stamp {
+    epoch: u64,
+    term: u32,
+    number: u64,
+}
+
+impl Stamp {
+    /// Parses the displayed form.
+    pub fn parse(text: &str) -> Option<Self> {
+        let mut parts = text.split('.');
+        Some(Self {
+            epoch: parts.next()?.parse().ok()?,
+            term: parts.next()?.parse().ok()?,
+            number: parts.next()?.parse().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.epoch, self.term, self.number)
+    }
+}
+
+/// The relation of a backup to a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Provenance {
+    /// The cluster made it.
+    Own,
+    /// The original made it before the cluster was restored or cloned, and may still need it.
+    Inherited,
+    /// A clone with the same ID made it.
+    Diverged,
+    /// Another cluster made it.
+    Foreign,
+}
+
+impl Provenance {
+    /// Returns whether the backup holds an earlier state of the cluster.
+    pub fn is_ancestor(self) -> bool {
+        matches!(self, Self::Own | Self::Inherited)
+    }
+}
+
+/// A cluster's record of its own backups.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ancestry {
+    /// The cluster's ID: the uid of `kube-system`, with a suffix in a clone.
+    pub cluster: String,
+    /// The IDs of the clusters from which this one was restored or cloned.
+    originals: BTreeSet<String>,
+    /// The machine of each server that has made a backup.
+    machines: BTreeMap<String, String>,
+    /// The terms, oldest first, each with its number of backups.
+    terms: Vec<(u32, u64)>,
+    /// The number of resets and restores of the state.
+    #[serde(skip)]
+    epoch: u64,
+}
+
+impl Ancestry {
+    /// Returns an ancestry that owns all backups with this cluster ID.
+    pub fn named(cluster: &str) -> Self {
+        Self { cluster: cluster.to_owned(), epoch: u64::MAX, ..Self::default() }
+    }
+
+    /// Reads the record from the metadata of `kube-system`.
+    pub fn read(system: &ObjectMeta) -> Self {
+        let recorded = annotation(system, ANNOTATION).and_then(|text| serde_json::from_str(text).ok());
+        let mut ancestry = recorded.unwrap_or_else(|| Self::named(uid(system)));
+        let revision = system.resource_version.as_ref().and_then(|text| text.parse::<u64>().ok());
+        ancestry.epoch = revision.unwrap_or(0) / REVISION_BUMP;
+        if !ancestry.cluster.starts_with(uid(system)) {
+            ancestry.rename(uid(system).to_owned());
+        }
+        ancestry
+    }
+
+    /// Reads the record for a leader, which is `server` and runs on `machine`.
+    pub fn read_on(system: &ObjectMeta, server: &str, machine: &str) -> Self {
+        let mut ancestry = Self::read(system);
+        if ancestry.machines.get(server).is_some_and(|recorded| recorded != machine) {
+            ancestry.rename(format!("{}-{machine}", uid(system)));
+        }
+        ancestry.machines.insert(server.to_owned(), machine.to_owned());
+        ancestry
+    }
+
+    fn rename(&mut self, cluster: String) {
+        self.originals.insert(std::mem::replace(&mut self.cluster, cluster));
+        self.machines.clear();
+    }
+
+    /// Counts a new backup. It continues the term of `last`, the leader's previous backup, or else starts `new_term`.
+    pub fn count_backup(&mut self, last: Option<Stamp>, new_term: u32) -> Stamp {
+        let continued =
+            self.terms.pop_if(|newest| last.is_some_and(|last| (last.term, last.number) == *newest));
+        let (term, number) = continued.map_or((new_term, 1), |(term, number)| (term, number + 1));
+        self.terms.push((term, number));
+        self.terms.drain(..self.terms.len().saturating_sub(MAX_TERMS));
+        Stamp { epoch: self.epoch, term, number }
+    }
+
+    /// Returns whether this cluster was restored or cloned from `cluster`.
+    pub fn descends_from(&self, cluster: &str) -> bool {
+        self.originals.contains(cluster)
+    }
+
+    /// Classifies a backup. Those of 0.2.0 have no stamp.
+    pub fn provenance(&self, cluster: &str, stamp: Option<Stamp>) -> Provenance {
+        let is_counted = |stamp: Stamp| {
+            self.terms.iter().any(|(term, count)| *term == stamp.term && stamp.number <= *count)
+        };
+        if cluster == self.cluster {
+            // A restore of the state loses the latest counts.
+            let is_own = stamp.is_none_or(|stamp| is_counted(stamp) || stamp.epoch < self.epoch);
+            if is_own { Provenance::Own } else { Provenance::Diverged }
+        } else if self.descends_from(cluster) && stamp.is_none_or(is_counted) {
+            Provenance::Inherited
+        } else {
+            Provenance::Foreign
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Provenance::{Diverged, Foreign, Inherited, Own};
+    use super::*;
+
+    struct Leader {
+        state: ObjectMeta,
+        place: (&'static str, &'static str),
+        last: Option<Stamp>,
+    }
+
+    impl Leader {
+        fn first() -> Self {
+            Self {
+                state: ObjectMeta { uid: Some("one".to_owned()), ..ObjectMeta::default() },
+                place: ("a", "m1"),
+                last: None,
+            }
+        }
+
+        fn start_copy(&self, server: &'static str, machine: &'static str) -> Self {
+            Self { state: self.state.clone(), place: (server, machine), last: None }
+        }
+
+        fn ancestry(&self) -> Ancestry {
+            Ancestry::read_on(&self.state, self.place.0, self.place.1)
+        }
+
+        fn back_up(&mut self, new_term: u32) -> (String, String) {
+            let mut ancestry = self.ancestry();
+            let stamp = *self.last.insert(ancestry.count_backup(self.last, new_term));
+            self.state.annotations =
+                Some([(ANNOTATION.to_owned(), serde_json::json!(ancestry).to_string())].into());
+            (ancestry.cluster, stamp.to_string())
+        }
+
+        fn classify(&self, backups: &[(String, String)]) -> Vec<Provenance> {
+            backups
+                .iter()
+                .map(|(cluster, stamp)| self.ancestry().provenance(cluster, Stamp::parse(stamp)))
+                .collect()
+        }
+    }
+
+    #[test]
+    fn copies_of_a_cluster_do_not_own_each_others_backups() {
+        for (uid, machine, shared, other) in [
+            ("drill", "m2", Inherited, Foreign),
+            ("one", "m2", Inherited, Foreign),
+            ("one", "m1", Own, Diverged),
+        ] {
+            let mut original = Leader::first();
+            let before = original.back_up(1);
+            let mut copy = original.start_copy("a", machine);
+            copy.state.uid = Some(uid.to_owned());
+            let backups = [("one".to_owned(), String::new()), before, original.back_up(2), copy.back_up(3)];
+            assert_eq!(original.classify(&backups), [Own, Own, Own, other]);
+            assert_eq!(copy.classify(&backups), [shared, shared, other, Own]);
+            assert_eq!(original.ancestry().terms, [(1, 2)]);
+        }
+    }
+
+    #[test]
+    fn leader_change_and_state_restore_keep_all_backups() {
+        let mut first = Leader::first();
+        let oldest = first.back_up(1);
+        let mut second = first.start_copy("b", "m2");
+        let later = second.back_up(2);
+        assert_eq!(second.classify(&[oldest.clone(), later.clone()]), [Own; 2]);
+        let mut restored = first.start_copy("a", "m1");
+        restored.state.resource_version = Some((REVISION_BUMP + 7).to_string());
+        let backups = [oldest, later, restored.back_up(3)];
+        assert_eq!(restored.classify(&backups), [Own; 3]);
+    }
+}
