@@ -81,8 +81,11 @@ impl Up {
         effective: &EffectiveSettings,
         instance: &Instance,
     ) -> Option<network::Transport> {
-        let is_only_change =
-            effective.changes_only("links") && self.files.is_empty() && self.forget.is_empty();
+        // Another server may have changed the mode since this one saved the same flag.
+        let is_only_flag = effective.flags().values().keys().eq(["links"]) && !self.restart && !self.detach;
+        let is_only_change = (is_only_flag || effective.changes_only("links"))
+            && self.files.is_empty()
+            && self.forget.is_empty();
         effective.settings.links.filter(|_| is_only_change && instance.lock_holder().is_some())
     }
 

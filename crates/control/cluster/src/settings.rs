@@ -27,7 +27,7 @@ use self::audit::AuditSettings;
 pub use self::effective::{EffectiveSettings, mirrors};
 use self::pressure::Pressure;
 pub use self::restore::{export, import};
-pub use self::shared::{Publisher, SharedFlags};
+pub use self::shared::{Publisher, SharedFlags, change_links, effective_alert_delay};
 use crate::addresses::AddressSettings;
 use crate::state;
 
@@ -128,7 +128,7 @@ pub struct Settings {
     /// Time without heartbeats after which another server replaces the leader; use the same on all servers
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = election_timeout)]
     pub election_timeout: Duration,
-    /// Time for which a problem must persist before its alert fires; use the same on all servers
+    /// Time for which a problem must persist before its alert fires; servers without this flag inherit it
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = alert_delay)]
     pub alert_delay: Duration,
 }

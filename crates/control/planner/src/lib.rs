@@ -178,6 +178,7 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &attach_detach::AttachDetach,
     &ephemeral_volume::EphemeralVolumes,
     &overlay::NodeIpam,
+    &overlay::OverlayTransport,
     &service_cidrs::ServiceCidrs,
     &alert::AlertPlanner,
 ];

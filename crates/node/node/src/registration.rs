@@ -18,7 +18,7 @@ use node_plan::network_policy::failures;
 use node_plan::node_pressure::Condition;
 use planner::Object;
 use planner::nodes::{FIREWALL_CONDITION, KUBELET_PORT_CONDITION, OVERLAY_CONDITION, ROUTING_CONDITION};
-use planner::overlay::{POD_CIDR, TRANSPORT, pod_cidr_of};
+use planner::overlay::{POD_CIDR, TRANSPORT, cluster_transport, pod_cidr_of};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
@@ -283,7 +283,9 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
     let (name, mut labels) = (&host.config.name, labels(&host.config.name));
     let range = host.network.pod_cidr().to_string();
     let configured = host.config.overlay_transport.map(|transport| transport.to_string());
-    let transport = host.overlay.published_transport().or(configured);
+    // The leader copies the cluster's setting to the Node, and this node's flag may be older.
+    let is_cluster_wide = cluster_transport(&host.informers.world()).is_some();
+    let transport = host.overlay.published_transport().or(configured).filter(|_| !is_cluster_wide);
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name, "labels": labels},
         "spec": {"podCIDR": range, "podCIDRs": [range]}});
     if let Some(transport) = &transport {
@@ -307,7 +309,7 @@ pub(crate) async fn register(host: &Host) -> Result<(), kube::Error> {
                 previous_cidr.as_ref().filter(|previous_cidr| **previous_cidr != range).map(|_| &range);
             let mut annotations = json!({POD_CIDR: cidr_override});
             // After the start, the Node has the current transport.
-            if !host.overlay.is_running() {
+            if !is_cluster_wide && !host.overlay.is_running() {
                 annotations[TRANSPORT] = json!(transport);
             }
             let mut patch = json!({"metadata": {"labels": labels, "annotations": annotations}});

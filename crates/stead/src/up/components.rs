@@ -11,7 +11,7 @@ use apiserver::history::HistoryResource;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
 use cluster::kubelet::Issuer;
-use cluster::settings::{EffectiveSettings, Settings};
+use cluster::settings::{EffectiveSettings, Settings, effective_alert_delay};
 use cluster::tasks::TaskGroup;
 use cluster::{advertise, join, silent_nodes};
 use datadir::{Instance, topdir};
@@ -71,8 +71,10 @@ pub(super) async fn start(
     } else {
         context.register_metrics(api, None, node_metrics);
     }
+    let admin = Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
+    let alert_delay = effective_alert_delay(settings, &admin).await?;
     // Start after the node, so that controllers do not act on pod statuses from before the restart.
-    context.start(api, instance, node_name, settings.alert_delay, group);
+    context.start(api, instance, node_name, alert_delay, group);
     Ok(())
 }
 

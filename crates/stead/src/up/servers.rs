@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use apimachinery::status::Status;
 use apiserver::audit::AuditLog;
-use apiserver::{ApiServer, Server, Witness};
+use apiserver::{ApiServer, Server, UserInfo, Witness};
 use cluster::addresses::{self, ClusterAddresses};
 use cluster::admission::{Leader, Peers};
 use cluster::advertise::advertise_address;
@@ -19,7 +19,7 @@ use cluster::join::{self, Membership};
 use cluster::keys::{self, KeyCoordinator};
 use cluster::kubeconfig::AdminKubeconfig;
 use cluster::listener::ConnectionRouter;
-use cluster::settings::{EffectiveSettings, Publisher};
+use cluster::settings::{EffectiveSettings, Publisher, Settings, effective_alert_delay};
 use cluster::state::{SharedStore, State};
 use cluster::store_discovery::StoreDiscovery;
 use cluster::tasks::TaskGroup;
@@ -97,8 +97,8 @@ pub(super) async fn run(
     }
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy = {
-        let (instance, alert_delay) = (instance.clone(), settings.alert_delay);
-        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, alert_delay, audit }
+        let (instance, settings) = (instance.clone(), settings.clone());
+        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, settings, audit }
     };
     let (router, admin) = (candidacy.router.clone(), Arc::clone(&candidacy.admin));
     candidacy.spawn(Arc::clone(&shared_store), &components.server);
@@ -207,7 +207,7 @@ struct Candidacy {
     role_tx: mpsc::Sender<RoleChange>,
     /// Reports why this server can never lead, if there is no other leader.
     fatal_tx: mpsc::Sender<anyhow::Error>,
-    alert_delay: Duration,
+    settings: Settings,
     audit: Option<AuditLog>,
 }
 
@@ -231,6 +231,9 @@ impl Candidacy {
     }
 
     async fn run(self, shared_store: &SharedStore, stop: &CancellationToken) {
+        if stop.run_until_cancelled(shared_store.wait_for_peers()).await.is_none() {
+            return;
+        }
         loop {
             let state = match stop.run_until_cancelled(shared_store.lead()).await {
                 None => return,
@@ -305,12 +308,14 @@ impl Candidacy {
             state: Arc::downgrade(state),
         }));
         let (server, pki, stop) = (api.clone(), Arc::clone(&self.admin.pki), components.server.stop.clone());
+        let client = kube::Client::new(api.service(UserInfo::internal("system:apiserver")), "default");
+        let alert_delay = effective_alert_delay(&self.settings, &client).await?;
         // Start these first, so that the timeline has the first writes of clients.
         components::start_controllers_for(
             &api,
             &self.instance,
             self.server.name.clone(),
-            self.alert_delay,
+            alert_delay,
             components,
         );
         let accepted = self.router.start_serving();

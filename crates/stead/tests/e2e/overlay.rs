@@ -118,7 +118,9 @@ fn missing_wireguard_is_reported_at_join_and_the_mode_changes_without_a_restart(
         server.field("pod/target", ".status.podIP")
     );
     wait_for_response_from("target", || server.try_run(&ping));
-    assert!(worker.expect_failure("up --links wireguard").contains("node a sets --links"));
+    assert!(
+        worker.expect_failure("up --links wireguard").contains("a worker cannot choose --links wireguard")
+    );
 
     server.stop();
     server.up();

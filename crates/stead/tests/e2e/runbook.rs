@@ -1,5 +1,6 @@
 //! Causes the disasters of `docs/runbook.md`, and recovers with the page's commands.
 
+mod pair;
 mod servers;
 mod snapshots;
 

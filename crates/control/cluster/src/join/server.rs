@@ -124,6 +124,8 @@ async fn request_admission(
     instance: &Instance,
     address: SocketAddr,
 ) -> Result<Option<&'static str>> {
+    // A server reads the range from its data directory before its node has started.
+    instance.save_service_cidr(membership.service_cidr().await?)?;
     let etcd_version = Some(etcd_version::installed().map(|version| version.to_string()).unwrap_or_default());
     let request =
         serde_json::to_value(ServerJoinRequest { name: membership.node.clone(), address, etcd_version })?;

@@ -3,6 +3,7 @@
 //! The API server reads them only from the store, so a failover cannot change them and backups contain them. A new one
 //! is a field of [`SharedFlags`] and a row of [`SETTINGS`].
 
+mod links;
 mod publisher;
 mod stored;
 #[cfg(test)]
@@ -11,14 +12,21 @@ mod warnings;
 
 use std::io::Read;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use apiserver::AuthenticationConfig;
 use apiserver::settings::SettingsFile;
+use kube::Client;
 use registry::admission::PodSecurityDefaults;
 
+pub use self::links::change_links;
 pub use self::publisher::Publisher;
+use self::stored::Stored;
+use super::Settings;
 
+const LINKS: Setting = Setting::formerly_local("links");
+const ALERT_DELAY: Setting = Setting::formerly_local("alert-delay");
 const POD_SECURITY: &str = "pod-security";
 /// All files share one Secret, whose limit is 1Mi.
 const MAX_FILE_BYTES: usize = 256 << 10;
@@ -50,13 +58,26 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::value(POD_SECURITY),
     Setting::value("pod-security-warn"),
     Setting::value("pod-security-audit"),
+    LINKS,
+    ALERT_DELAY,
 ];
 
 impl SharedFlags {
     /// Returns the names of the flags.
     pub fn names() -> impl Iterator<Item = &'static str> {
-        SETTINGS.iter().map(|setting| setting.flag)
+        SETTINGS.iter().filter(|setting| !setting.was_local).map(|setting| setting.flag)
     }
+}
+
+/// Returns this server's `--alert-delay`, or else the cluster's.
+///
+/// # Errors
+///
+/// Fails if the cluster's settings cannot be read.
+pub async fn effective_alert_delay(settings: &Settings, client: &Client) -> Result<Duration> {
+    let stored = Stored::get(&ALERT_DELAY, client).await?.value();
+    let inherited = stored.filter(|_| !settings.raw.has(ALERT_DELAY.flag));
+    Ok(inherited.and_then(|text| super::alert_delay(&text).ok()).unwrap_or(settings.alert_delay))
 }
 
 fn parse_level(text: &str) -> Result<String, &'static str> {
@@ -70,17 +91,23 @@ pub(super) struct Setting {
     pub(super) flag: &'static str,
     /// The validator of the text, if the flag names a file.
     file: Option<Validator>,
+    /// Whether stead 0.2 kept the flag on each node. Workers and backups may have it, and servers may disagree.
+    was_local: bool,
 }
 
 impl Setting {
     /// A file, whose text is stored in a Secret.
     const fn file<T: SettingsFile>() -> Self {
-        Self { flag: T::FLAG, file: Some(|text| T::parse(text).map(drop)) }
+        Self { flag: T::FLAG, file: Some(|text| T::parse(text).map(drop)), was_local: false }
     }
 
     /// A value, which is stored in the annotation `stead.dev/FLAG` of `kube-system`.
     const fn value(flag: &'static str) -> Self {
-        Self { flag, file: None }
+        Self { flag, file: None, was_local: false }
+    }
+
+    const fn formerly_local(flag: &'static str) -> Self {
+        Self { was_local: true, ..Self::value(flag) }
     }
 
     pub(super) fn is_file(&self) -> bool {

@@ -38,6 +38,12 @@ enum StoreCommand {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Let a server that has just started continue without the servers that it is waiting for
+    Resume {
+        /// Do not ask for confirmation
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Save a snapshot of the state on this server; stead also saves one every 12 hours
     Snapshot,
     /// List this server's snapshots of the state
@@ -88,6 +94,7 @@ pub fn run(args: &StoreArgs, data_dir: &Path) -> Result<()> {
         StoreCommand::Move { to, access } => migration::run(instance, access.location(to.clone())),
         StoreCommand::Show { output } => runtime()?.block_on(show::show(instance, *output)),
         StoreCommand::Reset { yes } => runtime()?.block_on(commands::reset(instance, *yes)),
+        StoreCommand::Resume { yes } => runtime()?.block_on(commands::resume(instance, *yes)),
         StoreCommand::Snapshot => runtime()?.block_on(commands::snapshot(instance)),
         StoreCommand::Snapshots { output } => commands::list(instance, *output),
         StoreCommand::Restore { snapshot, yes } => {

@@ -8,15 +8,20 @@ use serde_json::Value;
 /// The maximum length of a reason, in characters.
 const MAX_REASON: usize = 300;
 
-/// Copies `output` to stderr in a new thread. At its end, the receiver gets the first fatal error, if any.
-pub(super) fn forward(output: impl Read + Send + 'static) -> std::io::Result<Receiver<String>> {
+/// Copies `output` to stderr in a new thread, unless `is_quiet`. At its end, the receiver gets the first fatal error.
+pub(super) fn forward(
+    output: impl Read + Send + 'static,
+    is_quiet: bool,
+) -> std::io::Result<Receiver<String>> {
     let (sender, receiver) = mpsc::channel();
     std::thread::Builder::new().name("etcd-log".into()).spawn(move || {
         let mut reason = None;
         for mut line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
             reason = reason.or_else(|| fatal_error(&String::from_utf8_lossy(&line)));
-            line.push(b'\n');
-            let _ = std::io::stderr().write_all(&line);
+            if !is_quiet {
+                line.push(b'\n');
+                let _ = std::io::stderr().write_all(&line);
+            }
         }
         if let Some(reason) = reason {
             let _ = sender.send(reason.chars().filter(|c| !c.is_control()).take(MAX_REASON).collect());

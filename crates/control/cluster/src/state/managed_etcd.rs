@@ -60,7 +60,8 @@ pub(super) struct ManagedEtcd {
 struct Process {
     pid: Option<Pid>,
     is_stopping: bool,
-    has_exited: bool,
+    /// The reason for the exit of an etcd that runs only once.
+    exit: Option<String>,
     /// The time and the reason of the last exit in a crash loop.
     crash: Option<(Instant, String)>,
 }
@@ -74,6 +75,8 @@ struct Launch {
     socket: String,
     args: Vec<OsString>,
     is_shared: bool,
+    /// Whether the caller handles a failure, so that etcd is not restarted and its output is not shown.
+    runs_once: bool,
 }
 
 /// The configuration of a member of a multi-server etcd.
@@ -98,12 +101,17 @@ pub(super) struct ClusterConfig {
 impl ManagedEtcd {
     /// Starts etcd. `peers` is `None` for a standalone etcd.
     pub(super) fn start(instance: &Instance, peers: Option<&ClusterConfig>) -> Result<Self> {
-        Self::start_with(instance, peers, &[])
+        Self::start_with(instance, peers, None)
     }
 
-    /// Returns whether etcd has exited at least once.
-    pub(super) fn has_exited(&self) -> bool {
-        lock(&self.process).has_exited
+    /// Starts a standalone etcd with an additional flag, without output or restarts.
+    pub(super) fn start_once(instance: &Instance, flag: &str) -> Result<Self> {
+        Self::start_with(instance, None, Some(flag))
+    }
+
+    /// Returns the reason why the etcd of [`Self::start_once`] has exited.
+    pub(super) fn exit_reason(&self) -> Option<String> {
+        lock(&self.process).exit.clone()
     }
 
     /// Returns the reason for etcd's last exit, if it keeps exiting.
@@ -112,11 +120,10 @@ impl ManagedEtcd {
         (time.elapsed() < RESTART_DELAY + STABLE_AFTER).then_some(reason)
     }
 
-    /// Starts etcd with additional flags.
-    pub(super) fn start_with(
+    fn start_with(
         instance: &Instance,
         peers: Option<&ClusterConfig>,
-        flags: &[&str],
+        once_with: Option<&str>,
     ) -> Result<Self> {
         etcd_version::check_installed(&instance.etcd_data(), peers.is_some())?;
         let (data, run) = (instance.etcd_data(), instance.run_dir().join("etcd"));
@@ -127,8 +134,15 @@ impl ManagedEtcd {
         let name = peers.map_or_else(|| socket_name(STANDALONE_SOCKET), |peers| peers.socket.clone());
         let process = Arc::new(Mutex::new(Process::default()));
         let (shared, mut args) = (Arc::clone(&process), etcd_args(&data, &name, peers));
-        args.extend(flags.iter().map(OsString::from));
-        let launch = Launch { data, dir: run, socket: name, args, is_shared: peers.is_some() };
+        args.extend(once_with.map(OsString::from));
+        let launch = Launch {
+            data,
+            dir: run,
+            socket: name,
+            args,
+            is_shared: peers.is_some(),
+            runs_once: once_with.is_some(),
+        };
         let (started, first_start) = std::sync::mpsc::sync_channel(1);
         let task = move || {
             supervise(&shared, &launch, |start_result| drop(started.send(start_result)), cli::console::warn);
@@ -260,7 +274,10 @@ fn supervise(
         if lock(process).is_stopping {
             return;
         }
-        lock(process).has_exited = true;
+        if launch.runs_once {
+            lock(process).exit = Some(reason);
+            return;
+        }
         tracing::error!("etcd exited ({reason}): restarting it");
         crashes = if start.elapsed() < STABLE_AFTER { crashes + 1 } else { 0 };
         if crashes == CRASH_LOOP_THRESHOLD {
@@ -276,7 +293,7 @@ fn supervise(
 
 /// Forwards etcd's output and records its versions until it exits. Returns the reason for the exit.
 fn monitor(mut child: Child, process: &Mutex<Process>, launch: &Launch) -> String {
-    let fatal_error = child.stderr.take().and_then(|output| etcd_log::forward(output).ok());
+    let fatal_error = child.stderr.take().and_then(|output| etcd_log::forward(output, launch.runs_once).ok());
     if let Ok(pidfd) = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
         let (socket, mut backoff) = (launch.dir.join(format!("{}:0", launch.socket)), VERSION_BACKOFF);
         while !exits_within(&pidfd, backoff.next_delay()) {
@@ -436,7 +453,14 @@ mod tests {
             warnings.lock().unwrap().push(args.to_owned());
             lock(&process).is_stopping = true;
         };
-        let launch = Launch { data, dir: dir.path().into(), socket: "client".into(), args, is_shared: false };
+        let launch = Launch {
+            data,
+            dir: dir.path().into(),
+            socket: "client".into(),
+            args,
+            is_shared: false,
+            runs_once: false,
+        };
         supervise(&process, &launch, |start_result| start_result.unwrap(), warn);
         let warnings = warnings.into_inner().unwrap();
         assert!(

@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::SharedStore;
 use super::record::{KnownMember, StoreRecord};
+use super::recovery::peers;
 use super::shared_store::StoreConnection;
 
 /// The time without a successful read after which quorum counts as lost. It covers an election and a hung member.
@@ -40,7 +41,9 @@ impl SharedStore {
             let (connection, moved) = self.tracker().watch_active();
             let latest = tokio::select! {
                 () = moved => continue,
-                is_available = has_quorum(&connection.options) => (!is_available).then(|| diagnose(&connection)),
+                is_available = has_quorum(&connection.options) => {
+                    if is_available { awaited_peers(&connection) } else { Some(diagnose(&connection)) }
+                }
             };
             drop(connection);
             if *outage.borrow() != latest {
@@ -53,6 +56,11 @@ impl SharedStore {
             sleep(if latest.is_some() { CHECK_INTERVAL / 10 } else { CHECK_INTERVAL }).await;
         }
     }
+}
+
+fn awaited_peers(StoreConnection { instance, candidate, .. }: &StoreConnection) -> Option<Outage> {
+    let message = peers::explain(instance, &candidate.name, &peers::awaited(instance)?);
+    Some(Outage { message, has_new_address: false })
 }
 
 fn diagnose(connection: &StoreConnection) -> Outage {

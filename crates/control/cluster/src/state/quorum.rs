@@ -122,7 +122,8 @@ impl State {
             let names: BTreeSet<String> = servers.borrow_and_update().iter().cloned().collect();
             seen_names.extend(names.iter().cloned());
             let is_early = started.elapsed() < JOIN_TIMEOUT;
-            let is_expected = |name: &str| names.contains(name);
+            // Not `names`: a server may be listed and admitted while the step reads the admitted ones.
+            let is_expected = |name: &str| servers.borrow().iter().any(|listed| listed == name);
             let is_last = names.len() == 1 && (seen_names.len() > 1 || !is_early);
             let reconcile = async {
                 match names.contains(&shared.candidate.name) {

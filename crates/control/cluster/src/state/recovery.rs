@@ -2,10 +2,12 @@
 //!
 //! Both commands pause the daemon (`control`), read a state (`salvage`, `snapshots`), adapt it (`plan`), and create a
 //! new store from it with this server as the only one (`rebuild`). The new state has a higher epoch, by which the other
-//! servers recognise that they must discard theirs (`rejoin`).
+//! servers recognise that they must discard theirs (`rejoin`). Until a starting server has ruled that out, it does not
+//! lead (`peers`).
 
 pub(super) mod commands;
 mod control;
+pub(super) mod peers;
 mod plan;
 mod rebuild;
 mod rejoin;

@@ -7,6 +7,7 @@ mod cidr;
 mod ipam;
 #[cfg(test)]
 mod tests;
+mod transport;
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
@@ -16,13 +17,14 @@ use k8s_openapi::api::core::v1::Node;
 
 pub use cidr::Ipv4Cidr;
 pub use ipam::NodeIpam;
+pub use transport::{OverlayTransport, cluster_transport};
 
 use crate::nodes::is_ready;
 use crate::objects::{annotation, name};
 use crate::world::World;
 
-/// The annotation with the overlay transport: `wireguard`, `vxlan` or `routes`. The oldest node that sets it decides
-/// for the cluster.
+/// The annotation with the overlay transport: `wireguard`, `vxlan` or `routes`. The Namespace `kube-system` has the
+/// setting, and each Node a copy ([`OverlayTransport`]).
 pub const TRANSPORT: &str = "stead.dev/links";
 /// The annotation with a node's WireGuard public key, in the format of `wg`.
 pub const PUBLIC_KEY: &str = "stead.dev/wireguard-public-key";

@@ -3,11 +3,12 @@
 use serde_json::json;
 
 use super::protection::{CONTENT_BOUND, with_finalizers};
-use super::reasons;
 use super::types::{VolumeSnapshot, VolumeSnapshotContent};
+use super::{MANAGED_BY, reasons};
 use crate::cause::StorageWait;
-use crate::objects::{guarded_patch, has_finalizer, is_terminating, remove_finalizer};
-use crate::plan::Plan;
+use crate::nodes::event_ref;
+use crate::objects::{guarded_patch, has_finalizer, is_terminating, label, remove_finalizer};
+use crate::plan::{Action, ObjectRef, Plan};
 use crate::volume_binder::provisioner::PROVISIONER;
 use crate::world::World;
 
@@ -29,11 +30,21 @@ pub(super) fn do_plan_content(world: &World, content: &VolumeSnapshotContent, pl
     if content.spec.deletion_policy != "Delete" {
         // The data is retained, so a new content can import it by its handle.
         plan.actions.push(remove_finalizer(content, CONTENT_BOUND));
+    } else if let Some(node) = removed_node(world, content) {
+        // The data stays on that machine, like its volumes.
+        plan.actions.push(Action::ExpectGone(ObjectRef { uid: String::new(), ..event_ref(node) }));
+        plan.actions.push(remove_finalizer(content, CONTENT_BOUND));
     } else if content.spec.driver == PROVISIONER {
         plan.wait(content, content, reasons::DELETING, StorageWait::ContentDeleting);
     } else {
         super::csi::do_plan_deletion(content, plan);
     }
+}
+
+/// Returns the node that has the content's data, if it is no longer in the cluster.
+pub(super) fn removed_node<'c>(world: &World, content: &'c VolumeSnapshotContent) -> Option<&'c str> {
+    let node = label(&content.metadata, MANAGED_BY).filter(|_| content.spec.driver == PROVISIONER)?;
+    world.nodes.get("", node).is_none().then_some(node)
 }
 
 /// Returns the content's snapshot, unless that is being deleted too.

@@ -3,6 +3,7 @@
 
 use serde_json::json;
 
+use super::content::removed_node;
 use super::protection::{SNAPSHOT_AS_SOURCE, SNAPSHOT_BOUND};
 use super::types::VolumeSnapshot;
 use super::{content_of, reasons};
@@ -25,7 +26,8 @@ pub(super) fn do_plan_deletion(world: &World, snapshot: &VolumeSnapshot, plan: &
             && !is_terminating(&claim.metadata)
             && matches!(source::data_source(claim), Some(Source::Snapshot(name)) if name == snapshot_name)
     });
-    if let Some(claim) = restoring_claim.filter(|_| content.is_some()) {
+    let has_data = content.is_some_and(|content| removed_node(world, content).is_none());
+    if let Some(claim) = restoring_claim.filter(|_| has_data) {
         return plan.wait(snapshot, &**claim, reasons::IN_USE, StorageWait::SnapshotInUse);
     }
     if let Some(content) = content.filter(|content| content.spec.deletion_policy == "Delete") {

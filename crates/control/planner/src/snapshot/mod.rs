@@ -15,6 +15,8 @@ mod protection;
 pub mod types;
 pub mod work;
 
+use std::sync::Arc;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 
@@ -109,6 +111,15 @@ impl Planner for SnapshotController {
                     keys.push(Key::new(ns, name));
                 }
                 keys
+            }
+            Object::Node(node) if world.nodes.get("", name(&node.metadata)).is_none() => {
+                let stranded = world
+                    .snapshot_contents
+                    .iter()
+                    .filter(|each| content::removed_node(world, each).is_some());
+                stranded
+                    .flat_map(|content| self.keys(world, &Object::VolumeSnapshotContent(Arc::clone(content))))
+                    .collect()
             }
             _ => Vec::new(),
         }

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::Node;
+use super::pair::start_waiting;
 use crate::harness::runbook::run_section;
 use crate::harness::{Host, Hosts, command, poll, until};
 
@@ -144,7 +145,9 @@ fn servers_change_their_addresses_and_are_lost_one_by_one() {
     });
     lost.crash();
     survivor.wait_for_output("get pods", "quorum is lost");
-    run_section("Quorum is lost", &[survivor]);
+    let reset = survivor.try_run("store reset --yes");
+    assert!(reset.status.success() && !String::from_utf8_lossy(&reset.stderr).contains("panic"), "{reset:?}");
+    survivor.run("store show");
     survivor.run("get configmap moved last");
 }
 
@@ -168,4 +171,20 @@ fn renumbered_servers_rejoin_through_the_floating_address() {
         server.run(&format!("{} --control-plane --detach", line.trim().trim_start_matches("stead ")));
     }
     wait_until_healthy(a);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_two_of_three_servers_wait_for_the_third_only_if_all_were_stopped() {
+    let hosts = Hosts::new(3);
+    let [a, b, c] = &start_servers(&hosts);
+    concurrently([a, b, c], Node::crash);
+    std::thread::scope(|scope| {
+        scope.spawn(|| b.try_run("up --detach"));
+        start_waiting(a, "waiting for the other servers (c)", || drop(a.run("store resume --yes")));
+    });
+    b.write("resumed");
+    b.crash();
+    b.run("up --detach");
+    assert_pods_never_restarted(b);
 }

@@ -84,7 +84,12 @@ impl Job {
         self.write(&actions).await?;
         self.cx.wait_for(|world| world.namespaces.get("", &self.namespace).is_none().then_some(())).await;
         for mut target in targets {
-            self.cx.wait_for(|world| world.volumes.get("", &target.volume).is_none().then_some(())).await;
+            // Only its node deletes a PV.
+            let is_done = |world: &planner::World| {
+                world.volumes.get("", &target.volume).is_none()
+                    || planner::fencing::is_lost(world, &target.node)
+            };
+            self.cx.wait_for(|world| is_done(world).then_some(())).await;
             target.staged.name.clone_from(&target.volume);
             self.discard(&target, ReplaceStep::Purge).await;
         }

@@ -31,7 +31,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A PVC's volume and its staged counterpart.
 pub(super) struct Target {
-    node: String,
+    pub(super) node: String,
     pub(super) volume: String,
     pub(super) staged: VolumeSpec,
 }

@@ -10,11 +10,12 @@ use anyhow::{Context, Result};
 use cli::console::{format_error, warn_user};
 use datadir::{Instance, files};
 use kube::Client;
+use network::Transport;
 use sha2::{Digest, Sha256};
 use tokio::time::{sleep, timeout};
 
 use super::stored::Stored;
-use super::{SETTINGS, Setting, warnings};
+use super::{LINKS, SETTINGS, Setting, links, warnings};
 use crate::settings::EffectiveSettings;
 use crate::tasks::TaskGroup;
 
@@ -34,6 +35,8 @@ struct Entry {
     argument: Option<String>,
     /// Whether `--forget` names the setting, which discards the value of any server.
     is_forgotten: bool,
+    /// Whether the argument may date from a release that did not publish it, and so is not a change.
+    is_carried_over: bool,
     /// The value or error at the previous poll.
     polled: Option<Result<Option<String>, String>>,
     /// Whether that value needs no further attempt.
@@ -46,15 +49,23 @@ impl Publisher {
     /// Collects the settings of a server that is starting.
     pub fn new(instance: &Instance, effective: &EffectiveSettings) -> Self {
         let published = load_digests(instance);
-        let entries =
-            SETTINGS.iter().filter_map(|setting| {
-                let argument =
-                    effective.settings.raw.0.get(setting.flag).and_then(|values| values.first().cloned());
-                let is_forgotten = effective.forgotten.iter().any(|name| name == setting.flag);
-                (argument.is_some() || is_forgotten || published.contains_key(setting.flag)).then_some(
-                    Entry { setting, argument, is_forgotten, polled: None, is_settled: false, error: None },
-                )
-            });
+        let entries = SETTINGS.iter().filter_map(|setting| {
+            let argument =
+                effective.settings.raw.0.get(setting.flag).and_then(|values| values.first().cloned());
+            let is_forgotten = effective.forgotten.iter().any(|name| name == setting.flag);
+            let is_carried_over = setting.was_local
+                && !published.contains_key(setting.flag)
+                && !effective.is_changed_flag(setting.flag);
+            (argument.is_some() || is_forgotten || published.contains_key(setting.flag)).then_some(Entry {
+                setting,
+                argument,
+                is_forgotten,
+                is_carried_over,
+                polled: None,
+                is_settled: false,
+                error: None,
+            })
+        });
         Self { instance: instance.clone(), entries: entries.collect() }
     }
 
@@ -142,21 +153,26 @@ impl Entry {
 
     async fn publish(&self, value: Option<&str>, instance: &Instance, client: &Client) -> Result<Action> {
         let (flag, stored) = (self.setting.flag, Stored::get(self.setting, client).await?);
-        let mut published = load_digests(instance);
+        let current = match stored.value() {
+            None if flag == LINKS.flag => links::in_use(client).await?,
+            current => current,
+        };
         let (cluster, old, new) =
-            (stored.value().as_deref().map(digest), published.remove(flag), value.map(digest));
+            (current.as_deref().map(digest), load_digests(instance).remove(flag), value.map(digest));
+        let is_changed = new.is_some() && new != old && !self.is_carried_over;
         let action = if cluster == new {
             Action::None
-        } else if self.is_forgotten || cluster.is_none() || cluster == old || new.is_some() && new != old {
-            stored.set(value, client).await?;
+        } else if self.is_forgotten || cluster.is_none() || cluster == old || is_changed {
+            // Without a transport, the cluster would adopt the Nodes' copy again.
+            let default = (flag == LINKS.flag).then(|| Transport::default().to_string());
+            stored.set(value.or(default.as_deref()), client).await?;
             tracing::info!("{} the cluster's --{flag}", if value.is_some() { "updated" } else { "removed" });
             Action::Write
         } else {
             Action::KeepOther
         };
         if new != old {
-            published.extend(new.map(|new| (flag.to_owned(), new)));
-            files::replace(&instance.published_settings(), &serde_json::to_string(&published)?, 0o600)?;
+            record_published(instance, flag, value)?;
         }
         Ok(action)
     }
@@ -172,6 +188,14 @@ enum Action {
 
 fn digest(value: &str) -> String {
     Sha256::digest(value).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Records the value that this server last published.
+pub(super) fn record_published(instance: &Instance, flag: &str, value: Option<&str>) -> Result<()> {
+    let mut published = load_digests(instance);
+    published.remove(flag);
+    published.extend(value.map(|value| (flag.to_owned(), digest(value))));
+    files::replace(&instance.published_settings(), &serde_json::to_string(&published)?, 0o600)
 }
 
 /// Returns the digests by flag. A missing or damaged record counts as empty.

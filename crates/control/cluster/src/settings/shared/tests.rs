@@ -113,3 +113,37 @@ async fn new_level_warns_of_violating_pods_and_old_servers() {
         ]
     );
 }
+
+#[tokio::test]
+async fn saved_flag_of_an_earlier_release_does_not_change_the_links() {
+    let api = TestApi::start().await;
+    let node = json!({"metadata": {"name": "a", "annotations": {planner::overlay::TRANSPORT: "routes"}},
+        "spec": {"podCIDR": "10.42.0.0/16"}});
+    client::send_json(&api.admin, Method::POST, "/api/v1/nodes", &node).await.unwrap();
+    // The flag is saved, but not published.
+    start(&api, "b", "links=wireguard").unwrap();
+    for step @ (flags, expected, warning_count) in
+        [("", "", 1), ("", "", 1), ("links=vxlan", "vxlan", 0), ("forget=links", "wireguard", 0)]
+    {
+        let warnings = start(&api, "b", flags).unwrap().poll(&api.admin).await;
+        assert_eq!(
+            (&*stored(&api.admin, "links").await, warnings.len()),
+            (expected, warning_count),
+            "{step:?}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn server_without_an_alert_delay_inherits_that_of_the_cluster() {
+    let api = TestApi::start().await;
+    start(&api, "a", "alert-delay=5m").unwrap().poll(&api.admin).await;
+    for (own, seconds) in [(None, 300), (Some("7s"), 7)] {
+        let mut raw = RawSettings::default();
+        raw.set("alert-delay", own.map(str::to_owned));
+        assert_eq!(
+            effective_alert_delay(&raw.parse().unwrap(), &api.admin).await.unwrap().as_secs(),
+            seconds
+        );
+    }
+}

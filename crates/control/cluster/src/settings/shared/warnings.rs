@@ -13,7 +13,7 @@ use planner::nodes::SERVER;
 use registry::admission::PodSecurityDefaults;
 use serde_json::Value;
 
-use super::POD_SECURITY;
+use super::{ALERT_DELAY, LINKS, POD_SECURITY};
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -30,6 +30,7 @@ pub(super) async fn after_change(
             Ok(config) => config.check_issuers().await,
             Err(error) => vec![error],
         },
+        _ if [LINKS.flag, ALERT_DELAY.flag].contains(&flag) => return Vec::new(),
         _ => Vec::new(),
     };
     // This server's Node may still report the release from before an upgrade.

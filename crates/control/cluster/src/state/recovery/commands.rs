@@ -1,4 +1,4 @@
-//! `stead store reset`, `restore`, `snapshot` and `snapshots`.
+//! `stead store reset`, `resume`, `restore`, `snapshot` and `snapshots`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use apimachinery::size::format_bytes;
 use cli::outln;
 use datadir::Instance;
 use futures::future::join_all;
+use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
 use planner::state_restore::REVISION_BUMP;
 use serde_json::json;
@@ -18,7 +19,7 @@ use super::control::{self, Exclusive};
 use super::plan::{self, Latest};
 use super::rebuild::Rebuild;
 use super::snapshots::{self, Contents, Trigger};
-use super::{rejoin, salvage};
+use super::{peers, rejoin, salvage};
 use crate::join::{self, Membership};
 use crate::state::command::Format;
 use crate::state::flags::Backend;
@@ -43,6 +44,10 @@ pub(in crate::state) async fn reset(instance: &Instance, yes: bool) -> Result<()
          disconnected. Running pods and all volumes are kept."
     );
     confirm("Reset the state?", yes)?;
+    if !yes {
+        // Another server may have started during the prompt.
+        check_reset(instance, &record).await?;
+    }
     let (exclusive, record) = take_store(instance).await?;
     let contents = salvage::read(instance, &record).await.with_context(|| {
         let restore = instance.command("store restore");
@@ -69,6 +74,28 @@ async fn check_reset(instance: &Instance, record: &StoreRecord) -> Result<()> {
         "the state is in an external etcd, so one server suffices: restore that etcd's quorum with its own tools"
     );
     outln!("checking the other servers");
+    let (is_available, successor) =
+        tokio::join!(has_quorum(instance, record), rejoin::find_successor(instance, None));
+    if let Some(successor) = successor {
+        bail!(
+            "the state was already reset on {successor}: this server rejoins it automatically while stead runs"
+        );
+    }
+    if let Some(awaited) = peers::awaited(instance).filter(|_| is_available) {
+        let name = instance.node_name()?.unwrap_or_default();
+        bail!("etcd still has a quorum; {}", peers::explain(instance, &name, &awaited));
+    }
+    ensure!(
+        !is_available,
+        "etcd still has a quorum, so a reset would split the cluster: remove a lost server with `{}` and `{}`",
+        instance.command("node off NAME"),
+        instance.command("node remove NAME")
+    );
+    Ok(())
+}
+
+/// Returns whether any member of the managed etcd has a quorum.
+async fn has_quorum(instance: &Instance, record: &StoreRecord) -> bool {
     let addresses = record.shared.iter().flat_map(|shared| {
         let others = shared.other_endpoints.iter().filter_map(|url| member::address_of(url));
         others.chain(shared.members.iter().map(|known| known.address))
@@ -82,15 +109,35 @@ async fn check_reset(instance: &Instance, record: &StoreRecord) -> Result<()> {
             }
             Err(_) => false,
         });
-    let (quorums, successor) = tokio::join!(join_all(probes), rejoin::find_successor(instance, None));
-    if let Some(successor) = successor {
-        bail!(
-            "the state was already reset on {successor}: this server rejoins it automatically while stead runs"
-        );
-    }
+    probes.collect::<FuturesUnordered<_>>().any(std::future::ready).await
+}
+
+/// Lets the daemon lead without the servers that it is waiting for.
+pub(in crate::state) async fn resume(instance: &Instance, yes: bool) -> Result<()> {
+    let record = server_record(instance).await?;
     ensure!(
-        !quorums.contains(&true),
-        "etcd still has a quorum, so a reset would split the cluster: remove a lost server with `{}` and `{}`",
+        instance.lock_holder().is_some(),
+        "stead is not running: start it with `{}`",
+        instance.command("up")
+    );
+    let Some(awaited) = peers::awaited(instance) else {
+        outln!("this server is not waiting for another one: there is nothing to resume");
+        return Ok(());
+    };
+    ensure!(
+        has_quorum(instance, &record).await,
+        "etcd has no quorum: start the other servers ({awaited}), or, if they are permanently lost, run `{}`",
+        instance.command("store reset")
+    );
+    outln!(
+        "This server continues without {awaited}. If the state was reset there, pods may run twice or on outdated \
+         data, and this server's changes to objects are discarded when they reconnect."
+    );
+    confirm("Resume?", yes)?;
+    peers::stop_waiting(instance)?;
+    wait_for_api(instance, &record.state).await.context("stead does not serve the API yet: see its log")?;
+    outln!(
+        "this server has resumed; it waits again at its next start, unless you remove each lost server with `{}` and `{}`",
         instance.command("node off NAME"),
         instance.command("node remove NAME")
     );
@@ -237,16 +284,21 @@ async fn replace(instance: &Instance, exclusive: Exclusive, mut rebuild: Rebuild
         outln!("stead is not running: start it with `{}`", instance.command("up"));
         return Ok(former);
     }
+    let ready = wait_for_api(instance, &rebuild.config).await;
+    ready.context("the state was replaced, but stead has not started with it: see its log")?;
+    Ok(former)
+}
+
+/// Waits until the API serves the state. Returns `None` if the daemon exits or takes too long.
+async fn wait_for_api(instance: &Instance, config: &StoreConfig) -> Option<()> {
     let ready = async {
-        while check_api(instance, &rebuild.config).await.is_none() {
+        while check_api(instance, config).await.is_none() {
             instance.lock_holder()?;
             sleep(POLL_INTERVAL).await;
         }
         Some(())
     };
-    let ready = timeout(READY_TIMEOUT, ready).await.ok().flatten();
-    ready.context("the state was replaced, but stead has not started with it: see its log")?;
-    Ok(former)
+    timeout(READY_TIMEOUT, ready).await.ok().flatten()
 }
 
 /// Checks that the API serves the new state. The other servers may still serve the previous one.

@@ -1,10 +1,14 @@
 //! The changes that a reset or a restore makes to a state. Pure.
 
 use apimachinery::meta::ObjectExt;
+use planner::fencing::FENCE_AFTER;
 use planner::nodes::{
     CONTROL_PLANE, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, OUT_OF_SERVICE, SERVER, VOTER,
 };
+use planner::relocation::affinity_requirements;
+use planner::scheduler::SELECTED_NODE;
 use planner::state_restore::UNCONFIRMED;
+use planner::volume_binder::provisioner::HOSTNAME_LABEL;
 use serde_json::Value;
 use storage_plan::restore::HOLD;
 use store::Revision;
@@ -12,6 +16,7 @@ use store::Revision;
 use super::snapshots::Contents;
 
 const NODES: &str = "/core/nodes/";
+const PODS: &str = "/core/pods/";
 const VOLUMES: &str = "/core/persistentvolumes/";
 /// An old Lease may declare a fencing timeout that its node no longer enforces. Nodes create new ones.
 const NODE_LEASES: &str = "/coordination.k8s.io/leases/kube-node-lease/";
@@ -59,6 +64,9 @@ pub(super) fn make_only_server(contents: &mut Contents, survivor: &str) -> Vec<S
             former.push(node.name().to_owned());
         }
     });
+    // A node may keep renewing its Lease with the former servers, so its silence here does not prove that it has fenced
+    // itself. Its first renewal in this state declares the timeout again.
+    edit(contents, NODE_LEASES, |lease| remove(lease, &[FENCE_AFTER]));
     former
 }
 
@@ -86,6 +94,8 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
     let is_in = |key: &str, prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
     // Membership does not go back: newer nodes may run pods, and removed ones must not regain access.
     snapshot.values.retain(|key, _| !is_in(key, &[NODES, NODE_LEASES, ALERTS]) && !is_in(key, &OPERATIONS));
+    release_removed_nodes(snapshot, &latest.contents);
+    keep_rebuilt_claims(snapshot, &latest.contents);
     let original = snapshot.clone();
     let is_kept = |key: &str| {
         let namespace = || format!("/core/namespaces/{}", key.split('/').nth(3).unwrap_or_default());
@@ -127,6 +137,52 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
             if latest.is_current { &newer } else { &Value::Null },
         );
     });
+}
+
+fn is_removed(latest: &Contents, node: Option<&str>) -> bool {
+    node.is_some_and(|node| !node.is_empty() && !latest.values.contains_key(&format!("{NODES}{node}")))
+}
+
+/// Drops the assignments to removed nodes, which would never run or release a pod, or provision a volume. A pod that
+/// still exists may still run, and keeps its name.
+fn release_removed_nodes(snapshot: &mut Contents, latest: &Contents) {
+    snapshot.values.retain(|key, value| {
+        if !key.starts_with(PODS) {
+            return true;
+        }
+        let pod: Value = serde_json::from_slice(value).unwrap_or_default();
+        let node = &pod["spec"]["nodeName"];
+        !is_removed(latest, node.as_str()) || object(latest, key)["spec"]["nodeName"] == *node
+    });
+    edit(snapshot, CLAIMS, |claim| {
+        if claim["spec"]["volumeName"].is_null() && is_removed(latest, claim.annotation(SELECTED_NODE)) {
+            remove(claim, &[SELECTED_NODE]);
+        }
+    });
+}
+
+/// Keeps the PVCs that have replaced those whose volumes were left on a removed node.
+fn keep_rebuilt_claims(snapshot: &mut Contents, latest: &Contents) {
+    let volume_key =
+        |claim: &Value| format!("{VOLUMES}{}", claim["spec"]["volumeName"].as_str().unwrap_or_default());
+    let mut volumes = Vec::new();
+    edit(snapshot, CLAIMS, |claim| {
+        let mut newer = object(latest, &format!("{CLAIMS}{}/{}", claim.namespace(), claim.name()));
+        let (old_key, new_key) = (volume_key(claim), volume_key(&newer));
+        let is_left_behind = affinity_requirements(&object(latest, &old_key))
+            .any(|host| host["key"] == HOSTNAME_LABEL && is_removed(latest, host["values"][0].as_str()));
+        if is_left_behind && old_key != new_key && latest.values.contains_key(&new_key) {
+            // An owner that the snapshot lacks would have the PVC deleted.
+            if let Some(meta) = newer["metadata"].as_object_mut() {
+                meta.remove("ownerReferences");
+            }
+            *claim = newer;
+            volumes.extend([old_key, new_key]);
+        }
+    });
+    snapshot
+        .values
+        .extend(volumes.into_iter().filter_map(|key| Some((key.clone(), latest.values.get(&key)?.clone()))));
 }
 
 fn is_claim_deleted(contents: &Contents, volume: &Value) -> bool {
@@ -195,6 +251,49 @@ mod tests {
             let node = object(&snapshot, "/core/nodes/new");
             assert_eq!(node.annotation(UNCONFIRMED), Some("9"));
             assert_eq!(node["spec"]["taints"].as_array().unwrap().len(), taints);
+        }
+    }
+
+    #[test]
+    fn reset_withdraws_the_fencing_timeouts() {
+        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {"name": "a", "annotations": {FENCE_AFTER: "10 a b"}}});
+        let mut contents = state(&[(NODE_LEASES, lease)]);
+        make_only_server(&mut contents, "b");
+        let lease = object(&contents, &format!("{NODE_LEASES}a"));
+        assert_eq!((lease.name(), lease.annotation(FENCE_AFTER)), ("a", None));
+    }
+
+    #[test]
+    fn pod_of_a_removed_node_returns_only_if_it_may_still_run_there() {
+        let pod = |name, node| (PODS, json!({"metadata": {"name": name}, "spec": {"nodeName": node}}));
+        let mut snapshot = state(&[pod("deleted", "a"), pod("drained", "b"), pod("running", "b")]);
+        let contents =
+            state(&[(NODES, json!({"metadata": {"name": "a"}})), pod("drained", "a"), pod("running", "b")]);
+        roll_back(&mut snapshot, &Latest { contents, is_current: true }, 9);
+        let pods: Vec<_> = snapshot.values.keys().filter_map(|key| key.strip_prefix(PODS)).collect();
+        assert_eq!(pods, ["deleted", "running"]);
+    }
+
+    #[test]
+    fn rebuilt_claim_stays_only_if_its_old_volume_is_on_a_removed_node() {
+        let claim = |volume| {
+            let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+                "metadata": {"namespace": "n", "name": "c", "uid": volume}, "spec": {"volumeName": volume}});
+            ("/core/persistentvolumeclaims/n/", claim)
+        };
+        let volume = |name, node| {
+            let host = json!({"key": HOSTNAME_LABEL, "operator": "In", "values": [node]});
+            let affinity = json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
+            (VOLUMES, json!({"metadata": {"name": name}, "spec": {"nodeAffinity": affinity}}))
+        };
+        for (old_node, expected) in [("removed", "new"), ("a", "old")] {
+            let mut snapshot = state(&[claim("old"), volume("old", "removed")]);
+            let node = (NODES, json!({"metadata": {"name": "a"}}));
+            let contents = state(&[node, claim("new"), volume("old", old_node), volume("new", "a")]);
+            roll_back(&mut snapshot, &Latest { contents, is_current: true }, 9);
+            assert_eq!(object(&snapshot, &format!("{CLAIMS}n/c"))["spec"]["volumeName"], expected);
+            assert_eq!(object(&snapshot, &format!("{VOLUMES}{expected}")).name(), expected);
         }
     }
 

@@ -41,7 +41,7 @@ pub(super) async fn read(instance: &Instance, record: &StoreRecord) -> Result<Co
             // etcd panics when a learner is forced into a new cluster, and the record's roles may be outdated.
             if contents.is_err() && record.shared.is_some() {
                 eprintln!(
-                    "etcd cannot replay this member's log, as expected for a learner: reading its database alone"
+                    "reading etcd's database without its log, as is usual for a server that does not vote"
                 );
                 contents = read_member(instance, &scratch, record, DATABASE_ONLY).await;
             }
@@ -62,7 +62,7 @@ async fn read_member(
     let source = instance.etcd_data().join(parts);
     copy(&source, &scratch.etcd_data().join(parts))
         .with_context(|| format!("cannot copy {}", source.display()))?;
-    let etcd = ManagedEtcd::start_with(scratch, None, &[flag])?;
+    let etcd = ManagedEtcd::start_once(scratch, flag)?;
     let options = options(scratch, &record.state, vec![managed_etcd::endpoint(scratch)])?;
     let read = async {
         loop {
@@ -73,13 +73,16 @@ async fn read_member(
         }
     };
     let exited = async {
-        while !etcd.has_exited() {
+        while etcd.exit_reason().is_none() {
             sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {
         page = read => Ok(page?.into()),
-        _ = timeout(START_TIMEOUT, exited) => bail!("etcd cannot open the data in {}", source.display()),
+        _ = timeout(START_TIMEOUT, exited) => {
+            let reason = etcd.exit_reason().unwrap_or_else(|| "it did not start in time".to_owned());
+            bail!("etcd cannot open the data in {} ({reason})", source.display())
+        }
     }
 }
 

@@ -1,0 +1,46 @@
+//! The setting `--links`, of which every Node has a copy ([`planner::overlay::OverlayTransport`]).
+
+use anyhow::Result;
+use client::send_json;
+use datadir::Instance;
+use http::Method;
+use kube::Client;
+use network::Transport;
+use planner::World;
+use planner::objects::name;
+use planner::overlay::{TRANSPORT, overlay_config};
+use serde_json::{Value, json};
+
+use super::LINKS;
+use super::publisher::record_published;
+use super::stored::Stored;
+
+/// Changes the cluster's transport while stead runs.
+///
+/// # Errors
+///
+/// Fails if a request fails.
+pub async fn change_links(transport: Transport, instance: &Instance, client: &Client) -> Result<()> {
+    let value = transport.to_string();
+    Stored::get(&LINKS, client).await?.set(Some(&value), client).await?;
+    // A leader that runs stead 0.2 does not copy the setting.
+    let patch = json!({"metadata": {"annotations": {TRANSPORT: value}}});
+    for node in list_nodes(client).await?.nodes.iter() {
+        send_json(client, Method::PATCH, &format!("/api/v1/nodes/{}", name(&node.metadata)), &patch).await?;
+    }
+    record_published(instance, LINKS.flag, Some(&value))
+}
+
+/// Returns the transport that the Nodes name.
+pub(super) async fn in_use(client: &Client) -> Result<Option<String>> {
+    Ok(overlay_config(&list_nodes(client).await?, "").transport)
+}
+
+async fn list_nodes(client: &Client) -> Result<World> {
+    let nodes = send_json(client, Method::GET, "/api/v1/nodes", &Value::Null).await?;
+    let mut world = World::default();
+    for node in nodes["items"].as_array().into_iter().flatten() {
+        world.apply(("v1", "Node"), node.clone())?;
+    }
+    Ok(world)
+}
