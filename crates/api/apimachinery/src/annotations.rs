@@ -54,6 +54,12 @@ pub const STATEFUL_SET_STATE: [&str; 2] = [MOVE, LAST_BACKUP];
 
 /// The template and options with which `stead new` generated a database.
 pub const TEMPLATE: &str = "stead.dev/template";
+/// The label of a namespace that overrides the PriorityClasses of its new pods.
+pub const POD_PRIORITY: &str = "stead.dev/pod-priority";
+/// The value of [`POD_PRIORITY`] with which pods keep their priority, but preempt no others.
+pub const NON_PREEMPTING: &str = "non-preempting";
+/// The value of [`POD_PRIORITY`] with which pods get the lowest priority.
+pub const LOWEST: &str = "lowest";
 
 /// The manifest most recently applied by client-side apply (`k8s.io/api/core/v1.LastAppliedConfigAnnotation`).
 pub const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";

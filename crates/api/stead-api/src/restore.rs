@@ -215,6 +215,9 @@ pub struct RestoredVolume {
     /// The name on disk of the staged data, and later of the replaced data in the trash.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub staged_as: String,
+    /// The node that has that data.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub node: String,
 }
 
 crate::resource!(Restore, NamespaceResourceScope, "restores");

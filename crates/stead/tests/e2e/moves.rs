@@ -208,7 +208,15 @@ fn default_pod_security_level_is_explained_and_allows_a_move() {
     stead.apply(&set.replace("envFrom:", &format!("{context}\n        envFrom:")));
     stead.wait("condition=Available", "sts/db");
     stead.shell("db-0", "echo row > /data/rows");
-    stead.run(&move_command("db", "--to", &stead, "--to-namespace test"));
+    stead.run("create secret generic pull");
+    stead.run(r#"patch sa default -p '{"imagePullSecrets": [{"name": "pull"}]}'"#);
+    stead.apply(
+        "{apiVersion: v1, kind: Service, metadata: {name: db}, \
+         spec: {type: NodePort, selector: {app: db}, ports: [{port: 80}]}}",
+    );
+    let plan = stead.run(&move_command("db", "--to", &stead, "--to-namespace test"));
+    assert!(plan.contains("secret/pull: will be created") && plan.contains("cannot keep nodePort"), "{plan}");
+    assert_eq!(stead.field("pod/db-0 -n test", ".spec.imagePullSecrets[*].name"), "pull");
     assert_eq!(stead.run("exec -n test db-0 -- stat -c %u:%s /data/rows"), "7:4\n");
 }
 

@@ -8,8 +8,6 @@
 
 pub mod binaries;
 pub mod claims;
-pub mod clean;
-pub mod dependencies;
 pub mod estimate;
 pub mod ordinal_split;
 pub mod peers;
@@ -17,3 +15,4 @@ pub mod set;
 pub mod state;
 
 pub use move_agent as copier;
+pub use storage_plan::manifests::{clean, dependencies};

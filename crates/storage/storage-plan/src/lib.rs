@@ -6,6 +6,7 @@
 pub mod backup;
 pub mod copies;
 pub mod group;
+pub mod manifests;
 pub mod operation;
 pub mod placement;
 pub mod restore;

@@ -79,6 +79,7 @@ impl Strategy for Rules {
         let references = [
             (SERVICE_ACCOUNTS, Some(service_account::account_name(pod))),
             (priority_class::PLURAL, priority::class_name(pod)),
+            (crate::NAMESPACE.plural, Some(pod.namespace().to_owned())),
         ];
         let runtime_class_ref =
             runtime_class::class_name(pod).map(|class| (runtime_class::PLURAL, Some(class)));
@@ -97,7 +98,8 @@ impl Strategy for Rules {
             .map_err(|error| Status::forbidden("pods", pod.name(), &error))?;
         copy_topology_labels(pod, node);
         service_account::admit(pod, referenced.list(SERVICE_ACCOUNTS).first().copied(), suffix)?;
-        priority::admit(pod, &referenced.list(priority_class::PLURAL))?;
+        let namespace = referenced.list(crate::NAMESPACE.plural).first().copied();
+        priority::admit(pod, &referenced.list(priority_class::PLURAL), namespace)?;
         runtime_class::admit(pod, referenced.list(runtime_class::PLURAL).first().copied())
     }
 

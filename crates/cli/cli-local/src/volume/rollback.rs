@@ -44,8 +44,7 @@ pub(super) async fn run(cluster: &Cluster, args: &Args) -> Result<()> {
     let selection = match &args.target {
         Target::StatefulSet(set) => select_for_set(&world, request, set),
         Target::Claim(claim) => select_for_claim(&world, request, claim),
-    };
-    let selection = selection.map_err(anyhow::Error::msg)?;
+    }?;
     let time = selection.time.strftime("%Y-%m-%d %H:%M:%S UTC");
     outln!("rolling {} back to snapshot {} of {time}", args.target, selection.name);
     let spec = RestoreSpec { snapshots: selection.snapshots, ..RestoreSpec::default() };

@@ -143,7 +143,7 @@ fn rollback_selects_only_a_snapshot_of_all_replicas() {
     run_line(&mut sim, "replicas 3");
     sim.settle();
     for (request, expected) in [(by_name, "is missing"), (latest, "would be ahead of the other replicas")] {
-        let error = select_for_set(&sim.world, request, "web").unwrap_err();
+        let error = select_for_set(&sim.world, request, "web").unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod copies;
 mod in_place;
+mod objects;
 mod options;
 mod postgres;
 

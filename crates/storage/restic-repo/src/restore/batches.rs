@@ -77,6 +77,22 @@ impl Contents {
         Ok(size)
     }
 
+    /// Returns the size of the files below a path, without their chunks of zeros.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path is missing, or the repository is corrupt.
+    pub fn data_size(&self, from: &Path) -> Result<u64, Error> {
+        let (mut walk, mut size) = (Walk::new(self, from)?, 0_u64);
+        while let Some(mut entry) = walk.next_entry()? {
+            let writes = self
+                .plan_writes(&mut entry)
+                .map_err(|error| self.error_at(&entry.path.below(from))(error))?;
+            size = writes.iter().map(|write| write.blob.size()).fold(size, u64::saturating_add);
+        }
+        Ok(size)
+    }
+
     /// Passes everything below a path to `target`.
     pub(crate) fn restore_to(&self, from: &Path, target: &dyn Target) -> Result<(), Error> {
         let (mut walk, mut planned) = (Walk::new(self, from)?, Vec::<PlannedWrite>::new().into_iter());

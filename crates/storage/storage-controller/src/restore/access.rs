@@ -4,11 +4,12 @@ use anyhow::{Context as _, Result, bail};
 use http::{Method, Request};
 use k8s_openapi::api::authentication::v1::UserInfo;
 use planner::objects::namespace;
+use planner::resource_quota::QuotaItem;
 use serde_json::{Value, json};
 use storage_plan::backup::{SYSTEM_NAMESPACE, USER};
-use storage_plan::restore::Restore;
+use storage_plan::restore::{Restore, adapt, quota};
 
-use super::{Fatal, Job, adapt};
+use super::{Fatal, Job};
 use crate::Context;
 use crate::context::CONTROLLER_USER;
 
@@ -90,22 +91,27 @@ impl Job {
         self.requester.may("create", "restores.stead.dev", SYSTEM_NAMESPACE).await
     }
 
-    /// Checks that the original's namespace admits a rehearsal's pods. Admission rules that select it by name, and its
-    /// quota, do not apply to the temporary namespace.
+    /// Checks that the original's namespace admits a rehearsal's pods and PVCs. Admission rules that select it by name
+    /// do not apply to the temporary namespace.
     pub(super) async fn admit_rehearsal(&self, objects: &[Value]) -> Result<()> {
-        if self.restore.spec.rehearsal.is_none() || self.is_admin().await? {
+        let source = self.restore.source_namespace();
+        let has_quota = self.cx.informers.world().resource_quotas.in_namespace(source).next().is_some();
+        if self.restore.spec.rehearsal.is_none() || (!has_quota && self.is_admin().await?) {
             return Ok(());
         }
-        let source = self.restore.source_namespace();
-        let path = format!("/api/v1/namespaces/{source}/pods?dryRun=All");
-        for workload in objects {
-            let Some(pod) = adapt::pod_of(workload) else { continue };
-            let response = self.requester.send(Method::POST, &path, &pod).await;
-            response.with_context(|| {
-                format!("namespace {source} does not admit the pods of {}", adapt::id(workload))
+        let (path, mut added) = (format!("/api/v1/namespaces/{source}/pods?dryRun=All"), Vec::new());
+        for object in objects {
+            if adapt::kind(object) == adapt::CLAIM {
+                added.push((QuotaItem::read("persistentvolumeclaims", object.clone())?, 1));
+            }
+            let Some(pod) = adapt::pod_of(object) else { continue };
+            let admitted = self.requester.send(Method::POST, &path, &pod).await.with_context(|| {
+                format!("namespace {source} does not admit the pods of {}", adapt::id(object))
             })?;
+            added
+                .push((QuotaItem::read("pods", admitted)?, object["spec"]["replicas"].as_u64().unwrap_or(1)));
         }
-        Ok(())
+        Ok(quota::check(&self.cx.informers.world(), source, &added, self.cx.now())?)
     }
 
     /// Writes to the target namespace. A rehearsal's namespace belongs to the controller.

@@ -2,10 +2,10 @@
 
 use anyhow::{Result, bail};
 use http::Method;
-use planner::gitops::{self, Managers};
 use serde_json::Value;
+use storage_plan::manifests::ownership::list_managers;
+use storage_plan::restore::adapt::{CLAIM, id, kind};
 
-use super::adapt::{CLAIM, id, kind};
 use super::objects::has_code;
 use super::source::Source;
 use super::{Fatal, Job};
@@ -23,7 +23,7 @@ impl Job {
         }
         // Messages name the first match, and the workloads are last.
         objects.reverse();
-        let managers = self.list_managers().await?;
+        let managers = list_managers(|path| self.get_if_served(path)).await?;
         if let Some(healing) = managers.self_healing(&objects) {
             bail!(Fatal(format!(
                 "{} would reapply its version of {} to the restored data; add --keep-objects if that version is \
@@ -46,19 +46,9 @@ impl Job {
         }))
     }
 
-    async fn list_managers(&self) -> Result<Managers> {
-        let mut managers = Managers::default();
-        for (group, plural) in gitops::RESOURCES {
-            let discovered = self.get_if_served(&format!("/apis/{group}")).await?;
-            if let Some(version) = discovered["preferredVersion"]["groupVersion"].as_str() {
-                managers.add(self.get_if_served(&format!("/apis/{version}/{plural}")).await?);
-            }
-        }
-        Ok(managers)
-    }
-
-    async fn get_if_served(&self, path: &str) -> kube::Result<Value> {
-        match client::send_json(&self.cx.client, Method::GET, path, &Value::Null).await {
+    /// Returns `null` for a path that does not exist.
+    pub(super) async fn get_if_served(&self, path: String) -> kube::Result<Value> {
+        match client::send_json(&self.cx.client, Method::GET, &path, &Value::Null).await {
             Err(error) if has_code(&error, 404) => Ok(Value::Null),
             response => response,
         }

@@ -4,19 +4,14 @@
 //! to restore is derived again from the spec.
 
 mod access;
-mod adapt;
 mod cleanup;
-mod custom;
 mod gitops;
-mod migrate;
 mod objects;
 mod rehearsal;
 mod resolve;
-mod selection;
 mod source;
 mod staging;
-#[cfg(test)]
-mod tests;
+mod undo;
 
 use std::sync::Arc;
 

@@ -1,25 +1,24 @@
 //! Creates and reverts the objects of a restore.
 
 use anyhow::{Context as _, Result};
-use apimachinery::apply::reassign_patch;
 use apimachinery::meta::ObjectExt;
 use http::Method;
 use k8s_openapi::ByteString;
 use planner::EventType;
 use planner::objects::{name, namespace, uid};
 use planner::scheduler::SELECTED_NODE;
-use planner::world::{object_ref, to_value};
+use planner::world::object_ref;
 use serde_json::{Value, json};
-use storage_plan::restore::{HOLD, REHEARSAL_LABEL, Restore, placement, replace_waiting_pods};
+use storage_plan::manifests::{accounts, addresses, ownership};
+use storage_plan::restore::adapt::{self, CLAIM, UNDO_TYPE, api_version, id, kind};
+use storage_plan::restore::revert::Reverter;
+use storage_plan::restore::{HOLD, Restore, check, placement, quota, replace_waiting_pods, selection};
 
-use super::adapt::{self, CLAIM, UNDO_TYPE, api_version, id, kind};
 use super::source::{Data, Source};
-use super::{Fatal, Job, is_fatal, resolve, selection};
+use super::{Fatal, Job, is_fatal};
 
 /// The field manager of restored fields, until they are returned to their original managers.
 const FIELD_MANAGER: &str = "stead-restore";
-/// The number of conflicts with status updates after which a step backs off.
-const MAX_CONFLICTS: usize = 10;
 
 pub(super) fn has_code(error: &kube::Error, code: u16) -> bool {
     matches!(error, kube::Error::Api(status) if status.code == code)
@@ -62,17 +61,14 @@ impl Job {
 
     /// Returns the existing object with the same kind, namespace and name.
     pub(super) async fn get(&self, object: &Value) -> Result<Option<Value>> {
-        match client::send_json(&self.cx.client, Method::GET, &self.path(object)?, &Value::Null).await {
-            Err(error) if has_code(&error, 404) => Ok(None),
-            response => Ok(Some(response?)),
-        }
+        Ok(Some(self.get_if_served(self.path(object)?).await?).filter(|live| !live.is_null()))
     }
 
     /// Creates the object unless it exists.
     async fn create(&self, object: &Value) -> Result<()> {
         if self.get(object).await?.is_none() {
             let path = format!("{}?fieldManager={FIELD_MANAGER}", self.collection(object)?);
-            let mut body = object.clone();
+            let mut body = addresses::without_unavailable(&self.cx.informers.world(), object);
             body.meta_mut().remove("managedFields");
             match self.send(Method::POST, &path, &body).await {
                 Err(error) if has_code(&error, 409) => {}
@@ -89,58 +85,52 @@ impl Job {
         if saved["metadata"].get("managedFields").is_none() {
             return Ok(());
         }
-        let mut conflicts = 0;
-        while let Some(patch) =
-            self.get(saved).await?.and_then(|live| reassign_patch(&live, FIELD_MANAGER, saved))
+        let path = &self.path(saved)?;
+        let get = || self.get_if_served(path.clone());
+        let patch =
+            |body: Value| async move { client::send_json(&self.cx.client, Method::PATCH, path, &body).await };
+        match ownership::reassign_fields(FIELD_MANAGER, saved, get, patch, |error| has_code(error, 409)).await
         {
-            match client::send_json(&self.cx.client, Method::PATCH, &self.path(saved)?, &patch).await {
-                Err(error) if has_code(&error, 409) && conflicts < MAX_CONFLICTS => conflicts += 1,
-                // An admission rule that forbids updates must not keep the data from being restored.
-                Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422) => {
-                    let message =
-                        format!("{} keeps the field manager {FIELD_MANAGER}: {}", id(saved), status.message);
-                    self.cx.event(
-                        &object_ref(&*self.restore),
-                        EventType::Warning,
-                        "OwnershipNotRestored",
-                        &message,
-                    );
-                    break;
-                }
-                response => return Ok(response.map(drop)?),
+            // An admission rule that forbids updates must not keep the data from being restored.
+            Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 404 | 422) => {
+                let message =
+                    format!("{} keeps the field manager {FIELD_MANAGER}: {}", id(saved), status.message);
+                self.cx.event(
+                    &object_ref(&*self.restore),
+                    EventType::Warning,
+                    "OwnershipNotRestored",
+                    &message,
+                );
+                Ok(())
+            }
+            result => Ok(result?),
+        }
+    }
+
+    /// Creates the target namespace, isolates it if it receives a copy, and limits a rehearsal.
+    pub(super) async fn prepare_namespace(&self, source: &Source) -> Result<()> {
+        let (restore, mut objects) = (&self.restore, Vec::new());
+        {
+            let world = self.cx.informers.world();
+            objects.push(adapt::namespace(&world, restore, &source.namespace));
+            if restore.is_copy() && !restore.spec.no_isolation && !check::is_in_use(&world, &self.namespace) {
+                objects.push(adapt::isolation_policy(&world, &self.namespace));
             }
         }
-        Ok(())
-    }
-
-    /// Creates the target namespace and isolates it if it receives a copy.
-    pub(super) async fn prepare_namespace(&self, source: &Source) -> Result<()> {
-        for object in self.namespace_objects(source) {
-            self.create(&object).await?;
-        }
-        Ok(())
-    }
-
-    fn namespace_objects(&self, source: &Source) -> Vec<Value> {
-        let (world, restore) = (self.cx.informers.world(), &self.restore);
-        let current =
-            world.namespaces.get("", restore.source_namespace()).map(|current| to_value(&**current));
-        let mut labels =
-            current.as_ref().unwrap_or(&source.namespace).meta_map("labels").cloned().unwrap_or_default();
-        labels.remove("kubernetes.io/metadata.name");
-        let mut contents = Vec::new();
         if restore.spec.rehearsal.is_some() {
-            // The controller creates the objects, so the original's admission rules must apply.
-            labels.insert(REHEARSAL_LABEL.to_owned(), uid(&restore.metadata).into());
-        } else if restore.is_copy() {
-            labels.retain(|key, _| key.starts_with("pod-security.kubernetes.io/"));
+            let original = restore.source_namespace();
+            let ranges = self.get_if_served(format!("/api/v1/namespaces/{original}/limitranges")).await?;
+            let mut limits = ranges["items"].as_array().cloned().unwrap_or_default();
+            for range in &mut limits {
+                (range["apiVersion"], range["kind"]) = ("v1".into(), "LimitRange".into());
+            }
+            limits.extend(quota::unused(&self.cx.informers.world(), original, self.cx.now()));
+            objects.extend(limits.iter().map(|limit| adapt::adapt(limit, &self.namespace)));
         }
-        if restore.is_copy() && !restore.spec.no_isolation && !resolve::is_in_use(&world, &self.namespace) {
-            contents.push(adapt::isolation_policy(&world, &self.namespace));
+        for object in &objects {
+            self.create(object).await?;
         }
-        let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace,
-            "labels": labels, "managedFields": source.namespace["metadata"]["managedFields"]}});
-        [vec![namespace], contents].concat()
+        Ok(())
     }
 
     pub(super) async fn create_claim(&self, source: &Source, claim_name: &str) -> Result<()> {
@@ -158,11 +148,11 @@ impl Job {
             let mut siblings = pods.flatten().filter_map(|other| world.claims.get(&self.namespace, other));
             let node = match siblings.find_map(|sibling| placement::assigned_node(&world, sibling)) {
                 Some(node) => node,
-                None => placement::select_node(&world, typed, node.as_deref(), workloads).map_err(Fatal)?,
+                None => placement::select_node(&world, typed, node.as_deref(), workloads)?,
             };
             claim["metadata"]["annotations"][SELECTED_NODE] = node.into();
             claim["metadata"]["annotations"][HOLD] = self.restore.hold_value().into();
-            if !resolve::is_provisioned(&world, typed) {
+            if !check::is_provisioned(&world, typed) {
                 claim["spec"]["storageClassName"] = Value::Null;
             }
         }
@@ -215,12 +205,15 @@ impl Job {
     /// Creates the missing objects and reverts the planned ones. One rejected object does not stop the others.
     pub(super) async fn restore_objects(&self, source: &Source) -> Result<()> {
         let (restore, mut result) = (self.current(), Ok(()));
+        let reverter = Reverter::new(&self.cx.informers.world(), &restore, &source.selected());
         for object in &source.objects {
             let written = if kind(object) == CLAIM && source.data.contains_key(object.name()) {
                 // The restore may have been interrupted just after it created the PVC.
                 self.reassign_fields(object).await
             } else if restore.status.reverted.contains(&id(object)) {
-                self.revert(object).await
+                self.revert(&reverter, object).await
+            } else if accounts::is_default(object) {
+                self.restore_default_account(&reverter, object).await
             } else {
                 self.create_missing(object).await
             };
@@ -252,7 +245,7 @@ impl Job {
         let mut original = object.clone();
         original["metadata"]["namespace"] = self.restore.source_namespace().into();
         let Some(current) = self.get(&original).await? else { return Ok(()) };
-        let mut copy = adapt::adapt(&current, &self.namespace, &[].into());
+        let mut copy = adapt::adapt(&current, &self.namespace);
         if let Some(subjects) = copy.get_mut("subjects").and_then(Value::as_array_mut) {
             subjects.retain(|subject| {
                 subject["kind"] == "ServiceAccount"
@@ -262,9 +255,21 @@ impl Job {
         self.create(&copy).await
     }
 
-    async fn revert(&self, object: &Value) -> Result<()> {
+    /// The account is created together with the namespace, so it may exist although it did not when the restore began.
+    async fn restore_default_account(&self, reverter: &Reverter, account: &Value) -> Result<()> {
+        self.create(account).await?;
+        let is_new = self.cx.informers.world().namespaces.get("", &self.namespace).is_none_or(|target| {
+            target.metadata.creation_timestamp >= self.restore.metadata.creation_timestamp
+        });
+        if is_new || !self.restore.spec.keep_objects {
+            self.revert(reverter, account).await?;
+        }
+        Ok(())
+    }
+
+    async fn revert(&self, reverter: &Reverter, object: &Value) -> Result<()> {
         let Some(mut live) = self.get(object).await? else { return self.create(object).await };
-        if let Some(reverted) = adapt::revert(&live, object) {
+        if let Some(reverted) = reverter.revert(&live, object).reverted {
             let path = format!("{}?fieldManager={FIELD_MANAGER}", self.path(object)?);
             let response = self.send(Method::PUT, &path, &reverted).await;
             live = response.with_context(|| format!("cannot revert {}", id(object)))?;

@@ -19,7 +19,7 @@ const DEFAULT_TIMEOUT_SECONDS: i64 = 600;
 const MAX_OUTPUT: usize = 1024;
 
 impl Job {
-    /// Runs a namespace's rehearsals one at a time, because its quota does not limit them.
+    /// Runs a namespace's rehearsals one at a time, because each may take all of its unused quota.
     pub(super) async fn wait_for_earlier_rehearsals(&self) -> Result<()> {
         let order =
             |restore: &Restore| (restore.metadata.creation_timestamp.clone(), restore.metadata.name.clone());

@@ -1,56 +1,51 @@
 //! Checks that a restore can succeed before it changes anything, and records its plan in the status.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Result, bail};
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use apimachinery::meta::ObjectExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use planner::World;
-use planner::objects::{is_terminating, name};
-use planner::stateful_set::{ordinal_of_claim, replicas};
-use planner::volume_binder::matching::{class_name, volume_name};
-use planner::volume_binder::provisioner::{PROVISIONER, is_provisioned_by_stead};
 use serde_json::json;
-use storage_plan::restore::{
-    ISOLATION_POLICY, Restore, RestorePhase, RestoredVolume, held_by, is_ephemeral_claim, placement,
-    unmanaged_pod,
-};
+use storage_plan::manifests::accounts;
+use storage_plan::restore::adapt::{self, id, kind};
+use storage_plan::restore::capacity::{self, SavedVolume};
+use storage_plan::restore::check::{self, Selected};
+use storage_plan::restore::revert::Reverter;
+use storage_plan::restore::{Rejection, RestorePhase, selection};
+use volumes::{Backing, VolumeSpec};
 
-use super::adapt::{self, id, kind};
+use super::Job;
 use super::source::{Data, Source};
-use super::{Fatal, Job, custom};
+use crate::layout::{SPEC_FILE, VOLUMES_PATH};
+
+/// The field, API version and kind of the cluster-scoped objects without which a pod is rejected.
+const POD_CLASSES: [(&str, &str, &str); 2] = [
+    ("priorityClassName", "scheduling.k8s.io/v1", "PriorityClass"),
+    ("runtimeClassName", "node.k8s.io/v1", "RuntimeClass"),
+];
+
+impl Source {
+    pub(super) fn selected(&self) -> Selected<'_> {
+        Selected { objects: &self.objects, claims: self.data.keys().map(String::as_str).collect() }
+    }
+}
 
 impl Job {
     pub(super) async fn resolve(&self, source: &Source) -> Result<()> {
         self.check_is_newest(source).await?;
-        let (volumes, mut warnings) =
-            plan(&self.cx.informers.world(), &self.restore, source).map_err(Fatal)?;
-        let (mut reverted, mut permissions) = (Vec::new(), BTreeSet::new());
-        for object in source.objects.iter().filter(|_| self.restore.spec.rehearsal.is_none()) {
-            let Some(live) = self.get(object).await? else {
-                permissions.insert(("create", self.resource(object)?));
-                continue;
-            };
-            if self.restore.spec.keep_objects || adapt::revert(&live, object).is_none() {
-                continue;
-            }
-            if self.restore.is_copy() {
-                bail!(Fatal(format!(
-                    "namespace {} already has a different {}: choose another namespace, or add --keep-objects",
-                    self.namespace,
-                    id(object)
-                )));
-            }
-            permissions.insert(("update", self.resource(object)?));
-            reverted.push(id(object));
+        let (volumes, planned) = check::plan(&self.cx.informers.world(), &self.restore, &source.selected())?;
+        let (mut warnings, mut reverted) = ([source.warnings.clone(), planned].concat(), Vec::new());
+        if self.restore.spec.rehearsal.is_none() {
+            reverted = self.plan_objects(source, &mut warnings).await?;
+            warnings.extend(self.find_omitted(source).await?);
         }
-        for (verb, resource) in permissions {
-            self.requester.require(verb, &resource, &self.namespace).await?;
-        }
+        warnings.extend(self.check_capacity(source).await?);
         warnings.extend(self.check_gitops(source).await?);
         let isolated = self.restore.is_copy()
             && !self.restore.spec.no_isolation
-            && !is_in_use(&self.cx.informers.world(), &self.namespace);
+            && !check::is_in_use(&self.cx.informers.world(), &self.namespace);
         let backup = source.backup.as_ref().map(|(backup, _)| backup);
         self.patch_status(json!({"volumes": volumes, "reverted": reverted, "warnings": warnings, "isolated": isolated,
             "backup": backup.map(|backup| &backup.id), "backupTime": backup.map(|backup| Time(backup.started_at))}))
@@ -62,134 +57,88 @@ impl Job {
         self.prepare_namespace(source).await?;
         self.enter(RestorePhase::Provisioning).await
     }
-}
 
-/// Returns the volumes to restore and the warnings, or the reason why the restore is impossible.
-fn plan(
-    world: &World,
-    restore: &Restore,
-    source: &Source,
-) -> Result<(Vec<RestoredVolume>, Vec<String>), String> {
-    let namespace = restore.target_namespace();
-    check_concurrency(world, restore, source)?;
-    if restore.is_copy() && !restore.spec.no_isolation {
-        check_isolation(world, &namespace, source)?;
-    }
-    let volumes = source.data.iter().map(|(claim, data)| plan_volume(world, restore, claim, data));
-    let mut warnings = source.warnings.clone();
-    warnings.extend(custom::check(world, &namespace, source, &restore.spec.only)?);
-    for set in world.stateful_sets.in_namespace(restore.source_namespace()).filter(|set| replicas(set) > 1) {
-        let set_name = name(&set.metadata);
-        let claims = world.claims.in_namespace(restore.source_namespace()).map(|claim| name(&claim.metadata));
-        let is_member = |claim: &str| ordinal_of_claim(set, claim).is_some();
-        let is_whole = source.objects.iter().any(|object| id(object) == format!("statefulset/{set_name}"))
-            || claims.filter(|claim| is_member(claim)).all(|claim| source.data.contains_key(claim));
-        if let Some(claim) = source.data.keys().find(|claim| !is_whole && is_member(claim)) {
-            warnings.push(format!(
-                "pvc/{claim} belongs to one of {} replicas and will not be consistent with the others, which can \
-                 break replication: select sts/{set_name} to restore all of them",
-                replicas(set)
-            ));
+    /// Checks the permissions to write the objects, and returns those that are reverted.
+    async fn plan_objects(&self, source: &Source, warnings: &mut Vec<String>) -> Result<Vec<String>> {
+        let reverter = Reverter::new(&self.cx.informers.world(), &self.restore, &source.selected());
+        let (mut reverted, mut permissions) = (Vec::new(), BTreeSet::new());
+        for object in &source.objects {
+            let Some(live) = self.get(object).await? else {
+                permissions.insert(("create", self.resource(object)?));
+                let original =
+                    source.saved.iter().find(|o| o.name() == object.name() && kind(o) == kind(object));
+                warnings.extend(check::creation_warnings(
+                    &self.cx.informers.world(),
+                    original.unwrap_or(object),
+                    object,
+                ));
+                continue;
+            };
+            if self.restore.spec.keep_objects {
+                continue;
+            }
+            let outcome = reverter.revert(&live, object);
+            warnings.extend(outcome.warnings);
+            if outcome.reverted.is_none() {
+                continue;
+            }
+            permissions.insert(("update", self.resource(object)?));
+            if !self.restore.is_copy() {
+                reverted.push(id(object));
+            } else if !accounts::is_default(object) {
+                bail!(Rejection::ObjectExists { namespace: self.namespace.clone(), object: id(object) });
+            }
         }
-    }
-    Ok((volumes.collect::<Result<_, _>>()?, warnings))
-}
-
-fn check_concurrency(world: &World, restore: &Restore, source: &Source) -> Result<(), String> {
-    let conflict = world.restores.iter().find(|other| {
-        let shares_claim = other.target_namespace() == restore.target_namespace()
-            && other.status.volumes.iter().any(|volume| source.data.contains_key(&volume.claim));
-        other.is_running()
-            && !other.spec.dry_run
-            && other.metadata.uid != restore.metadata.uid
-            && shares_claim
-    });
-    conflict.map_or(Ok(()), |other| {
-        if ![other.metadata.namespace.as_deref(), Some(storage_plan::backup::SYSTEM_NAMESPACE)]
-            .contains(&restore.metadata.namespace.as_deref())
-        {
-            return Err("a Restore of another namespace is using the same PVCs: wait for it".to_owned());
+        for (verb, resource) in permissions {
+            self.requester.require(verb, &resource, &self.namespace).await?;
         }
-        Err(format!("restore {} is using the same PVCs: wait for it, or delete it", other.hold_value()))
-    })
-}
+        Ok(reverted)
+    }
 
-/// Returns whether the isolation policy would disconnect pods that are not part of a copy.
-pub(super) fn is_in_use(world: &World, namespace: &str) -> bool {
-    world.network_policies.get(namespace, ISOLATION_POLICY).is_none()
-        && world.pods.in_namespace(namespace).next().is_some()
-}
-
-fn check_isolation(world: &World, namespace: &str, source: &Source) -> Result<(), String> {
-    for workload in source.objects.iter().filter(|object| adapt::pod_spec_pointer(kind(object)).is_some()) {
-        if let Some(feature) = adapt::host_access(workload).filter(|_| kind(workload) != "CronJob") {
-            return Err(format!(
-                "{} uses {feature}, so its copy could overwrite the original's data: restore only its PVCs, or add \
-                 --no-isolation",
-                id(workload)
-            ));
+    /// Returns a warning for each kind of which objects are neither restored nor present.
+    async fn find_omitted(&self, source: &Source) -> Result<Vec<String>> {
+        let omitted = selection::omitted(&source.saved, &source.objects, &self.restore.spec.only);
+        let mut expected: Vec<_> =
+            omitted.into_iter().map(|object| adapt::adapt(object, &self.namespace)).collect();
+        for pod in source.objects.iter().filter_map(adapt::pod_spec) {
+            expected.extend(POD_CLASSES.iter().filter_map(|(field, version, kind)| {
+                Some(json!({"apiVersion": version, "kind": kind, "metadata": {"name": pod.get(field)?}}))
+            }));
         }
-        if is_in_use(world, namespace) {
-            return Err(format!(
-                "namespace {namespace} has pods, which isolating the copy would disconnect: choose a new namespace, \
-                 or add --no-isolation"
-            ));
+        let mut missing = BTreeMap::<&str, BTreeSet<String>>::new();
+        for object in &expected {
+            if !adapt::is_built_in(object) || self.get(object).await?.is_none() {
+                missing.entry(kind(object)).or_default().insert(id(object));
+            }
         }
+        Ok(missing
+            .into_values()
+            .map(|ids| format!("missing and not restored: {}", Vec::from_iter(ids).join(", ")))
+            .collect())
     }
-    Ok(())
-}
 
-/// Returns whether stead or a registered CSI driver provisions the volumes of the PVC's StorageClass.
-pub(super) fn is_provisioned(world: &World, claim: &PersistentVolumeClaim) -> bool {
-    let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
-    class.is_some_and(|class| class.provisioner == PROVISIONER)
-        || storage_plan::backup::csi::provisioning_driver(world, claim).is_some()
-}
-
-fn plan_volume(
-    world: &World,
-    restore: &Restore,
-    claim_name: &str,
-    data: &Data,
-) -> Result<RestoredVolume, String> {
-    let namespace = restore.target_namespace();
-    let empty =
-        RestoredVolume { claim: claim_name.to_owned(), incomplete: true, ..RestoredVolume::default() };
-    let claim = match (world.claims.get(&namespace, claim_name), data) {
-        (Some(claim), _) => claim,
-        (None, Data::Backup { .. }) => return Ok(RestoredVolume { created: true, ..empty }),
-        (None, _) => return Err(format!("pvc/{claim_name} no longer exists")),
-    };
-    if is_terminating(&claim.metadata) || is_ephemeral_claim(claim) {
-        return Err(format!(
-            "pvc/{claim_name} is being deleted or belongs to a pod: restore it once it is gone"
-        ));
+    /// Fails if a PVC is too small for its data, and returns a warning for each that may be.
+    async fn check_capacity(&self, source: &Source) -> Result<Vec<String>> {
+        let (mut warnings, created) = (Vec::new(), selection::world_of(&source.objects));
+        for (claim, data) in &source.data {
+            let Data::Backup { contents, volume, .. } = data else { continue };
+            let (contents, dir) = (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume));
+            let saved = crate::blocking(move || {
+                let spec: VolumeSpec = serde_json::from_slice(&contents.read(&dir.join(SPEC_FILE))?)?;
+                anyhow::Ok(SavedVolume {
+                    capacity: spec.capacity_bytes,
+                    is_limited: spec.backing == Backing::Image || spec.enforce_size,
+                    is_device: contents.list_dir(&dir)?.iter().any(|name| name == "image"),
+                    bytes: contents.data_size(&dir)?,
+                })
+            });
+            let (saved, world) = (saved.await?, self.cx.informers.world());
+            if let Some(claim) =
+                [&*world, &created].into_iter().find_map(|all| all.claims.get(&self.namespace, claim))
+            {
+                warnings.extend(capacity::check(&world, claim, saved)?);
+            }
+        }
+        Ok(warnings)
     }
-    if volume_name(claim).is_none() && is_provisioned(world, claim) {
-        return Ok(empty);
-    }
-    let is_held = held_by(claim).is_some();
-    if restore.is_copy() && !is_held {
-        return Err(format!(
-            "namespace {namespace} already has pvc/{claim_name}: delete it, or choose another namespace"
-        ));
-    }
-    let (volume, node) = placement::locate(world, &namespace, claim_name)?;
-    let is_directory = volume.spec.as_ref().is_some_and(|spec| {
-        (spec.local.is_some() || spec.host_path.is_some()) && spec.volume_mode.as_deref() != Some("Block")
-    });
-    let is_writable_csi = planner::csi::source(volume).is_some_and(|source| source.read_only != Some(true));
-    if !is_provisioned_by_stead(volume) && !is_directory && !is_writable_csi {
-        return Err(format!(
-            "stead cannot replace the data in the PV of pvc/{claim_name}: use --to-namespace"
-        ));
-    }
-    if world.nodes.get("", node).is_some_and(|node| !planner::nodes::is_ready(node)) {
-        return Err(format!(
-            "pvc/{claim_name} is on node {node}, which is not Ready: start the node, or scale the workload to 0, \
-             delete the PVC and restore again"
-        ));
-    }
-    unmanaged_pod(world, &namespace, claim_name)
-        .map_or(Ok(RestoredVolume { incomplete: is_held, had_data: !is_held, ..empty }), Err)
 }

@@ -7,17 +7,16 @@ use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use planner::World;
 use planner::objects::{name, namespace, uid};
-use planner::stateful_set::ordinal_of_claim;
 use restic_repo::{Backup, Contents, Lock, Repository};
 use serde_json::Value;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::stored::{StoredVolume, supersedes};
-use storage_plan::restore::{Restore, RestorePhase, placement};
+use storage_plan::restore::adapt::{self, CLAIM, id, kind};
+use storage_plan::restore::migrate::migrate;
+use storage_plan::restore::{Restore, RestorePhase, custom, placement, selection};
 
-use super::adapt::{self, CLAIM, id, kind};
-use super::migrate::migrate;
-use super::{Fatal, Job, custom, selection};
+use super::{Fatal, Job};
 use crate::ancestry::provenance;
 use crate::blocking;
 use crate::layout::{OBJECTS_PATH, VOLUMES_PATH, volumes_of};
@@ -43,6 +42,8 @@ pub(super) struct Source {
     pub(super) namespace: Value,
     /// The objects for the target namespace, in creation order.
     pub(super) objects: Vec<Value>,
+    /// All objects of the namespace in the backup.
+    pub(super) saved: Vec<Value>,
     /// The data by PVC name.
     pub(super) data: BTreeMap<String, Data>,
     /// The PVCs that must share a node, because one pod of a custom resource mounted them.
@@ -64,6 +65,7 @@ struct SelectedBackup {
     contents: Arc<Contents>,
     namespace: Value,
     selected: Vec<Value>,
+    saved: Vec<Value>,
     claims_by_pod: Vec<Vec<String>>,
     /// The PVs whose data is in the backup.
     volumes: Vec<Value>,
@@ -168,7 +170,8 @@ impl Search {
             selected: selection::without_reissued(selected, self.restore.is_copy()),
             claims_by_pod: custom::claims_by_pod(&objects),
             volumes,
-            warnings: custom::check_has_claims(&objects, only).map_err(Fatal)?,
+            warnings: custom::check_has_claims(&objects, only)?,
+            saved: objects,
         }))
     }
 }
@@ -248,9 +251,6 @@ impl SelectedBackup {
 
     fn into_source(self, world: &World, restore: &Restore, lock: Option<Lock>) -> Result<Source> {
         let (mut source, target) = (Source::default(), restore.target_namespace());
-        let ports =
-            world.services.iter().filter_map(|service| service.spec.as_ref()?.ports.as_ref()).flatten();
-        let node_ports = ports.filter_map(|port| port.node_port.map(i64::from)).collect();
         for object in &self.selected {
             // A revision names the original's objects, which `helm uninstall` in the copy would delete.
             if restore.is_copy() && adapt::is_helm_revision(object) {
@@ -264,7 +264,7 @@ impl SelectedBackup {
                     .push(format!("{} is not copied, because it acts outside the namespace", id(object)));
                 continue;
             }
-            let mut adapted = adapt::adapt(object, &target, &node_ports);
+            let mut adapted = adapt::adapt(object, &target);
             source.warnings.extend(migrate(&mut adapted));
             if let Some(owner) = custom::live_owner(world, object, &target).filter(|_| !restore.is_copy()) {
                 adapted["metadata"]["ownerReferences"] = vec![owner].into();
@@ -285,29 +285,19 @@ impl SelectedBackup {
         }
         source.warnings.extend(self.warnings);
         source.claims_by_pod = self.claims_by_pod;
-        source.empty_newer_replicas(world, &target);
-        Ok(Source { backup: Some((self.backup, lock)), namespace: self.namespace, ..source })
-    }
-}
-
-impl Source {
-    /// A replica that was added after the backup would be ahead of the restored ones. [`custom::check`] handles the
-    /// StatefulSets of operators, which are not among the restored objects.
-    pub(super) fn empty_newer_replicas(&mut self, world: &World, namespace: &str) {
-        let saved = selection::world_of(&self.objects);
-        for claim in world.claims.in_namespace(namespace) {
-            let claim_name = name(&claim.metadata);
-            let is_replica =
-                saved.stateful_sets.iter().any(|set| ordinal_of_claim(set, claim_name).is_some());
-            let is_excluded =
-                planner::objects::annotation(&claim.metadata, storage_plan::backup::EXCLUDE_ANNOTATION)
-                    == Some("true");
-            if is_replica && !is_excluded && saved.claims.get(namespace, claim_name).is_none() {
-                self.data.insert(claim_name.to_owned(), Data::Empty);
-                self.warnings
-                    .push(format!("pvc/{claim_name} did not exist at the time of the backup and is emptied"));
-            }
+        // These would be ahead of the restored replicas.
+        for claim in selection::newer_replicas(world, &target, &source.objects) {
+            source.data.insert(claim.to_owned(), Data::Empty);
+            source
+                .warnings
+                .push(format!("pvc/{claim} did not exist at the time of the backup and is emptied"));
         }
+        Ok(Source {
+            backup: Some((self.backup, lock)),
+            namespace: self.namespace,
+            saved: self.saved,
+            ..source
+        })
     }
 }
 
@@ -328,7 +318,7 @@ impl Job {
         if self.current().status.phase <= RestorePhase::Staging {
             for snapshot in &spec.snapshots {
                 let found = placement::snapshot_source(&self.cx.informers.world(), &self.namespace, snapshot);
-                let (claim, handle) = found.map_err(Fatal)?;
+                let (claim, handle) = found?;
                 if source.data.insert(claim.clone(), Data::Snapshot(handle)).is_some() {
                     bail!(Fatal(format!("spec.snapshots has several snapshots of pvc/{claim}: choose one")));
                 }

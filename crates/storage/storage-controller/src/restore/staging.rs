@@ -40,7 +40,7 @@ impl Job {
     /// Locates a volume. The staged name begins with the PV's, so that it cannot refer to the data of another PVC.
     pub(super) fn target(&self, restored: &RestoredVolume) -> Result<Target> {
         let world = self.cx.informers.world();
-        let (volume, node) = placement::locate(&world, &self.namespace, &restored.claim).map_err(Fatal)?;
+        let (volume, node) = placement::locate(&world, &self.namespace, &restored.claim)?;
         let prefix = format!("{}.replaced-", name(&volume.metadata));
         let staged_name = match restored.staged_as.as_str() {
             "" => format!("{prefix}{}", self.restore.short_uid()),
@@ -91,12 +91,15 @@ impl Job {
         for volume in &mut volumes {
             let data = source.data.get(&volume.claim);
             let data = data.ok_or_else(|| Fatal(format!("there is no data for pvc/{}", volume.claim)))?;
-            if let Data::Trashed(name) = data {
+            if let Data::Trashed(name) = data
+                && self.trash_left_behind(&volume.claim).is_none()
+            {
                 volume.staged_as.clone_from(name);
             }
             let target = self.target(volume)?;
             csi::annotate(&self.cx, &target.volume, RESTORE_NODE, Some(&target.node)).await?;
             volume.staged_as.clone_from(&target.staged.name);
+            volume.node.clone_from(&target.node);
             let time = source.backup.as_ref().map(|(backup, _)| backup.started_at);
             work.push(self.stage_volume(target, data, time, transfer.clone()).boxed());
         }
@@ -141,6 +144,9 @@ impl Job {
                 return restored.await.map(drop).with_context(context);
             }
             Data::Snapshot(handle) => ReplaceStep::StageSnapshot(handle.clone()),
+            Data::Trashed(name) if *name != target.staged.name => {
+                return self.fetch_trashed(&target, name).await.with_context(context);
+            }
             Data::Trashed(_) => ReplaceStep::StageTrashed,
             Data::Empty => ReplaceStep::StageEmpty,
         };

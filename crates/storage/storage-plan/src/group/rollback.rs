@@ -9,6 +9,23 @@ use planner::world::World;
 
 use super::{GroupSnapshot, SNAPSHOT_LABEL};
 
+/// The reason why no snapshot is selected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Error {
+    #[error("{target} has no complete snapshot{criteria}: `stead get {resource} -n {namespace}` lists all")]
+    NotFound { target: String, criteria: String, resource: &'static str, namespace: String },
+    #[error(
+        "pvc/{claim} is not in groupsnapshot/{group}, and would be ahead of the other replicas: scale down \
+         and delete that PVC, or choose a later snapshot"
+    )]
+    NewerReplica { claim: String, group: String },
+    #[error("volumesnapshot/{member} of groupsnapshot/{group} is missing: choose another snapshot")]
+    MemberMissing { member: String, group: String },
+    #[error("pvc/{0} has no such snapshot: write sts/{0} for the StatefulSet")]
+    NamesSet(String),
+}
+
 /// The user's choice of a snapshot. The latest one that matches is selected.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
@@ -25,13 +42,10 @@ impl Request<'_> {
         self.snapshot.is_none_or(|wanted| wanted == name) && self.at.is_none_or(|at| time <= at)
     }
 
-    fn not_found(self, target: &str, resource: &str) -> String {
+    fn not_found(self, target: String, resource: &'static str) -> Error {
         let named = self.snapshot.map(|name| format!(" named {name}")).unwrap_or_default();
         let time = self.at.map(|at| format!(" from {at} or earlier")).unwrap_or_default();
-        format!(
-            "{target} has no complete snapshot{named}{time}: `stead get {resource} -n {}` lists all",
-            self.namespace
-        )
+        Error::NotFound { target, criteria: named + &time, resource, namespace: self.namespace.to_owned() }
     }
 }
 
@@ -50,8 +64,8 @@ pub struct Selection {
 ///
 /// # Errors
 ///
-/// Returns a message if there is none, or if a rollback to it would leave the replicas inconsistent.
-pub fn select_for_set(world: &World, request: Request<'_>, set: &str) -> Result<Selection, String> {
+/// Fails if there is none, or if a rollback to it would leave the replicas inconsistent.
+pub fn select_for_set(world: &World, request: Request<'_>, set: &str) -> Result<Selection, Error> {
     let namespace = request.namespace;
     let sets = super::of_stateful_set(world, namespace, set).unwrap_or_default().stateful_sets;
     let candidates = world.group_snapshots.in_namespace(namespace);
@@ -60,7 +74,7 @@ pub fn select_for_set(world: &World, request: Request<'_>, set: &str) -> Result<
         .filter_map(|group| Some((&**group, group.taken_at()?)))
         .filter(|(group, time)| request.matches(name(&group.metadata), *time))
         .max_by_key(|(group, time)| (*time, group.status.completion_time.clone()))
-        .ok_or_else(|| request.not_found(&format!("statefulset/{set}"), "groupsnapshots"))?;
+        .ok_or_else(|| request.not_found(format!("statefulset/{set}"), "groupsnapshots"))?;
     let (group_name, covered) = (name(&group.metadata), covered_claims(world, group)?);
     let is_replica = |claim: &str| {
         let mut sets = sets.iter().filter_map(|set| world.stateful_sets.get(namespace, set));
@@ -71,21 +85,18 @@ pub fn select_for_set(world: &World, request: Request<'_>, set: &str) -> Result<
     if let Some(claim) =
         bound.map(|claim| name(&claim.metadata)).find(|claim| is_replica(claim) && !covered.contains(claim))
     {
-        return Err(format!(
-            "pvc/{claim} is not in groupsnapshot/{group_name}, and would be ahead of the other replicas: scale down \
-             and delete that PVC, or choose a later snapshot"
-        ));
+        return Err(Error::NewerReplica { claim: claim.to_owned(), group: group_name.to_owned() });
     }
     Ok(Selection { name: group_name.to_owned(), time, snapshots: group.status.snapshots.clone() })
 }
 
 /// Returns the source PVCs of a GroupSnapshot, if all of its VolumeSnapshots still exist.
-fn covered_claims<'w>(world: &'w World, group: &'w GroupSnapshot) -> Result<Vec<&'w str>, String> {
+fn covered_claims<'w>(world: &'w World, group: &'w GroupSnapshot) -> Result<Vec<&'w str>, Error> {
     let claim = |member: &String| {
         let found = world.snapshots.owned_by(&group.metadata).find(|owned| name(&owned.metadata) == member);
-        found.and_then(|snapshot| usable_source(snapshot)).ok_or_else(|| {
-            let group = name(&group.metadata);
-            format!("volumesnapshot/{member} of groupsnapshot/{group} is missing: choose another snapshot")
+        found.and_then(|snapshot| usable_source(snapshot)).ok_or_else(|| Error::MemberMissing {
+            member: member.clone(),
+            group: name(&group.metadata).to_owned(),
         })
     };
     group.status.snapshots.iter().map(claim).collect()
@@ -100,8 +111,8 @@ fn usable_source(snapshot: &VolumeSnapshot) -> Option<&str> {
 ///
 /// # Errors
 ///
-/// Returns a message if there is none.
-pub fn select_for_claim(world: &World, request: Request<'_>, claim: &str) -> Result<Selection, String> {
+/// Fails if there is none.
+pub fn select_for_claim(world: &World, request: Request<'_>, claim: &str) -> Result<Selection, Error> {
     let all = world.snapshots.in_namespace(request.namespace);
     let candidates = all.filter(|snapshot| usable_source(snapshot) == Some(claim)).filter_map(|snapshot| {
         let time: Timestamp = snapshot.status.as_ref()?.creation_time.as_ref()?.parse().ok()?;
@@ -111,8 +122,8 @@ pub fn select_for_claim(world: &World, request: Request<'_>, claim: &str) -> Res
     });
     let (time, name) =
         candidates.max().ok_or_else(|| match world.stateful_sets.get(request.namespace, claim) {
-            Some(_) => format!("pvc/{claim} has no such snapshot: write sts/{claim} for the StatefulSet"),
-            None => request.not_found(&format!("pvc/{claim}"), "vs"),
+            Some(_) => Error::NamesSet(claim.to_owned()),
+            None => request.not_found(format!("pvc/{claim}"), "vs"),
         })?;
     Ok(Selection { name: name.to_owned(), time, snapshots: vec![name.to_owned()] })
 }

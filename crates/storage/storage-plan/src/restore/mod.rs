@@ -6,8 +6,19 @@
 //! backup controller executes. **Invariant: no pod starts on a held PVC, and a PVC is released only with all of its old
 //! data or all of the new.**
 
+pub mod adapt;
+pub mod capacity;
+pub mod check;
+pub mod custom;
+pub mod migrate;
+#[cfg(test)]
+mod object_tests;
 pub mod placement;
+pub mod quota;
 mod rehearsals;
+mod rejection;
+pub mod revert;
+pub mod selection;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -22,6 +33,7 @@ pub use apimachinery::names::parse_selection;
 pub use planner::cause::RestoreWait;
 pub use planner::holds::held_by;
 pub use rehearsals::RehearsalPlanner;
+pub use rejection::Rejection;
 pub use stead_api::restore::*;
 pub use steps::{Step, is_ephemeral_claim, next_step, release, replace_waiting_pods, unmanaged_pod};
 

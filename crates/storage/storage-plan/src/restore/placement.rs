@@ -9,6 +9,7 @@ use planner::volume_binder::provisioner::{is_on_node, node_of};
 use planner::volume_binder::volume_of;
 use planner::{World, csi, nodes, snapshot};
 
+use super::{Rejection, Restore};
 use crate::backup::csi::{provisioning_driver, restore_node};
 
 /// Selects the node for a new volume: that of the pod's other PVCs, else `original`, else the one with the fewest PVCs
@@ -16,13 +17,13 @@ use crate::backup::csi::{provisioning_driver, restore_node};
 ///
 /// # Errors
 ///
-/// Returns a message if no node is suitable.
+/// Fails if no node is suitable.
 pub fn select_node<'w>(
     world: &'w World,
     claim: &PersistentVolumeClaim,
     original: Option<&str>,
     workloads: &World,
-) -> Result<&'w str, String> {
+) -> Result<&'w str, Rejection> {
     let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
     let node_for = |claim: &'w PersistentVolumeClaim| assigned_node(world, claim);
     let mut sets = workloads.stateful_sets.in_namespace(ns);
@@ -52,7 +53,7 @@ pub fn select_node<'w>(
         )
     };
     let best = world.nodes.iter().filter(|node| nodes::is_ready(node)).min_by_key(|node| rank(node));
-    best.map(|node| name(&node.metadata)).ok_or_else(|| format!("no node is Ready to store pvc/{claim_name}"))
+    best.map(|node| name(&node.metadata)).ok_or_else(|| Rejection::NoNode(claim_name.to_owned()))
 }
 
 /// Returns the node that stores a PVC's volume, or has been selected for it.
@@ -64,44 +65,56 @@ pub fn assigned_node<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> 
 ///
 /// # Errors
 ///
-/// Returns a message if there is no such PV, or not exactly one such node.
+/// Fails if there is no such PV, or not exactly one such node.
 pub fn locate<'w>(
     world: &'w World,
     ns: &str,
     claim: &str,
-) -> Result<(&'w PersistentVolume, &'w str), String> {
-    let advice = "scale its workload to 0, delete the PVC and restore again, or use --to-namespace";
+) -> Result<(&'w PersistentVolume, &'w str), Rejection> {
     let volume = world.claims.get(ns, claim).and_then(|claim| volume_of(world, claim));
-    let volume = volume.ok_or_else(|| format!("pvc/{claim} has no volume: {advice}"))?;
+    let volume = volume.ok_or_else(|| Rejection::NoVolume(claim.to_owned()))?;
     if let Some(bound) = world.claims.get(ns, claim).filter(|_| csi::source(volume).is_some()) {
         let node = restore_node(world, bound, volume)
-            .map_err(|reason| format!("cannot restore pvc/{claim}: {reason}"))?;
+            .map_err(|reason| Rejection::Csi { claim: claim.to_owned(), reason: reason.to_string() })?;
         return Ok((volume, node));
     }
     let is_anywhere = volume.spec.as_ref().is_some_and(|spec| spec.node_affinity.is_none());
     let mut nodes = world.nodes.iter().filter(|node| is_anywhere || is_on_node(volume, node));
     match (nodes.next(), nodes.next()) {
         (Some(node), None) => Ok((volume, name(&node.metadata))),
-        _ => Err(format!("the volume of pvc/{claim} does not belong to exactly one node: {advice}")),
+        _ => Err(Rejection::AmbiguousNode(claim.to_owned())),
     }
+}
+
+/// Returns the node with the data that an undo brings back, if the PVC's volume has moved since it was replaced.
+pub fn trash_left_behind<'w>(world: &'w World, undo: &Restore, claim: &str) -> Option<&'w str> {
+    let undone = world.restores.get(namespace(&undo.metadata), undo.spec.undo.as_ref()?)?;
+    let replaced = undone.status.volumes.iter().find(|volume| volume.claim == claim)?;
+    let (volume, node) = locate(world, &undo.target_namespace(), claim).ok()?;
+    let moved_at: Option<jiff::Timestamp> =
+        annotation(&volume.metadata, crate::placement::MOVED_AT).and_then(|time| time.parse().ok());
+    let has_moved = moved_at > undone.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    // Release 0.2.0 did not record the node.
+    let origin = if replaced.node.is_empty() { node } else { &replaced.node };
+    (has_moved || origin != node).then_some(origin)
 }
 
 /// Returns the PVC that a snapshot was taken of, and the snapshot's name on disk.
 ///
 /// # Errors
 ///
-/// Returns a message if the PVC cannot be rolled back to the snapshot.
-pub fn snapshot_source(world: &World, ns: &str, snapshot_name: &str) -> Result<(String, String), String> {
-    let error = |problem: &str| format!("volumesnapshot/{snapshot_name} {problem}");
-    let snapshot = world.snapshots.get(ns, snapshot_name).ok_or_else(|| error("does not exist"))?;
-    let content = snapshot::ready_content(world, snapshot).ok_or_else(|| error("is not ready to use"))?;
-    let advice = "create a PVC with the snapshot as its dataSource";
+/// Fails if the PVC cannot be rolled back to the snapshot.
+pub fn snapshot_source(world: &World, ns: &str, snapshot_name: &str) -> Result<(String, String), Rejection> {
+    let error = |variant: fn(String) -> Rejection| variant(snapshot_name.to_owned());
+    let snapshot = world.snapshots.get(ns, snapshot_name).ok_or_else(|| error(Rejection::SnapshotMissing))?;
+    let content =
+        snapshot::ready_content(world, snapshot).ok_or_else(|| error(Rejection::SnapshotNotReady))?;
     let claim = snapshot.spec.source.persistent_volume_claim_name.as_deref();
     let claim = claim.and_then(|claim| world.claims.get(ns, claim));
-    let claim = claim.ok_or_else(|| error(&format!("has no PVC to roll back: {advice}")))?;
+    let claim = claim.ok_or_else(|| error(Rejection::SnapshotWithoutClaim))?;
     let node = volume_of(world, claim).and_then(|volume| node_of(world, volume));
     if !node.is_some_and(|node| snapshot::work::is_managed_by_node(world, content, node)) {
-        return Err(error(&format!("is not on the node of its PVC: {advice}")));
+        return Err(error(Rejection::SnapshotElsewhere));
     }
     Ok((name(&claim.metadata).to_owned(), snapshot::work::handle(content)))
 }

@@ -99,7 +99,7 @@ fn hold(world: &World, restore: &Restore, claim: &PersistentVolumeClaim) -> Step
     if !is_bound(claim) && annotation(&claim.metadata, SELECTED_NODE).is_none() {
         match placement::select_node(world, claim, None, world) {
             Ok(node) => annotations[SELECTED_NODE] = node.into(),
-            Err(message) => return Step::Fail(message),
+            Err(rejection) => return Step::Fail(rejection.to_string()),
         }
     }
     Step::Write(vec![guarded_patch(claim, json!({"metadata": {"annotations": annotations}}))])

@@ -1,5 +1,6 @@
 //! Priority admission: resolves a pod's priority from its PriorityClass (upstream: `plugin/pkg/admission/priority`).
 
+use apimachinery::annotations::{LOWEST, NON_PREEMPTING, POD_PRIORITY};
 use apimachinery::meta::ObjectExt;
 use apimachinery::status::Status;
 use serde_json::Value;
@@ -14,8 +15,8 @@ pub(super) fn class_name(pod: &Value) -> Option<String> {
 }
 
 /// Sets a new pod's priority and preemption policy; values already set must match. `classes` holds the pod's class if
-/// it exists, or all classes if the pod names none.
-pub(super) fn admit(pod: &mut Value, classes: &[&Value]) -> Result<(), Status> {
+/// it exists, or all classes if the pod names none. The label [`POD_PRIORITY`] of the namespace overrides the class.
+pub(super) fn admit(pod: &mut Value, classes: &[&Value], namespace: Option<&Value>) -> Result<(), Status> {
     let name = pod.name().to_owned();
     let forbidden = |message: &str| Status::forbidden("pods", &name, message);
     let class = match class_name(pod) {
@@ -29,6 +30,16 @@ pub(super) fn admit(pod: &mut Value, classes: &[&Value]) -> Result<(), Status> {
     let Some(spec) = object(pod, "spec") else { return Ok(()) };
     let priority = class.map_or(0, |class| number(&class["value"]));
     let policy = class.map_or(PREEMPT_LOWER_PRIORITY, |class| text(&class["preemptionPolicy"]));
+    let limit = match namespace.and_then(|namespace| namespace.label(POD_PRIORITY)) {
+        Some(LOWEST) => Some((i32::MIN.into(), "Never")),
+        Some(NON_PREEMPTING) => Some((priority, "Never")),
+        _ => None,
+    };
+    if limit.is_some() {
+        spec.remove("priority");
+        spec.remove("preemptionPolicy");
+    }
+    let (priority, policy) = limit.unwrap_or((priority, policy));
     if let Some(specified) =
         spec.get("priority").and_then(Value::as_i64).filter(|specified| *specified != priority)
     {

@@ -3,13 +3,12 @@
 //! A stopped StatefulSet's replica count stays with [`FIELD_MANAGER`], so a server-side apply cannot start it.
 
 use apimachinery::annotations::LAST_APPLIED;
-use apimachinery::apply::reassign_patch;
 use apimachinery::meta::ObjectExt;
 use cluster_move::state::{Phase, State, annotation_patch, original_owners, start_patch};
-use planner::gitops::{self, Managers};
 use serde_json::Value;
+use storage_plan::manifests::ownership::{list_managers, reassign_fields};
 
-use super::site::{MAX_CONFLICT_RETRIES, Precondition, Site};
+use super::site::{Precondition, Site};
 use super::steps::Migration;
 use crate::api::{PatchType, Url};
 use crate::error::Error;
@@ -29,28 +28,20 @@ impl Site {
     /// Returns the fields that a move has written in this site's counterpart of `original` to their managers.
     pub(super) async fn reassign_fields(&self, original: &Value) -> Result<(), Error> {
         let (api, resource) = (self.session.api.quiet(), self.session.resource_of(original).await?);
-        let url = resource.url(&self.session.namespace, original.name());
-        let attempt = async || match reassign_patch(&api.get(&url).await?, FIELD_MANAGER, original) {
-            Some(patch) => api.patch(&url, PatchType::Merge, &patch).await.map(drop),
-            None => Ok(()),
-        };
-        let mut conflicts = 0;
-        loop {
-            match attempt().await {
-                Err(error) if error.is_conflict() && conflicts < MAX_CONFLICT_RETRIES => conflicts += 1,
-                Err(error) if error.is_forbidden() => {
-                    let object = format!("{}/{}", resource.type_name(), original.name());
-                    return self.session.eprintln(format!(
-                        "warning: {object} keeps the field manager {FIELD_MANAGER}: {error}"
-                    ));
-                }
-                outcome => return outcome,
+        let (api, url) = (&api, &resource.url(&self.session.namespace, original.name()));
+        let patch = |body: Value| async move { api.patch(url, PatchType::Merge, &body).await };
+        match reassign_fields(FIELD_MANAGER, original, || api.get(url), patch, Error::is_conflict).await {
+            Err(error) if error.is_forbidden() => {
+                let object = format!("{}/{}", resource.type_name(), original.name());
+                self.session
+                    .eprintln(format!("warning: {object} keeps the field manager {FIELD_MANAGER}: {error}"))
             }
+            outcome => outcome,
         }
     }
 
     /// Returns `null` for a path that is not served, or that the user may not read.
-    async fn get_if_readable(&self, path: String) -> Result<Value, Error> {
+    pub(super) async fn get_if_readable(&self, path: String) -> Result<Value, Error> {
         match self.session.api.quiet().find(&Url::new(path)).await {
             Err(error) if error.is_forbidden() => Ok(Value::Null),
             found => Ok(found?.unwrap_or_default()),
@@ -59,13 +50,7 @@ impl Site {
 
     /// Fails if a GitOps tool would start the StatefulSet again after the move has stopped it.
     pub(super) async fn check_gitops(&self, set: &Value) -> Result<(), Error> {
-        let mut managers = Managers::default();
-        for (group, plural) in gitops::RESOURCES {
-            let discovered = self.get_if_readable(format!("/apis/{group}")).await?;
-            if let Some(version) = discovered["preferredVersion"]["groupVersion"].as_str() {
-                managers.add(self.get_if_readable(format!("/apis/{version}/{plural}")).await?);
-            }
-        }
+        let managers = list_managers(|path| self.get_if_readable(path)).await?;
         let subject = format!("statefulset/{} in {}", self.set, self.describe());
         if let Some(healing) = managers.self_healing(std::slice::from_ref(set)) {
             return Err(Error::plain(format!(

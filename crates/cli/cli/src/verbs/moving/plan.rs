@@ -8,10 +8,11 @@ use apimachinery::size::format_bytes;
 use cluster_move::claims::{
     Claim, are_ordinals_contiguous, claims, default_class, select_storage_class, unused_claims,
 };
-use cluster_move::clean::{is_subset, sanitize};
-use cluster_move::dependencies::{KINDS, dependencies};
+use cluster_move::clean::{is_subset, removed_settings, sanitize};
+use cluster_move::dependencies::{KINDS, dependencies, is_namespace_wide};
 use cluster_move::state::{ANNOTATION, Phase, State, replicas};
 use serde_json::{Value, json};
+use storage_plan::manifests::{accounts, addresses, id};
 
 use super::estimate::Estimate;
 use super::site::Site;
@@ -194,8 +195,9 @@ impl MovePlan {
             }
         }
         let services = at_destination.iter().filter(|object| object["kind"] == "Service");
-        let ports = services.flat_map(|service| service["spec"]["ports"].as_array().into_iter().flatten());
-        let taken: BTreeSet<i64> = ports.filter_map(|port| port["nodePort"].as_i64()).collect();
+        let everywhere = destination.get_if_readable("/api/v1/services".to_owned()).await?;
+        let services = services.chain(everywhere["items"].as_array().into_iter().flatten());
+        let taken: BTreeSet<i64> = services.flat_map(addresses::node_ports).collect();
         for object in dependencies(&self.set, &at_source) {
             let existing = at_destination.iter().find(|at_destination| {
                 at_destination["kind"] == object["kind"] && at_destination.name() == object.name()
@@ -212,12 +214,12 @@ impl MovePlan {
             self.objects.push((clean, fate));
             self.originals.push(object.clone());
         }
+        self.note_losses(&at_source, &at_destination);
         if source.session.namespace != destination.session.namespace {
             let address = format!(".{}.svc", source.session.namespace);
             let of_set = sanitize(&self.set, &destination.session.namespace, &BTreeSet::new());
             let all = self.objects.iter().map(|(object, _)| object).chain([&of_set]);
-            let named: Vec<String> =
-                all.filter(|o| o.to_string().contains(&address)).map(type_and_name).collect();
+            let named: Vec<String> = all.filter(|o| o.to_string().contains(&address)).map(id).collect();
             if !named.is_empty() {
                 self.notes.push(format!(
                     "{} has names that end with {address}: they resolve to the source namespace",
@@ -226,6 +228,27 @@ impl MovePlan {
             }
         }
         Ok(())
+    }
+
+    /// Adds a note for each setting and object that the destination does not get.
+    fn note_losses(&mut self, at_source: &[Value], at_destination: &[Value]) {
+        for ((object, status), original) in self.objects.iter().zip(&self.originals) {
+            if *status == ObjectStatus::New {
+                self.notes
+                    .extend(accounts::token_warning(object).or_else(|| addresses::warning(original, object)));
+            }
+        }
+        let claims = self.claims.iter().map(|(claim, _)| &claim.object);
+        for object in self.originals.iter().chain(claims).chain([&self.set]) {
+            let lost =
+                removed_settings(object).map(|(key, _)| format!("{} loses the annotation {key}", id(object)));
+            self.notes.extend(lost);
+        }
+        for shared in at_source.iter().filter(|object| is_namespace_wide(&self.set, object)).map(id) {
+            if !at_destination.iter().chain(&self.originals).any(|other| id(other) == shared) {
+                self.notes.push(format!("{shared} is not moved, because it also applies to other pods"));
+            }
+        }
     }
 
     /// Returns the class to set in each template. One that names no class stays so if the default is right: templates
@@ -281,9 +304,12 @@ impl MovePlan {
             let fate = match fate {
                 ObjectStatus::New => "will be created",
                 ObjectStatus::Same => "exists and is the same",
+                ObjectStatus::Differs if accounts::is_default(object) => {
+                    "exists; missing settings will be added"
+                }
                 ObjectStatus::Differs => "exists and differs; it will not be changed",
             };
-            text += &format!("  {}: {fate}\n", type_and_name(object));
+            text += &format!("  {}: {fate}\n", id(object));
         }
         if self.mode == MoveMode::OneByOne {
             let services: Vec<&str> = self.services().into_iter().collect();
@@ -298,11 +324,6 @@ impl MovePlan {
         estimate.lines.iter().for_each(|line| text += &format!("  {line}\n"));
         text
     }
-}
-
-/// Formats an object as `secret/db`.
-fn type_and_name(object: &Value) -> String {
-    format!("{}/{}", object["kind"].as_str().unwrap_or_default().to_lowercase(), object.name())
 }
 
 /// Rejects the move if either StatefulSet conflicts with it.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt;
 use cluster_move::state::{ANNOTATION, State, replicas};
 use serde_json::{Value, json};
+use storage_plan::manifests::accounts;
 
 use super::ownership::FIELD_MANAGER;
 use crate::api::{PatchType, Url};
@@ -15,7 +16,7 @@ use crate::selection;
 use crate::session::Session;
 
 /// The number of attempts for a patch that conflicts.
-pub(super) const MAX_CONFLICT_RETRIES: usize = 10;
+const MAX_CONFLICT_RETRIES: usize = 10;
 
 /// How long to wait for the finalizers of deleted PVCs. A pod that mounts one can hold it indefinitely.
 const CLAIM_DELETION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -106,6 +107,16 @@ impl Site {
                 error.with_operation("creating", &format!("{}/{}", resource.type_name(), object.name()))
             }),
         }
+    }
+
+    /// Adds the settings of `account` that the existing ServiceAccount lacks.
+    pub(super) async fn merge_account(&self, account: &Value) -> Result<(), Error> {
+        let url = self.url("serviceaccounts", Some(account.name())).await?;
+        let Some(merged) = accounts::merge(&self.session.api.get(&url).await?, account) else {
+            return Ok(());
+        };
+        let url = url.with("fieldManager", FIELD_MANAGER);
+        self.session.api.quiet().patch(&url, PatchType::Merge, &merged).await.map(drop)
     }
 
     /// Patches the StatefulSet if the precondition holds.

@@ -198,6 +198,9 @@ impl Migration<'_> {
             if *status == ObjectStatus::New {
                 self.destination.create(&with_last_applied(object.clone(), original)).await?;
             }
+            if storage_plan::manifests::accounts::is_default(object) {
+                self.destination.merge_account(object).await?;
+            }
             self.destination.reassign_fields(original).await?;
         }
         let mark = self.source.id();

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{assert_fails, in_pod, stateful_set, undo_command};
 use crate::backups::OffsiteStorage;
-use crate::harness::{Stead, until};
+use crate::harness::{Hosts, Stead, until};
 
 const RESTORE: &str = "backup restore --only sts/db --yes";
 
@@ -177,4 +177,29 @@ fn image_block_and_local_volumes_are_restored_in_place_and_with_their_namespace(
     }
     assert!(offsite.path("disk/rows").exists(), "the retained PV is unchanged");
     offsite.check_with_restic(&offsite.path("backups"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_rollback_is_undone_after_a_move_to_another_node_or_backing() {
+    let hosts = Hosts::new(2);
+    let stead = hosts.up(0, &["busybox"], &["--links=vxlan"]);
+    stead.apply(
+        "{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: image}, provisioner: stead.dev/local, \
+         parameters: {backing: image}}",
+    );
+    stead.apply(&stateful_set("default", 1, "standard").to_string());
+    in_pod(&stead, "db-0", "echo old > /data/row");
+    let _worker = hosts.join(1, &stead.run("node token"), &["busybox"], &[]);
+    stead.wait("condition=Ready", "node/b");
+    stead.run("volume snapshot sts/db");
+    in_pod(&stead, "db-0", "echo new > /data/row");
+    let mut undo = undo_command(&stead.run("volume rollback sts/db --yes"));
+    assert_eq!(in_pod(&stead, "db-0", "cat /data/row"), "old");
+    for (destination, expected) in [("--to b", "new"), ("--class image", "old"), ("--to a", "new")] {
+        stead.run(&format!("volume move data-db-0 {destination}"));
+        undo = undo_command(&stead.run(&undo));
+        assert_eq!(in_pod(&stead, "db-0", "cat /data/row"), expected, "{destination}");
+    }
+    assert!(in_pod(&stead, "db-0", "grep -w /data /proc/mounts").contains("loop"));
 }

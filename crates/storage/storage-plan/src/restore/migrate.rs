@@ -1,15 +1,16 @@
 //! Corrects pod settings that releases before 0.2.0 accepted and ignored, but that the API now rejects. A backup cannot
-//! be edited, so its workloads could otherwise not be restored. Performs no I/O.
+//! be edited, so its workloads could otherwise not be restored.
 
 use apimachinery::annotations::{CONTAINER_APP_ARMOR, is_app_armor_profile};
 use serde_json::Value;
 
-use super::adapt::{id, items, kind, pod_spec_pointer};
+use super::adapt::pod_spec_pointer;
+use crate::manifests::{id, items, kind};
 
 const CONTAINER_LISTS: [&str; 2] = ["initContainers", "containers"];
 
 /// Migrates a pod or workload, and returns a warning for each change. Valid objects are unchanged.
-pub(super) fn migrate(object: &mut Value) -> Vec<String> {
+pub fn migrate(object: &mut Value) -> Vec<String> {
     let name = id(object);
     let pointer = pod_spec_pointer(kind(object)).and_then(|spec| spec.strip_suffix("/spec"));
     let Some(pod) = pointer.and_then(|pointer| object.pointer_mut(pointer)) else { return Vec::new() };

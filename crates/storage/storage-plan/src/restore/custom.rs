@@ -1,4 +1,4 @@
-//! The rules for restoring a custom resource together with the PVCs that it owns. Performs no I/O.
+//! The rules for restoring a custom resource together with the PVCs that it owns.
 
 use std::collections::BTreeSet;
 
@@ -10,11 +10,12 @@ use planner::operator::{api_group, custom_controller};
 use planner::stateful_set::ordinal_of_claim;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use storage_plan::backup::EXCLUDE_ANNOTATION;
 
+use super::Rejection;
 use super::adapt::{CLAIM, api_version, id, is_built_in, kind};
+use super::check::Selected;
 use super::selection::select;
-use super::source::Source;
+use crate::backup::EXCLUDE_ANNOTATION;
 
 /// Returns the only custom resource that matches `KIND[.GROUP]/NAME`.
 pub(super) fn find<'o>(objects: &'o [Value], entry: &str) -> Option<&'o Value> {
@@ -59,7 +60,7 @@ fn controller(object: &Value) -> Option<OwnerReference> {
 }
 
 /// Returns the PVCs of each pod that a custom resource controls.
-pub(super) fn claims_by_pod(objects: &[Value]) -> Vec<Vec<String>> {
+pub fn claims_by_pod(objects: &[Value]) -> Vec<Vec<String>> {
     let pods = objects.iter().filter(|object| kind(object) == "Pod" && controller(object).is_some());
     pods.map(registry::nodes::claims).collect()
 }
@@ -68,7 +69,7 @@ pub(super) fn claims_by_pod(objects: &[Value]) -> Vec<Vec<String>> {
 ///
 /// A running operator ignores a PVC without that reference. The PVCs of a recreated resource must have none:
 /// CloudNativePG recognizes a restore by its unowned PVCs (`reconcileRestoredCluster`).
-pub(super) fn live_owner(world: &World, saved: &Value, namespace: &str) -> Option<Value> {
+pub fn live_owner(world: &World, saved: &Value, namespace: &str) -> Option<Value> {
     let OwnerReference { api_version, kind, name, .. } = controller(saved)?;
     let live = world.find(&format!("{kind}.{}", api_group(&api_version)), namespace, &name)?;
     let meta = Some(live.metadata()).filter(|meta| !is_terminating(meta))?;
@@ -80,9 +81,13 @@ fn restored_owner<'o>(objects: &'o [Value], owner: &OwnerReference) -> Option<&'
     find(objects, &format!("{}.{}/{}", owner.kind, api_group(&owner.api_version), owner.name))
 }
 
+/// Returns the warnings about custom resources without PVCs.
+///
+/// # Errors
+///
 /// Fails if `only` names a custom resource without PVCs. That is merely a warning if `only` also names a workload or
 /// a PVC with data, because some operators set no owner references.
-pub(super) fn check_has_claims(objects: &[Value], only: &[String]) -> Result<Vec<String>, String> {
+pub fn check_has_claims(objects: &[Value], only: &[String]) -> Result<Vec<String>, Rejection> {
     let has_claims = |entry: &String| {
         select(objects, std::slice::from_ref(entry)).is_ok_and(|all| all.iter().any(|o| kind(o) == CLAIM))
     };
@@ -90,11 +95,10 @@ pub(super) fn check_has_claims(objects: &[Value], only: &[String]) -> Result<Vec
         only.iter().partition(|entry| registry::names_custom_resource(entry));
     let mut warnings = Vec::new();
     for entry in resources.into_iter().filter(|entry| !has_claims(entry)) {
-        let problem = format!("{entry} owns no PVC in the backup");
         if !others.iter().copied().any(has_claims) {
-            return Err(format!("{problem}: also select its data with --only sts/NAME or --only pvc/NAME"));
+            return Err(Rejection::OwnsNoClaim(entry.clone()));
         }
-        warnings.push(problem);
+        warnings.push(format!("{entry} owns no PVC in the backup"));
     }
     Ok(warnings)
 }
@@ -105,9 +109,9 @@ pub(super) fn check_has_claims(objects: &[Value], only: &[String]) -> Result<Vec
 pub(super) fn check(
     world: &World,
     namespace: &str,
-    source: &Source,
+    source: &Selected<'_>,
     only: &[String],
-) -> Result<BTreeSet<String>, String> {
+) -> Result<BTreeSet<String>, Rejection> {
     let claims = world.claims.in_namespace(namespace).map(|claim| &claim.metadata);
     let claims = claims.filter(|meta| annotation(meta, EXCLUDE_ANNOTATION) != Some("true"));
     let owner_of_set = |claim: &str| {
@@ -116,20 +120,17 @@ pub(super) fn check(
     };
     let (replaced, kept): (Vec<_>, Vec<_>) = claims
         .filter_map(|meta| Some((name(meta), custom_controller(meta).or_else(|| owner_of_set(name(meta)))?)))
-        .partition(|(claim, _)| source.data.contains_key(*claim));
+        .partition(|(claim, _)| source.claims.contains(claim));
     let mut warnings = BTreeSet::new();
     for (claim, owner) in kept {
         if source.objects.iter().any(|object| kind(object) == CLAIM && object.name() == claim) {
             continue;
         }
         let display_name = format!("{}/{}", owner.kind.to_lowercase(), owner.name);
-        if restored_owner(&source.objects, owner).is_some() {
+        if restored_owner(source.objects, owner).is_some() {
             let problem = format!("pvc/{claim} of {display_name} did not exist at the time of the backup");
             if !only.is_empty() {
-                return Err(format!(
-                    "{problem} and would be ahead of the others: remove that replica and its PVC, or delete \
-                     {display_name}, and restore again"
-                ));
+                return Err(Rejection::NewerReplica { claim: claim.to_owned(), owner: display_name });
             }
             // The restore of a namespace keeps all newer objects.
             warnings.insert(format!(
@@ -142,7 +143,7 @@ pub(super) fn check(
             ));
         }
     }
-    let owners = replaced.iter().filter_map(|(_, owner)| restored_owner(&source.objects, owner));
+    let owners = replaced.iter().filter_map(|(_, owner)| restored_owner(source.objects, owner));
     warnings.extend(owners.map(|owner| format!("{} keeps its current spec and status", id(owner))));
     Ok(warnings)
 }

@@ -2,20 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{LAST_APPLIED, PREFIX, STATEFUL_SET_ANNOTATIONS};
+use apimachinery::annotations::{LAST_APPLIED, PREFIX, STATEFUL_SET_ANNOTATIONS, STATEFUL_SET_STATE};
 use apimachinery::meta::ObjectExt;
 use registry::serving_cert::{NAMES_ANNOTATION, SECRET_ANNOTATION};
 use serde_json::{Map, Value};
+
+use super::{accounts, addresses, list, remove};
 
 /// The options in the Secret of a generated database, which `stead new` needs at the destination.
 const TEMPLATE_ANNOTATION: &str = apimachinery::annotations::TEMPLATE;
 /// Helm adopts an existing object only if this annotation names the namespace of the release.
 const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
 /// Prefixes of annotations that cluster components set for their own use.
-const CLUSTER_ANNOTATION_PREFIXES: [&str; 8] = [
+const CLUSTER_ANNOTATION_PREFIXES: [&str; 9] = [
     PREFIX,
     LAST_APPLIED,
     "deployment.kubernetes.io/",
+    "kubernetes.io/service-account.uid",
     "pv.kubernetes.io/",
     "volume.kubernetes.io/",
     "volume.beta.kubernetes.io/",
@@ -27,6 +30,14 @@ fn is_kept(annotation: &str) -> bool {
     STATEFUL_SET_ANNOTATIONS.contains(&annotation)
         || [SECRET_ANNOTATION, NAMES_ANNOTATION, TEMPLATE_ANNOTATION].contains(&annotation)
         || !CLUSTER_ANNOTATION_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
+}
+
+/// Returns the annotations with stead's settings that [`sanitize`] removes.
+pub fn removed_settings(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    object.meta_map("annotations").into_iter().flatten().filter(|(key, _)| {
+        let mut state = STATEFUL_SET_STATE.into_iter().chain([crate::restore::HOLD]);
+        key.starts_with(PREFIX) && !is_kept(key) && !state.any(|state| key.starts_with(state))
+    })
 }
 
 /// Returns a copy of `object` for `namespace` in the destination. `used_node_ports` lists the node ports already
@@ -55,7 +66,19 @@ pub fn sanitize(object: &Value, namespace: &str, used_node_ports: &BTreeSet<i64>
     }
     match object["kind"].as_str().unwrap_or_default() {
         "Service" => sanitize_service(&mut clean["spec"], used_node_ports),
-        "ServiceAccount" => _ = clean.as_object_mut().and_then(|fields| fields.remove("secrets")),
+        "ServiceAccount" => {
+            let is_own = |secret: &&Value| {
+                !accounts::is_generated(object, secret["name"].as_str().unwrap_or_default())
+            };
+            clean["secrets"] = list(&object["secrets"]).filter(is_own).cloned().collect();
+            if clean["secrets"][0].is_null() {
+                remove(&mut clean, &["secrets"]);
+            }
+        }
+        // A token is bound to uids, so the destination issues a new one.
+        "Secret" if accounts::of_token(object).is_some() && object["data"].is_object() => {
+            remove(&mut clean["data"], &["token", "ca.crt", "namespace"]);
+        }
         "RoleBinding" => {
             for subject in clean["subjects"].as_array_mut().into_iter().flatten() {
                 if subject["namespace"] == source_namespace {
@@ -70,19 +93,14 @@ pub fn sanitize(object: &Value, namespace: &str, used_node_ports: &BTreeSet<i64>
 
 /// Removes a Service's IP addresses and conflicting node ports, which each cluster allocates itself.
 fn sanitize_service(spec: &mut Value, used_node_ports: &BTreeSet<i64>) {
-    let is_headless = spec["clusterIP"] == "None";
-    let Some(fields) = spec.as_object_mut() else { return };
-    for field in ["clusterIPs", "ipFamilies", "ipFamilyPolicy", "healthCheckNodePort"] {
-        fields.remove(field);
+    remove(spec, &["clusterIPs", "ipFamilies"]);
+    if spec["ipFamilyPolicy"] != "PreferDualStack" {
+        remove(spec, &["ipFamilyPolicy"]);
     }
-    if !is_headless {
-        fields.remove("clusterIP");
+    if spec["clusterIP"] != "None" {
+        remove(spec, &["clusterIP"]);
     }
-    for port in fields.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
-        if port["nodePort"].as_i64().is_none_or(|port| used_node_ports.contains(&port)) {
-            port.as_object_mut().and_then(|port| port.remove("nodePort"));
-        }
-    }
+    addresses::remove_node_ports(spec, used_node_ports);
 }
 
 /// Returns whether every field of `desired` matches `actual`. Extra fields are ignored, because clusters apply

@@ -1,17 +1,20 @@
-//! Selects the objects and PVCs of a restore from those of one namespace in a backup. Performs no I/O.
+//! Selects the objects and PVCs of a restore from those of one namespace in a backup.
 
 use std::collections::BTreeSet;
 
 use apimachinery::meta::ObjectExt;
 use planner::World;
+use planner::objects::{annotation, name};
+use planner::stateful_set::ordinal_of_claim;
 use registry::rbac::USER_ACCOUNT_PREFIX;
 use registry::serving_cert::{self, CA_SECRET, SECRET_ANNOTATION};
 use serde_json::{Value, json};
-use storage_plan::group;
-use storage_plan::restore::{is_ephemeral_claim, parse_selection};
 
 use super::adapt::{self, CLAIM, id, kind};
-use super::custom;
+use super::{Rejection, custom};
+use crate::group;
+use crate::manifests::{accounts, dependencies};
+use crate::restore::{is_ephemeral_claim, parse_selection};
 
 /// Kinds that controllers derive from other objects, or that describe past operations.
 const DERIVED_KINDS: &[&str] =
@@ -31,7 +34,7 @@ const CREATION_ORDER: &[&str] = &[
 ];
 
 /// Returns a world with the workloads and PVCs among `objects`.
-pub(super) fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
+pub fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
     let mut world = World::default();
     for object in objects {
         let known =
@@ -46,8 +49,12 @@ pub(super) fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> Worl
     world
 }
 
-/// Returns the selected objects in creation order, or the entry of `only` that matches none.
-pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, String> {
+/// Returns the selected objects in creation order.
+///
+/// # Errors
+///
+/// Fails if an entry of `only` matches no object.
+pub fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, Rejection> {
     let world = world_of(objects);
     let find = |wanted: &str, name: &str| {
         objects.iter().find(|o| adapt::is_built_in(o) && kind(o) == wanted && o.name() == name)
@@ -55,7 +62,9 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
     let mut wanted = BTreeSet::new();
     for entry in only {
         let built_in = parse_selection(entry).and_then(|(kind, name)| find(kind, name));
-        let root = built_in.or_else(|| custom::find(objects, entry)).ok_or(entry)?;
+        let root = built_in
+            .or_else(|| custom::find(objects, entry))
+            .ok_or_else(|| Rejection::NotInBackup(entry.clone()))?;
         let mut roots = if built_in.is_some() { vec![root] } else { custom::members(objects, root) };
         for group in groups_of(&world, root, &roots) {
             roots.extend(group.stateful_sets.iter().filter_map(|set| find("StatefulSet", set)));
@@ -69,7 +78,7 @@ pub(super) fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, S
         for workload in roots.into_iter().filter(|root| adapt::pod_spec_pointer(kind(root)).is_some()) {
             let of_pod = (kind(workload) == "Pod").then(|| json!({"spec": {"template": workload}}));
             let workload = of_pod.as_ref().unwrap_or(workload);
-            members.extend(cluster_move::dependencies::dependencies(workload, objects));
+            members.extend(dependencies::dependencies(workload, objects));
             members.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)));
         }
         // An operator recreates its pods, Services and roles.
@@ -108,7 +117,7 @@ fn groups_of(world: &World, root: &Value, members: &[&Value]) -> Vec<group::Grou
 
 /// Drops the serving certificates that the selected Services will get anyway. A copy also gets its own CA, so that it
 /// cannot impersonate the original.
-pub(super) fn without_reissued(mut objects: Vec<Value>, is_copy: bool) -> Vec<Value> {
+pub fn without_reissued(mut objects: Vec<Value>, is_copy: bool) -> Vec<Value> {
     let requested: BTreeSet<String> =
         objects.iter().filter_map(|object| object.annotation(SECRET_ANNOTATION)).map(str::to_owned).collect();
     objects.retain(|object| match (kind(object), object.name()) {
@@ -120,7 +129,44 @@ pub(super) fn without_reissued(mut objects: Vec<Value>, is_copy: bool) -> Vec<Va
     objects
 }
 
-fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
+/// Returns the PVCs of the replicas that were added to the restored StatefulSets after the backup.
+pub fn newer_replicas<'w>(world: &'w World, namespace: &'w str, objects: &[Value]) -> Vec<&'w str> {
+    let saved = world_of(objects);
+    let claims = world.claims.in_namespace(namespace).map(|claim| &claim.metadata);
+    claims
+        .filter(|meta| annotation(meta, crate::backup::EXCLUDE_ANNOTATION) != Some("true"))
+        .map(name)
+        .filter(|claim| saved.claims.get(namespace, claim).is_none())
+        .filter(|claim| saved.stateful_sets.iter().any(|set| ordinal_of_claim(set, claim).is_some()))
+        .collect()
+}
+
+/// Returns the objects of a backup that a user created, and might expect a restore of `restored` to bring back.
+pub fn omitted<'o>(saved: &'o [Value], restored: &[Value], only: &[String]) -> Vec<&'o Value> {
+    let workloads = || restored.iter().filter(|object| object["spec"]["template"].is_object());
+    let has_no_selector = |name: &str| {
+        restored.iter().any(|o| kind(o) == "Service" && o.name() == name && o["spec"]["selector"].is_null())
+    };
+    let is_expected = |object: &Value| match kind(object) {
+        "Endpoints" => has_no_selector(object.name()),
+        "EndpointSlice" => object.label("kubernetes.io/service-name").is_some_and(has_no_selector),
+        "SnapshotSchedule" if workloads().any(|set| object["spec"]["statefulSet"] == set.name()) => true,
+        _ if !only.is_empty() => {
+            workloads().any(|workload| dependencies::is_namespace_wide(workload, object))
+        }
+        // These record past operations, or are recreated.
+        "Alert" | "Backup" | "BackupMaintenance" | "ConfigMap" | "Pod" | "Restore" | "StandbyCopy"
+        | "VolumeMove" => false,
+        "Secret" if accounts::of_token(object).is_none() => false,
+        _ => !is_restorable(object),
+    };
+    let ids: BTreeSet<String> = restored.iter().map(id).collect();
+    let independent =
+        saved.iter().filter(|object| object.controller_uid().is_empty() && !object.is_terminating());
+    independent.filter(|object| !ids.contains(&id(object)) && is_expected(object)).collect()
+}
+
+pub(super) fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
     let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
@@ -138,9 +184,10 @@ fn is_restorable(object: &Value) -> bool {
             .as_str()
             .is_some_and(|status| status.starts_with("pending-")),
         "Secret" => {
-            object["type"] == "kubernetes.io/service-account-token" || object["type"] == adapt::UNDO_TYPE
+            accounts::of_token(object).is_some_and(|account| account.starts_with(USER_ACCOUNT_PREFIX))
+                || object["type"] == adapt::UNDO_TYPE
         }
-        kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == storage_plan::backup::API_VERSION,
+        kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == crate::backup::API_VERSION,
     };
     // An operator cannot recreate generated passwords or data.
     let is_recreated = !object.controller_uid().is_empty() && !matches!(kind(object), "Secret" | CLAIM);

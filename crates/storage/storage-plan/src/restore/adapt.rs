@@ -1,35 +1,34 @@
-//! Adapts the objects of a backup to the namespace that receives them. Performs no I/O.
+//! Adapts the objects of a backup to the namespace that receives them.
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{LAST_APPLIED, PREFIX};
+use apimachinery::annotations::{LAST_APPLIED, LOWEST, NON_PREEMPTING, POD_PRIORITY};
 use apimachinery::meta::ObjectExt;
 use planner::World;
 use serde_json::{Value, json};
-use storage_plan::restore::{EXCLUSIVE_POLICY, HOLD, ISOLATION_POLICY};
 
-pub(super) const CLAIM: &str = "PersistentVolumeClaim";
+use super::{EXCLUSIVE_POLICY, ISOLATION_POLICY, REHEARSAL_LABEL, Restore};
+use crate::manifests::{clean, items, remove};
+pub use crate::manifests::{id, kind};
+
+/// The kind of a PVC.
+pub const CLAIM: &str = "PersistentVolumeClaim";
 /// The type of the Secrets that hold the previous contents of reverted objects.
-pub(super) const UNDO_TYPE: &str = "stead.dev/restore-undo";
-/// The prefixes of stead's annotations that record the state of an operation.
-const STATE_ANNOTATIONS: [&str; 3] =
-    [HOLD, apimachinery::annotations::MOVE, apimachinery::annotations::LAST_BACKUP];
+pub const UNDO_TYPE: &str = "stead.dev/restore-undo";
 
-pub(super) fn kind(object: &Value) -> &str {
-    object["kind"].as_str().unwrap_or_default()
-}
-
-pub(super) fn api_version(object: &Value) -> &str {
+/// Returns the object's API version.
+pub fn api_version(object: &Value) -> &str {
     object["apiVersion"].as_str().unwrap_or_default()
 }
 
-pub(super) fn is_built_in(object: &Value) -> bool {
+/// Returns whether the object is not a custom resource.
+pub fn is_built_in(object: &Value) -> bool {
     registry::by_gvk(api_version(object), kind(object)).is_some()
 }
 
-/// Returns a name such as `secret/db`.
-pub(super) fn id(object: &Value) -> String {
-    format!("{}/{}", kind(object).to_lowercase(), object.name())
+/// Returns the pod spec of a pod or workload.
+pub fn pod_spec(object: &Value) -> Option<&Value> {
+    object.pointer(pod_spec_pointer(kind(object))?)
 }
 
 pub(super) fn pod_spec_pointer(kind: &str) -> Option<&'static str> {
@@ -43,38 +42,28 @@ pub(super) fn pod_spec_pointer(kind: &str) -> Option<&'static str> {
     })
 }
 
-fn remove(object: &mut Value, fields: &[&str]) {
-    if let Some(object) = object.as_object_mut() {
-        object.retain(|field, _| !fields.contains(&field.as_str()));
-    }
-}
-
-pub(super) fn items<'v>(object: &'v mut Value, field: &str) -> impl Iterator<Item = &'v mut Value> + use<'v> {
-    object.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
-}
-
 /// Returns whether the object is Helm's record of one revision of a release.
-pub(super) fn is_helm_revision(object: &Value) -> bool {
+pub fn is_helm_revision(object: &Value) -> bool {
     kind(object) == "Secret" && object["type"] == "helm.sh/release.v1"
 }
 
 /// Returns the object as it is created in `namespace`, with the original's field managers.
-pub(super) fn adapt(original: &Value, namespace: &str, used_node_ports: &BTreeSet<i64>) -> Value {
-    let mut object = cluster_move::clean::sanitize(original, namespace, used_node_ports);
+pub fn adapt(original: &Value, namespace: &str) -> Value {
+    let mut object = clean::sanitize(original, namespace, &BTreeSet::new());
     let is_copy = original.namespace() != namespace;
     object["metadata"]["managedFields"] = original["metadata"]["managedFields"].clone();
-    for (key, value) in original.meta_map("annotations").into_iter().flatten() {
-        let is_setting =
-            key.starts_with(PREFIX) && !STATE_ANNOTATIONS.iter().any(|state| key.starts_with(state));
-        if is_setting || key == LAST_APPLIED {
-            object["metadata"]["annotations"][key] = value.clone();
-        }
+    let applied = original.meta_map("annotations").and_then(|all| all.get_key_value(LAST_APPLIED));
+    for (key, value) in clean::removed_settings(original).chain(applied) {
+        object["metadata"]["annotations"][key] = value.clone();
     }
     match kind(original) {
         CLAIM => remove(&mut object["spec"], &["volumeName", "selector", "dataSource", "dataSourceRef"]),
         "Pod" => remove(&mut object["spec"], &["nodeName", "ephemeralContainers"]),
         "CronJob" if is_copy => object["spec"]["suspend"] = true.into(),
         "Service" if is_copy => unpublish(&mut object["spec"]),
+        "Service" if original["spec"]["clusterIP"].is_string() => {
+            object["spec"]["clusterIP"] = original["spec"]["clusterIP"].clone();
+        }
         _ => {}
     }
     if is_copy && let Some(pod) = pod_spec_pointer(kind(original)).and_then(|spec| object.pointer_mut(spec)) {
@@ -95,6 +84,7 @@ fn unpublish(spec: &mut Value) {
         spec,
         &[
             "externalIPs",
+            "healthCheckNodePort",
             "loadBalancerIP",
             "loadBalancerClass",
             "loadBalancerSourceRanges",
@@ -105,7 +95,7 @@ fn unpublish(spec: &mut Value) {
 }
 
 /// Returns a pod like those of a StatefulSet or Deployment.
-pub(super) fn pod_of(workload: &Value) -> Option<Value> {
+pub fn pod_of(workload: &Value) -> Option<Value> {
     let mut pod = workload.pointer("/spec/template")?.clone();
     (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
     remove(&mut pod["metadata"], &["name", "namespace"]);
@@ -121,7 +111,7 @@ pub(super) fn pod_of(workload: &Value) -> Option<Value> {
 
 /// Returns the feature with which the object's pods could write outside their namespace.
 pub(super) fn host_access(object: &Value) -> Option<&'static str> {
-    let pod = object.pointer(pod_spec_pointer(kind(object))?)?;
+    let pod = pod_spec(object)?;
     let list = |field: &str| pod[field].as_array().into_iter().flatten();
     let mounts = list("containers").chain(list("initContainers"));
     let mounts = mounts.flat_map(|container| container["volumeMounts"].as_array().into_iter().flatten());
@@ -142,7 +132,7 @@ pub(super) fn host_access(object: &Value) -> Option<&'static str> {
 }
 
 /// Returns the policy that limits a copy to its namespace, DNS and the API.
-pub(super) fn isolation_policy(world: &World, namespace: &str) -> Value {
+pub fn isolation_policy(world: &World, namespace: &str) -> Value {
     let mut egress = vec![json!({"to": [{"podSelector": {}}]})];
     if let Some(api) = world.endpoint_slices.get("default", "kubernetes") {
         let api = planner::world::to_value(&**api);
@@ -159,31 +149,21 @@ pub(super) fn isolation_policy(world: &World, namespace: &str) -> Value {
             "ingress": [{"from": [{"podSelector": {}}]}], "egress": egress}})
 }
 
-/// Returns `live` with the contents that must match the restored data, or `None` if it already has them.
-pub(super) fn revert(live: &Value, saved: &Value) -> Option<Value> {
-    let mut reverted = live.clone();
-    match kind(saved) {
-        _ if !is_built_in(saved) => {}
-        // Later revisions remain, so an earlier one must not become the deployed one again.
-        _ if is_helm_revision(live) => {}
-        // The CA in the backup may have been replaced because its key leaked.
-        "Secret" | "ConfigMap" if registry::serving_cert::is_managed(live) => {}
-        "Secret" | "ConfigMap" if live["immutable"] != true => {
-            remove(&mut reverted, &["data", "binaryData"]);
-            for field in ["data", "binaryData"].into_iter().filter(|field| saved.get(field).is_some()) {
-                reverted[field] = saved[field].clone();
-            }
-        }
-        "StatefulSet" | "Deployment" if live["spec"]["selector"] == saved["spec"]["selector"] => {
-            reverted["spec"]["template"] = saved["spec"]["template"].clone();
-            let deletes_claims = live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"]
-                == "Delete"
-                && saved["spec"]["replicas"].as_i64() < live["spec"]["replicas"].as_i64();
-            if !deletes_claims {
-                reverted["spec"]["replicas"] = saved["spec"]["replicas"].clone();
-            }
-        }
-        _ => {}
+/// Returns the Namespace that receives a restore. `saved` is the original in the backup.
+pub fn namespace(world: &World, restore: &Restore, saved: &Value) -> Value {
+    let current = world.namespaces.get("", restore.source_namespace());
+    let current = current.map(|current| planner::world::to_value(&**current));
+    let mut labels = current.as_ref().unwrap_or(saved).meta_map("labels").cloned().unwrap_or_default();
+    labels.remove("kubernetes.io/metadata.name");
+    if restore.spec.rehearsal.is_some() {
+        // The controller creates the objects, so the original's admission rules must apply.
+        labels.insert(REHEARSAL_LABEL.to_owned(), restore.metadata.uid.clone().into());
+        labels.insert(POD_PRIORITY.to_owned(), LOWEST.into());
+    } else if restore.is_copy() {
+        labels.retain(|key, _| key.starts_with("pod-security.kubernetes.io/"));
+        labels.insert(POD_PRIORITY.to_owned(), NON_PREEMPTING.into());
     }
-    (reverted != *live).then_some(reverted)
+    json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": restore.target_namespace(), "labels": labels,
+        "annotations": saved.meta_map("annotations").filter(|_| !restore.is_copy()),
+        "managedFields": saved["metadata"]["managedFields"]}})
 }

@@ -1,9 +1,11 @@
 use serde_json::{Value, json};
 
-use super::adapt::{CLAIM, adapt, host_access, id, revert};
-use super::custom;
-use super::selection::{select, world_of};
-use super::source::{Data, Source};
+use super::adapt::{CLAIM, adapt, host_access, id};
+use super::check::Selected;
+use super::revert::Reverter;
+use super::selection::{newer_replicas, omitted, select, world_of};
+use super::{Rejection, Restore, custom};
+use crate::manifests::addresses;
 
 fn object(kind: &str, name: &str, spec: &Value) -> Value {
     let version = match kind {
@@ -15,7 +17,7 @@ fn object(kind: &str, name: &str, spec: &Value) -> Value {
 }
 
 fn set(name: &str, group: &str) -> Value {
-    let template = json!({"metadata": {"labels": {"app": name, storage_plan::group::LABEL: group}},
+    let template = json!({"metadata": {"labels": {"app": name, crate::group::LABEL: group}},
         "spec": {"containers": [{"name": "main", "envFrom": [{"secretRef": {"name": name}}]}]}});
     object(
         "StatefulSet",
@@ -48,7 +50,7 @@ fn a_set_is_selected_with_its_group_and_references() {
         "secret/db service/primary pvc/data-db-0 pvc/data-dcs-0 statefulset/db statefulset/dcs"
     );
     assert_eq!(selected(&["pvc/data-db-0"]).unwrap(), "pvc/data-db-0");
-    assert_eq!(selected(&["sts/db", "sts/typo"]).unwrap_err(), "sts/typo");
+    assert_eq!(selected(&["sts/db", "sts/typo"]).unwrap_err(), Rejection::NotInBackup("sts/typo".into()));
     assert!(selected(&[]).is_ok_and(|all| all.contains("statefulset/web") && !all.contains("job/")));
 }
 
@@ -56,16 +58,10 @@ fn a_set_is_selected_with_its_group_and_references() {
 fn only_a_copy_loses_its_external_addresses() {
     let spec = json!({"type": "LoadBalancer", "externalIPs": ["192.0.2.1"], "ports": [{"port": 1, "nodePort": 30001}]});
     let service = object("Service", "db", &spec);
-    assert_eq!(adapt(&service, "ns", &[].into())["spec"], spec);
-    assert_eq!(
-        adapt(&service, "copy", &[].into())["spec"],
-        json!({"type": "NodePort", "ports": [{"port": 1}]})
-    );
+    assert_eq!(adapt(&service, "ns")["spec"], spec);
+    assert_eq!(adapt(&service, "copy")["spec"], json!({"type": "NodePort", "ports": [{"port": 1}]}));
     let pod = object("Pod", "p", &json!({"containers": [{"ports": [{"containerPort": 1, "hostPort": 1}]}]}));
-    assert_eq!(
-        adapt(&pod, "copy", &[].into())["spec"],
-        json!({"containers": [{"ports": [{"containerPort": 1}]}]})
-    );
+    assert_eq!(adapt(&pod, "copy")["spec"], json!({"containers": [{"ports": [{"containerPort": 1}]}]}));
 }
 
 #[test]
@@ -94,9 +90,9 @@ fn writable_network_volumes_defeat_isolation() {
 fn replicas_are_not_reverted_if_that_would_delete_claims() {
     let (saved, mut live) = (set("db", "a"), set("db", "a"));
     live["spec"]["replicas"] = 3.into();
-    assert_eq!(revert(&live, &saved).as_ref(), Some(&saved));
+    assert_eq!(Reverter::default().revert(&live, &saved).reverted.as_ref(), Some(&saved));
     live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] = "Delete".into();
-    assert_eq!(revert(&live, &saved), None);
+    assert_eq!(Reverter::default().revert(&live, &saved).reverted, None);
 }
 
 #[test]
@@ -151,15 +147,15 @@ fn a_newer_claim_of_a_custom_resource_is_kept_and_fails_only_a_restore_of_that_r
     let saved = [cluster("pg"), owned_by_pg(set("db", "a")), claim("data-db-0")];
     let restore = |newer: &Value, only: &str| {
         let (world, only) = (world_of(saved.iter().chain([newer])), entries(only));
-        let data = [("data-db-0".to_owned(), Data::Snapshot("saved".into()))].into();
-        let mut source = Source { objects: select(&saved, &only).unwrap(), data, ..Source::default() };
-        source.empty_newer_replicas(&world, "ns");
+        let objects = select(&saved, &only).unwrap();
+        let claims = newer_replicas(&world, "ns", &objects).into_iter().chain(["data-db-0"]).collect();
+        let source = Selected { objects: &objects, claims };
         let warnings = custom::check(&world, "ns", &source, &only);
-        warnings.map(|warnings| (source.data.contains_key("data-db-1"), Vec::from_iter(warnings).join("\n")))
+        warnings.map(|warnings| (source.claims.contains("data-db-1"), Vec::from_iter(warnings).join("\n")))
     };
     let problem = "pvc/data-db-1 of cluster/pg did not exist at the time of the backup";
     for newer in [claim("data-db-1"), owned_by_pg(claim("data-db-1"))] {
-        assert!(restore(&newer, "cluster/pg").unwrap_err().starts_with(problem));
+        assert!(restore(&newer, "cluster/pg").unwrap_err().to_string().starts_with(problem));
         let (is_emptied, warnings) = restore(&newer, "").unwrap();
         assert!(!is_emptied && warnings.contains(problem), "{warnings}");
         assert_eq!(restore(&newer, "sts/db").unwrap(), (true, String::new()));
@@ -174,7 +170,71 @@ fn a_custom_resource_without_claims_must_be_selected_with_its_data() {
     let check = |only| custom::check_has_claims(&saved, &entries(only));
     assert_eq!(check("cluster/pg"), Ok(Vec::new()));
     for only in ["cluster/bare", "cluster/pg cluster/bare"] {
-        assert!(check(only).unwrap_err().starts_with("cluster/bare owns no PVC in the backup: also select"));
+        assert!(
+            check(only)
+                .unwrap_err()
+                .to_string()
+                .starts_with("cluster/bare owns no PVC in the backup: also select")
+        );
     }
     assert_eq!(check("cluster/bare sts/db").unwrap(), ["cluster/bare owns no PVC in the backup"]);
+}
+
+#[test]
+fn a_shared_object_keeps_the_keys_of_other_workloads() {
+    for (kind, reference) in [("Secret", "secretKeyRef"), ("ConfigMap", "configMapKeyRef")] {
+        let reading = |name, keys: &[&str]| {
+            let mut set = set(name, name);
+            let env = keys
+                .iter()
+                .map(|key| json!({"name": key, "valueFrom": {reference: {"name": "shared", "key": key}}}));
+            set["spec"]["template"]["spec"]["containers"][0]["env"] = env.collect();
+            set
+        };
+        let sets = [reading("db", &["own", "both"]), reading("web", &["both", "changed", "added"])];
+        let mut restore = Restore::default();
+        restore.metadata.namespace = Some("ns".into());
+        let (mut saved, mut live) =
+            (object(kind, "shared", &Value::Null), object(kind, "shared", &Value::Null));
+        saved["data"] = json!({"own": "old", "both": "old", "changed": "old"});
+        live["data"] =
+            json!({"own": "new", "both": "new", "changed": "new", "added": "new", "unused": "new"});
+        let revert = |objects| {
+            Reverter::new(&world_of(&sets), &restore, &Selected { objects, claims: [].into() })
+                .revert(&live, &saved)
+        };
+        let outcome = revert(&sets[..1]);
+        assert_eq!(
+            outcome.reverted.unwrap()["data"],
+            json!({"own": "old", "both": "old", "changed": "new", "added": "new"})
+        );
+        assert!(outcome.warnings[1].ends_with("shared with statefulset/web: both"));
+        assert!(outcome.warnings[2].ends_with("added later: unused"));
+        assert_eq!(revert(&sets[..]).reverted.as_ref(), Some(&saved));
+    }
+}
+
+#[test]
+fn a_fixed_cluster_ip_outside_the_range_or_of_an_existing_service_is_reported() {
+    let mut saved = object("Service", "db", &json!({"clusterIP": "10.9.0.5"}));
+    let live = object("Service", "db", &json!({"clusterIP": "10.43.0.7"}));
+    let created = addresses::without_unavailable(&world_of([]), &adapt(&saved, "ns"));
+    assert_eq!(addresses::warning(&saved, &created), None);
+    assert!(Reverter::default().revert(&live, &saved).warnings.is_empty());
+    saved["metadata"]["managedFields"] = json!([{"fieldsV1": {"f:spec": {"f:clusterIP": {}}}}]);
+    assert!(addresses::warning(&saved, &created).unwrap().contains("cannot keep clusterIP 10.9.0.5"));
+    assert!(
+        Reverter::default().revert(&live, &saved).warnings[0].ends_with("keeps its current spec.clusterIP")
+    );
+}
+
+#[test]
+fn skipped_objects_are_reported_unless_a_controller_recreates_them() {
+    let mut saved = vec![object("Service", "db", &json!({"selector": {"app": "db"}}))];
+    let others =
+        [("Endpoints", "db"), ("Service", "external"), ("Endpoints", "external"), ("Job", "migrate")];
+    saved.extend(others.map(|(kind, name)| object(kind, name, &json!({}))));
+    saved.push(owned_by_pg(object("Job", "join", &json!({}))));
+    let reported: Vec<_> = omitted(&saved, &select(&saved, &[]).unwrap(), &[]).into_iter().map(id).collect();
+    assert_eq!(reported, ["endpoints/external", "job/migrate"]);
 }

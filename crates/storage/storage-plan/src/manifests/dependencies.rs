@@ -7,6 +7,9 @@ use apimachinery::meta::ObjectExt;
 use registry::serving_cert;
 use serde_json::{Map, Value};
 
+use super::clean::sanitize;
+use super::{accounts, kind, list};
+
 /// The resources that can be dependencies of a StatefulSet, in creation order.
 pub const KINDS: &[&str] = &[
     "serviceaccounts",
@@ -20,58 +23,107 @@ pub const KINDS: &[&str] = &[
     "horizontalpodautoscalers",
 ];
 
-/// Objects that every cluster creates automatically in each namespace.
-const NAMESPACE_DEFAULTS: [(&str, &str); 2] =
-    [("ConfigMap", "kube-root-ca.crt"), ("ServiceAccount", "default")];
+/// A reference in a pod spec or a ServiceAccount.
+pub(crate) struct Reference<'v> {
+    pub(crate) kind: &'static str,
+    pub(crate) name: &'v str,
+    source: &'v Value,
+}
 
-type KindAndName = (&'static str, String);
+impl Reference<'_> {
+    /// Returns whether pods receive this key of the Secret or ConfigMap.
+    pub(crate) fn includes(&self, key: &str) -> bool {
+        let mut keys =
+            list(&self.source["items"]).chain([self.source]).filter_map(|item| item.get("key")).peekable();
+        keys.peek().is_none() || keys.any(|selected| selected == key)
+    }
+}
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// Collects the kinds and names of all objects that a pod spec references.
-fn collect_references(value: &Value, names: &mut BTreeSet<KindAndName>) {
-    let mut add = |kind, name: &Value| {
-        if !text(name).is_empty() {
-            names.insert((kind, text(name).to_owned()));
-        }
-    };
-    match value {
-        Value::Array(items) => items.iter().for_each(|item| collect_references(item, names)),
-        Value::Object(fields) => {
-            for (field, value) in fields {
-                match field.as_str() {
-                    "configMap" | "configMapRef" | "configMapKeyRef" => add("ConfigMap", &value["name"]),
-                    "secretRef" | "secretKeyRef" | "nodePublishSecretRef" => add("Secret", &value["name"]),
-                    // A Secret volume uses `secretName`; a projected volume source uses `name`.
-                    "secret" => {
-                        add("Secret", &value["secretName"]);
-                        add("Secret", &value["name"]);
-                    }
-                    "serviceAccountName" => add("ServiceAccount", value),
-                    "imagePullSecrets" => {
-                        value.as_array().into_iter().flatten().for_each(|item| add("Secret", &item["name"]));
-                    }
-                    _ => {}
-                }
+/// Returns the references below a value.
+pub(crate) fn references(value: &Value) -> Vec<Reference<'_>> {
+    let mut found: Vec<_> = list(value).flat_map(references).collect();
+    for (field, value) in value.as_object().into_iter().flatten() {
+        let kind = match field.as_str() {
+            "configMap" | "configMapRef" | "configMapKeyRef" => "ConfigMap",
+            "secret"
+            | "secrets"
+            | "secretRef"
+            | "secretKeyRef"
+            | "nodePublishSecretRef"
+            | "imagePullSecrets" => "Secret",
+            _ => {
+                found.extend(references(value));
+                continue;
             }
-            fields.values().for_each(|value| collect_references(value, names));
-        }
-        _ => {}
+        };
+        found.extend(list(value).chain([value]).filter_map(|source| {
+            // A Secret volume uses `secretName`; a projected volume source uses `name`.
+            Some(Reference { kind, name: source["name"].as_str().or(source["secretName"].as_str())?, source })
+        }));
     }
+    found
+}
+
+fn account_name(workload: &Value) -> &str {
+    let name = workload["spec"]["template"]["spec"]["serviceAccountName"].as_str();
+    name.filter(|name| !name.is_empty()).unwrap_or("default")
+}
+
+fn binds(object: &Value, is_wanted: impl Fn(&str) -> bool) -> bool {
+    kind(object) == "RoleBinding"
+        && list(&object["subjects"])
+            .any(|subject| kind(subject) == "ServiceAccount" && is_wanted(text(&subject["name"])))
+}
+
+/// Returns the kinds and names of the objects that a workload references, directly or indirectly.
+fn referenced_names<'v>(set: &'v Value, objects: &'v [Value]) -> BTreeSet<(&'v str, &'v str)> {
+    let find = |kind: &str, name: &str| objects.iter().find(|o| o["kind"] == kind && o.name() == name);
+    let account = find("ServiceAccount", account_name(set));
+    let found = account.into_iter().chain([&set["spec"]["template"]["spec"]]).flat_map(references);
+    let mut names: BTreeSet<(&str, &str)> = found.map(|to| (to.kind, to.name)).collect();
+    let tokens = objects.iter().filter(|object| accounts::of_token(object) == Some(account_name(set)));
+    names.extend(tokens.map(|token| ("Secret", token.name())));
+    names.retain(|(_, name)| !account.is_some_and(|account| accounts::is_generated(account, name)));
+    for object in names.clone().into_iter().filter_map(|(kind, name)| find(kind, name)) {
+        names.extend(accounts::of_token(object).map(|account| ("ServiceAccount", account)));
+        // Without its CA, the certificate would be replaced by one that clients and peers do not trust.
+        if kind(object) == "Secret" && serving_cert::is_managed(object) {
+            names.insert(("Secret", serving_cert::CA_SECRET));
+        }
+    }
+    names.extend([("ServiceAccount", account_name(set)), ("Service", text(&set["spec"]["serviceName"]))]);
+    names
+}
+
+/// Returns whether every new namespace gets an equivalent object.
+pub(crate) fn is_namespace_default(object: &Value) -> bool {
+    if accounts::is_default(object) {
+        return accounts::merge(&Value::Null, &sanitize(object, "", &BTreeSet::new())).is_none();
+    }
+    kind(object) == "ConfigMap" && object.name() == "kube-root-ca.crt"
+}
+
+/// Returns whether an object applies to the workload's pods, but is no dependency because it affects all others too.
+pub fn is_namespace_wide(workload: &Value, object: &Value) -> bool {
+    let selects_all = object["spec"]["podSelector"].as_object().is_none_or(Map::is_empty);
+    (kind(object) == "NetworkPolicy" && selects_all)
+        || (account_name(workload) == "default" && binds(object, |name| name == "default"))
 }
 
 /// Labels whose values differ for each pod of a StatefulSet.
 const PER_POD_LABELS: [&str; 2] = ["statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
 
 /// Returns whether `name` is the StatefulSet's name followed by an ordinal.
-pub(crate) fn is_pod_name_of(name: &Value, set: &str) -> bool {
+pub fn is_pod_name_of(name: &Value, set: &str) -> bool {
     parse_ordinal(name, set).is_some()
 }
 
 /// Returns the ordinal if `name` is a pod name of the StatefulSet.
-pub(crate) fn parse_ordinal(name: &Value, set: &str) -> Option<u32> {
+pub fn parse_ordinal(name: &Value, set: &str) -> Option<u32> {
     name.as_str()?.strip_prefix(set)?.strip_prefix('-')?.parse().ok()
 }
 
@@ -107,36 +159,15 @@ fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
 pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
     let (template, set_name) = (&set["spec"]["template"], set.name());
     let labels = template.meta_map("labels");
-    let mut names = BTreeSet::new();
-    collect_references(&template["spec"], &mut names);
-    names.insert(("Service", text(&set["spec"]["serviceName"]).to_owned()));
-    let find = |kind: &str, name: &str| objects.iter().find(|o| o["kind"] == kind && o.name() == name);
-    for (kind, name) in names.clone() {
-        if let Some(account) = find(kind, &name).filter(|_| kind == "ServiceAccount") {
-            collect_references(account, &mut names);
-        }
-        // Without its CA, the certificate would be replaced by one that clients and peers do not trust.
-        if kind == "Secret" && find(kind, &name).is_some_and(serving_cert::is_managed) {
-            names.insert((kind, serving_cert::CA_SECRET.to_owned()));
-        }
-    }
-    let is_account = |subject: &Value| {
-        subject["kind"] == "ServiceAccount"
-            && names.contains(&("ServiceAccount", text(&subject["name"]).to_owned()))
-            && text(&subject["name"]) != "default"
-    };
+    let names = referenced_names(set, objects);
     let binds = |object: &&Value| {
-        object["kind"] == "RoleBinding"
-            && object["subjects"].as_array().is_some_and(|all| all.iter().any(is_account))
+        binds(object, |name| name != "default" && names.contains(&("ServiceAccount", name)))
     };
     let roles = objects.iter().filter(binds).filter(|binding| binding["roleRef"]["kind"] == "Role");
     let roles: BTreeSet<&str> = roles.map(|binding| text(&binding["roleRef"]["name"])).collect();
     let is_dependency = |object: &&Value| {
         let (kind, spec) = (text(&object["kind"]), &object["spec"]);
-        let is_referenced =
-            names.iter().any(|(referenced_kind, name)| *referenced_kind == kind && name == object.name());
-        let is_namespace_default = NAMESPACE_DEFAULTS.contains(&(kind, object.name()));
-        let is_token = object["type"] == "kubernetes.io/service-account-token";
+        let is_referenced = names.contains(&(kind, object.name()));
         let targets_set = match kind {
             "Service" => {
                 selects(&spec["selector"], labels)
@@ -146,13 +177,14 @@ pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
             "PodDisruptionBudget" => selects(&spec["selector"], labels),
             "NetworkPolicy" => selects(&spec["podSelector"], labels),
             "HorizontalPodAutoscaler" => {
-                spec["scaleTargetRef"]["kind"] == "StatefulSet" && spec["scaleTargetRef"]["name"] == set_name
+                spec["scaleTargetRef"]["kind"] == set["kind"].as_str().unwrap_or("StatefulSet")
+                    && spec["scaleTargetRef"]["name"] == set_name
             }
             "RoleBinding" => binds(object),
             "Role" => roles.contains(object.name()),
             _ => false,
         };
-        (is_referenced || targets_set) && !is_namespace_default && !is_token
+        (is_referenced || targets_set) && !is_namespace_default(object)
     };
     objects.iter().filter(is_dependency).collect()
 }
@@ -194,7 +226,7 @@ mod tests {
             assert_eq!(dependencies(&set, &objects).len(), count);
         }
         let service = json!({"metadata": {"annotations": {serving_cert::SECRET_ANNOTATION: "tls"}}});
-        let moved = crate::clean::sanitize(&service, "shop", &BTreeSet::new());
+        let moved = sanitize(&service, "shop", &BTreeSet::new());
         assert_eq!(moved.annotation(serving_cert::SECRET_ANNOTATION), Some("tls"));
     }
 

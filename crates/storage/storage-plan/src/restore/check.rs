@@ -1,0 +1,194 @@
+//! Checks that a restore can succeed before it changes anything.
+
+use std::collections::BTreeSet;
+
+use apimachinery::annotations::POD_PRIORITY;
+use apimachinery::meta::ObjectExt;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use planner::World;
+use planner::objects::{is_terminating, label, name};
+use planner::stateful_set::{ordinal_of_claim, replicas};
+use planner::volume_binder::matching::{class_name, volume_name};
+use planner::volume_binder::provisioner::{PROVISIONER, is_provisioned_by_stead};
+use serde_json::Value;
+
+use super::adapt::{self, CLAIM, id, kind};
+use super::{
+    ISOLATION_POLICY, Rejection, Restore, RestoredVolume, custom, held_by, is_ephemeral_claim,
+    parse_selection, placement, selection, unmanaged_pod,
+};
+use crate::manifests::{accounts, addresses, list};
+
+/// Everything that a restore writes.
+pub struct Selected<'a> {
+    /// The objects, adapted to the target namespace.
+    pub objects: &'a [Value],
+    /// The PVCs that receive data.
+    pub claims: BTreeSet<&'a str>,
+}
+
+/// Returns the volumes to restore and the warnings.
+///
+/// # Errors
+///
+/// Fails if the restore is impossible.
+pub fn plan(
+    world: &World,
+    restore: &Restore,
+    source: &Selected<'_>,
+) -> Result<(Vec<RestoredVolume>, Vec<String>), Rejection> {
+    let namespace = restore.target_namespace();
+    check_concurrency(world, restore, source)?;
+    if restore.is_copy() && !restore.spec.no_isolation {
+        check_isolation(world, &namespace, source)?;
+    }
+    for entry in restore.spec.only.iter().filter(|_| restore.spec.rehearsal.is_some()) {
+        let named = source.objects.iter().find(|o| parse_selection(entry) == Some((kind(o), o.name())));
+        if let Some(stopped) = named.filter(|workload| workload["spec"]["replicas"] == 0) {
+            return Err(Rejection::NoReplicas(id(stopped)));
+        }
+    }
+    let volumes = source.claims.iter().map(|claim| plan_volume(world, restore, claim, source));
+    let mut warnings = Vec::from_iter(custom::check(world, &namespace, source, &restore.spec.only)?);
+    for set in world.stateful_sets.in_namespace(restore.source_namespace()).filter(|set| replicas(set) > 1) {
+        let set_name = name(&set.metadata);
+        let claims = world.claims.in_namespace(restore.source_namespace()).map(|claim| name(&claim.metadata));
+        let is_member = |claim: &str| ordinal_of_claim(set, claim).is_some();
+        let is_whole = source.objects.iter().any(|object| id(object) == format!("statefulset/{set_name}"))
+            || claims.filter(|claim| is_member(claim)).all(|claim| source.claims.contains(claim));
+        if let Some(claim) = source.claims.iter().find(|claim| !is_whole && is_member(claim)) {
+            warnings.push(format!(
+                "pvc/{claim} belongs to one of {} replicas and will not be consistent with the others, which can \
+                 break replication: select sts/{set_name} to restore all of them",
+                replicas(set)
+            ));
+        }
+    }
+    Ok((volumes.collect::<Result<_, _>>()?, warnings))
+}
+
+fn check_concurrency(world: &World, restore: &Restore, source: &Selected<'_>) -> Result<(), Rejection> {
+    let conflict = world.restores.iter().find(|other| {
+        let shares_claim = other.target_namespace() == restore.target_namespace()
+            && other.status.volumes.iter().any(|volume| source.claims.contains(&*volume.claim));
+        other.is_running()
+            && !other.spec.dry_run
+            && other.metadata.uid != restore.metadata.uid
+            && shares_claim
+    });
+    conflict.map_or(Ok(()), |other| {
+        if ![other.metadata.namespace.as_deref(), Some(crate::backup::SYSTEM_NAMESPACE)]
+            .contains(&restore.metadata.namespace.as_deref())
+        {
+            return Err(Rejection::ConcurrentElsewhere);
+        }
+        Err(Rejection::Concurrent(other.hold_value()))
+    })
+}
+
+/// Returns whether the isolation policy would disconnect pods that are not part of a copy.
+pub fn is_in_use(world: &World, namespace: &str) -> bool {
+    world.network_policies.get(namespace, ISOLATION_POLICY).is_none()
+        && world.pods.in_namespace(namespace).next().is_some()
+}
+
+fn check_isolation(world: &World, namespace: &str, source: &Selected<'_>) -> Result<(), Rejection> {
+    for workload in source.objects.iter().filter(|object| adapt::pod_spec_pointer(kind(object)).is_some()) {
+        if let Some(feature) = adapt::host_access(workload).filter(|_| kind(workload) != "CronJob") {
+            return Err(Rejection::HostAccess { workload: id(workload), feature });
+        }
+        if is_in_use(world, namespace) {
+            return Err(Rejection::NamespaceInUse(namespace.to_owned()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether stead or a registered CSI driver provisions the volumes of the PVC's StorageClass.
+pub fn is_provisioned(world: &World, claim: &PersistentVolumeClaim) -> bool {
+    let class = class_name(claim).and_then(|class| world.storage_classes.get("", class));
+    class.is_some_and(|class| class.provisioner == PROVISIONER)
+        || crate::backup::csi::provisioning_driver(world, claim).is_some()
+}
+
+fn plan_volume(
+    world: &World,
+    restore: &Restore,
+    claim_name: &str,
+    source: &Selected<'_>,
+) -> Result<RestoredVolume, Rejection> {
+    let namespace = restore.target_namespace();
+    let empty =
+        RestoredVolume { claim: claim_name.to_owned(), incomplete: true, ..RestoredVolume::default() };
+    let Some(claim) = world.claims.get(&namespace, claim_name) else {
+        if source.objects.iter().any(|object| kind(object) == CLAIM && object.name() == claim_name) {
+            return Ok(RestoredVolume { created: true, ..empty });
+        }
+        return Err(Rejection::ClaimMissing(empty.claim));
+    };
+    if is_terminating(&claim.metadata) || is_ephemeral_claim(claim) {
+        return Err(Rejection::ClaimTerminating(empty.claim));
+    }
+    if volume_name(claim).is_none() && is_provisioned(world, claim) {
+        return Ok(empty);
+    }
+    let is_held = held_by(claim).is_some();
+    if restore.is_copy() && !is_held {
+        return Err(Rejection::ClaimExists { namespace, claim: empty.claim });
+    }
+    let (volume, node) = placement::locate(world, &namespace, claim_name)?;
+    let is_directory = volume.spec.as_ref().is_some_and(|spec| {
+        (spec.local.is_some() || spec.host_path.is_some()) && spec.volume_mode.as_deref() != Some("Block")
+    });
+    let is_writable_csi = planner::csi::source(volume).is_some_and(|source| source.read_only != Some(true));
+    if !is_provisioned_by_stead(volume) && !is_directory && !is_writable_csi {
+        return Err(Rejection::NotReplaceable(empty.claim));
+    }
+    if world.nodes.get("", node).is_some_and(|node| !planner::nodes::is_ready(node)) {
+        return Err(Rejection::NodeNotReady { claim: empty.claim, node: node.to_owned() });
+    }
+    if let Some(node) = placement::trash_left_behind(world, restore, claim_name) {
+        let (claim, node) = (claim_name.to_owned(), node.to_owned());
+        match world.nodes.get("", &node) {
+            Some(found) if planner::nodes::is_ready(found) => {}
+            Some(_) => return Err(Rejection::TrashUnreachable { claim, node }),
+            None => return Err(Rejection::NotInTrash { claim, node }),
+        }
+    }
+    unmanaged_pod(world, &namespace, claim_name)
+        .map_or(Ok(RestoredVolume { incomplete: is_held, had_data: !is_held, ..empty }), |message| {
+            Err(Rejection::UnmanagedPod(message))
+        })
+}
+
+/// Returns a warning for each difference between `original` and the object that a restore creates from it.
+pub fn creation_warnings(world: &World, original: &Value, object: &Value) -> Vec<String> {
+    let (mut warnings, subject) = (Vec::from_iter(accounts::token_warning(object)), id(object));
+    if kind(object) == "Service" {
+        warnings.extend(addresses::warning(original, &addresses::without_unavailable(world, object)));
+    }
+    if let Some(claim) =
+        selection::world_of([object]).claims.iter().find(|claim| !is_provisioned(world, claim))
+    {
+        warnings.push(format!(
+            "pvc/{} is not bound to its old PV, and nothing provisions its StorageClass {:?}: restored data gets \
+             the default class",
+            object.name(),
+            class_name(claim).unwrap_or_default()
+        ));
+    }
+    // Controllers add the finalizers of Kubernetes and of custom resources again.
+    let finalizers = list(&original["metadata"]["finalizers"]).filter_map(Value::as_str);
+    let finalizers = finalizers.filter(|name| adapt::is_built_in(object) && !name.contains("kubernetes.io/"));
+    warnings.extend(finalizers.map(|name| format!("{subject} is restored without the finalizer {name}")));
+    let target = world.namespaces.get("", object.namespace());
+    if let Some(class) = adapt::pod_spec(object).and_then(|pod| pod["priorityClassName"].as_str())
+        && original.namespace() != object.namespace()
+        && target.is_some_and(|target| label(&target.metadata, POD_PRIORITY).is_none())
+    {
+        warnings.push(format!(
+            "{subject} has the PriorityClass {class}, so its copy can preempt other pods: choose a new namespace"
+        ));
+    }
+    warnings
+}

@@ -1,0 +1,94 @@
+//! The errors of a restore that a retry cannot fix.
+
+const RECREATE: &str = "scale its workload to 0, delete the PVC and restore again, or use --to-namespace";
+const CLONE: &str = "create a PVC with the snapshot as its dataSource";
+
+/// The reason why a restore is impossible.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum Rejection {
+    #[error("{0} is not in the backup")]
+    NotInBackup(String),
+    #[error("{0} owns no PVC in the backup: also select its data with --only sts/NAME or --only pvc/NAME")]
+    OwnsNoClaim(String),
+    #[error(
+        "pvc/{claim} of {owner} did not exist at the time of the backup and would be ahead of the others: \
+         remove that replica and its PVC, or delete {owner}, and restore again"
+    )]
+    NewerReplica { claim: String, owner: String },
+    #[error("a Restore of another namespace is using the same PVCs: wait for it")]
+    ConcurrentElsewhere,
+    #[error("restore {0} is using the same PVCs: wait for it, or delete it")]
+    Concurrent(String),
+    #[error(
+        "{workload} uses {feature}, so its copy could overwrite the original's data: restore only its PVCs, \
+         or add --no-isolation"
+    )]
+    HostAccess { workload: String, feature: &'static str },
+    #[error(
+        "namespace {0} has pods, which isolating the copy would disconnect: choose a new namespace, or add \
+         --no-isolation"
+    )]
+    NamespaceInUse(String),
+    #[error(
+        "namespace {namespace} already has a different {object}: choose another namespace, or add \
+         --keep-objects"
+    )]
+    ObjectExists { namespace: String, object: String },
+    #[error("namespace {namespace} already has pvc/{claim}: delete it, or choose another namespace")]
+    ClaimExists { namespace: String, claim: String },
+    #[error("pvc/{0} no longer exists")]
+    ClaimMissing(String),
+    #[error("pvc/{0} is being deleted or belongs to a pod: restore it once it is gone")]
+    ClaimTerminating(String),
+    #[error(
+        "pvc/{claim} is too small: it has {capacity}, and its data in the backup needs {needed}; expand it \
+         with `stead volume resize`, or create it with a larger size"
+    )]
+    TooSmall { claim: String, capacity: String, needed: String },
+    #[error("pvc/{0} has another volumeMode than in the backup: delete the PVC, or use --to-namespace")]
+    VolumeMode(String),
+    #[error("stead cannot replace the data in the PV of pvc/{0}: use --to-namespace")]
+    NotReplaceable(String),
+    #[error(
+        "pvc/{claim} is on node {node}, which is not Ready: start the node, or scale the workload to 0, \
+         delete the PVC and restore again"
+    )]
+    NodeNotReady { claim: String, node: String },
+    #[error("{0}")]
+    UnmanagedPod(String),
+    #[error("no node is Ready to store pvc/{0}")]
+    NoNode(String),
+    #[error("pvc/{0} has no volume: {RECREATE}")]
+    NoVolume(String),
+    #[error("the volume of pvc/{0} does not belong to exactly one node: {RECREATE}")]
+    AmbiguousNode(String),
+    #[error("cannot restore pvc/{claim}: {reason}")]
+    Csi { claim: String, reason: String },
+    #[error("volumesnapshot/{0} does not exist")]
+    SnapshotMissing(String),
+    #[error("volumesnapshot/{0} is not ready to use")]
+    SnapshotNotReady(String),
+    #[error("volumesnapshot/{0} has no PVC to roll back: {CLONE}")]
+    SnapshotWithoutClaim(String),
+    #[error("volumesnapshot/{0} is not on the node of its PVC: {CLONE}")]
+    SnapshotElsewhere(String),
+    #[error(
+        "the replaced data of pvc/{claim} is in the trash of node {node}, which is not Ready: start the node"
+    )]
+    TrashUnreachable { claim: String, node: String },
+    #[error(
+        "the replaced data of pvc/{claim} is no longer in the trash of node {node}: restore a backup instead"
+    )]
+    NotInTrash { claim: String, node: String },
+    #[error(
+        "{0} has 0 replicas in the backup, so a rehearsal would test nothing: choose another backup, or scale \
+         up a copy made with --to-namespace"
+    )]
+    NoReplicas(String),
+    #[error(
+        "the rehearsal does not fit into the unused quota of namespace {namespace} ({reason}): raise the \
+         quota"
+    )]
+    Quota { namespace: String, reason: String },
+}
