@@ -14,7 +14,7 @@ pub(super) const ALLOWED_SKIPS: &str = ".ci/allowed-skips.txt";
 type Probe = fn(&Session) -> bool;
 
 /// Each need with its probe, and the obstacle if that fails. `root`, `image NAME` and [`PROGRAMS`] are needs too.
-const NEEDS: [(&str, Probe, &str); 14] = [
+const NEEDS: [(&str, Probe, &str); 15] = [
     ("a registry", |session| session.has_variable(ONLINE), "only `cargo xtask examples --online` uses one"),
     ("local images", |session| !session.has_variable(ONLINE), "this run pulls its images"),
     ("x86-64", |_| cfg!(target_arch = "x86_64"), "kubectl, Helm and Traefik are packaged only for it"),
@@ -43,6 +43,7 @@ const NEEDS: [(&str, Probe, &str); 14] = [
         |_| succeeds_in_new_network(&["iptables-legacy", "-w", "-S"]),
         "this kernel lacks it",
     ),
+    ("/dev/shm", |_| Path::new("/dev/shm").is_dir(), "mount a tmpfs there"),
     ("io_uring", |_| allows_io_uring(), "this host disables it or filters system calls"),
     (
         "a target directory outside /var/lib",

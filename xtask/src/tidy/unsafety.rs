@@ -19,6 +19,7 @@ const MODULES: &[&str] = &[
     "crates/storage/volumes/src/loop_device/sys.rs",
     "crates/storage/volumes/src/quota/sys.rs",
     "crates/storage/volumes/src/xfs.rs",
+    "crates/testing/storage-simulator/src/clock/sys.rs",
 ];
 
 /// Unsafe code elsewhere, and modules without any.

@@ -93,6 +93,7 @@ pub use logs::{LogQuery, LogStream};
 pub use metrics::{
     ClaimReport, DiskReport, PodReport, ResourceCounters, SpaceReport, UsageMetrics, UsageReport,
 };
+pub use placement::disk as placement_disk;
 pub use pressure::PressureConfig;
 pub use provisioning::TRASH_TTL;
 pub use references::referenced_config_objects;

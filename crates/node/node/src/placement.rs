@@ -1,6 +1,6 @@
 //! The node's part in deciding which copy of a volume is writable ([`storage_plan::placement`]).
 
-mod disk;
+pub mod disk;
 mod service;
 
 use std::collections::BTreeMap;

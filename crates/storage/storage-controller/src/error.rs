@@ -80,7 +80,7 @@ pub(crate) fn repository_reason(error: &restic_repo::Error) -> Reason {
         Error::Locked { .. } => Reason::Locked,
         Error::Repository { .. } | Error::Unavailable { .. } => Reason::Unavailable,
         Error::Damaged { .. } | Error::Corrupt { .. } => Reason::Damaged,
-        Error::Unknown { .. } => Reason::Rejected,
+        Error::Unknown { .. } | Error::DoesNotFit(_) => Reason::Rejected,
         _ => Reason::Other,
     }
 }

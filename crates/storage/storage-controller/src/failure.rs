@@ -26,7 +26,10 @@ pub(crate) struct Fatal(pub(crate) String);
 
 pub(crate) fn classify(error: &anyhow::Error) -> Reason {
     use volume_sync::Error::{NoSpace, Unsupported};
-    if error.is::<Fatal>() || matches!(error.downcast_ref(), Some(NoSpace(_) | Unsupported { .. })) {
+    if error.is::<Fatal>()
+        || error.is::<storage_plan::restore::Rejection>()
+        || matches!(error.downcast_ref(), Some(NoSpace(_) | Unsupported { .. }))
+    {
         return Reason::Rejected;
     }
     let known = error.downcast_ref().map(Error::reason).or(error.downcast_ref().map(api_reason));

@@ -11,10 +11,11 @@ use storage_plan::placement::{DiskStep, LocalCopy, Replica};
 use volume_sync::replica;
 use volumes::Volumes;
 
-pub(super) type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+/// The result of a disk operation, whose error the leader receives as text.
+pub type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
 /// Returns the names of the volumes of which the node has data or a record.
-pub(super) fn names(volumes: &Volumes) -> Result<BTreeSet<String>> {
+pub fn names(volumes: &Volumes) -> Result<BTreeSet<String>> {
     let mut names = BTreeSet::from_iter(volumes.names_with_placement()?);
     let is_snapshot =
         |volume: &volumes::Volume| volume.spec.as_ref().is_some_and(|spec| spec.snapshot.is_some());
@@ -23,7 +24,8 @@ pub(super) fn names(volumes: &Volumes) -> Result<BTreeSet<String>> {
     Ok(names)
 }
 
-pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
+/// Returns the data and the record that the node has of a volume.
+pub fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
     let replica = replica::state(volumes, name)?;
     // A replica whose creation or removal was interrupted has no state.
     let remains = volumes.replica_names()?.iter().any(|replica| replica == name).then(Replica::default);
@@ -37,7 +39,8 @@ pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
     })
 }
 
-pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Result<LocalCopy> {
+/// Executes the steps in order, and returns the new state.
+pub fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Result<LocalCopy> {
     // The data under the volume's name is from its handoff or its capture, if it has one.
     let mut time = volumes.placement(name)?.and_then(|record| record.replica);
     for step in steps {
@@ -76,7 +79,7 @@ pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Resu
 }
 
 /// Describes a volume for its PV, after expanding it if necessary.
-pub(super) fn describe(volumes: &Volumes, name: &str, capacity_bytes: u64) -> Result<OrphanedVolume> {
+pub fn describe(volumes: &Volumes, name: &str, capacity_bytes: u64) -> Result<OrphanedVolume> {
     let spec = volumes.describe(name)?;
     if spec.capacity_bytes < capacity_bytes
         && let Err(error) = volumes.grow(name, capacity_bytes).and_then(|()| volumes.grow_file_system(name))

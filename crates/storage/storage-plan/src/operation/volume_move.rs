@@ -8,7 +8,7 @@ use planner::objects::namespace;
 use planner::{Plan, World};
 
 use super::{Failure, HasStatus, Next, Operation, Reason};
-use crate::volume_move::{MovePhase, Step, VolumeMove, after_failure, fail, next_step};
+use crate::volume_move::{MovePhase, Step, VolumeMove, after_failure, next_step, reject_target};
 
 /// The delays after a failed step. They are short, because the pods may be down.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(3));
@@ -28,7 +28,7 @@ impl Operation for VolumeMove {
 
     fn after_failure(&self, world: &World, failure: &Failure, now: Timestamp) -> Plan {
         if failure.reason == Reason::Rejected && self.status.phase == MovePhase::Copying {
-            return fail(self, &failure.message, now);
+            return reject_target(self, &failure.message, now);
         }
         failure.retry(&BACKOFF, after_failure(world, self, &failure.message, now))
     }

@@ -1,0 +1,195 @@
+//! A node agent without containers. It takes the real agent's decisions, and runs the real code on its disk.
+
+mod pods;
+mod services;
+mod shutdown;
+mod snapshots;
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result};
+use apimachinery::meta::ObjectExt;
+use apimachinery::time::{format_micros, format_seconds};
+use client::{Executor, Informers, Recorder, send_json};
+use http::Method;
+use jiff::Timestamp;
+use planner::Action;
+use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION};
+use planner::objects::annotation;
+use planner::state_restore::UNCONFIRMED;
+use planner::volume_binder::provisioner::{self, HOSTNAME_LABEL, VolumeAction};
+use planner::world::to_value;
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+use tunnel::freeze;
+use volumes::{VolumeSpec, Volumes};
+
+use crate::network::Link;
+use crate::script::{SERVER, Set};
+use crate::{clock, lock};
+
+pub(crate) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// The `--fence-after` of the workers.
+pub(crate) const FENCE_TIMEOUT: Duration = Duration::from_secs(30);
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(crate) struct Agent {
+    pub(crate) link: Link,
+    pub(crate) name: &'static str,
+    volumes: Volumes,
+    client: kube::Client,
+    informers: Arc<Informers>,
+    executor: Executor,
+    recorder: Recorder,
+    is_registered: AtomicBool,
+    is_shutting_down: AtomicBool,
+    /// The latest placement session of each volume.
+    sessions: Mutex<BTreeMap<String, Weak<services::Session>>>,
+    freezes: Mutex<Vec<Weak<freeze::Request>>>,
+    /// Held during a command, so that the next one sees its whole effect.
+    disk_lock: tokio::sync::Mutex<()>,
+}
+
+impl Agent {
+    pub(crate) fn start(link: Link, name: &'static str, volumes: Volumes) -> Arc<Self> {
+        let client = link.admin();
+        let informers = Informers::for_node(client.clone(), clock::wall(), name, |_| Vec::new());
+        let recorder = Recorder::new(client.clone(), "kubelet", name, clock::wall());
+        link.spawn(Arc::clone(&informers).run(pending()));
+        let agent = Arc::new(Self {
+            executor: Executor::new(client.clone(), Arc::clone(&informers), recorder.clone()),
+            recorder,
+            link,
+            name,
+            volumes,
+            client,
+            informers,
+            is_registered: AtomicBool::default(),
+            is_shutting_down: AtomicBool::default(),
+            sessions: Mutex::default(),
+            freezes: Mutex::default(),
+            disk_lock: tokio::sync::Mutex::default(),
+        });
+        agent.link.spawn(Arc::clone(&agent).run());
+        agent
+    }
+
+    pub(crate) fn is_registered(&self) -> bool {
+        self.is_registered.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_frozen(&self, set: Set) -> bool {
+        let mut freezes = lock(&self.freezes);
+        freezes.retain(|request| request.strong_count() > 0);
+        let mut requests = freezes.iter().filter_map(Weak::upgrade);
+        requests.any(|request| set.claims().iter().any(|claim| request.claims.contains(*claim)))
+    }
+
+    async fn run(self: Arc<Self>) {
+        let (changed, mut renew_at) = (Arc::new(Notify::new()), Instant::now());
+        let notify = Arc::clone(&changed);
+        self.informers.on_change(move |_, _| notify.notify_one());
+        self.informers.synced().await;
+        loop {
+            if let Err(error) = self.reconcile(&mut renew_at).await {
+                self.link.site.sim.report().detail(&format!("    node {}: {error:#}", self.name));
+            }
+            timeout(RETRY_INTERVAL, changed.notified()).await.ok();
+        }
+    }
+
+    async fn reconcile(&self, renew_at: &mut Instant) -> Result<()> {
+        if *renew_at <= Instant::now() {
+            self.renew_lease().await?;
+            self.register().await?;
+            *renew_at = Instant::now() + RENEW_INTERVAL;
+        }
+        for set in Set::ALL {
+            self.sync_pod(set).await?;
+        }
+        let node = self.informers.world().nodes.get("", self.name).cloned().context("no Node")?;
+        if annotation(&node.metadata, UNCONFIRMED).is_some() {
+            self.patch_node("", json!({"metadata": {"annotations": {UNCONFIRMED: null}}})).await?;
+        }
+        let actions = provisioner::plan(&self.informers.world(), self.name, "/volumes");
+        for action in actions {
+            if let Some(write) = self.provision(action)? {
+                self.executor.execute_action(&write).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn patch_node(&self, subresource: &str, patch: Value) -> kube::Result<Value> {
+        send_json(&self.client, Method::PATCH, &format!("/api/v1/nodes/{}{subresource}", self.name), &patch)
+            .await
+    }
+
+    async fn register(&self) -> Result<()> {
+        let (name, node) = (self.name, self.informers.world().nodes.get("", self.name).cloned());
+        if node.is_none() {
+            let annotations = if name == SERVER { json!({}) } else { json!({planner::nodes::JOINED: name}) };
+            let metadata =
+                json!({"name": name, "labels": {HOSTNAME_LABEL: name}, "annotations": annotations});
+            let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata});
+            send_json(&self.client, Method::POST, "/api/v1/nodes", &node).await?;
+        }
+        if !self.is_registered() || node.is_none_or(|node| !planner::nodes::is_ready(&node)) {
+            let (now, resources) =
+                (format_seconds(Timestamp::now()), json!({"cpu": "8", "memory": "8Gi", "pods": "9"}));
+            let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": now, "lastTransitionTime": now});
+            let status = json!({"capacity": resources, "allocatable": resources, "conditions": [ready],
+                "nodeInfo": {"kubeletVersion": "simulated"}});
+            self.patch_node("/status", json!({"status": status})).await?;
+        }
+        self.is_registered.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Renews the lease, and follows the node's part of [`planner::fencing`].
+    async fn renew_lease(&self) -> Result<()> {
+        let (path, is_worker) = (format!("{LEASES}/{}", self.name), self.name != SERVER);
+        let policy =
+            if is_worker { json!({FENCE_AFTER: FENCE_TIMEOUT.as_secs().to_string()}) } else { json!({}) };
+        let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {"name": self.name, "annotations": policy},
+            "spec": {"holderIdentity": self.name, "renewTime": format_micros(Timestamp::now())}});
+        let renewed = match send_json(&self.client, Method::PATCH, &path, &lease).await {
+            Ok(renewed) => renewed,
+            Err(_) => send_json(&self.client, Method::POST, LEASES, &lease).await?,
+        };
+        if renewed.annotation(FENCED_ANNOTATION).is_some() {
+            self.link.site.machine(self.name).pods.clear();
+            for pod in Set::ALL.map(|set| self.pod(set)).iter().flatten() {
+                self.remove_pod(pod).await?;
+            }
+            let patch = json!({"metadata": {"annotations": {FENCED_ANNOTATION: null}}});
+            send_json(&self.client, Method::PATCH, &path, &patch).await?;
+        }
+        self.link.site.machine(self.name).fence = is_worker.then(|| Instant::now() + FENCE_TIMEOUT);
+        Ok(())
+    }
+
+    /// Executes an action on the disk, and returns the write that records it.
+    fn provision(&self, action: VolumeAction) -> Result<Option<Action>> {
+        self.link.site.sim.is_dirty.store(true, Ordering::Relaxed);
+        match action {
+            VolumeAction::ProvisionVolume { volume, .. } => {
+                self.volumes.provision(&VolumeSpec::from_volume(&volume))?;
+                Ok(Some(Action::Create(to_value(&*volume))))
+            }
+            VolumeAction::DeleteVolume { volume, .. } => {
+                self.volumes.delete(&volume.name, SystemTime::now())?;
+                Ok(Some(Action::Delete { target: volume, resource_version: None, grace_period: None }))
+            }
+            VolumeAction::Snapshot(work) => self.delete_snapshot(work),
+            VolumeAction::Expand(_) => unreachable!("no script expands a PVC"),
+        }
+    }
+}

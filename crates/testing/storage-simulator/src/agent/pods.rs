@@ -1,0 +1,108 @@
+//! Starts and stops the pods of a node.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context, Error, Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use planner::objects::{is_terminating, name, uid};
+use planner::pods::{is_ready, is_terminal, node_name};
+use planner::volume_binder::volume_of;
+use planner::world::object_ref;
+use planner::{Action, EventType};
+use serde_json::json;
+use storage_plan::placement::{check_mount, home};
+use storage_plan::restore::held_by;
+
+use super::Agent;
+use crate::disk;
+use crate::report::Rule;
+use crate::script::{Bug, NODES, Set};
+use crate::site::Writer;
+
+impl Agent {
+    /// Returns the set's pod, if it is bound to this node.
+    pub(super) fn pod(&self, set: Set) -> Option<Arc<Pod>> {
+        self.informers
+            .world()
+            .pods
+            .get("default", &set.pod())
+            .filter(|pod| node_name(pod) == Some(self.name))
+            .cloned()
+    }
+
+    pub(super) async fn remove_pod(&self, pod: &Pod) -> Result<()> {
+        let delete =
+            Action::Delete { target: object_ref(pod), resource_version: None, grace_period: Some(0) };
+        Ok(self.executor.execute_action(&delete).await?)
+    }
+
+    pub(super) async fn sync_pod(&self, set: Set) -> Result<()> {
+        let (site, pod) = (&self.link.site, self.pod(set));
+        let wanted = pod.as_ref().filter(|pod| !is_terminating(&pod.metadata) && !is_terminal(pod));
+        let wanted =
+            wanted.filter(|_| !self.is_shutting_down.load(Ordering::Relaxed)).map(|pod| uid(&pod.metadata));
+        site.machine(self.name).pods.retain(|other, running| *other != set || wanted == Some(&*running.uid));
+        let Some(pod) = &pod else { return Ok(()) };
+        if is_terminating(&pod.metadata) {
+            return self.remove_pod(pod).await;
+        }
+        let is_running = || site.machine(self.name).pods.contains_key(&set);
+        if wanted.is_some()
+            && !is_running()
+            && !self.is_frozen(set)
+            && let Err(error) = self.start_pod(set, pod)
+        {
+            let message = format!("MountVolume.SetUp failed for volume \"data\" : {error}");
+            self.recorder.record(&object_ref(&**pod), EventType::Warning, "FailedMount", &message);
+        }
+        if is_running() != is_ready(pod) && !is_terminal(pod) {
+            let ready = json!({"type": "Ready", "status": if is_running() { "True" } else { "False" }});
+            let status = json!({"phase": "Running", "podIP": "10.42.0.2", "conditions": [ready]});
+            let patch = json!({"metadata": {"uid": pod.metadata.uid}, "status": status});
+            self.executor.patch_status(&object_ref(&**pod), &patch).await?;
+        }
+        Ok(())
+    }
+
+    fn start_pod(&self, set: Set, pod: &Pod) -> Result<()> {
+        let (site, sim) = (&self.link.site, &self.link.site.sim);
+        planner::state_restore::check_start(&self.informers.world(), pod).map_err(Error::msg)?;
+        let files = self.mount(set)?;
+        let texts: Vec<String> =
+            files.iter().map(|file| std::fs::read_to_string(file).unwrap_or_default()).collect();
+        let last = disk::writes(&texts[0]).next().unwrap_or(0);
+        if !site.is_drill {
+            sim.report().trace(&format!("  {set:?} starts on {} after write {last}", self.name));
+            if let Some(other) = site.node_of(set) {
+                sim.check(Err((Rule::TwoWriters, format!("{set:?} runs on {other} and on {}", self.name))));
+            }
+            let available: Vec<&str> = NODES.into_iter().filter(|node| site.agent(node).is_some()).collect();
+            sim.check(sim.oracle().check_start(set, &texts, &available));
+        }
+        site.machine(self.name).pods.insert(set, Writer { uid: uid(&pod.metadata).to_owned(), files, last });
+        site.write();
+        sim.is_dirty.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns the files of a set, if this node would let a pod write to them.
+    pub(crate) fn mount(&self, set: Set) -> Result<Vec<PathBuf>> {
+        let world = self.informers.world();
+        let mount = |claim_name: &&str| {
+            let claim = world.claims.get("default", claim_name).context("the PVC does not exist")?;
+            let volume = volume_of(&world, claim).context("the PVC is not bound")?;
+            let volume_name = name(&volume.metadata);
+            ensure!(held_by(claim).is_none(), "the PVC is being restored");
+            ensure!(home(&world, volume) == self.name, "the volume is on another node");
+            ensure!(!self.is_locked(volume_name), "volume {volume_name} is being moved");
+            if self.link.site.sim.bug != Some(Bug::NodeIgnoresPlacement) {
+                check_mount(volume, self.name, self.volumes.placement(volume_name)?.as_ref())
+                    .map_err(Error::msg)?;
+            }
+            Ok(self.volumes.path(volume_name)?.join(claim_name))
+        };
+        set.claims().iter().map(mount).collect()
+    }
+}

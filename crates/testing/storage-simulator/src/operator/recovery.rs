@@ -1,0 +1,126 @@
+//! Replaces the state of a cluster: from a backup, or from a snapshot of the store.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::Result;
+use bytes::Bytes;
+use clap::Parser;
+use datadir::Instance;
+use serde_json::json;
+use store::{Durability, Embedded, Encrypted, Expect, Memory, Page, Store, Write};
+
+use super::operations::Goal;
+use super::{Operator, SETTLE_TIMEOUT};
+use crate::agent::FENCE_TIMEOUT;
+use crate::repository::{PASSWORD, Stored};
+use crate::script::{NODES, SERVER};
+use crate::site::Site;
+
+#[derive(Parser)]
+struct BackupCommand {
+    #[command(flatten)]
+    connection: cli::Connection,
+    #[command(flatten)]
+    backup: cli_local::backup::Backup,
+}
+
+impl Operator {
+    pub(super) async fn read_state(&self) -> Result<Page> {
+        let store = Arc::clone(&self.site.server().store);
+        Ok(store.list("", None, 0, None).await?)
+    }
+
+    /// Starts the server with a new store. The connected agents restart, because its revisions begin again.
+    async fn replace_state(&self, values: Vec<(String, Bytes)>) -> Result<()> {
+        let store = Memory::new();
+        for (key, value) in values {
+            let (key, value) = (key.into(), Some(value));
+            store.write(Write { key, value, expect: Expect::Absent, durability: Durability::Sync }).await?;
+        }
+        self.site.server().store = Arc::new(store);
+        for node in NODES.into_iter().filter(|node| *node == SERVER || self.site.agent(node).is_some()) {
+            self.site.kill(node);
+            self.site.boot(node);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore_state(&mut self) -> Result<()> {
+        let Some(snapshot) = self.state.clone() else { return Ok(()) };
+        self.site.kill(SERVER);
+        let current = self.read_state().await?;
+        // The status of an operation from before the restore says nothing about the restored objects.
+        self.pending.retain(|operation| !matches!(operation.goal, Goal::Move(_) | Goal::Snapshot(_)));
+        self.replace_state(cluster::state::recovery::rolled_back(snapshot, current)).await
+    }
+
+    /// Returns the newest complete backup of this cluster.
+    fn recovery_point(&self) -> Option<Stored> {
+        self.sim.oracle().backups.iter().rfind(|backup| backup.is_complete && !backup.is_from_drill).cloned()
+    }
+
+    /// Runs `stead backup restore`, and starts the server from its data directory.
+    async fn recover(&self, flags: &[&str]) -> Result<()> {
+        let (dir, password) = (self.site.data_dir(SERVER), self.sim.dir.join("password"));
+        std::fs::write(&password, PASSWORD)?;
+        let [data_dir, password, from] =
+            [&dir, &password, &self.sim.repository()].map(|path| path.display().to_string());
+        let line = [
+            "backup",
+            "restore",
+            &from,
+            "--data-dir",
+            &data_dir,
+            "--password-file",
+            &password,
+            "--node-name",
+            SERVER,
+        ];
+        let command = BackupCommand::try_parse_from([&line[..], flags].concat())?;
+        tokio::task::spawn_blocking(move || cli_local::backup::run(&command.backup, &command.connection))
+            .await??;
+        let instance = Instance::at(&dir);
+        let database = Embedded::open(instance.state())?;
+        let inner = Arc::clone(&database) as Arc<dyn Store>;
+        let store =
+            Encrypted::open(inner, registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
+        let items = store.list("", None, 0, None).await?.items;
+        database.close().await?;
+        self.site.install(SERVER)?;
+        let values = items.into_iter().map(|item| (item.key.to_string(), item.value)).collect();
+        self.replace_state(values).await
+    }
+
+    pub(super) async fn lose_server(&mut self) -> Result<()> {
+        if self.recovery_point().is_none() {
+            return Ok(());
+        }
+        (self.has_lost_disk, self.state) = (true, None);
+        self.erase(SERVER).await?;
+        self.wait(FENCE_TIMEOUT, |_| false).await;
+        // A new machine cannot know which of two clusters it replaces.
+        let is_shared = self.sim.oracle().backups.iter().any(|backup| backup.is_from_drill);
+        let id = self.recovery_point().filter(|_| is_shared).map(|backup| backup.id);
+        let flags: Vec<&str> = id.as_deref().into_iter().chain(["--keep-nodes"]).collect();
+        self.recover(&flags).await
+    }
+
+    pub(super) async fn drill(&mut self) -> Result<()> {
+        self.cache().await;
+        self.wait(SETTLE_TIMEOUT, |this| this.pending.is_empty()).await;
+        let Some(backup) = self.recovery_point().filter(|_| self.pending.is_empty()) else { return Ok(()) };
+        let mut drill = Self { started: self.started, ..Self::new(Site::new(&self.sim, true)) };
+        self.sim.is_drilling.store(true, Ordering::Relaxed);
+        drill.recover(&[&backup.id]).await?;
+        drill
+            .wait(SETTLE_TIMEOUT, |drill| backup.sets.keys().all(|set| drill.site.node_of(*set).is_some()))
+            .await;
+        drill.start(Goal::Backup, json!({"allNamespaces": true})).await?;
+        drill.wait(SETTLE_TIMEOUT, |drill| drill.pending.is_empty()).await;
+        drill.site.stop();
+        self.tick().await;
+        self.sim.is_drilling.store(false, Ordering::Relaxed);
+        Ok(std::fs::remove_dir_all(drill.site.data_dir(SERVER))?)
+    }
+}

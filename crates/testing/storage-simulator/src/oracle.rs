@@ -1,0 +1,191 @@
+//! Checks the newest-copy rule against the writes that the copies really have. It reads no lineage and no time.
+//!
+//! Each write follows the last one in its volume, so the writes form a tree, and a copy is a path from its root.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::disk::{self, DiskCopy, Role, Write};
+use crate::report::{Rule, Violation};
+use crate::repository::Stored;
+use crate::script::Set;
+
+/// The state of one set's data.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// The last acknowledged write.
+    pub(crate) head: Write,
+    /// Whether a machine with the volumes has failed since that write, which justifies a failover.
+    pub(crate) may_fail_over: bool,
+    /// The copies that the user has asked to restore.
+    pub(crate) named: Vec<Write>,
+    pub(crate) is_restoring: bool,
+    /// Whether a restore has completed, and no pod has started since.
+    pub(crate) is_restored: bool,
+    /// How often a pod has started on older data.
+    pub(crate) forks: usize,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Oracle {
+    /// The predecessor of each write, starting with that of write 1.
+    parents: Vec<Write>,
+    histories: BTreeMap<Set, History>,
+    /// The last write of each branch that must stay on some disk, with its PVC.
+    protected: BTreeSet<(&'static str, Write)>,
+    pub(crate) copies: Vec<DiskCopy>,
+    pub(crate) backups: Vec<Stored>,
+}
+
+impl Oracle {
+    pub(crate) fn history(&mut self, set: Set) -> &mut History {
+        self.histories.entry(set).or_default()
+    }
+
+    /// Returns a new write.
+    pub(crate) fn after(&mut self, parent: Write) -> Write {
+        self.parents.push(parent);
+        self.parents.len()
+    }
+
+    pub(crate) fn acknowledge(&mut self, set: Set, write: Write) {
+        for claim in set.claims() {
+            self.protected.remove(&(*claim, self.parents[write - 1]));
+            self.protected.insert((*claim, write));
+        }
+        self.history(set).head = write;
+    }
+
+    /// Returns the last write that two copies share.
+    pub(crate) fn shared(&self, mut one: Write, mut other: Write) -> Write {
+        while one != other {
+            (one, other) = (self.parents[one.max(other) - 1], one.min(other));
+        }
+        one
+    }
+
+    pub(crate) fn includes(&self, copy: Write, write: Write) -> bool {
+        self.shared(copy, write) == write
+    }
+
+    /// Returns the last write up to `write` that one of the selected copies of a PVC has.
+    fn best(&self, claim: &str, write: Write, select: impl Fn(&DiskCopy) -> bool) -> Write {
+        let copies = self.copies.iter().filter(|copy| copy.claim == claim && select(copy));
+        copies.map(|copy| self.shared(copy.last, write)).max().unwrap_or(0)
+    }
+
+    /// Returns the last write of the selected copies of a set, if all exist and are from one instant.
+    pub(crate) fn find(&self, set: Set, select: impl Fn(&DiskCopy) -> bool) -> Option<Write> {
+        disk::instant(set, |claim| {
+            Some(self.copies.iter().find(|copy| copy.claim == claim && select(copy))?.last)
+        })
+    }
+
+    /// Returns the last write in the newest backup that this cluster has made of a set.
+    pub(crate) fn newest_backup(&self, set: Set) -> Option<Write> {
+        let mut own = self.backups.iter().rev().filter(|backup| !backup.is_from_drill);
+        own.find_map(|backup| backup.sets.get(&set).copied())
+    }
+
+    /// Notes that a machine has failed without warning.
+    pub(crate) fn on_failure(&mut self, node: &str) {
+        for set in Set::ALL {
+            let is_here = |copy: &DiskCopy| copy.node == node && copy.role == Role::Live;
+            let has_data = self.copies.iter().any(|copy| is_here(copy) && set.claims().contains(&copy.claim));
+            self.history(set).may_fail_over |= has_data;
+        }
+    }
+
+    /// Gives up the writes that only a destroyed disk had, and protects the newest that remain.
+    pub(crate) fn on_disk_lost(&mut self, node: &str) {
+        self.on_failure(node);
+        let is_here = |claim, write| self.best(claim, write, |copy| copy.node == node) == write;
+        let remaining = self.protected.iter().map(|&(claim, write)| match is_here(claim, write) {
+            true => (claim, self.best(claim, write, |copy| copy.node != node && is_permanent(copy))),
+            false => (claim, write),
+        });
+        self.protected = remaining.collect();
+        self.copies.retain(|copy| copy.node != node);
+    }
+
+    /// Checks that no protected write is gone. The trash does not count, except for data that a restore has replaced.
+    pub(crate) fn check_copies(&mut self, copies: Vec<DiskCopy>) -> Result<(), Violation> {
+        self.copies = copies;
+        for (claim, write) in self.protected.clone() {
+            let remaining = self.best(claim, write, is_permanent);
+            if remaining == write {
+                continue;
+            }
+            let is_saved = |copy: &DiskCopy| copy.role == Role::Snapshot || copy.name.contains(".replaced-");
+            let mut backed_up = self.backups.iter().flat_map(|backup| backup.sets.values());
+            if self.best(claim, write, is_saved) != write
+                && !backed_up.any(|last| self.includes(*last, write))
+            {
+                let message =
+                    format!("no copy of {claim} has write {write} any more; the best ends at {remaining}");
+                return Err((Rule::Destroyed, message));
+            }
+            self.protected.remove(&(claim, write));
+        }
+        Ok(())
+    }
+
+    /// Checks that the newest backup of each set is still there, or has a successor.
+    pub(crate) fn check_backups(&mut self, backups: Vec<Stored>) -> Result<(), Violation> {
+        let before = Set::ALL.map(|set| (set, self.newest_backup(set)));
+        let known = std::mem::replace(&mut self.backups, backups);
+        for (set, old) in before {
+            let mut added = self.backups.iter().filter(|new| known.iter().all(|old| old.id != new.id));
+            let (has_successor, new) =
+                (added.any(|new| new.sets.contains_key(&set)), self.newest_backup(set));
+            if new != old && !has_successor {
+                let message = format!("the newest backup of {set:?} had write {old:?}, and now has {new:?}");
+                return Err((Rule::Destroyed, message));
+            }
+            // A restore may select a backup that has finished since its request.
+            let history = self.history(set);
+            history.named.extend(new.filter(|_| has_successor && history.is_restoring));
+        }
+        Ok(())
+    }
+
+    /// Checks the files on which a pod starts, while the nodes in `available` are connected.
+    pub(crate) fn check_start(
+        &mut self,
+        set: Set,
+        files: &[String],
+        available: &[&str],
+    ) -> Result<(), Violation> {
+        let last = disk::writes(&files[0]).next().unwrap_or(0);
+        let path = std::iter::successors(Some(last), |write| Some(self.parents[write.checked_sub(1)?]));
+        if files.iter().any(|file| !disk::writes(file).chain([0]).eq(path.clone())) {
+            let ends: Vec<_> = files.iter().map(|file| disk::writes(file).next()).collect();
+            return Err((Rule::Inconsistent, format!("{set:?} starts on volumes that end at {ends:?}")));
+        }
+        let History { head, may_fail_over, .. } = *self.history(set);
+        let is_usable = |copy: &DiskCopy| {
+            matches!(copy.role, Role::Live | Role::Standby) && available.contains(&copy.node)
+        };
+        let best = set.claims().iter().map(|claim| self.best(claim, head, is_usable)).min();
+        let required = best.filter(|_| may_fail_over).unwrap_or(head);
+        if !self.includes(last, required) && !self.history(set).named.contains(&last) {
+            return Err((
+                Rule::PassedOver,
+                format!("{set:?} starts after write {last}, without write {required}"),
+            ));
+        }
+        let history = self.history(set);
+        if std::mem::take(&mut history.is_restored) && !may_fail_over && !history.named.contains(&last) {
+            return Err((Rule::FalseSuccess, format!("{set:?} was restored, but starts after write {last}")));
+        }
+        history.forks += usize::from(last != head);
+        history.may_fail_over = false;
+        if !history.is_restoring {
+            history.named.clear();
+        }
+        Ok(())
+    }
+}
+
+fn is_permanent(copy: &DiskCopy) -> bool {
+    matches!(copy.role, Role::Live | Role::Standby | Role::SetAside)
+}

@@ -1,0 +1,69 @@
+//! The trace and the result of a run.
+
+use std::fmt;
+
+use crate::clock;
+use crate::script::Set;
+
+/// The number of trace lines in the report of a failure.
+const SHOWN_LINES: usize = 60;
+
+/// The rule that a run has violated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Rule {
+    /// The newest copy was overwritten or deleted.
+    Destroyed,
+    /// A pod started on an older copy that the user had not named.
+    PassedOver,
+    TwoWriters,
+    /// A pod started on volumes from different instants.
+    Inconsistent,
+    /// An operation reported success without having done everything.
+    FalseSuccess,
+    /// An operation or a pod neither finished nor named a way out.
+    Stuck,
+    /// Code panicked, or a command or request that had to work failed.
+    Error,
+}
+
+pub(crate) type Violation = (Rule, String);
+
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) is_verbose: bool,
+    pub(crate) lines: Vec<String>,
+    /// The first violation. Later ones may result from it.
+    pub(crate) violation: Option<Violation>,
+    /// The number of faults that were injected.
+    pub(crate) faults: usize,
+    /// The name and the final phase of each operation that has ended.
+    pub(crate) ended: Vec<(String, String)>,
+    /// The sets that run at the end, with their nodes.
+    pub(crate) running: Vec<(Set, &'static str)>,
+}
+
+impl Report {
+    pub(crate) fn trace(&mut self, line: &str) {
+        self.detail(line);
+        if self.violation.is_none() {
+            self.lines.push(format!("{:7.1} {line}", clock::elapsed()));
+        }
+    }
+
+    /// Prints a line in a verbose run.
+    pub(crate) fn detail(&self, line: &str) {
+        if self.is_verbose && self.violation.is_none() {
+            println!("{:7.1} {line}", clock::elapsed());
+        }
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.lines[self.lines.len().saturating_sub(SHOWN_LINES)..].join("\n"))?;
+        match &self.violation {
+            Some((rule, message)) => write!(f, "{rule:?}: {message}"),
+            None => write!(f, "no violation; running: {:?}", self.running),
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! The events of a run, and their random selection.
+
+use apimachinery::inject::Random;
+
+/// The only server, which also has the repository mounted.
+pub(crate) const SERVER: &str = "a";
+pub(crate) const NODES: [&str; 3] = [SERVER, "b", "c"];
+
+/// A StatefulSet with one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Set {
+    /// Has two volumes with standby copies, and `when-node-lost: promote`.
+    Db,
+    /// Has one volume, without a standby copy.
+    Queue,
+}
+
+impl Set {
+    pub(crate) const ALL: [Self; 2] = [Self::Db, Self::Queue];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Db => "db",
+            Self::Queue => "queue",
+        }
+    }
+
+    pub(crate) fn pod(self) -> String {
+        format!("{}-0", self.name())
+    }
+
+    pub(crate) fn claims(self) -> &'static [&'static str] {
+        match self {
+            Self::Db => &["data-db-0", "wal-db-0"],
+            Self::Queue => &["data-queue-0"],
+        }
+    }
+}
+
+/// A fault at one *step*, which is an API write or a message to a node from the storage controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// The step takes effect, and the leader's controllers restart.
+    LeaderCrash,
+    /// The step takes effect, and its connection breaks.
+    LostResponse,
+    /// The connection breaks before the step.
+    LostRequest,
+    /// The step takes effect, and its receiver loses power for a few seconds.
+    PowerCut,
+}
+
+impl Fault {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::LeaderCrash, Self::LostResponse, Self::LostRequest, Self::PowerCut];
+}
+
+/// A deliberate bug, which the checks must detect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    SupersededCopyIsDeleted,
+    PruneRemovesEverything,
+    NodeIgnoresPlacement,
+    NodeIgnoresFence,
+    CommitIsSkipped,
+    CommitSkipsOneVolume,
+    SnapshotIsNeverDeleted,
+}
+
+/// A node's name, or a set's name for the node of its volumes.
+pub(crate) type NodeOrSet = &'static str;
+
+/// An action of the user, or an accident. Operations continue in the background, and impossible events are skipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    Deploy(Set, NodeOrSet),
+    /// Lets the pods write for this many seconds.
+    Write(u64),
+    /// Waits until every operation has ended and every pod runs, or else `stead why` names a way out.
+    Settle,
+    /// Injects a fault after this many further steps, unless the cluster settles first.
+    Inject(Fault, u64),
+    BackUp,
+    /// Prunes with `--keep-last 1`.
+    Prune,
+    /// Restores a set without naming a backup.
+    Restore(Set),
+    Snapshot(Set),
+    DeleteSnapshot(Set),
+    RollBack(Set),
+    /// Undoes the last restore or rollback.
+    Undo(Set),
+    Move(Set, NodeOrSet),
+    CancelMoves,
+    Drain(NodeOrSet),
+    Promote(Set),
+    /// Drains a worker, deletes its Node, and erases its disk.
+    Remove(NodeOrSet),
+    /// Shuts a machine down in an orderly way.
+    ShutDown(NodeOrSet),
+    PowerOff(NodeOrSet),
+    /// Cuts a worker's network, while its pods keep running.
+    Disconnect(NodeOrSet),
+    /// Destroys a worker with its disk.
+    Lose(NodeOrSet),
+    /// Runs `stead node off` for the machines without power.
+    DeclareOff,
+    /// Boots and reconnects all machines that still exist.
+    Return,
+    /// Destroys the server, and runs `stead backup restore --keep-nodes` on its replacement.
+    LoseServer,
+    /// Restores a second cluster from the repository, which then writes and makes a backup.
+    Drill,
+    SaveState,
+    /// Runs `stead store restore` with the last saved state.
+    RestoreState,
+}
+
+/// The input of a run.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Script {
+    pub(crate) seed: u64,
+    pub(crate) events: Vec<Event>,
+    pub(crate) bug: Option<Bug>,
+    pub(crate) is_verbose: bool,
+}
+
+impl Script {
+    /// Returns the script of a seed.
+    pub(crate) fn random(seed: u64) -> Self {
+        let random = Random::seeded(seed);
+        let mut events = Set::ALL.map(|set| Event::Deploy(set, pick(&random, &NODES))).to_vec();
+        events.extend([Event::BackUp, Event::Snapshot(Set::Db), Event::Settle, Event::SaveState]);
+        for _ in 0..6 + random.below(10) {
+            if random.below(3) == 0 {
+                events.push(Event::Inject(pick(&random, &Fault::ALL), random.below(40)));
+            }
+            events.push(random_event(&random));
+            events.push(Event::Write(pick(&random, &[0, 1, 2, 4, 10, 15, 70])));
+        }
+        events.push(Event::Return);
+        Self { seed, events, ..Self::default() }
+    }
+}
+
+fn random_event(random: &Random) -> Event {
+    let (set, place) = (pick(random, &[Set::Db, Set::Db, Set::Queue]), pick(random, &["a", "b", "c", "db"]));
+    match random.below(32) {
+        0..3 => Event::BackUp,
+        3..5 => Event::Prune,
+        5..7 => Event::Restore(set),
+        7 => Event::Snapshot(set),
+        8 => Event::DeleteSnapshot(set),
+        9..11 => Event::RollBack(set),
+        11 => Event::Undo(set),
+        12..15 => Event::Move(set, pick(random, &NODES)),
+        15 => Event::CancelMoves,
+        16 => Event::Drain(place),
+        17 => Event::Promote(Set::Db),
+        18 => Event::Remove(place),
+        19 => Event::ShutDown(place),
+        20 => Event::PowerOff(place),
+        21 => Event::Disconnect(place),
+        22 => Event::Lose(place),
+        23 => Event::DeclareOff,
+        24 => Event::LoseServer,
+        25 => Event::Drill,
+        26 => Event::SaveState,
+        27 => Event::RestoreState,
+        _ => Event::Return,
+    }
+}
+
+fn pick<T: Copy>(random: &Random, items: &[T]) -> T {
+    items[random.below(items.len() as u64) as usize]
+}

@@ -1,0 +1,204 @@
+//! One cluster: its machines, their pods, and the server's processes.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use anyhow::Result;
+use apiserver::{ApiServer, UserInfo};
+use client::{Clients, Informers};
+use store::Memory;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+use volumes::Volumes;
+
+use crate::agent::Agent;
+use crate::disk::{self, Write};
+use crate::network::Link;
+use crate::script::{NODES, SERVER, Set};
+use crate::sim::Sim;
+use crate::{clock, lock};
+
+/// A running pod.
+pub(crate) struct Writer {
+    pub(crate) uid: String,
+    pub(crate) files: Vec<PathBuf>,
+    pub(crate) last: Write,
+}
+
+#[derive(Default)]
+pub(crate) struct Machine {
+    /// `None` if the machine does not exist.
+    pub(crate) disk: Option<Volumes>,
+    pub(crate) has_power: bool,
+    pub(crate) agent: Option<Arc<Agent>>,
+    pub(crate) pods: BTreeMap<Set, Writer>,
+    /// The time at which the pods are killed, unless the lease is renewed.
+    pub(crate) fence: Option<Instant>,
+}
+
+#[derive(Default)]
+pub(crate) struct Server {
+    pub(crate) store: Arc<Memory>,
+    pub(crate) api: Option<ApiServer>,
+    /// The leader's cache, once it has synced.
+    pub(crate) cache: Option<Arc<Informers>>,
+}
+
+pub(crate) struct Site {
+    pub(crate) sim: Arc<Sim>,
+    /// Whether this is a second cluster, whose writes nobody needs.
+    pub(crate) is_drill: bool,
+    machines: BTreeMap<&'static str, Mutex<Machine>>,
+    server: Mutex<Server>,
+}
+
+impl Site {
+    pub(crate) fn new(sim: &Arc<Sim>, is_drill: bool) -> Arc<Self> {
+        let machines = NODES.map(|node| (node, Mutex::default())).into();
+        Arc::new(Self { sim: Arc::clone(sim), is_drill, machines, server: Mutex::default() })
+    }
+
+    pub(crate) fn machine(&self, node: &str) -> MutexGuard<'_, Machine> {
+        lock(&self.machines[node])
+    }
+
+    pub(crate) fn server(&self) -> MutexGuard<'_, Server> {
+        lock(&self.server)
+    }
+
+    pub(crate) fn agent(&self, node: &str) -> Option<Arc<Agent>> {
+        self.machine(node).agent.clone()
+    }
+
+    pub(crate) fn data_dir(&self, node: &str) -> PathBuf {
+        self.sim.dir.join(if self.is_drill { "drill" } else { node })
+    }
+
+    /// Returns the node on which a set's pod runs.
+    pub(crate) fn node_of(&self, set: Set) -> Option<&'static str> {
+        NODES.into_iter().find(|node| self.machine(node).pods.contains_key(&set))
+    }
+
+    /// Adds a machine, which keeps any data in its directory.
+    pub(crate) fn install(&self, node: &str) -> Result<()> {
+        std::fs::create_dir_all(self.data_dir(node).join("pki"))?;
+        self.machine(node).disk = Some(Volumes::open(&self.data_dir(node).join("volumes"))?);
+        Ok(())
+    }
+
+    /// Starts stead, unless it runs or the machine does not exist.
+    pub(crate) fn boot(self: &Arc<Self>, node: &'static str) {
+        let mut machine = self.machine(node);
+        let Some(volumes) = machine.disk.clone().filter(|_| machine.agent.is_none()) else { return };
+        let link = Link { site: Arc::clone(self), process: CancellationToken::new() };
+        if node == SERVER {
+            link.spawn(serve(link.clone()));
+        }
+        (machine.agent, machine.has_power) = (Some(Agent::start(link, node, volumes)), true);
+    }
+
+    /// Stops stead. The pods keep running.
+    pub(crate) fn kill(&self, node: &str) {
+        if let Some(agent) = self.machine(node).agent.take() {
+            agent.link.process.cancel();
+        }
+        if node == SERVER {
+            let mut server = self.server();
+            server.cache = None;
+            server.api.take().iter().for_each(ApiServer::end_streams);
+        }
+        self.sim.is_dirty.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn power_off(&self, node: &str) {
+        self.kill(node);
+        let mut machine = self.machine(node);
+        machine.has_power = false;
+        machine.pods.clear();
+    }
+
+    /// Powers all machines off.
+    pub(crate) fn stop(&self) {
+        NODES.into_iter().for_each(|node| self.power_off(node));
+    }
+
+    /// Lets each pod that is not frozen write to all of its volumes.
+    pub(crate) fn write(&self) {
+        for node in NODES {
+            let Machine { agent, pods, .. } = &mut *self.machine(node);
+            for (set, pod) in pods {
+                if agent.as_ref().is_some_and(|agent| agent.is_frozen(*set)) {
+                    continue;
+                }
+                pod.last = self.sim.oracle().after(pod.last);
+                let written = pod.files.iter().try_for_each(|file| disk::append(file, pod.last));
+                self.sim.require(anyhow::Context::context(written, "a running pod has lost its volume"));
+                if !self.is_drill {
+                    self.sim.oracle().acknowledge(*set, pod.last);
+                }
+            }
+        }
+    }
+}
+
+/// Runs the API server, and restarts the controllers whenever they crash.
+async fn serve(link: Link) {
+    let site = &link.site;
+    let store = Arc::clone(&site.server().store);
+    let api = ApiServer::new(apiserver::Config {
+        store,
+        service_cidr: "10.43.0.0/16".to_owned(),
+        streams: Arc::new(apiserver::node_streams::NoStreams),
+        tokens: Arc::new(apiserver::TokenKey::generate().expect("a key")),
+        clock: clock::wall(),
+        random: site.sim.random.clone(),
+    });
+    site.sim.require(api.bootstrap().await.map(drop).map_err(|status| anyhow::anyhow!("{}", status.message)));
+    site.server().api = Some(api);
+    loop {
+        let term = Link { site: Arc::clone(site), process: link.process.child_token() };
+        term.spawn(lead(term.clone()));
+        term.process.cancelled().await;
+        site.server().cache = None;
+        sleep(clock::TICK).await;
+    }
+}
+
+async fn lead(term: Link) {
+    let informers = Informers::new(term.admin(), clock::wall());
+    term.spawn(Arc::clone(&informers).run(pending()));
+    let clients = |has_steps| {
+        let term = term.clone();
+        Clients::new(move |user| term.client(UserInfo::component(user), has_steps))
+    };
+    let context = storage_controller::Context::new(
+        clients(true),
+        Arc::clone(&informers),
+        Arc::new(term.clone()),
+        term.site.data_dir(SERVER),
+        SERVER.to_owned(),
+        Box::new(|| "{}".to_owned()),
+        clock::wall(),
+    );
+    // Blocking threads end through this token, after the tasks have been dropped.
+    let stop = CancellationToken::new();
+    let _stop_threads = stop.clone().drop_guard();
+    let publish = async {
+        informers.synced().await;
+        term.site.server().cache = Some(Arc::clone(&informers));
+    };
+    let (planners, clients, metrics) = (&storage_plan::ALL_PLANNERS, clients(false), Arc::default());
+    let planning = controllers::run(
+        planners,
+        &clients,
+        Arc::clone(&informers),
+        SERVER,
+        clock::wall(),
+        &metrics,
+        pending(),
+    );
+    tokio::join!(biased; publish, planning, storage_controller::run(context, stop));
+}
