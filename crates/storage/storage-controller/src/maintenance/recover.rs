@@ -1,5 +1,6 @@
 //! The second half of a disaster recovery: restores a node's volumes once it has joined.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -68,6 +69,29 @@ async fn restore(
     spec: &RecoverSpec,
     transfer: &Transfer,
 ) -> Result<()> {
+    let (mut outcome, mut left) = (Ok(()), Vec::from_iter(spec.volumes.iter().map(String::as_str)));
+    while !left.is_empty() {
+        // A node may stay away for days, so the repository is not locked during this wait.
+        let decided = cx.wait_for(|world| {
+            let all =
+                left.iter().filter_map(|volume| Some((*volume, belongs_on(world, volume, &spec.node)?)));
+            Some(all.collect::<BTreeMap<_, _>>()).filter(|decided| !decided.is_empty())
+        });
+        let decided = decided.await;
+        left.retain(|volume| !decided.contains_key(volume));
+        outcome = outcome.and(restore_decided(cx, run, spec, decided, transfer).await?);
+    }
+    outcome
+}
+
+/// Restores the volumes that the node needs, and releases all. The inner error is that of a single volume.
+async fn restore_decided(
+    cx: &Arc<Context>,
+    run: &BackupMaintenance,
+    spec: &RecoverSpec,
+    volumes: BTreeMap<&str, bool>,
+    transfer: &Transfer,
+) -> Result<Result<()>> {
     let repository = cx.open_repository(SYSTEM_NAMESPACE, &run.spec.repository).await?;
     let id = spec.backup.clone();
     let open = move || {
@@ -76,15 +100,8 @@ async fn restore(
         anyhow::Ok((lock, Arc::new(contents)))
     };
     let (lock, contents) = blocking(open).await?;
-    let (mut outcome, mut left) = (Ok(()), Vec::from_iter(&spec.volumes));
-    while !left.is_empty() {
-        let decided = |world: &World| {
-            left.iter()
-                .enumerate()
-                .find_map(|(index, volume)| Some((index, belongs_on(world, volume, &spec.node)?)))
-        };
-        let (index, is_needed) = cx.wait_for(decided).await;
-        let volume = left.remove(index);
+    let mut outcome = Ok(());
+    for (volume, is_needed) in volumes {
         // One damaged volume must not hold back the others.
         let restored = if is_needed {
             restore_volume(cx, &contents, volume, &spec.node, transfer).await
@@ -95,7 +112,7 @@ async fn restore(
         outcome = outcome.and(released.with_context(|| format!("cannot restore volume {volume}")));
     }
     blocking(move || drop(lock)).await;
-    outcome
+    Ok(outcome)
 }
 
 async fn restore_volume(

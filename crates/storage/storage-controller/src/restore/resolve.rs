@@ -34,6 +34,7 @@ impl Source {
 
 impl Job {
     pub(super) async fn resolve(&self, source: &Source) -> Result<()> {
+        self.check_is_recovered(source)?;
         self.check_is_newest(source).await?;
         let (volumes, planned) = check::plan(&self.cx.informers.world(), &self.restore, &source.selected())?;
         let (mut warnings, mut reverted) = ([source.warnings.clone(), planned].concat(), Vec::new());

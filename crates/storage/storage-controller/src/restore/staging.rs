@@ -13,6 +13,7 @@ use restic_repo::Transfer;
 use serde_json::json;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
+use storage_plan::placement::is_comparing;
 use storage_plan::restore::{RestoredVolume, placement};
 use tokio::time::Instant;
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
@@ -66,6 +67,20 @@ impl Job {
         )
         .await?;
         Ok(receive(&mut stream).await?)
+    }
+
+    /// Fails while a disaster recovery may still switch a volume to another copy, which would revert this restore.
+    pub(super) fn check_is_recovered(&self, source: &Source) -> Result<()> {
+        let (world, namespace) = (self.cx.informers.world(), &self.namespace);
+        for claim in source.data.keys() {
+            if placement::locate(&world, namespace, claim).is_ok_and(|(volume, _)| is_comparing(volume)) {
+                bail!(
+                    "a disaster recovery is still choosing among the copies of pvc/{claim}: \
+                     see `stead why pvc/{claim} -n {namespace}`"
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the user has not chosen the backup, and a lost volume has a newer standby copy.
