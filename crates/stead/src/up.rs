@@ -11,6 +11,7 @@ mod restart;
 mod selinux;
 mod servers;
 mod standalone;
+mod volume_copies;
 mod worker;
 
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The interface to the history: an observer of writes, and the sources of `timelines` and `usagehistories`.
+//! The interface to the history: an observer of writes, and the sources of each [`HistoryResource`].
 //!
 //! These resources are not objects. Discovery omits them, so that clients that list every kind do not read them.
 
@@ -38,15 +38,18 @@ pub enum HistoryResource {
     Timeline,
     /// `usagehistories`.
     Usage,
+    /// `volumecopies`.
+    VolumeCopies,
 }
 
 impl HistoryResource {
-    pub(crate) const ALL: [Self; 2] = [Self::Timeline, Self::Usage];
+    pub(crate) const ALL: [Self; 3] = [Self::Timeline, Self::Usage, Self::VolumeCopies];
 
     pub(crate) fn plural(self) -> &'static str {
         match self {
             Self::Timeline => "timelines",
             Self::Usage => "usagehistories",
+            Self::VolumeCopies => "volumecopies",
         }
     }
 }
@@ -90,11 +93,14 @@ pub trait HistorySource: Send + Sync + 'static {
 pub(crate) struct HistorySources {
     pub(crate) sources: [OnceLock<Arc<dyn HistorySource>>; HistoryResource::ALL.len()],
     pub(crate) readers: Arc<Semaphore>,
+    /// The readers of copies, which may wait for a repository and must not delay the others.
+    pub(crate) copy_readers: Arc<Semaphore>,
 }
 
 impl Default for HistorySources {
     fn default() -> Self {
-        Self { sources: Default::default(), readers: Arc::new(Semaphore::new(MAX_READERS)) }
+        let limit = || Arc::new(Semaphore::new(MAX_READERS));
+        Self { sources: Default::default(), readers: limit(), copy_readers: limit() }
     }
 }
 

@@ -7,7 +7,7 @@ mod create;
 mod flags;
 mod gaps;
 mod maintenance;
-mod output;
+pub(crate) mod output;
 mod password;
 mod registration;
 mod restore;

@@ -4,6 +4,7 @@
 //! the API. So a volume can be restored from the trash while stead is stopped, and get its objects later. Every
 //! intermediate state shows in `ls`: a restored volume without objects is one to adopt.
 
+mod copies;
 mod group;
 mod moves;
 mod objects;
@@ -40,6 +41,8 @@ enum VolumeCommand {
         #[arg(short, long, value_name = "FORMAT", value_enum)]
         output: Option<output::Format>,
     },
+    /// List the copies of a PVC on all nodes and in all repositories, newest first
+    Copies(copies::CopiesArgs),
     /// Take a snapshot of a PVC or a whole StatefulSet, and wait until it is complete
     Snapshot {
         /// The PVC's name, or sts/NAME
@@ -132,6 +135,9 @@ pub fn run_with_api(volume: &Volume, connection: &cli::Connection) -> Option<Res
         VolumeCommand::Promote(args) => {
             with_cluster(connection, async |cluster| moves::promote(cluster, args).await)
         }
+        VolumeCommand::Copies(args) => {
+            with_cluster(connection, async |cluster| copies::run(cluster, args).await)
+        }
         _ => return None,
     })
 }
@@ -158,6 +164,7 @@ pub fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
             VolumeCommand::Ls { output } => ls(&instance, &volumes, objects.as_ref(), *output).await,
             VolumeCommand::Snapshot { target: Target::StatefulSet(_), .. }
             | VolumeCommand::Schedule(_)
+            | VolumeCommand::Copies(_)
             | VolumeCommand::Move(_)
             | VolumeCommand::Promote(_)
             | VolumeCommand::Rollback(_) => unreachable!("run_with_api handles these commands"),

@@ -22,6 +22,8 @@ pub const LOG_HISTORY: &str = "log-history";
 pub const REPLACE_VOLUME: &str = "replace-volume";
 /// Reports the node's usage (`usage_sampler`).
 pub const USAGE: &str = "usage";
+/// Receives a PVC's namespace and name, and lists its copies (`storage_plan::copies::StoredCopy`).
+pub const VOLUME_COPIES: &str = "volume-copies";
 /// Reads and changes a node's copies (`storage_plan::placement::protocol`).
 pub const VOLUME_PLACEMENT: &str = "volume-placement";
 /// Syncs a replica (`volume_sync`). A byte before each frame says whether it is JSON or data.

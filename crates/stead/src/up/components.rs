@@ -175,6 +175,8 @@ impl ControllerContext {
             Box::new(move || cluster::settings::export(&exported)),
             apimachinery::inject::Clock::new(jiff::Timestamp::now),
         );
+        let copies = super::volume_copies::VolumeCopies(Arc::downgrade(&backups));
+        api.set_history_source(HistoryResource::VolumeCopies, Arc::new(copies));
         group.spawn(storage_controller::run(backups, group.stop.clone()));
         let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
         group.spawn_until_stop(silent_nodes::run(api.clone(), informers, clients, host.clone()));

@@ -10,6 +10,7 @@
 pub mod ancestry;
 mod backups;
 mod context;
+mod copies;
 mod csi;
 mod data;
 mod driver;

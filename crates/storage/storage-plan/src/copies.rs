@@ -6,6 +6,8 @@
 //! **Invariant: stead never overwrites, deletes or passes over the newest copy of a volume, unless the user has named
 //! that copy.** Every such decision goes through [`compare`].
 
+pub mod list;
+
 use std::cmp::Ordering;
 
 use jiff::{SignedDuration, Timestamp};
@@ -80,7 +82,8 @@ impl Version {
 }
 
 /// The relation of one copy to another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub enum Relation {
     /// Both have the same writes.
     Same,

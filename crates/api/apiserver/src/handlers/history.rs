@@ -1,4 +1,4 @@
-//! `GET /apis/stead.dev/v1/[namespaces/NAME/]{timelines,usagehistories}?kind=&name=&since=&until=&limit=`.
+//! `GET /apis/stead.dev/v1/[namespaces/NAME/]RESOURCE?kind=&name=&since=&until=&limit=` for a [`HistoryResource`].
 
 use std::sync::Arc;
 
@@ -45,7 +45,11 @@ pub(crate) async fn read(
     let (since, until) = (bound(request, "since", now)?, bound(request, "until", now)?);
     let limit = request.query.number::<usize>("limit")?;
     let query = HistoryQuery { namespace, namespace_uid, kind, name, since, until, limit, now, permissions };
-    let permit = Arc::clone(&api.history().readers).acquire_owned().await;
+    let readers = match resource {
+        HistoryResource::VolumeCopies => &api.history().copy_readers,
+        _ => &api.history().readers,
+    };
+    let permit = Arc::clone(readers).acquire_owned().await;
     let reading = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         source.read(&query)

@@ -77,10 +77,15 @@ fn table(rows: &[Row]) -> String {
             lines.iter_mut().for_each(|line| drop(line.remove(column)));
         }
     }
+    align(&lines)
+}
+
+/// Aligns the cells of a header and its rows in columns.
+pub(crate) fn align(lines: &[Vec<String>]) -> String {
     let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or(0);
     let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
     let mut out = String::new();
-    for line in &lines {
+    for line in lines {
         let padded = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
         // Writing to a string cannot fail.
         let _ = writeln!(out, "{}", padded.collect::<Vec<_>>().join("   ").trim_end());

@@ -46,7 +46,7 @@ pub(super) struct PromoteArgs {
     yes: bool,
 }
 
-fn parse_claim(text: &str) -> Result<String, String> {
+pub(super) fn parse_claim(text: &str) -> Result<String, String> {
     match Target::parse(text) {
         Ok(Target::Claim(claim)) => Ok(claim),
         _ => Err("write the name of a PVC, like data-db-0".to_owned()),

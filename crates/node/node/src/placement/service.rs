@@ -56,6 +56,21 @@ impl Node {
         result
     }
 
+    /// Serves a stream of [`node_rpc::services::VOLUME_COPIES`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the stream is closed early.
+    pub async fn serve_copies(self, mut stream: ServiceStream) -> io::Result<()> {
+        let (namespace, claim): (String, String) = receive(&mut stream).await?;
+        let list = move |volumes: &Volumes, _: &str| {
+            let mut copies = volumes.copies()?;
+            copies.retain(|copy| copy.namespace == namespace && copy.claim == claim);
+            Ok(copies)
+        };
+        send(&mut stream, &self.on_disk("", list).await).await
+    }
+
     async fn list_copies(&self, mut stream: ServiceStream) -> io::Result<()> {
         let names = self.on_disk("", |volumes, _| disk::names(volumes)).await;
         for volume in names.clone().unwrap_or_default() {

@@ -241,6 +241,8 @@ fn surviving_worker_reconnects_and_keeps_its_newer_data() {
     stead.run(command.trim_start_matches("stead "));
     stead.wait_for_pod_ready("early-0");
     assert_eq!(stead.field("pod/synced-0", ".status.phase"), "Pending");
+    let warning = String::from_utf8(stead.try_run("volume copies data-early-0").stderr).expect("text");
+    assert!(warning.contains("node/b cannot be read"), "{warning}");
     worker.up();
     until("the pods follow their newest copies", || {
         stead.try_run("get pod synced-0 moved-0 -o 'jsonpath={.items[*].spec.nodeName}'").stdout == b"b b"
@@ -254,7 +256,30 @@ fn surviving_worker_reconnects_and_keeps_its_newer_data() {
     wait_for_standby(&stead, &worker, "early", "old");
     assert_eq!(kept_rows(&worker), ["new\n"]);
     wait_for_why(&stead, "sts/early", "continued from older data: node b has a copy");
+    viewer_lists_the_copies(&stead);
     restore_past_the_standby(&stead, &worker);
+}
+
+fn viewer_lists_the_copies(stead: &Stead) {
+    let command = "volume copies data-early-0 --as=alice";
+    assert!(stead.expect_failure(command).contains("forbidden"));
+    stead.run("create rolebinding alice --clusterrole=view --user=alice");
+    let table = stead.run(command);
+    let rows = table
+        .lines()
+        .skip(1)
+        .map(|row| Vec::from_iter(row.split([' ', '/']).filter(|cell| !cell.is_empty())));
+    assert_eq!(
+        Vec::from_iter(rows.map(|row| [row[0], row[1], row[5]].join(" "))),
+        [
+            "live newest node",
+            "standby older node",
+            "superseded diverged node",
+            "backup older backuprepository"
+        ],
+        "{table}"
+    );
+    assert!(stead.expect_failure("volume copies absent").contains("found no copy of pvc/absent"));
 }
 
 /// A restore overwrites the standby copy only if that is not the last copy of its writes.

@@ -110,7 +110,7 @@ impl Member {
         if let Some(claim) = self.claim.clone() {
             (spec.namespace, spec.claim) = claim;
         }
-        spec.time = spec.time.or(Some(time));
+        spec.time = Some(time);
         let entry = self.check(&tree, &spec, time);
         if entry.is_ok() {
             tree.add_to(writer, &self.path().join(data_name(spec.is_device())))?;

@@ -30,6 +30,8 @@ pub(crate) async fn copy_and_trash(
         session.run(target, trash.clone()).await?;
     }
     let time = nanoseconds(cx.now());
+    let lineage = session.copies[source].lineage().cloned().unwrap_or_default();
+    let spec = &VolumeSpec { lineage, ..spec.clone() };
     let copied = async {
         let mut transfer = volume_sync::Session::open(&*cx.nodes, source, target, spec).await?;
         transfer.precopy().await?;

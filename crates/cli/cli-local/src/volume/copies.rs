@@ -1,0 +1,62 @@
+//! `stead volume copies`: lists the copies of a PVC. It needs only a namespace's permissions.
+
+use anyhow::{Result, bail};
+use cli::outln;
+use http::Method;
+use serde::Deserialize;
+use serde_json::Value;
+use storage_plan::backup::API_VERSION;
+use storage_plan::copies::Relation;
+use storage_plan::copies::list::{CopyList, ListedCopy};
+
+use super::output::Format;
+use crate::backup::Cluster;
+use crate::backup::output::align;
+
+/// Flags of `stead volume copies`.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct CopiesArgs {
+    /// The PVC, which may have been deleted
+    #[arg(value_parser = super::moves::parse_claim)]
+    claim: String,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", value_enum)]
+    output: Option<Format>,
+}
+
+pub(super) async fn run(cluster: &Cluster, CopiesArgs { claim, output }: &CopiesArgs) -> Result<()> {
+    let namespace = &cluster.namespace;
+    let path = format!("/apis/{API_VERSION}/namespaces/{namespace}/volumecopies?name={claim}");
+    let response = cluster.send(Method::GET, &path, &Value::Null).await?;
+    let CopyList { items, unreadable } = CopyList::deserialize(&response)?;
+    for location in unreadable {
+        eprintln!("warning: {location} cannot be read, and may have newer copies");
+    }
+    match output {
+        Some(Format::Json) => outln!("{response:#}"),
+        Some(Format::Name) => {
+            for item in &items {
+                outln!("{}", item.copy.name);
+            }
+        }
+        None if items.is_empty() => {
+            bail!("found no copy of pvc/{claim} in namespace {namespace}: check the name and --namespace")
+        }
+        None => {
+            let header = ["ROLE", "STATE", "TIME", "LOCATION", "NAME"].map(str::to_owned).to_vec();
+            let lines: Vec<_> = [header].into_iter().chain(items.into_iter().map(row)).collect();
+            outln!("{}", align(&lines).trim_end());
+        }
+    }
+    Ok(())
+}
+
+fn row(ListedCopy { location, relation, copy }: ListedCopy) -> Vec<String> {
+    let state = match relation {
+        Relation::Same | Relation::Newer => "newest",
+        Relation::Older => "older",
+        Relation::Diverged => "diverged",
+    };
+    let time = copy.version.time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
+    vec![format!("{:?}", copy.role).to_lowercase(), state.to_owned(), time, location, copy.name]
+}

@@ -1,0 +1,55 @@
+//! The response of `volumecopies`, which `stead volume copies` prints.
+
+use std::cmp::Reverse;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Relation, Role, StoredCopy, compare};
+
+/// The copies of one PVC on all nodes and in all repositories.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CopyList {
+    /// The copies, newest first.
+    pub items: Vec<ListedCopy>,
+    /// The nodes and repositories that could not be read, and may have more.
+    pub unreadable: Vec<String>,
+}
+
+/// A copy and its place.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ListedCopy {
+    /// `node/NAME` or `backuprepository/NAME`.
+    pub location: String,
+    /// The relation to the first copy in the list.
+    pub relation: Relation,
+    /// The copy. The name of a backup is its ID.
+    #[serde(flatten)]
+    pub copy: StoredCopy,
+}
+
+impl CopyList {
+    /// Orders and compares the copies from each location. Those of the `bound` PV come first.
+    pub fn new(bound: Option<&str>, locations: Vec<(String, Option<Vec<StoredCopy>>)>) -> Self {
+        let mut list = Self::default();
+        for (location, copies) in locations {
+            let listed = |copy| ListedCopy { location: location.clone(), relation: Relation::Diverged, copy };
+            match copies {
+                Some(copies) => list.items.extend(copies.into_iter().map(listed)),
+                None => list.unreadable.push(location),
+            }
+        }
+        let version = |copy: &StoredCopy| match copy.role {
+            Role::Live => copy.version.lineage.head(),
+            _ => copy.version.clone(),
+        };
+        list.items.sort_by_cached_key(|ListedCopy { copy, .. }| {
+            Reverse((Some(&*copy.volume) == bound, copy.version.lineage.forked_at(), version(copy).time))
+        });
+        if let Some(newest) = list.items.first().map(|item| item.copy.clone()) {
+            for item in list.items.iter_mut().filter(|item| item.copy.volume == newest.volume) {
+                item.relation = compare(&version(&item.copy), &version(&newest));
+            }
+        }
+        list
+    }
+}
