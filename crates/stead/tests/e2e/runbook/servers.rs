@@ -175,13 +175,13 @@ fn renumbered_servers_rejoin_through_the_floating_address() {
 
 #[test]
 #[ignore = "needs root"]
-fn nightly_two_of_three_servers_wait_for_the_third_only_if_all_were_stopped() {
+fn nightly_two_of_three_servers_resume_after_all_were_stopped() {
     let hosts = Hosts::new(3);
     let [a, b, c] = &start_servers(&hosts);
     concurrently([a, b, c], Node::crash);
     std::thread::scope(|scope| {
         scope.spawn(|| b.try_run("up --detach"));
-        start_waiting(a, "waiting for the other servers (c)", || drop(a.run("store resume --yes")));
+        a.run("up --detach");
     });
     b.write("resumed");
     b.crash();

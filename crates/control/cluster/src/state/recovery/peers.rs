@@ -4,8 +4,8 @@
 //! itself. So a server stands for election only after one of these:
 //!
 //! - A leader serves its state. That leader has passed this check.
-//! - Every other member runs the same etcd. A reset replaces etcd's CA, so a TLS handshake proves that, in any release
-//!   and without a quorum.
+//! - Most members, learners included, run the same etcd. A reset replaces etcd's CA, so a TLS handshake proves that, in
+//!   any release and without a quorum.
 //! - The user has run `stead store resume`.
 
 use std::net::{IpAddr, SocketAddr};
@@ -115,7 +115,8 @@ async fn wait_for_members(instance: &Instance, local: &store::Candidate) {
     }
 }
 
-/// Returns the names of the other members that are not known to run this server's etcd. An external etcd has none.
+/// Returns the names of the other members that are not known to run this server's etcd, unless they are a minority. An
+/// external etcd has none.
 async fn missing_members(instance: &Instance, local: &store::Candidate) -> Result<Vec<String>> {
     let own_address = local.address.parse::<SocketAddr>()?.ip();
     let members = StoreRecord::read(instance)?.and_then(|record| record.shared).unwrap_or_default().members;
@@ -126,7 +127,10 @@ async fn missing_members(instance: &Instance, local: &store::Candidate) -> Resul
         (!responds).then_some(name)
     };
     let probes: Vec<_> = members.into_iter().filter(|member| member.name != local.name).map(probe).collect();
-    Ok(join_all(probes).await.into_iter().flatten().collect())
+    let count = probes.len() + 1;
+    let missing: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+    // Two of three servers must recover from a power failure without the user.
+    Ok(if missing.len() * 2 < count { Vec::new() } else { missing })
 }
 
 /// Connects to a member's peer port, which etcd serves before it has a quorum.
