@@ -1,5 +1,5 @@
-//! `cargo xtask schema`: regenerates the field table (`crates/api/apimachinery/data/fields.txt`) and the descriptions from
-//! public packages, and reports differences from the committed files.
+//! `cargo xtask schema`: regenerates the field table (`crates/api/apimachinery/data/fields.txt`) and the descriptions
+//! from public packages, and reports differences from the committed files.
 //!
 //! It combines three sources: OpenAPI definitions from a Python wheel (fields, types, required, list and patch
 //! strategies, kinds), protobuf field numbers from a crate, and a hand-written file for the rest. For a new Kubernetes

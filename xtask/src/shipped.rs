@@ -88,7 +88,8 @@ impl Compiler {
         command
     }
 
-    /// Builds the copier that the other architecture's stead embeds (`crates/storage/cluster-move/build.rs`), and returns its path.
+    /// Builds the copier that the other architecture's stead embeds (`crates/storage/cluster-move/build.rs`), and
+    /// returns its path.
     pub(crate) fn build_copier(&self) -> Result<PathBuf> {
         shell::run(&mut self.static_build("move-agent", "copier", &[]))?;
         Ok(self.output_dir().join("copier/move-agent"))

@@ -1,6 +1,7 @@
 //! The facts that warnings need and API objects lack: how full volumes and disks are, clocks, and certificates.
 //!
-//! The crate `usage-sampler` collects them. A missing entry is unknown, and a node that stops responding keeps its last values.
+//! The crate `usage-sampler` collects them. A missing entry is unknown, and a node that stops responding keeps its last
+//! values.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

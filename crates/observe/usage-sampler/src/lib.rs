@@ -1,8 +1,8 @@
 //! Samples the usage of nodes, pods and volumes, their clocks and their certificates.
 //!
-//! Every node responds to the tunnel service [`node_rpc::services::USAGE`]. The leader's [`Sampler`] turns the reports into the
-//! measurements that alerts evaluate, expands PVCs with `stead.dev/grow-up-to`, and appends coarse points to the
-//! history, which it serves as `usagehistories`.
+//! Every node responds to the tunnel service [`node_rpc::services::USAGE`]. The leader's [`Sampler`] turns the reports
+//! into the measurements that alerts evaluate, expands PVCs with `stead.dev/grow-up-to`, and appends coarse points to
+//! the history, which it serves as `usagehistories`.
 //!
 //! **Invariant: a report counts only for its node's own pods and volumes, and a node that does not respond delays the
 //! others by at most a second.**

@@ -18,7 +18,8 @@ use crate::{Error, lock};
 const QUEUE_SIZE: usize = 8;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Serves one stream of [`node_rpc::services::VOLUME_TRANSFER`] until the leader closes it. Dropping the future aborts the work.
+/// Serves one stream of [`node_rpc::services::VOLUME_TRANSFER`] until the leader closes it. Dropping the future aborts
+/// the work.
 ///
 /// # Errors
 ///

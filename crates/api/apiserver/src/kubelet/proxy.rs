@@ -1,6 +1,7 @@
 //! `/api/v1/nodes/NAME/proxy/…`. It uses the node's tunnel, so it works without the kubelet's port.
 //!
-//! The leader sends an [`Endpoint`] to [`node_rpc::services::KUBELET`]. The node responds with the content's length, then the content.
+//! The leader sends an [`Endpoint`] to [`node_rpc::services::KUBELET`]. The node responds with the content's length,
+//! then the content.
 
 use std::io;
 use std::time::Duration;

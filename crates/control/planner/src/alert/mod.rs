@@ -1,4 +1,5 @@
-//! The planner of the alert kinds of `stead.dev/v1`. The `alerts` crate evaluates alerts and delivers their notifications.
+//! The planner of the alert kinds of `stead.dev/v1`. The `alerts` crate evaluates alerts and delivers their
+//! notifications.
 //!
 //! **Invariant: a receiver or silence outside `kube-system` covers only its own namespace.**
 

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 
 use super::Node;
-use super::pair::start_waiting;
 use crate::harness::runbook::run_section;
 use crate::harness::{Host, Hosts, command, poll, until};
 

@@ -1,7 +1,7 @@
 //! `move`: migrates a StatefulSet and its data between clusters.
 //!
-//! Two copiers (`cluster_move::copier`) communicate through this command and the two API servers; nothing else needs to be
-//! reachable. Progress is recorded on the StatefulSets (`cluster_move::state`).
+//! Two copiers (`cluster_move::copier`) communicate through this command and the two API servers; nothing else needs to
+//! be reachable. Progress is recorded on the StatefulSets (`cluster_move::state`).
 
 mod copier;
 mod estimate;
