@@ -196,7 +196,7 @@ impl PodImages<'_> {
         for source in sources {
             let subject = format!("image \"{name}\" from node {}", source.node);
             self.host.event(self.pod, EventType::Normal, "CopyingImage", &format!("Copying {subject}"));
-            match image_sharing::copy(&self.host, self.pod, name, source, Arc::clone(progress)).await {
+            match image_sharing::copy(self.host, self.pod, name, source, Arc::clone(progress)).await {
                 Ok(image) => return Some(image),
                 Err(error) => {
                     let message = format!("Failed to copy {subject}: {error}");

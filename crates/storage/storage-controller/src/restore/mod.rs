@@ -92,7 +92,7 @@ impl Job {
             (Step::CleanUp, _) => {
                 *cache = None;
                 self.clean_up().await.inspect_err(|error| {
-                    tracing::warn!("cannot clean up restore {}: {error:#}", restore.hold_value())
+                    tracing::warn!("cannot clean up restore {}: {error:#}", restore.hold_value());
                 })
             }
             // Loading can take long, so the step is chosen again afterwards.

@@ -73,7 +73,7 @@ fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, now: Timestamp, plan: 
         match of_volume(world, volume) {
             // A new object, so that no status of the old node carries over.
             Some(copy) if is_stable && copy.spec.node_name != node && is_gone(&copy.spec.node_name) => {
-                plan.actions.push(delete(copy))
+                plan.actions.push(delete(copy));
             }
             Some(copy) if copy.spec.interval_seconds != seconds => {
                 plan.actions.push(guarded_patch(copy, json!({"spec": {"intervalSeconds": seconds}})));
