@@ -21,6 +21,10 @@ use super::execute::completed;
 use crate::layout::{SPEC_FILE, VOLUMES_PATH};
 use crate::{Context, blocking, data};
 
+/// The status while the copies of all remaining volumes are being compared.
+const COMPARING: &str = "other nodes may have newer copies of the volumes; reconnect them, or run `stead node off NAME` \
+                         for each that will not return";
+
 /// Returns the final status. An error is recorded in the status, and the caller retries without a limit.
 pub(super) async fn run(
     cx: &Arc<Context>,
@@ -49,8 +53,7 @@ pub(super) async fn run(
         }
     }
     let transfer = Transfer { cancel: cancel.clone(), ..Transfer::default() };
-    let counters = || (transfer.progress.done(), transfer.progress.total());
-    if let Err(error) = super::with_progress(cx, run, counters, restore(cx, run, spec, &transfer)).await {
+    if let Err(error) = restore(cx, run, spec, &transfer).await {
         cx.patch_status(&target, json!({"message": format!("{error:#}"), "progress": null})).await?;
         return Err(error);
     }
@@ -71,15 +74,24 @@ async fn restore(
 ) -> Result<()> {
     let (mut outcome, mut left) = (Ok(()), Vec::from_iter(spec.volumes.iter().map(String::as_str)));
     while !left.is_empty() {
-        // A node may stay away for days, so the repository is not locked during this wait.
-        let decided = cx.wait_for(|world| {
+        let decide = |world: &World| {
             let all =
                 left.iter().filter_map(|volume| Some((*volume, belongs_on(world, volume, &spec.node)?)));
             Some(all.collect::<BTreeMap<_, _>>()).filter(|decided| !decided.is_empty())
-        });
-        let decided = decided.await;
+        };
+        let is_waiting = decide(&cx.informers.world()).is_none();
+        if is_waiting {
+            cx.update_status(run, |status| COMPARING.clone_into(&mut status.message)).await?;
+        }
+        // A node may stay away for days, so the repository is not locked during this wait.
+        let decided = cx.wait_for(decide).await;
+        if is_waiting {
+            cx.update_status(run, |status| status.message.clear()).await?;
+        }
         left.retain(|volume| !decided.contains_key(volume));
-        outcome = outcome.and(restore_decided(cx, run, spec, decided, transfer).await?);
+        let counters = || (transfer.progress.done(), transfer.progress.total());
+        let restoring = restore_decided(cx, run, spec, decided, transfer);
+        outcome = outcome.and(super::with_progress(cx, run, counters, restoring).await?);
     }
     outcome
 }
