@@ -88,7 +88,7 @@ impl Operator {
                 self.restore(set, json!({"only": [format!("sts/{}", set.name())]}), newest).await?;
             }
             Event::Snapshot(set) => {
-                self.start(Goal::Snapshot(set), json!({"statefulSet": set.name()})).await?
+                self.start(Goal::Snapshot(set), json!({"statefulSet": set.name()})).await?;
             }
             Event::DeleteSnapshot(set) => self.delete_snapshot(set).await?,
             Event::RollBack(set) => self.return_to(set, self.snapshots.get(&set).cloned()).await?,

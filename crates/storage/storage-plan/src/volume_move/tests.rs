@@ -63,7 +63,7 @@ impl Cluster {
                     new.clone(),
                 ),
                 Action::Patch { target, patch } | Action::PatchStatus { target, patch } => {
-                    self.put(&target.kind, &target.name, patch)
+                    self.put(&target.kind, &target.name, patch);
                 }
                 Action::RecordEvent { .. } => {}
                 other => panic!("unexpected {other:?}"),
