@@ -49,7 +49,7 @@ pub(crate) struct Server {
 
 pub(crate) struct Site {
     pub(crate) sim: Arc<Sim>,
-    /// Whether this is a second cluster, whose writes nobody needs.
+    /// Whether this is a second cluster, whose writes may be lost.
     pub(crate) is_drill: bool,
     machines: BTreeMap<&'static str, Mutex<Machine>>,
     server: Mutex<Server>,
