@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, SeekFrom, Stat, fstat, lgetxattr, llistxattr, readlinkat, seek, statat,
@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use crate::beneath::{self, fd_path};
 use crate::file::{self, OpenFile};
 use crate::version::{self, FileKey, Version};
-use crate::{Error, Time, Xattrs, for_each, threads, xattr};
+use crate::{Error, FullScan, Time, Tracker, Xattrs, for_each, threads, xattr};
 
 const MAX_SCAN_THREADS: usize = 8;
 
@@ -28,6 +28,7 @@ pub struct Root {
     pub(crate) file: File,
     metadata: fs::Metadata,
     pub(crate) has_reliable_versions: bool,
+    pub(crate) tracker: Arc<dyn Tracker>,
     excluded: &'static [u8],
 }
 
@@ -118,7 +119,8 @@ impl Root {
         let file = File::open(path).map_err(Error::read(path))?;
         let metadata = file.metadata().map_err(Error::read(path))?;
         let has_reliable_versions = !kind.is_block_device() && version::has_reliable_versions(&file);
-        Ok(Self { path: path.to_owned(), file, metadata, has_reliable_versions, excluded: b"" })
+        let tracker = Arc::new(FullScan);
+        Ok(Self { path: path.to_owned(), file, metadata, has_reliable_versions, tracker, excluded: b"" })
     }
 
     /// Leaves a name in the root directory out of all scans.

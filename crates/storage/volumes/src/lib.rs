@@ -57,6 +57,7 @@ mod record;
 mod replace;
 mod replica;
 mod teardown;
+mod tracking;
 mod trash;
 mod tree;
 mod usage;

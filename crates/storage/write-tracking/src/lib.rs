@@ -1,0 +1,1 @@
+//! Tracks the written blocks of files on ext4 and XFS.
