@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, RSYNC};
+use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, RSYNC, WIREFILTER};
 use crate::shell::Runner;
 use crate::{cargo, images, root, shipped, target_dir};
 
@@ -24,7 +24,7 @@ pub(crate) struct Args {
 /// Builds stead, the benchmark and its image, then runs the benchmark.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask bench")?;
-    setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS, RSYNC])?;
+    setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS, RSYNC, WIREFILTER])?;
     let runner = Runner::new()?;
     let compiler = shipped::Compiler::installed()?;
     let profile = args.profile.clone().or_else(|| compiler.recorded_profile());

@@ -14,6 +14,9 @@ use crate::{cargo, root, target_dir};
 /// The upgrade test. The end-to-end suite runs it with the same release on both sides.
 const TEST: &str =
     "upgrades::machines::machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on";
+/// The tests of standby copies, moves and backups, and the first release that has them all.
+const STORAGE_TESTS: &str = "volumes::moves::releases::";
+const STORAGE_COMMIT: &str = "bfba4343356a474326f35d068899d9ddccbbd5c4";
 /// The environment variable with the older binary's path.
 const OLDER: &str = "STEAD_TEST_OLDER";
 /// The first commit that supports mixed-version clusters.
@@ -35,7 +38,13 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result<()> {
     let mut session = Session::with_containers()?;
     session.set_variable(OLDER, build(&session.runner, &args.from, &target_dir())?);
-    session.run_long_tests(Scope::Default, &[TEST], &["--no-capture"])
+    session.run_long_tests(Scope::Default, &[TEST], &["--no-capture"])?;
+    let has_storage =
+        git().args(["merge-base", "--is-ancestor", STORAGE_COMMIT, &args.from]).status()?.success();
+    if !has_storage {
+        session.set_variable(OLDER, build(&session.runner, STORAGE_COMMIT, &target_dir())?);
+    }
+    session.run_long_tests(Scope::Default, &[STORAGE_TESTS], &["--no-capture"])
 }
 
 /// Builds and caches the binary of a commit.

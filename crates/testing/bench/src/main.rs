@@ -14,6 +14,7 @@ mod disk;
 mod fake_nodes;
 mod idle;
 mod jobs;
+mod large;
 mod large_cluster;
 mod moves;
 mod multi_node;
@@ -66,7 +67,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup, move and database parts
+    /// backup, move, large and database parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -74,6 +75,8 @@ struct Args {
     jobs: usize,
     #[command(flatten)]
     backup: backup::Sizes,
+    #[command(flatten)]
+    large: large::Options,
     /// Run only these parts (default: all)
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<Part>,
@@ -114,6 +117,8 @@ enum Part {
     Backup,
     /// Volume moves, compared with rsync, and standby copies
     Move,
+    /// Backups, snapshots and standby copies of databases that exceed stead's memory; needs 35 GB of disk
+    Large,
     /// PostgreSQL in a pod, compared with the bare host
     Database,
 }
@@ -203,6 +208,9 @@ async fn run(args: &Args) -> Result<()> {
     if args.is_selected(Part::Move) {
         moves::measure(&paths, &args.images, args.backup.pgbench_scale, args.runs.min(3), &mut report)
             .await?;
+    }
+    if args.is_selected(Part::Large) {
+        large::measure(&paths, &args.images, &args.large, args.runs.min(3), &mut report).await?;
     }
     if args.is_selected(Part::Database) {
         database::measure(&paths, &args.images, args.runs, &mut report).await?;

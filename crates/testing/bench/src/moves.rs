@@ -3,7 +3,7 @@
 //! rsync talks to its daemon without encryption. Both programs sync the copy to disk.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -23,12 +23,13 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(900);
 /// The exit code of rsync if files have disappeared during the copy.
 const RSYNC_VANISHED: i32 = 24;
 
-struct Database<'a> {
-    hosts: &'a Hosts,
+/// PostgreSQL in a cluster of two nodes.
+pub(crate) struct Database<'a> {
     /// The server and the worker.
-    nodes: [&'a Daemon; 2],
-    scratch: &'a Path,
-    scale: u32,
+    pub(crate) nodes: [Daemon; 2],
+    pub(crate) hosts: Hosts,
+    pub(crate) scratch: tempfile::TempDir,
+    pub(crate) scale: u32,
     report: &'a mut Report,
 }
 
@@ -39,35 +40,46 @@ pub(crate) async fn measure(
     runs: u32,
     report: &mut Report,
 ) -> Result<()> {
-    let rsync = Command::new("rsync").arg("--version").output().context("cannot run rsync")?;
-    ensure!(rsync.status.success(), "rsync: {}", String::from_utf8_lossy(&rsync.stderr));
-    let (hosts, scratch) = (Hosts::new(2, paths.work())?, tempfile::tempdir_in(paths.work())?);
-    let prepare = |number| {
-        let daemon = Daemon::prepare_on(paths, &format!("move-{number}"), Some(hosts.share(number)))?;
-        daemon.run_cli(&["image", "import", &images.join("postgres.tar").to_string_lossy()])?;
-        anyhow::Ok(daemon)
-    };
-    let (mut server, mut worker) = (prepare(0)?, prepare(1)?);
-    server
-        .launch(&["up", "--listen", &format!("{}:6443", hosts[0].address()), "--links", "routes"], &[])
-        .await?;
-    let join = server.run_cli(&["node", "token"])?;
-    worker.launch(&join.split_whitespace().skip(1).collect::<Vec<_>>(), &[]).await?;
-
-    let mut database =
-        Database { hosts: &hosts, nodes: [&server, &worker], scratch: scratch.path(), scale, report };
-    database.create()?;
+    let mut database = Database::start(paths, images, scale, report).await?;
     for run in 1..=runs {
         eprintln!("move, {run} of {runs}");
-        database.compare_with_rsync().await?;
+        database.compare_with_rsync("move", &[]).await?;
     }
     eprintln!("standby copy");
     database.measure_standby().await?;
-    worker.shut_down()?;
-    server.shut_down()
+    database.shut_down()
 }
 
-impl Database<'_> {
+impl<'a> Database<'a> {
+    pub(crate) async fn start(
+        paths: &BenchPaths,
+        images: &Path,
+        scale: u32,
+        report: &'a mut Report,
+    ) -> Result<Self> {
+        let rsync = Command::new("rsync").arg("--version").output().context("cannot run rsync")?;
+        ensure!(rsync.status.success(), "rsync: {}", String::from_utf8_lossy(&rsync.stderr));
+        let (hosts, scratch) = (Hosts::new(2, paths.work())?, tempfile::tempdir_in(paths.work())?);
+        let prepare = |number| {
+            let daemon = Daemon::prepare_on(paths, &format!("move-{number}"), Some(hosts.share(number)))?;
+            daemon.run_cli(&["image", "import", &images.join("postgres.tar").to_string_lossy()])?;
+            anyhow::Ok(daemon)
+        };
+        let (mut server, mut worker) = (prepare(0)?, prepare(1)?);
+        server
+            .launch(&["up", "--listen", &format!("{}:6443", hosts[0].address()), "--links", "routes"], &[])
+            .await?;
+        let join = server.run_cli(&["node", "token"])?;
+        worker.launch(&join.split_whitespace().skip(1).collect::<Vec<_>>(), &[]).await?;
+
+        let database = Self { nodes: [server, worker], hosts, scratch, scale, report };
+        database.create().map(|()| database)
+    }
+
+    pub(crate) fn shut_down(self) -> Result<()> {
+        self.nodes.into_iter().rev().try_for_each(Daemon::shut_down)
+    }
+
     fn create(&self) -> Result<()> {
         self.set_class(&json!({}))?;
         let mut set = database_set("postgres:17", &["postgres", "-c", "autovacuum=off"]);
@@ -78,18 +90,23 @@ impl Database<'_> {
         self.shell(&format!("pgbench -i -q -s {} && psql -c checkpoint", self.scale)).map(drop)
     }
 
-    async fn compare_with_rsync(&mut self) -> Result<()> {
+    pub(crate) async fn compare_with_rsync(&mut self, label: &str, flags: &[&str]) -> Result<()> {
         self.start_light_load()?;
-        let theirs = self.rsync().await?;
-        let ours = self.move_volume("move")?;
-        self.add("move: first copy, stead", Unit::Seconds, Goal::NONE, ours);
-        self.add("move: first copy, rsync", Unit::Seconds, Goal::NONE, theirs);
-        self.add("move: first copy, stead / rsync", Unit::Ratio, Goal::target(1.0), ours / theirs);
+        let theirs = self.rsync(flags).await?;
+        let ours = self.move_volume(label)?;
+        self.add(&format!("{label}: first copy, stead"), Unit::Seconds, Goal::NONE, ours);
+        self.add(&format!("{label}: first copy, rsync"), Unit::Seconds, Goal::NONE, theirs);
+        self.add(
+            &format!("{label}: first copy, stead / rsync"),
+            Unit::Ratio,
+            Goal::target(1.0),
+            ours / theirs,
+        );
         Ok(())
     }
 
     /// Moves the volume to the other node. Returns the duration of the first copy in seconds.
-    fn move_volume(&mut self, label: &str) -> Result<f64> {
+    pub(crate) fn move_volume(&mut self, label: &str) -> Result<f64> {
         let (source, pids) = (self.location()?, self.pids()?);
         pids.into_iter().try_for_each(usage::reset_peak_memory)?;
         nix::unistd::sync();
@@ -100,22 +117,34 @@ impl Database<'_> {
         self.add(
             &format!("{label}: downtime without its own restart"),
             Unit::Seconds,
-            Goal::target(3.0),
+            Goal::target(1.0),
             downtime,
         );
         self.add(&format!("{label}: stead's peak memory"), Unit::Megabytes, Goal::NONE, memory);
         self.stead(&["delete", "volumemoves", "--all"])?;
         self.wait_until_ready()?;
-        for trashed in fs::read_dir(self.nodes[source].dir().join("volumes/.trash"))? {
-            fs::remove_dir_all(trashed?.path())?;
+        self.empty_trash().map(|()| copy)
+    }
+
+    pub(crate) fn empty_trash(&self) -> Result<()> {
+        for node in &self.nodes {
+            for trashed in fs::read_dir(node.dir().join("volumes/.trash"))? {
+                fs::remove_dir_all(trashed?.path())?;
+            }
         }
-        Ok(copy)
+        Ok(())
+    }
+
+    /// Returns the directory of the first replica's data.
+    pub(crate) fn volume(&self) -> Result<PathBuf> {
+        let name = self.stead(&["get", "pvc/data-db-0", "-o", "jsonpath={.spec.volumeName}"])?;
+        Ok(disk::volume_dir(self.nodes[self.location()?].dir(), &name))
     }
 
     /// Copies the volume to the other host, and returns the duration in seconds.
-    async fn rsync(&self) -> Result<f64> {
+    async fn rsync(&self, flags: &[&str]) -> Result<f64> {
         let (source, copy, config) =
-            (self.location()?, tempfile::tempdir_in(self.scratch)?, self.scratch.join("rsyncd.conf"));
+            (self.location()?, tempfile::tempdir_in(&self.scratch)?, self.scratch.path().join("rsyncd.conf"));
         let (from, to) = (&self.hosts[source], &self.hosts[1 - source]);
         let module = format!("[copy]\npath = {}\nread only = no\nuid = 0\ngid = 0\n", copy.path().display());
         fs::write(&config, format!("reverse lookup = no\nlog file = /dev/null\n{module}"))?;
@@ -124,11 +153,15 @@ impl Database<'_> {
         let _daemon = daemon.kill_on_drop(true).spawn()?;
         let url = format!("rsync://{}/copy", to.address());
         wait_for("rsync's daemon", || Ok(from.command("rsync").arg(&url).output()?.status.success())).await?;
-        let volume = self.stead(&["get", "pvc/data-db-0", "-o", "jsonpath={.spec.volumeName}"])?;
-        let volume = disk::volume_dir(self.nodes[source].dir(), &volume);
+        let volume = self.volume()?;
         seconds(|| {
-            let output =
-                from.command("rsync").args(["-aHAX", "--numeric-ids"]).arg(volume).arg(&url).output()?;
+            let output = from
+                .command("rsync")
+                .args(["-aHAX", "--numeric-ids"])
+                .args(flags)
+                .arg(volume)
+                .arg(&url)
+                .output()?;
             let is_copied = matches!(output.status.code(), Some(0 | RSYNC_VANISHED));
             ensure!(is_copied, "rsync: {}", String::from_utf8_lossy(&output.stderr));
             Ok(nix::unistd::syncfs(fs::File::open(copy.path())?)?)
@@ -163,18 +196,22 @@ impl Database<'_> {
         let copy = self.move_volume("move to the standby")?;
         self.add("move to the standby: first copy", Unit::Seconds, Goal::NONE, copy);
 
-        self.set_class(&json!({}))?;
-        wait_for("the standby's removal", || {
-            Ok(self.stead(&["get", "standbycopies", "-o", "name"])?.is_empty())
-        })
-        .await?;
+        self.remove_standby().await?;
         let kept = during / f64::midpoint(before, self.throughput()?);
         self.add("standby, under pgbench: throughput kept", Unit::Ratio, Goal::NONE, kept);
         Ok(())
     }
 
+    pub(crate) async fn remove_standby(&self) -> Result<()> {
+        self.set_class(&json!({}))?;
+        wait_for("the standby's removal", || {
+            Ok(self.stead(&["get", "standbycopies", "-o", "name"])?.is_empty())
+        })
+        .await
+    }
+
     /// Returns the transactions per second of pgbench at full speed.
-    fn throughput(&self) -> Result<f64> {
+    pub(crate) fn throughput(&self) -> Result<f64> {
         let output = self.shell(&format!("pgbench -n -c 4 -T {}", INTERVAL.as_secs()))?;
         crate::database::throughput(&output)
     }
@@ -195,16 +232,16 @@ impl Database<'_> {
     }
 
     /// Returns the number of the host that runs the pod.
-    fn location(&self) -> Result<usize> {
+    pub(crate) fn location(&self) -> Result<usize> {
         let node = self.stead(&["get", "pod/db-0", "-o", "jsonpath={.spec.nodeName}"])?;
         Ok(usize::from(node == self.hosts[1].name()))
     }
 
-    fn pids(&self) -> Result<[u32; 2]> {
+    pub(crate) fn pids(&self) -> Result<[u32; 2]> {
         Ok([self.nodes[0].pid()?, self.nodes[1].pid()?])
     }
 
-    fn set_class(&self, parameters: &Value) -> Result<()> {
+    pub(crate) fn set_class(&self, parameters: &Value) -> Result<()> {
         self.stead(&["delete", "storageclass/database", "--ignore-not-found"])?;
         self.nodes[0].apply(&json!({
             "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "database"},
@@ -213,26 +250,26 @@ impl Database<'_> {
     }
 
     /// Returns a status field of the only object of a kind.
-    fn status(&self, kind: &str, field: &str) -> Result<String> {
+    pub(crate) fn status(&self, kind: &str, field: &str) -> Result<String> {
         self.stead(&["get", kind, "-o", &format!("jsonpath={{.items[*].status.{field}}}")])
     }
 
-    fn shell(&self, script: &str) -> Result<String> {
+    pub(crate) fn shell(&self, script: &str) -> Result<String> {
         self.stead(&["exec", "db-0", "--", "sh", "-c", script])
     }
 
-    fn stead(&self, args: &[&str]) -> Result<String> {
+    pub(crate) fn stead(&self, args: &[&str]) -> Result<String> {
         self.nodes[0].run_cli(args)
     }
 
-    fn add(&mut self, what: &str, unit: Unit, goal: Goal, value: f64) {
+    pub(crate) fn add(&mut self, what: &str, unit: Unit, goal: Goal, value: f64) {
         eprintln!("  {what}: {value:.2}");
         let row = self.report.row(format!("PostgreSQL at scale {}, {what}", self.scale), unit, goal);
         self.report.add(row, value);
     }
 }
 
-async fn wait_for(what: &str, is_done: impl Fn() -> Result<bool>) -> Result<()> {
+pub(crate) async fn wait_for(what: &str, is_done: impl Fn() -> Result<bool>) -> Result<()> {
     let start = Instant::now();
     while !is_done()? {
         ensure!(start.elapsed() < WAIT_TIMEOUT, "timed out waiting for {what}");

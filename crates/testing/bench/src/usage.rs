@@ -72,6 +72,19 @@ pub(crate) fn reset_peak_memory(pid: u32) -> Result<()> {
     Ok(fs::write(format!("/proc/{pid}/clear_refs"), "5")?)
 }
 
+/// Returns the bytes that a process has read from files, whether or not they were in the page cache.
+pub(crate) fn read_bytes(pid: u32) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/io"))?;
+    Ok(text.lines().find_map(|line| line.strip_prefix("rchar: ")).context("no I/O accounting")?.parse()?)
+}
+
+/// Returns the bytes that the simulated host of a process has sent.
+pub(crate) fn sent_bytes(pid: u32) -> Result<f64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/net/dev"))?;
+    let sent = text.lines().find_map(|line| line.trim().strip_prefix("eth0:")?.split_whitespace().nth(8));
+    Ok(sent.context("the host has no eth0")?.parse()?)
+}
+
 fn megabytes(path: &str, line: &str) -> Result<f64> {
     let text = fs::read_to_string(path).with_context(|| format!("cannot read {path}"))?;
     let kib = text.lines().find_map(|l| l.strip_prefix(line)).and_then(|rest| rest.split_whitespace().next());

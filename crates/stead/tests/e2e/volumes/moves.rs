@@ -4,6 +4,8 @@ mod crashes;
 mod disks;
 mod drain;
 mod ledger;
+mod power;
+mod releases;
 mod servers;
 mod shutdown;
 mod standby;
@@ -25,7 +27,10 @@ struct Cluster {
 
 impl Cluster {
     fn start(images: &[&str], flags_of_b: &[&str]) -> Self {
-        let hosts = Hosts::new(3);
+        Self::start_on(Hosts::new(3), images, flags_of_b)
+    }
+
+    fn start_on(hosts: Hosts, images: &[&str], flags_of_b: &[&str]) -> Self {
         let a = hosts.up(0, images, &["--links=vxlan"]);
         let token = a.run("node token");
         let (b, c) = (hosts.join(1, &token, images, flags_of_b), hosts.join(2, &token, images, &[]));

@@ -1,0 +1,71 @@
+//! Syncs, moves, snapshots and backs up volumes while the nodes are upgraded one by one.
+//!
+//! `cargo xtask upgrade` runs this with an older release. Otherwise the nodes only restart.
+
+use std::path::PathBuf;
+
+use super::ledger::Ledger;
+use super::standby::{STANDBY, wait_for_sync};
+use super::{Cluster, cordon, create_class};
+use crate::harness::Hosts;
+
+/// Overwrites a block of a large file, and prints the file's checksum.
+const CHANGE: &str = "dd if=/dev/urandom of=/data/large bs=8k seek=$((RANDOM % 500)) count=1 conv=notrunc && md5sum /data/large";
+
+fn upgrade_in_order(order: [&str; 3]) {
+    let newer = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
+    let older = std::env::var_os("STEAD_TEST_OLDER").map_or_else(|| newer.clone(), PathBuf::from);
+    let (hosts, dir) = (Hosts::new(3), tempfile::tempdir().expect("a directory"));
+    let installations = [0, 1, 2].map(|number| hosts.share(number));
+    installations.iter().for_each(|host| host.install(&older));
+    let mut cluster = Cluster::start_on(hosts, &["busybox"], &[]);
+    create_class(&cluster.a, "protected", "");
+    let ledger = cluster.only_on("b", |a| Ledger::files(a, "db", 1, ["protected"; 2]));
+    cordon(&cluster.a, "a");
+    cluster.a.run("delete storageclass protected");
+    create_class(&cluster.a, "protected", STANDBY);
+    cluster.a.shell("db-0", "head -c 4194304 /dev/urandom > /data/large");
+    std::fs::write(dir.path().join("password"), "secret").expect("a file");
+    let repository = format!("-n default --password-file {0}/password {0}/repository", dir.path().display());
+    cluster.a.run(&format!("backup create --init {repository}"));
+    let restore = format!("backup restore {repository} --only sts/db --yes");
+    for name in order {
+        wait_for_sync(&cluster.a, "data-db-0");
+        cluster.node(name).stop_with("stop");
+        installations.iter().filter(|host| host.name() == name).for_each(|host| host.install(&newer));
+        cluster.node(name).up();
+        let a = &cluster.a;
+        for node in ["c", "b"] {
+            println!("{name} is upgraded; the volumes move to {node}");
+            assert_eq!(wait_for_sync(a, "data-db-0"), node);
+            let checksum = a.shell("db-0", CHANGE);
+            wait_for_sync(a, "data-db-0");
+            a.run(&format!("volume move data-db-0 --to {node}"));
+            assert_eq!(a.shell("db-0", "md5sum /data/large"), checksum);
+        }
+        for (save, revert) in [
+            (&*format!("backup create {repository}"), &*restore),
+            (&format!("volume snapshot sts/db --name {name}"), "volume rollback sts/db --yes"),
+        ] {
+            let checksum = a.shell("db-0", CHANGE);
+            a.run(save);
+            a.shell("db-0", CHANGE);
+            a.run(revert);
+            a.wait_for_pod_ready("db-0");
+            assert_eq!(a.shell("db-0", "md5sum /data/large"), checksum, "{revert}");
+        }
+    }
+    drop(ledger);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_volumes_stay_protected_when_the_server_is_upgraded_first() {
+    upgrade_in_order(["a", "b", "c"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_volumes_stay_protected_when_the_workers_are_upgraded_first() {
+    upgrade_in_order(["b", "c", "a"]);
+}
