@@ -65,7 +65,6 @@ impl Context {
         let sender = changed.clone();
         // Sending fails at no cost while no operation is waiting.
         informers.on_change(move |_, _| sender.send(()).unwrap_or_default());
-        let initializing = Arc::default();
         Arc::new(Self {
             moves: crate::volume_moves::Shared::new(&clients, &informers, &host, &clock),
             client,
@@ -76,7 +75,7 @@ impl Context {
             data_dir,
             host,
             settings,
-            initializing,
+            initializing: Arc::default(),
             last_stamp: Mutex::default(),
             clock,
             recorder,
@@ -94,7 +93,7 @@ impl Context {
     /// # Errors
     ///
     /// Fails if the object with this uid no longer exists, or the API rejects the write.
-    pub async fn patch_status(&self, object: &ObjectRef, status: Value) -> anyhow::Result<()> {
+    pub async fn patch_status(&self, object: &ObjectRef, status: Value) -> crate::Result<()> {
         let patch = json!({"metadata": {"uid": object.uid}, "status": status});
         Ok(self.executor.patch_status(object, &patch).await?)
     }
@@ -114,14 +113,9 @@ impl Context {
         Ok(self.executor.execute(&latest.as_deref().unwrap_or(object).update(change)).await?)
     }
 
-    /// Returns a receiver that is notified after each change of the world.
-    pub fn changes(&self) -> watch::Receiver<()> {
-        self.changed.subscribe()
-    }
-
     /// Waits until `check` returns a value.
     pub async fn wait_for<T>(&self, mut check: impl FnMut(&World) -> Option<T>) -> T {
-        let mut changes = self.changes();
+        let mut changes = self.changed.subscribe();
         loop {
             if let Some(value) = check(&self.informers.world()) {
                 return value;

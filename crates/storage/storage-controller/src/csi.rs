@@ -1,13 +1,12 @@
 //! Has CSI volumes attached to a node while no pod uses them.
 
-use anyhow::Result;
 use planner::Action;
 use planner::csi::{MOUNT_ON, source};
 use planner::objects::annotation;
 use planner::world::object_ref;
 use serde_json::json;
 
-use crate::Context;
+use crate::{Context, Result};
 
 /// Sets or removes an annotation of a CSI PV. Does nothing for other volumes.
 pub(crate) async fn annotate(cx: &Context, volume: &str, key: &str, value: Option<&str>) -> Result<()> {
@@ -27,6 +26,6 @@ pub(crate) async fn annotate(cx: &Context, volume: &str, key: &str, value: Optio
 /// one yields to pods, and the next backup removes it.
 pub(crate) async fn mount_on(cx: &Context, volume: &str, node: Option<&str>) {
     if let Err(error) = annotate(cx, volume, MOUNT_ON, node).await {
-        tracing::warn!("{error:#}");
+        tracing::warn!("{error}");
     }
 }

@@ -1,5 +1,7 @@
 //! Runs the steps of one operation. All of its waits, retries and progress reports pass through here.
 
+use std::future::pending;
+use std::io::ErrorKind;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use client::Executor;
 use futures::FutureExt;
 use planner::world::object_ref;
 use planner::{Plan, World};
-use storage_plan::operation::{HasStatus, Next, Operation, Streak};
+use storage_plan::operation::{HasStatus, Next, Operation, Reason, Streak};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +23,7 @@ const MIN_DELAY: Duration = Duration::from_millis(100);
 const BACKOFF: Backoff = Backoff::new(MIN_DELAY, Duration::from_secs(30));
 /// The time that a cancelled operation has to complete a write or a critical step.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The side effects of an operation.
@@ -111,6 +114,7 @@ impl<O: Execute> Driver<O> {
                     let result = result.unwrap_or(Err(Error::Panicked));
                     result.map_err(|error| (error.reason(), error.to_string()))
                 }
+                message = self.time_out(current, step) => Err((Reason::Rejected, message)),
             },
         };
         let plan = result.inspect(|_| streak.succeed()).unwrap_or_else(|(reason, message)| {
@@ -129,6 +133,12 @@ impl<O: Execute> Driver<O> {
         Ok(())
     }
 
+    async fn time_out(&self, current: &O, step: &O::Step) -> String {
+        let Some((left, message)) = current.time_left(step, self.cx.now()) else { return pending().await };
+        sleep(left).await;
+        message
+    }
+
     async fn wait_for_change(&self, last: &Next<O::Step>) {
         let changed = self.cx.wait_for(|world| {
             let has_changed = self.unfinished(world).is_none_or(|current| match last {
@@ -142,6 +152,24 @@ impl<O: Execute> Driver<O> {
 }
 
 impl Context {
+    /// Repeats a request for as long as the operation waits for `node`. The argument of `request` marks a repetition.
+    pub(crate) async fn reach_node<T, E: Into<Error>, F: Future<Output = Result<T, E>>>(
+        &self,
+        object: &impl Operation,
+        node: &str,
+        request: impl Fn(bool) -> F,
+    ) -> Result<T, Error> {
+        let (start, mut result) = (Instant::now(), request(false).await.map_err(E::into));
+        while result.is_err()
+            && !matches!(&result, Err(Error::Connection(error)) if error.kind() == ErrorKind::Unsupported)
+            && object.waits_for_node(&self.informers.world(), node, start.elapsed())
+        {
+            sleep(RECONNECT_INTERVAL).await;
+            result = request(true).await.map_err(E::into);
+        }
+        result
+    }
+
     /// Awaits `work`, and meanwhile updates the status periodically. `report` gets the time since the start.
     pub(crate) async fn with_progress<O: HasStatus, T>(
         &self,

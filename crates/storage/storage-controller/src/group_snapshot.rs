@@ -1,12 +1,11 @@
 //! Takes a GroupSnapshot: creates its VolumeSnapshots, and keeps their copies in step around one freeze.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
-use node_rpc::{receive, send};
+use node_rpc::{receive, send, services};
 use planner::objects::namespace;
 use planner::snapshot::types::VolumeSnapshotStatus;
 use planner::{Action, Plan};
@@ -26,9 +25,6 @@ use crate::driver::Execute;
 use crate::freeze::freeze;
 use crate::{Context, Error, Result};
 
-/// The time for which a Ready node may be disconnected, as it is after a change of leader.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(250);
 /// The time for the result of a step to appear in a VolumeSnapshot's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
 /// The time for a node to report why it closed a stream.
@@ -57,7 +53,8 @@ impl Execute for GroupSnapshot {
 async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, String)]) -> Result<Plan> {
     let (namespace, number) = (namespace(&group.metadata), group.status.attempts + 1);
     // Connect first, so that no objects are left for a node that is down.
-    let streams = try_join_all(claims.iter().map(|(node, _)| connect(cx, node))).await?;
+    let connect = |node| cx.reach_node(&**group, node, move |_| cx.nodes.open(node, services::GROUP_COPY));
+    let streams = try_join_all(claims.iter().map(|(node, _)| connect(node))).await?;
     let members: Vec<Value> = claims.iter().map(|(_, claim)| group.new_member(claim, number)).collect();
     let names: Vec<String> = members.iter().map(|member| member.name().to_owned()).collect();
     let started = (Phase::Running, number, names.clone());
@@ -86,22 +83,6 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
             .await?;
     }
     Ok(complete(&cx.latest(group), time, duration, cx.now()))
-}
-
-async fn connect(cx: &Context, node: &str) -> io::Result<ServiceStream> {
-    let started = tokio::time::Instant::now();
-    let may_reconnect = || {
-        started.elapsed() < RECONNECT_TIMEOUT
-            && cx.informers.world().nodes.get("", node).is_some_and(|node| planner::nodes::is_ready(node))
-    };
-    loop {
-        match cx.nodes.open(node, node_rpc::services::GROUP_COPY).await {
-            Err(error) if error.kind() != io::ErrorKind::Unsupported && may_reconnect() => {
-                tokio::time::sleep(RECONNECT_INTERVAL).await;
-            }
-            result => return result,
-        }
-    }
 }
 
 /// Waits until `select` returns a value for the status of a VolumeSnapshot. Fails if the status has an error.

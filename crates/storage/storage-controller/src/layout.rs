@@ -2,10 +2,14 @@
 
 pub(crate) mod catalog;
 
+use std::path::Path;
+
 pub use catalog::{Catalog, volumes_of};
+use restic_repo::Contents;
 use serde::{Deserialize, Serialize};
 use storage_plan::backup::gaps::Gap;
 pub use storage_plan::backup::stored::StoredVolume;
+use volumes::VolumeSpec;
 
 /// The version of this layout. Other versions are rejected.
 pub const FORMAT_VERSION: u32 = 1;
@@ -44,4 +48,9 @@ pub struct BackupMetadata {
     /// The data that the backup lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gaps: Vec<Gap>,
+}
+
+/// Reads the [`SPEC_FILE`] of a volume. This function blocks.
+pub(crate) fn read_spec(contents: &Contents, volume: &str) -> crate::Result<VolumeSpec> {
+    Ok(serde_json::from_slice(&contents.read(&Path::new(VOLUMES_PATH).join(volume).join(SPEC_FILE))?)?)
 }

@@ -15,7 +15,6 @@ mod csi;
 mod data;
 mod driver;
 mod error;
-mod failure;
 mod freeze;
 mod group_snapshot;
 pub mod layout;
@@ -27,8 +26,8 @@ mod restore;
 mod volume_moves;
 
 pub use context::{Context, ExportSettings};
-use error::{Error, Result};
-pub use failure::Failure;
+pub use error::Error;
+use error::{ErrorContext, Result};
 pub use metrics::encode_metrics;
 pub use operations::run;
 pub use repositories::saved_settings;

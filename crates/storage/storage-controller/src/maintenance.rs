@@ -73,7 +73,7 @@ async fn attempt(
     let work = blocking(move || {
         execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &clock, &observer)
     });
-    Ok(with_progress(cx, run, || *counters.borrow(), work).await?)
+    with_progress(cx, run, || *counters.borrow(), work).await
 }
 
 /// Returns the limit of the run's schedule, in bytes per second.

@@ -37,7 +37,7 @@ fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Opt
         Object::VolumeMove(object) => task(cx, object, cancel),
         Object::StandbyCopy(copy) if !copy.spec.node_name.is_empty() => Some(Box::pin(async move {
             if let Err(error) = volume_moves::run_standby(cx, copy, cancel.clone()).await {
-                tracing::warn!("retrying a standby sync: {error:#}");
+                tracing::warn!("retrying a standby sync: {error}");
                 cancel.run_until_cancelled(sleep(RESTART_DELAY)).await;
             }
         })),

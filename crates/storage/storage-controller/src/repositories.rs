@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::driver::Execute;
 use crate::layout::OBJECTS_PATH;
-use crate::{Context, Error, Failure, Result, blocking};
+use crate::{Context, Error, Result, blocking};
 
 impl Execute for BackupRepository {
     type Cache = ();
@@ -52,12 +52,8 @@ fn misconfigured(message: String) -> Error {
 
 impl Context {
     /// Opens the repository that an object in `namespace` refers to.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the namespace may use no such repository, or it cannot be opened.
-    pub async fn open_repository(&self, namespace: &str, reference: &str) -> Result<Repository, Failure> {
-        Ok(self.open(&*self.find_repository(namespace, reference)?).await?)
+    pub(crate) async fn open_repository(&self, namespace: &str, reference: &str) -> Result<Repository> {
+        self.open(&*self.find_repository(namespace, reference)?).await
     }
 
     pub(crate) fn find_repository(&self, namespace: &str, reference: &str) -> Result<Arc<BackupRepository>> {
@@ -125,7 +121,13 @@ impl Context {
             }
             Ok(repository)
         };
-        Ok(blocking(open).await?)
+        blocking(open).await.map_err(|error| match error {
+            restic_repo::Error::Missing { .. } => Error::Classified(
+                Reason::Missing,
+                format!("{error}: mount its disk, or add --init if this is to be the first backup there"),
+            ),
+            error => error.into(),
+        })
     }
 
     /// Returns a function that records an outage in the status. That starts a [`Check`], which clears it afterwards.

@@ -13,8 +13,9 @@ use planner::world::to_value;
 use restic_repo::settings::{self, CA_BUNDLE, RETRY_SECONDS, Settings};
 use restic_repo::{Repository, RepositoryLocation};
 use serde_json::{Value, json};
-use storage_controller::{Failure, saved_settings};
+use storage_controller::saved_settings;
 use storage_plan::backup::{API_VERSION, BackupRepository, PASSWORD_KEY, RepositoryError, SYSTEM_NAMESPACE};
+use storage_plan::operation::Reason;
 
 use super::cluster::{Cluster, path_of};
 use super::password::{self, Password};
@@ -110,7 +111,7 @@ impl Cluster {
         if !status.reason.is_empty() {
             self.delete(&created).await?;
             self.delete(&secret).await?;
-            if is_generated && status.reason == Failure::WRONG_PASSWORD {
+            if is_generated && status.reason == Reason::WrongPassword.as_str() {
                 bail!("{url} requires a password: {}", password::USAGE_HINT);
             }
             bail!("{}", status.message);

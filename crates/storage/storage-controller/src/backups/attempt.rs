@@ -19,7 +19,7 @@ use crate::layout::{
     BackupMetadata, CATALOG_FILE, CONFIG_DIRS, FORMAT_VERSION, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
     SETTINGS_FILE, SETTINGS_PATH,
 };
-use crate::{Context, Failure, blocking};
+use crate::{Context, Result, blocking};
 
 /// A backup in the repository.
 pub(super) struct Stored {
@@ -33,7 +33,7 @@ pub(super) struct Stored {
 
 impl Stored {
     /// Reads the result of an attempt that was interrupted after its last write.
-    fn read(repository: &Repository, backup: restic_repo::Backup) -> anyhow::Result<Self> {
+    fn read(repository: &Repository, backup: restic_repo::Backup) -> Result<Self> {
         let contents = repository.contents(&backup)?;
         let BackupMetadata { gaps, .. } = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)?;
         let annotated = objects::annotated(&contents.read(OBJECTS_PATH.as_ref())?);
@@ -42,13 +42,13 @@ impl Stored {
 }
 
 impl Job {
-    pub(super) async fn attempt(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored, Failure> {
+    pub(super) async fn attempt(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored> {
         let mut stored = self.find_or_write(may_repeat, transfer).await?;
         stored.annotated.retain(|target| is_complete_for(&self.cx.informers.world(), target, &stored.gaps));
         Ok(stored)
     }
 
-    async fn find_or_write(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored, Failure> {
+    async fn find_or_write(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored> {
         let (mut origin, scope) = (self.origin(), self.backup.scope());
         let repository = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository).await?;
         let (repository, mut earlier) =
@@ -62,7 +62,7 @@ impl Job {
             cluster == origin.cluster && (namespace.is_none() || namespace == origin.namespace)
         });
         if let Some(done) = parents.iter().find(|parent| parent.origin().uid == origin.uid).cloned() {
-            return Ok(blocking(move || Stored::read(&repository, done)).await?);
+            return blocking(move || Stored::read(&repository, done)).await;
         }
         let target = repository.clone();
         let writer = Arc::new(blocking(move || target.begin(&parents, transfer)).await?);

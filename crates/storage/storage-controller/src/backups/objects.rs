@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use http::Method;
 use kube::Client;
@@ -10,6 +9,8 @@ use planner::operator::custom_controller;
 use planner::{Object, ObjectRef, World};
 use registry::{Catalogue, DEFINITIONS, KINDS, Kind, Scope};
 use serde_json::Value;
+
+use crate::{Error, ErrorContext, Result};
 
 /// The API server retains a few thousand changes. If the revision expires, the listing restarts, up to this many
 /// attempts.
@@ -45,7 +46,9 @@ pub(super) async fn list(client: &Client, scope: Option<&str>) -> Result<Objects
             outcome => return outcome.context("cannot list the objects"),
         }
     }
-    bail!("objects change faster than they can be listed: try again when the cluster is less busy")
+    Err(Error::Other(
+        "objects change faster than they can be listed: try again when the cluster is less busy".to_owned(),
+    ))
 }
 
 /// Returns the objects in [`Objects::lines`] that record their last backup: the StatefulSets, and the PVCs of custom

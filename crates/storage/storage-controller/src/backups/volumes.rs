@@ -8,27 +8,21 @@ use futures::future::join_all;
 use planner::World;
 use planner::objects::{annotation, name};
 use planner::volume_binder::matching::capacity;
-use restic_repo::{Backup, Error, Repository, Writer};
+use restic_repo::{Backup, Repository, Writer};
 use storage_plan::backup::gaps::{Gap, GapKind};
 use storage_plan::backup::selection::{self, Source};
 use storage_plan::backup::stored::{REPLACED_ANNOTATION, StoredVolume, assign_groups};
 use storage_plan::copies::Version;
-use tokio::time::Instant;
+use storage_plan::operation::Reason;
 use volumes::{Backing, VolumeSpec};
 
 use super::Job;
 use crate::data::{self, Member};
 use crate::layout::Catalog;
-use crate::{Failure, csi};
-
-/// The reason of an attempt that is repeated because a node disconnected or a restore began.
-pub(super) const INTERRUPTED: &str = "Interrupted";
-/// The time for a node to reconnect, as after a restart or a leader change.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
-const RECONNECT_DELAY: Duration = Duration::from_millis(250);
+use crate::{Error, Result, csi};
 
 /// The names of the volumes on each node, or the reason why the node is unavailable.
-type Inventory = BTreeMap<String, Result<Vec<String>, String>>;
+type Inventory = BTreeMap<String, Result<Vec<String>>>;
 
 /// The last copies of volumes by name, each after the ID of its backup.
 pub(super) type Previous = BTreeMap<String, (String, StoredVolume)>;
@@ -38,7 +32,7 @@ pub(super) fn find_previous(
     repository: &Repository,
     newest_first: &[Backup],
     listed: &World,
-) -> Result<Previous, Error> {
+) -> Result<Previous> {
     let sources =
         selection::select(listed, None).into_iter().flatten().filter(|source| source.is_external(listed));
     let mut wanted: BTreeMap<_, _> = sources.map(|source| (source.volume.clone(), source)).collect();
@@ -81,7 +75,7 @@ impl Job {
         listed: &World,
         previous: &Previous,
         may_repeat: bool,
-    ) -> Result<Captured, Failure> {
+    ) -> Result<Captured> {
         let (mut captured, scope) = (Captured::default(), self.backup.scope());
         let selected = selection::select(listed, scope);
         let all_nodes =
@@ -96,7 +90,7 @@ impl Job {
         for group in groups {
             let interruption = self.capture_group(writer, listed, previous, &group, &mut captured).await?;
             if let Some(message) = interruption.filter(|_| may_repeat) {
-                return Err(Failure { reason: INTERRUPTED, message });
+                return Err(Error::Classified(Reason::Interrupted, message));
             }
         }
         if scope.is_none() {
@@ -118,7 +112,7 @@ impl Job {
         previous: &Previous,
         group: &[Source],
         captured: &mut Captured,
-    ) -> Result<Option<String>, Failure> {
+    ) -> Result<Option<String>> {
         let members = group.iter().map(|source| member(listed, source, previous)).collect();
         for source in group.iter().filter(|source| source.is_csi) {
             if is_unused(&self.cx.informers.world(), source) {
@@ -184,22 +178,14 @@ impl Job {
         selection::into_groups(&world, sources)
     }
 
-    async fn list_volumes(&self, node: &str) -> Result<Vec<String>, String> {
-        let start = Instant::now();
-        loop {
-            let error = match data::list_volumes(&self.cx, node).await {
-                Ok(names) => return Ok(names),
-                Err(error) => error.to_string(),
-            };
-            let object = self.cx.informers.world().nodes.get("", node).cloned();
-            if object.is_none_or(|object| planner::nodes::is_out_of_service(&object))
-                || start.elapsed() > RECONNECT_TIMEOUT
-            {
-                return Err(error);
+    async fn list_volumes(&self, node: &str) -> Result<Vec<String>> {
+        let list = |is_retry| async move {
+            if is_retry {
+                self.report("NodeDisconnected", &format!("waiting for node {node} to connect")).await;
             }
-            self.report("NodeDisconnected", &format!("waiting for node {node} to connect")).await;
-            tokio::time::sleep(RECONNECT_DELAY).await;
-        }
+            data::list_volumes(&self.cx, node).await
+        };
+        self.cx.reach_node(&*self.backup, node, list).await
     }
 }
 

@@ -2,18 +2,19 @@
 
 use apimachinery::inject::Clock;
 use apimachinery::size::format_bytes;
-use restic_repo::{Backup, Error, Observer, Origin, Repository, Share};
+use restic_repo::{Backup, Observer, Origin, Repository, Share};
 use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::maintenance::expiry::{self, Candidate, Verdict};
 use storage_plan::backup::maintenance::reasons::DAMAGED;
 use storage_plan::backup::maintenance::{
-    BackupMaintenanceSpec, BackupMaintenanceStatus as Status, ListedBackup, PruneSpec, REFUSED,
+    BackupMaintenanceSpec, BackupMaintenanceStatus as Status, ListedBackup, PruneSpec,
 };
 use storage_plan::backup::{Phase, SYSTEM_NAMESPACE};
+use storage_plan::operation::Reason;
 
-use crate::Failure;
 use crate::ancestry::provenance;
 use crate::layout::Catalog;
+use crate::{Error, Result};
 
 /// The number of IDs or paths that a message names.
 const MAX_NAMED: usize = 5;
@@ -31,7 +32,7 @@ pub fn execute(
     (cluster, namespace): (&Ancestry, &str),
     clock: &Clock,
     observer: Observer<'_>,
-) -> Result<Status, Failure> {
+) -> Result<Status> {
     let is_visible = |backup: &Backup| {
         let origin = backup.origin();
         namespace == SYSTEM_NAMESPACE
@@ -79,27 +80,27 @@ fn prune(
     (ancestry, namespace): (&Ancestry, &str),
     clock: &Clock,
     observer: Observer<'_>,
-) -> Result<Status, Failure> {
+) -> Result<Status> {
     let (mut considered, mut foreign, mut newest) = (0, 0, String::new());
+    let refused = |message| Error::Classified(Reason::RemovalRefused, message);
     let select = |backups: Vec<Backup>| {
         let mut catalog = Catalog::new(repository);
         let candidates = backups.iter().map(|backup| candidate(&mut catalog, ancestry, backup));
         let candidates = candidates.collect::<Result<Vec<_>, _>>()?;
         let verdicts = expiry::decide(&candidates, spec, (&ancestry.cluster, namespace), clock.now());
-        let verdicts =
-            verdicts.map_err(|refusal| Failure { reason: REFUSED, message: refusal.to_string() })?;
+        let verdicts = verdicts.map_err(|refusal| refused(refusal.to_string()))?;
         considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();
         if let Some(id) = spec.cluster.as_ref().filter(|_| considered == 0) {
             let message = format!(
                 "{} has no backups of cluster {id:?}: see `stead backup ls -o json`",
                 repository.location()
             );
-            return Err(Failure { reason: REFUSED, message });
+            return Err(refused(message));
         }
         foreign = backups.len() - considered;
         newest = describe_newest(&backups, &verdicts);
         let expired = backups.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict == Verdict::Remove);
-        Ok::<_, Failure>(expired.map(|(backup, _)| backup).collect())
+        Ok(expired.map(|(backup, _)| backup).collect())
     };
     let pruned = repository.prune(select, spec.dry_run, observer)?;
     let location = repository.location();
@@ -149,7 +150,7 @@ fn describe_newest(backups: &[Backup], verdicts: &[Verdict]) -> String {
     }
 }
 
-fn candidate(catalog: &mut Catalog<'_>, ancestry: &Ancestry, backup: &Backup) -> Result<Candidate, Error> {
+fn candidate(catalog: &mut Catalog<'_>, ancestry: &Ancestry, backup: &Backup) -> Result<Candidate> {
     let Origin { cluster, namespace, schedule, .. } = backup.origin();
     Ok(Candidate {
         id: backup.full_id(),

@@ -1,45 +1,42 @@
 //! The second half of a disaster recovery: restores a node's volumes once it has joined.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result};
-use planner::world::{Key, object_ref, to_value};
-use planner::{Action, World};
+use planner::world::{Key, to_value};
+use planner::{Plan, World};
 use restic_repo::{Contents, Transfer};
-use serde_json::json;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
 use storage_plan::backup::recovery::is_awaited;
 use storage_plan::placement::{Recovered, home, is_comparing};
-use storage_plan::restore::{HOLD, held_by};
+use storage_plan::restore::{held_by, release_claim};
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
 
 use super::execute::completed;
-use crate::layout::{SPEC_FILE, VOLUMES_PATH};
-use crate::{Context, blocking, data};
+use crate::layout::read_spec;
+use crate::{Context, Error, ErrorContext, Result, blocking, data};
 
 /// The status while the copies of all remaining volumes are being compared.
 const COMPARING: &str = "other nodes may have newer copies of the volumes; reconnect them, or run `stead node off NAME` \
                          for each that will not return";
 
-/// Returns the final status. An error is recorded in the status, and the caller retries without a limit.
+/// Returns the final status. An error is retried without a limit.
 pub(super) async fn run(
     cx: &Arc<Context>,
     run: &BackupMaintenance,
     spec: &RecoverSpec,
     cancel: &CancellationToken,
 ) -> Result<BackupMaintenanceStatus> {
-    let (target, node) = (object_ref(run), &spec.node);
+    let node = &spec.node;
     let has_joined =
         |world: &World| world.nodes.get("", node).is_some_and(|node| !is_awaited(&to_value(&**node)));
     if !has_joined(&cx.informers.world()) {
         let message = format!(
             "no machine has joined as node {node}; run the command from `stead node token` on one, with --node-name {node}"
         );
-        cx.patch_status(&target, json!({"message": message})).await?;
+        cx.update_status(run, |status| status.message = message).await?;
         // A volume that continues with a copy on another node does not need this one.
         let mut left: Vec<&String> = spec.volumes.iter().collect();
         while let Some(index) = cx
@@ -52,11 +49,7 @@ pub(super) async fn run(
             release(cx, run, left.remove(index)).await?;
         }
     }
-    let transfer = Transfer { cancel: cancel.clone(), ..Transfer::default() };
-    if let Err(error) = restore(cx, run, spec, &transfer).await {
-        cx.patch_status(&target, json!({"message": format!("{error:#}"), "progress": null})).await?;
-        return Err(error);
-    }
+    restore(cx, run, spec, &Transfer { cancel: cancel.clone(), ..Transfer::default() }).await?;
     Ok(completed(format!("restored the volumes of node {node} from backup {}", spec.backup)))
 }
 
@@ -109,7 +102,7 @@ async fn restore_decided(
     let open = move || {
         let lock = repository.lock_for_reading()?;
         let contents = repository.contents(&repository.find(Some(&id))?)?;
-        anyhow::Ok((lock, Arc::new(contents)))
+        Ok::<_, Error>((lock, Arc::new(contents)))
     };
     let (lock, contents) = blocking(open).await?;
     let mut outcome = Ok(());
@@ -121,7 +114,7 @@ async fn restore_decided(
             Ok(())
         };
         let released = if restored.is_ok() { release(cx, run, volume).await } else { restored };
-        outcome = outcome.and(released.with_context(|| format!("cannot restore volume {volume}")));
+        outcome = outcome.and(released.context(format!("cannot restore volume {volume}")));
     }
     blocking(move || drop(lock)).await;
     Ok(outcome)
@@ -134,11 +127,8 @@ async fn restore_volume(
     node: &str,
     transfer: &Transfer,
 ) -> Result<()> {
-    let (reader, path) = (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume).join(SPEC_FILE));
-    let mut spec = VolumeSpec {
-        name: volume.to_owned(),
-        ..serde_json::from_slice(&blocking(move || reader.read(&path)).await?)?
-    };
+    let (reader, name) = (Arc::clone(contents), volume.to_owned());
+    let mut spec = VolumeSpec { name: name.clone(), ..blocking(move || read_spec(&reader, &name)).await? };
     let recovered = cx.informers.world().volumes.get("", volume).and_then(|volume| Recovered::of(volume));
     if let Some(recovered) = recovered {
         (spec.lineage, spec.time) = (recovered.lineage(), None);
@@ -149,21 +139,13 @@ async fn restore_volume(
 
 /// Lets pods use the PVC of a restored volume.
 async fn release(cx: &Context, run: &BackupMaintenance, volume: &str) -> Result<()> {
-    let actions: Vec<Action> = {
+    let actions = {
         let world = cx.informers.world();
         let held = world.claims.iter().filter(|claim| {
             held_by(claim) == Some(Key::from_meta(&run.metadata))
                 && claim.spec.as_ref().is_some_and(|spec| spec.volume_name.as_deref() == Some(volume))
         });
-        held.map(|claim| {
-            let metadata =
-                json!({"resourceVersion": claim.metadata.resource_version, "annotations": {HOLD: null}});
-            Action::Patch { target: object_ref(&**claim), patch: json!({"metadata": metadata}) }
-        })
-        .collect()
+        held.map(|claim| release_claim(claim)).collect()
     };
-    for action in &actions {
-        cx.executor.execute_action(action).await?;
-    }
-    Ok(())
+    Ok(cx.executor.execute(&Plan { actions, ..Plan::default() }).await?)
 }

@@ -1,6 +1,5 @@
 //! Acts with the permissions of the user who created a Restore.
 
-use anyhow::{Context as _, Result, bail};
 use http::{Method, Request};
 use k8s_openapi::api::authentication::v1::UserInfo;
 use planner::objects::namespace;
@@ -9,9 +8,9 @@ use serde_json::{Value, json};
 use storage_plan::backup::{SYSTEM_NAMESPACE, USER};
 use storage_plan::restore::{Restore, adapt, quota};
 
-use super::{Fatal, Job};
-use crate::Context;
+use super::Job;
 use crate::context::CONTROLLER_USER;
+use crate::{Context, Error, ErrorContext, Result};
 
 /// The creator of a Restore.
 pub(super) struct Requester {
@@ -61,7 +60,7 @@ impl Requester {
         if self.may(verb, resource, namespace).await? {
             return Ok(());
         }
-        bail!(Fatal(format!(
+        Err(Error::Rejected(format!(
             "user {:?} cannot {verb} {resource} in namespace {namespace}, which this restore requires",
             self.name()
         )))
@@ -105,9 +104,11 @@ impl Job {
                 added.push((QuotaItem::read("persistentvolumeclaims", object.clone())?, 1));
             }
             let Some(pod) = adapt::pod_of(object) else { continue };
-            let admitted = self.requester.send(Method::POST, &path, &pod).await.with_context(|| {
-                format!("namespace {source} does not admit the pods of {}", adapt::id(object))
-            })?;
+            let admitted = self
+                .requester
+                .send(Method::POST, &path, &pod)
+                .await
+                .context(format!("namespace {source} does not admit the pods of {}", adapt::id(object)))?;
             added
                 .push((QuotaItem::read("pods", admitted)?, object["spec"]["replicas"].as_u64().unwrap_or(1)));
         }

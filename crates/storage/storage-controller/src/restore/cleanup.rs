@@ -1,8 +1,7 @@
 //! Removes the leftovers of a finished or deleted restore.
 
-use anyhow::Result;
 use planner::Action;
-use planner::objects::{has_finalizer, label, uid};
+use planner::objects::{delete, has_finalizer, label, uid};
 use planner::world::object_ref;
 use serde_json::json;
 use storage_plan::restore::{FINALIZER, REHEARSAL_LABEL};
@@ -10,6 +9,7 @@ use volumes::ReplaceStep;
 
 use super::Job;
 use super::staging::Target;
+use crate::Result;
 
 impl Job {
     pub(super) async fn set_finalizer(&self, is_set: bool) -> Result<()> {
@@ -74,11 +74,7 @@ impl Job {
                 );
             }
             if namespace.metadata.deletion_timestamp.is_none() {
-                actions.push(Action::Delete {
-                    target: object_ref(&**namespace),
-                    resource_version: None,
-                    grace_period: None,
-                });
+                actions.push(delete(&**namespace));
             }
         }
         self.write(&actions).await?;

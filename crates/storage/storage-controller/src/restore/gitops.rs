@@ -1,14 +1,14 @@
 //! Refuses a restore in place that a GitOps tool would undo.
 
-use anyhow::{Result, bail};
 use http::Method;
 use serde_json::Value;
 use storage_plan::manifests::ownership::list_managers;
 use storage_plan::restore::adapt::{CLAIM, id, kind};
 
+use super::Job;
 use super::objects::has_code;
 use super::source::Source;
-use super::{Fatal, Job};
+use crate::{Error, Result};
 
 impl Job {
     /// Fails if a tool in this cluster corrects changes to the restored objects. Returns a warning if one outside the
@@ -25,7 +25,7 @@ impl Job {
         objects.reverse();
         let managers = list_managers(|path| self.get_if_served(path)).await?;
         if let Some(healing) = managers.self_healing(&objects) {
-            bail!(Fatal(format!(
+            return Err(Error::Rejected(format!(
                 "{} would reapply its version of {} to the restored data; add --keep-objects if that version is \
                  the right one, or pause it and restore again: {}",
                 healing.manager,
@@ -35,7 +35,7 @@ impl Job {
         }
         if let Some(message) = managers.unfinished_sync(&objects) {
             // The step is retried.
-            bail!(message);
+            return Err(Error::Other(message));
         }
         Ok(objects.iter().find_map(|object| {
             let tool = managers.external_tool(object)?;

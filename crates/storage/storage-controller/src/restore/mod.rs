@@ -15,18 +15,14 @@ mod undo;
 
 use std::sync::Arc;
 
-use anyhow::Result;
 use planner::objects::is_terminating;
-use planner::world::object_ref;
 use planner::{Action, Plan};
-use serde_json::Value;
 use storage_plan::operation::{HasStatus, restore as transitions};
-use storage_plan::restore::{Restore, RestorePhase, Step, next_step, release};
+use storage_plan::restore::{Restore, RestorePhase, RestoreStatus, Step, next_step, release};
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::Execute;
-use crate::failure::{Fatal, classify};
-use crate::{Context, Error};
+use crate::{Context, Error, Result};
 use access::Requester;
 use source::Source;
 
@@ -54,7 +50,7 @@ impl Execute for Restore {
         step: &Step,
         cache: &mut Cache,
         cancel: &CancellationToken,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan> {
         let (namespace, requester) = (self.target_namespace(), Requester::new(cx, self));
         let job = Job {
             cx: Arc::clone(cx),
@@ -77,10 +73,6 @@ impl Execute for Restore {
     }
 }
 
-fn is_fatal(error: &anyhow::Error) -> bool {
-    transitions::is_fatal(classify(error))
-}
-
 impl Job {
     fn current(&self) -> Arc<Restore> {
         self.cx.latest(&self.restore)
@@ -92,7 +84,7 @@ impl Job {
             (Step::CleanUp, _) => {
                 *cache = None;
                 self.clean_up().await.inspect_err(|error| {
-                    tracing::warn!("cannot clean up restore {}: {error:#}", restore.hold_value());
+                    tracing::warn!("cannot clean up restore {}: {error}", restore.hold_value());
                 })
             }
             // Loading can take long, so the step is chosen again afterwards.
@@ -115,20 +107,20 @@ impl Job {
                 source.backup = None;
                 match restore.spec.rehearsal {
                     Some(_) => self.enter(RestorePhase::Testing).await,
-                    None => self.finish(None).await,
+                    None => self.complete().await,
                 }
             }
             (Step::Test, _) => {
-                self.with_deadline("the command", self.run_command()).await??;
-                self.finish(None).await
+                self.run_command().await?;
+                self.complete().await
             }
             (Step::Write(actions), _) => self.write(actions).await,
-            (Step::Wait(blocker, _), _) => {
-                let changed = self.cx.wait_for(|world| (next_step(world, restore) != *step).then_some(()));
-                self.with_deadline(&planner::objects::display_name(blocker), changed).await
+            (Step::Wait(..), _) => {
+                self.cx.wait_for(|world| (next_step(world, restore) != *step).then_some(())).await;
+                Ok(())
             }
             (Step::Enter(phase), _) => self.enter(*phase).await,
-            (Step::Fail(message), _) => Err(Error::Rejected(message.clone()).into()),
+            (Step::Fail(message), _) => Err(Error::Rejected(message.clone())),
         }
     }
 
@@ -145,15 +137,15 @@ impl Job {
         self.write(&actions).await
     }
 
-    async fn patch_status(&self, status: Value) -> Result<()> {
-        self.cx.patch_status(&object_ref(&*self.restore), status).await
+    async fn update_status(&self, change: impl FnOnce(&mut RestoreStatus)) -> Result<()> {
+        self.cx.update_status(&*self.restore, change).await
     }
 
     async fn enter(&self, phase: RestorePhase) -> Result<()> {
         self.write(&transitions::enter(&self.current(), phase, self.cx.now()).actions).await
     }
 
-    async fn finish(&self, error: Option<String>) -> Result<()> {
-        self.write(&transitions::finish(&self.current(), error, self.cx.now()).actions).await
+    async fn complete(&self) -> Result<()> {
+        self.write(&transitions::finish(&self.current(), None, self.cx.now()).actions).await
     }
 }

@@ -1,6 +1,5 @@
 //! Creates and reverts the objects of a restore.
 
-use anyhow::{Context as _, Result};
 use apimachinery::meta::ObjectExt;
 use http::Method;
 use k8s_openapi::ByteString;
@@ -10,12 +9,14 @@ use planner::scheduler::SELECTED_NODE;
 use planner::world::object_ref;
 use serde_json::{Value, json};
 use storage_plan::manifests::{accounts, addresses, ownership};
+use storage_plan::operation::restore::is_fatal;
 use storage_plan::restore::adapt::{self, CLAIM, UNDO_TYPE, api_version, id, kind};
 use storage_plan::restore::revert::Reverter;
 use storage_plan::restore::{HOLD, Restore, check, placement, quota, replace_waiting_pods, selection};
 
+use super::Job;
 use super::source::{Data, Source};
-use super::{Fatal, Job, is_fatal};
+use crate::{Error, ErrorContext, Result};
 
 /// The field manager of restored fields, until they are returned to their original managers.
 const FIELD_MANAGER: &str = "stead-restore";
@@ -40,9 +41,9 @@ impl Job {
             kind(object),
             object.namespace(),
         );
-        Ok(path.ok_or_else(|| {
-            Fatal(format!("the kind of {} is not installed: apply its CRD first", id(object)))
-        })?)
+        path.ok_or_else(|| {
+            Error::Rejected(format!("the kind of {} is not installed: apply its CRD first", id(object)))
+        })
     }
 
     /// Returns the object's resource, such as `statefulsets.apps`.
@@ -72,7 +73,7 @@ impl Job {
             body.meta_mut().remove("managedFields");
             match self.send(Method::POST, &path, &body).await {
                 Err(error) if has_code(&error, 409) => {}
-                response => drop(response.with_context(|| format!("cannot create {}", id(object)))?),
+                response => drop(response.context(format!("cannot create {}", id(object)))?),
             }
         }
         self.reassign_fields(object).await
@@ -136,7 +137,7 @@ impl Job {
     pub(super) async fn create_claim(&self, source: &Source, claim_name: &str) -> Result<()> {
         let claim = source.objects.iter().find(|object| kind(object) == CLAIM && object.name() == claim_name);
         let (Some(claim), Some(Data::Backup { node, .. })) = (claim, source.data.get(claim_name)) else {
-            return Err(Fatal(format!("pvc/{claim_name} is not in the backup")).into());
+            return Err(Error::Rejected(format!("pvc/{claim_name} is not in the backup")));
         };
         let mut claim = claim.clone();
         {
@@ -173,9 +174,9 @@ impl Job {
                 json!({"name": object.name(), "managedFields": live["metadata"]["managedFields"]});
             let mut secret = undo_secret(&restore, index);
             secret["data"] = json!({"object": ByteString(live.to_string().into_bytes())});
-            self.create(&secret).await.with_context(|| {
-                format!("cannot save {} for an undo (--keep-objects skips it)", id(object))
-            })?;
+            self.create(&secret)
+                .await
+                .context(format!("cannot save {} for an undo (--keep-objects skips it)", id(object)))?;
         }
         Ok(())
     }
@@ -190,8 +191,9 @@ impl Job {
             let bytes =
                 serde_json::from_value::<ByteString>(secret["data"]["object"].take()).unwrap_or_default();
             let saved = serde_json::from_slice::<Value>(&bytes.0).ok().filter(|saved| id(saved) == *expected);
-            let mut saved = saved
-                .ok_or_else(|| Fatal(format!("the saved {expected} was deleted: add --keep-objects")))?;
+            let mut saved = saved.ok_or_else(|| {
+                Error::Rejected(format!("the saved {expected} was deleted: add --keep-objects"))
+            })?;
             saved["metadata"] = json!({"name": saved.name(), "namespace": self.namespace,
                 "managedFields": saved["metadata"]["managedFields"]});
             // An undo only reverts objects.
@@ -218,7 +220,7 @@ impl Job {
                 self.create_missing(object).await
             };
             match written {
-                Err(error) if !is_fatal(&error) => return Err(error),
+                Err(error) if !is_fatal(error.reason()) => return Err(error),
                 written => result = result.and(written),
             }
         }
@@ -228,7 +230,7 @@ impl Job {
             let cached = self.cx.wait_for(|world| {
                 (world.stateful_sets.in_namespace(&self.namespace).count() >= count).then_some(())
             });
-            self.with_deadline("the StatefulSets", cached).await?;
+            cached.await;
         }
         if !restore.status.reverted.is_empty() {
             let actions = replace_waiting_pods(&self.cx.informers.world(), &restore);
@@ -272,7 +274,7 @@ impl Job {
         if let Some(reverted) = reverter.revert(&live, object).reverted {
             let path = format!("{}?fieldManager={FIELD_MANAGER}", self.path(object)?);
             let response = self.send(Method::PUT, &path, &reverted).await;
-            live = response.with_context(|| format!("cannot revert {}", id(object)))?;
+            live = response.context(format!("cannot revert {}", id(object)))?;
         }
         self.reassign_fields(object).await?;
         // Until its controller has seen the change, it may create pods from the newer template.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
@@ -14,11 +13,12 @@ use storage_plan::restore::capacity::{self, SavedVolume};
 use storage_plan::restore::check::{self, Selected};
 use storage_plan::restore::revert::Reverter;
 use storage_plan::restore::{Rejection, RestorePhase, selection};
-use volumes::{Backing, VolumeSpec};
+use volumes::Backing;
 
 use super::Job;
 use super::source::{Data, Source};
-use crate::layout::{SPEC_FILE, VOLUMES_PATH};
+use crate::layout::{VOLUMES_PATH, read_spec};
+use crate::{Error, Result};
 
 /// The field, API version and kind of the cluster-scoped objects without which a pod is rejected.
 const POD_CLASSES: [(&str, &str, &str); 2] = [
@@ -47,12 +47,15 @@ impl Job {
         let isolated = self.restore.is_copy()
             && !self.restore.spec.no_isolation
             && !check::is_in_use(&self.cx.informers.world(), &self.namespace);
-        let backup = source.backup.as_ref().map(|(backup, _)| backup);
-        self.patch_status(json!({"volumes": volumes, "reverted": reverted, "warnings": warnings, "isolated": isolated,
-            "backup": backup.map(|backup| &backup.id), "backupTime": backup.map(|backup| Time(backup.started_at))}))
-            .await?;
+        let backup = source.backup.as_ref().map(|(backup, _)| (backup.id.clone(), Time(backup.started_at)));
+        self.update_status(|status| {
+            (status.volumes, status.reverted) = (volumes, reverted);
+            (status.warnings, status.isolated) = (warnings, isolated);
+            (status.backup, status.backup_time) = backup.unzip();
+        })
+        .await?;
         if self.restore.spec.dry_run {
-            return self.finish(None).await;
+            return self.complete().await;
         }
         self.set_finalizer(true).await?;
         self.prepare_namespace(source).await?;
@@ -87,7 +90,11 @@ impl Job {
             if !self.restore.is_copy() {
                 reverted.push(id(object));
             } else if !accounts::is_default(object) {
-                bail!(Rejection::ObjectExists { namespace: self.namespace.clone(), object: id(object) });
+                return Err(Rejection::ObjectExists {
+                    namespace: self.namespace.clone(),
+                    object: id(object),
+                }
+                .into());
             }
         }
         for (verb, resource) in permissions {
@@ -123,10 +130,10 @@ impl Job {
         let (mut warnings, created) = (Vec::new(), selection::world_of(&source.objects));
         for (claim, data) in &source.data {
             let Data::Backup { contents, volume, .. } = data else { continue };
-            let (contents, dir) = (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume));
+            let (contents, volume) = (Arc::clone(contents), volume.clone());
             let saved = crate::blocking(move || {
-                let spec: VolumeSpec = serde_json::from_slice(&contents.read(&dir.join(SPEC_FILE))?)?;
-                anyhow::Ok(SavedVolume {
+                let (spec, dir) = (read_spec(&contents, &volume)?, Path::new(VOLUMES_PATH).join(volume));
+                Ok::<_, Error>(SavedVolume {
                     capacity: spec.capacity_bytes,
                     is_limited: spec.backing == Backing::Image || spec.enforce_size,
                     is_device: contents.list_dir(&dir)?.iter().any(|name| name == "image"),

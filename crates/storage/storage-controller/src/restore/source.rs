@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use planner::World;
-use planner::objects::{name, namespace, uid};
+use planner::objects::{namespace, uid};
 use restic_repo::{Backup, Contents, Lock, Repository};
 use serde_json::Value;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::stored::{StoredVolume, supersedes};
+use storage_plan::operation::restore::unopened_repository;
 use storage_plan::restore::adapt::{self, CLAIM, id, kind};
 use storage_plan::restore::migrate::migrate;
-use storage_plan::restore::{Restore, RestorePhase, custom, placement, selection};
+use storage_plan::restore::{Restore, RestorePhase, check, custom, placement, selection};
 
-use super::{Fatal, Job};
+use super::Job;
 use crate::ancestry::provenance;
-use crate::blocking;
 use crate::layout::{OBJECTS_PATH, VOLUMES_PATH, volumes_of};
+use crate::{Error, Result, blocking};
 
 /// The origin of a PVC's new data.
 pub(super) enum Data {
@@ -79,8 +79,9 @@ impl Search {
             if spec.only.is_empty() { String::new() } else { format!("{} of ", spec.only.join(" and ")) };
         if let Some(id) = self.restore.status.backup.as_deref().or(spec.backup.as_deref()) {
             let found = self.read(repository, repository.find(Some(id))?, self.is_admin)?;
-            return Ok(found
-                .ok_or_else(|| Fatal(format!("backup {id} does not contain {subject}namespace {ns}")))?);
+            return found.ok_or_else(|| {
+                Error::Rejected(format!("backup {id} does not contain {subject}namespace {ns}"))
+            });
         }
         let mut backups = repository.list()?;
         let clusters: BTreeSet<String> =
@@ -105,7 +106,7 @@ impl Search {
             return Ok(found);
         }
         let time = spec.at.as_ref().map(|at| format!(" made by {}", at.0)).unwrap_or_default();
-        bail!(Fatal(format!(
+        Err(Error::Rejected(format!(
             "no complete backup{time} contains {subject}namespace {ns}: check the name and -n, or name a backup from \
              `stead backup ls`"
         )))
@@ -240,7 +241,7 @@ impl SelectedBackup {
             || (is_skipped && (exists || restore.spec.only.is_empty()));
         let had_volume = claim["status"]["phase"] != "Pending";
         if only.any(|entry| entry == (CLAIM, claim.name())) || (had_volume && !is_excluded) {
-            bail!(Fatal(format!(
+            return Err(Error::Rejected(format!(
                 "backup {} has no data of pvc/{}: choose another backup, or restore other PVCs with --only pvc/NAME",
                 self.backup.id,
                 claim.name()
@@ -305,7 +306,6 @@ impl Job {
     /// Checks the user's permissions and reads the source.
     pub(super) async fn load_source(&self) -> Result<Source> {
         self.authorize().await?;
-        self.wait_for_earlier_rehearsals().await?;
         let spec = &self.restore.spec;
         if let Some(undone) = &spec.undo {
             return self.load_undo(undone).await;
@@ -320,7 +320,9 @@ impl Job {
                 let found = placement::snapshot_source(&self.cx.informers.world(), &self.namespace, snapshot);
                 let (claim, handle) = found?;
                 if source.data.insert(claim.clone(), Data::Snapshot(handle)).is_some() {
-                    bail!(Fatal(format!("spec.snapshots has several snapshots of pvc/{claim}: choose one")));
+                    return Err(Error::Rejected(format!(
+                        "spec.snapshots has several snapshots of pvc/{claim}: choose one"
+                    )));
                 }
             }
         }
@@ -334,15 +336,15 @@ impl Job {
         let is_shared =
             storage_plan::backup::resolve_repository(&self.cx.informers.world(), own, reference).is_ok();
         let scope = if is_admin && !is_shared { SYSTEM_NAMESPACE } else { own };
-        let repository = match self.cx.open_repository(scope, reference).await {
-            Err(failure) if restore.status.phase == RestorePhase::Pending => bail!(Fatal(failure.message)),
-            opened => opened?,
-        };
+        let reason = unopened_repository(restore.status.phase);
+        let opened = self.cx.open_repository(scope, reference).await;
+        let repository = opened.map_err(|error| Error::Classified(reason, error.to_string()))?;
         let current = self.cx.informers.world().namespaces.get("", restore.source_namespace()).cloned();
         let namespace_uid = current.map(|current| uid(&current.metadata).to_owned());
         let search = Search { restore, ancestry: self.cx.ancestry(), namespace_uid, is_admin };
         let (lock, found) =
-            blocking(move || anyhow::Ok((repository.lock_for_reading()?, search.run(&repository)?))).await?;
+            blocking(move || Ok::<_, Error>((repository.lock_for_reading()?, search.run(&repository)?)))
+                .await?;
         let is_foreign = found.backup.origin().cluster.is_some()
             && provenance(&self.cx.ancestry(), &found.backup) != Provenance::Own;
         let mut source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
@@ -359,9 +361,7 @@ impl Job {
     }
 
     async fn load_undo(&self, undone_name: &str) -> Result<Source> {
-        let undone = self
-            .find_undone(undone_name)
-            .map_err(|problem| Fatal(format!("restore/{undone_name} {problem}")))?;
+        let undone = Arc::clone(check::find_undone(&self.cx.informers.world(), &self.restore, undone_name)?);
         let mut source = Source { objects: self.load_reverted_objects(&undone).await?, ..Source::default() };
         for volume in &undone.status.volumes {
             if volume.had_data {
@@ -373,28 +373,5 @@ impl Job {
             }
         }
         Ok(source)
-    }
-
-    fn find_undone(&self, undone_name: &str) -> Result<Arc<Restore>, String> {
-        let (world, own) = (self.cx.informers.world(), namespace(&self.restore.metadata));
-        let undone =
-            world.restores.get(own, undone_name).ok_or(format!("does not exist in namespace {own}"))?;
-        let earlier = world.restores.in_namespace(own).find(|other| {
-            other.spec.undo.as_deref() == Some(undone_name)
-                && other.status.replaced
-                && other.metadata.uid != self.restore.metadata.uid
-        });
-        if let Some(earlier) = earlier {
-            return Err(format!("has already been undone by restore/{}", name(&earlier.metadata)));
-        }
-        let has_changes =
-            undone.status.volumes.iter().any(|volume| volume.had_data) || !undone.status.reverted.is_empty();
-        if !undone.status.replaced || !has_changes || undone.target_namespace() != self.namespace {
-            return Err(format!(
-                "has replaced nothing in namespace {}, so it cannot be undone",
-                self.namespace
-            ));
-        }
-        Ok(Arc::clone(undone))
     }
 }

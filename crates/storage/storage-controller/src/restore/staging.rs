@@ -1,34 +1,27 @@
 //! Has the nodes stage and exchange the data of volumes.
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use jiff::Timestamp;
 use node_rpc::{receive, send};
 use planner::objects::{name, uid};
 use restic_repo::Transfer;
-use serde_json::json;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
 use storage_plan::placement::is_comparing;
 use storage_plan::restore::{RestoredVolume, placement};
-use tokio::time::Instant;
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
+use super::Job;
 use super::source::{Data, Source};
-use super::{Fatal, Job};
 use crate::data::restore_volume;
-use crate::layout::{SPEC_FILE, VOLUMES_PATH};
+use crate::layout::read_spec;
 use crate::volume_moves::newer_standby;
-use crate::{blocking, csi};
+use crate::{Error, ErrorContext, Result, blocking, csi};
 
 /// The number of volumes that are staged at once.
 const CONCURRENCY: usize = 3;
-/// The interval between updates of `status.progress`.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A PVC's volume and its staged counterpart.
 pub(super) struct Target {
@@ -46,7 +39,12 @@ impl Job {
         let staged_name = match restored.staged_as.as_str() {
             "" => format!("{prefix}{}", self.restore.short_uid()),
             recorded if recorded.starts_with(&prefix) => recorded.to_owned(),
-            _ => bail!(Fatal(format!("pvc/{} has been recreated with another volume", restored.claim))),
+            _ => {
+                return Err(Error::Rejected(format!(
+                    "pvc/{} has been recreated with another volume",
+                    restored.claim
+                )));
+            }
         };
         let mut staged = VolumeSpec { name: staged_name, ..VolumeSpec::from_volume(volume) };
         if let Some(spec) = volume.spec.as_ref().filter(|spec| spec.csi.is_some()) {
@@ -61,11 +59,8 @@ impl Job {
     /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
     pub(super) async fn request(&self, target: &Target, step: ReplaceStep) -> Result<Result<(), String>> {
         let mut stream = self.cx.nodes.open(&target.node, node_rpc::services::REPLACE_VOLUME).await?;
-        send(
-            &mut stream,
-            &ReplaceRequest { volume: target.volume.clone(), staged: target.staged.clone(), step },
-        )
-        .await?;
+        let request = ReplaceRequest { volume: target.volume.clone(), staged: target.staged.clone(), step };
+        send(&mut stream, &request).await?;
         Ok(receive(&mut stream).await?)
     }
 
@@ -74,10 +69,10 @@ impl Job {
         let (world, namespace) = (self.cx.informers.world(), &self.namespace);
         for claim in source.data.keys() {
             if placement::locate(&world, namespace, claim).is_ok_and(|(volume, _)| is_comparing(volume)) {
-                bail!(
+                return Err(Error::Other(format!(
                     "a disaster recovery is still choosing among the copies of pvc/{claim}: \
                      see `stead why pvc/{claim} -n {namespace}`"
-                );
+                )));
             }
         }
         Ok(())
@@ -89,7 +84,7 @@ impl Job {
         let Some((backup, _)) = source.backup.as_ref().filter(|_| !is_chosen) else { return Ok(()) };
         for claim in source.data.keys() {
             if let Some(copy) = newer_standby(&self.cx, &self.namespace, claim, backup.started_at).await {
-                bail!(Fatal(format!(
+                return Err(Error::Rejected(format!(
                     "{copy}, which is newer than the backup: run `stead volume promote {claim} -n {}`, or name backup {} \
                      to restore the older data",
                     self.namespace, backup.id
@@ -105,7 +100,8 @@ impl Job {
         let (mut volumes, mut work) = (self.current().status.volumes.clone(), Vec::new());
         for volume in &mut volumes {
             let data = source.data.get(&volume.claim);
-            let data = data.ok_or_else(|| Fatal(format!("there is no data for pvc/{}", volume.claim)))?;
+            let data =
+                data.ok_or_else(|| Error::Rejected(format!("there is no data for pvc/{}", volume.claim)))?;
             if let Data::Trashed(name) = data
                 && self.trash_left_behind(&volume.claim).is_none()
             {
@@ -118,21 +114,15 @@ impl Job {
             let time = source.backup.as_ref().map(|(backup, _)| backup.started_at);
             work.push(self.stage_volume(target, data, time, transfer.clone()).boxed());
         }
-        self.patch_status(json!({"volumes": volumes})).await?;
-        let mut staged =
-            futures::stream::iter(work).buffer_unordered(CONCURRENCY).try_collect::<()>().boxed();
-        let started = Instant::now();
-        loop {
-            if let Ok(result) = tokio::time::timeout(PROGRESS_INTERVAL, &mut staged).await {
-                return result;
+        self.update_status(|status| status.volumes = volumes).await?;
+        let staging = futures::stream::iter(work).buffer_unordered(CONCURRENCY).try_collect::<()>().boxed();
+        let staging = self.cx.with_progress(&*self.restore, staging, |status, elapsed| {
+            let progress = Progress::new(transfer.progress.done(), transfer.progress.total(), elapsed);
+            if progress.bytes_done > 0 {
+                (status.progress, status.message) = (progress.to_string(), String::new());
             }
-            let (done, total) = (transfer.progress.done(), transfer.progress.total());
-            if done > 0 {
-                let progress = Progress::new(done, total, started.elapsed()).to_string();
-                // A lost update must not abort the download.
-                self.patch_status(json!({"progress": progress, "message": null})).await.ok();
-            }
-        }
+        });
+        staging.await
     }
 
     async fn stage_volume(
@@ -142,30 +132,25 @@ impl Job {
         time: Option<Timestamp>,
         transfer: Transfer,
     ) -> Result<()> {
-        let context = || format!("cannot restore pvc/{}", target.staged.claim);
+        let context = format!("cannot restore pvc/{}", target.staged.claim);
         let step = match data {
             Data::Backup { contents, volume, .. } => {
-                let (reader, path) =
-                    (Arc::clone(contents), Path::new(VOLUMES_PATH).join(volume).join(SPEC_FILE));
-                let stored: VolumeSpec =
-                    serde_json::from_slice(&blocking(move || reader.read(&path)).await?)?;
-                let staged = VolumeSpec {
-                    lineage: stored.lineage,
-                    time: stored.time.or(time),
-                    ..target.staged.clone()
-                };
+                let (reader, name) = (Arc::clone(contents), volume.clone());
+                let VolumeSpec { lineage, time: stored, .. } =
+                    blocking(move || read_spec(&reader, &name)).await?;
+                let staged = VolumeSpec { lineage, time: stored.or(time), ..target.staged.clone() };
                 let restored =
                     restore_volume(&self.cx, Arc::clone(contents), volume, &target.node, &staged, transfer);
-                return restored.await.map(drop).with_context(context);
+                return restored.await.map(drop).context(&context);
             }
             Data::Snapshot(handle) => ReplaceStep::StageSnapshot(handle.clone()),
             Data::Trashed(name) if *name != target.staged.name => {
-                return self.fetch_trashed(&target, name).await.with_context(context);
+                return self.fetch_trashed(&target, name).await.context(&context);
             }
             Data::Trashed(_) => ReplaceStep::StageTrashed,
             Data::Empty => ReplaceStep::StageEmpty,
         };
-        self.request(&target, step).await.with_context(context)?.map_err(Fatal).with_context(context)
+        self.request(&target, step).await.context(&context)?.map_err(Error::Rejected).context(&context)
     }
 
     pub(super) async fn replace(&self) -> Result<()> {
@@ -180,7 +165,9 @@ impl Job {
                 // The staged volume has no PV, so a user may have moved it to the trash.
                 self.request(&target, ReplaceStep::StageTrashed).await?.ok();
             }
-            result.map_err(|error| anyhow!("cannot replace the data of pvc/{}: {error}", volume.claim))?;
+            result
+                .map_err(Error::Other)
+                .context(format!("cannot replace the data of pvc/{}", volume.claim))?;
         }
         Ok(())
     }

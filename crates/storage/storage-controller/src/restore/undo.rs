@@ -1,11 +1,11 @@
 //! Stages the data of an undo for a volume that has moved to another node, disk or backing since it was replaced.
 
-use anyhow::{Result, bail};
 use storage_plan::restore::{Rejection, RestoredVolume, placement};
 use volumes::ReplaceStep;
 
 use super::Job;
 use super::staging::Target;
+use crate::Result;
 use crate::volume_moves::copy_and_trash;
 
 impl Job {
@@ -30,7 +30,7 @@ impl Job {
         // This takes the entry out of the trash of any disk, but reports an error unless that is the default disk.
         self.request(&origin, ReplaceStep::StageTrashed).await?.ok();
         if !copy_and_trash(&self.cx, &replica, &origin.node, (&target.node, &target.staged.name)).await? {
-            bail!(Rejection::NotInTrash { claim, node: origin.node });
+            return Err(Rejection::NotInTrash { claim, node: origin.node }.into());
         }
         Ok(())
     }

@@ -20,7 +20,6 @@ use volumes::VolumeSpec;
 use super::transfers::{Source, Transfers};
 use super::{images, milliseconds};
 use crate::driver::Execute;
-use crate::failure::Fatal as Rejected;
 use crate::{Context, Error, Result};
 
 /// The number of passes before the pods are stopped, if each is much shorter than the last.
@@ -81,8 +80,8 @@ impl Task<'_> {
                 self.write(&plan).await
             }
             Step::Write(plan) => self.write(plan).await,
-            Step::Switch => Ok(self.switch(current).await?),
-            Step::Promote => Ok(self.promote(current).await?),
+            Step::Switch => self.switch(current).await,
+            Step::Promote => self.promote(current).await,
             Step::Evict(pod) => self.evict(pod).await,
             Step::Copy => self.copy(current).await,
             Step::CatchUp(_) => self.catch_up(current).await,

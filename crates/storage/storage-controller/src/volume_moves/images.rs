@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use node_rpc::{receive, send, services};
 use planner::objects::{name, namespace};
-use planner::world::object_ref;
-use serde_json::json;
 use storage_plan::standby::StandbyCopy;
 use storage_plan::volume_move::VolumeMove;
 use storage_plan::volume_move::images::{Prefetch, prefetches};
@@ -40,9 +38,9 @@ pub(super) async fn fetch_for_move(cx: &Context, current: &VolumeMove) -> Result
     if let Ok(fetched) = timeout(REPORT_DELAY, &mut fetching).await {
         return fetched;
     }
-    let status = json!({"message": format!("waiting for node/{target} to fetch the images of the pods")});
+    let message = format!("waiting for node/{target} to fetch the images of the pods");
     // The fetch does not depend on being reported.
-    let _ = cx.patch_status(&object_ref(current), status).await;
+    let _ = cx.update_status(current, |status| status.message = message).await;
     fetching.await
 }
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
 use futures::future::join_all;
 use node_rpc::{receive, send};
 use planner::EventType;
@@ -21,7 +20,7 @@ use tokio::time::timeout;
 use tunnel::service::ServiceStream;
 use volumes::VolumeSpec;
 
-use crate::Context;
+use crate::{Context, Error, ErrorContext, Result};
 
 /// The time for a node to report its copies.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
@@ -48,12 +47,12 @@ impl<'a> Session<'a> {
             join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, open_node(cx, volume, node)))).await;
         let (mut copies, mut streams) = (Copies::new(), BTreeMap::new());
         for (node, opened) in nodes.iter().zip(opened) {
-            let stream = opened.unwrap_or_else(|_| Err(anyhow!("the request timed out"))).and_then(
-                |(copy, stream)| {
+            let stream = opened
+                .unwrap_or_else(|_| Err(Error::Other("the request timed out".to_owned())))
+                .and_then(|(copy, stream)| {
                     copies.insert(node.clone(), copy);
                     stream.context("its release cannot move volumes: upgrade it")
-                },
-            );
+                });
             streams.insert(node.clone(), stream);
         }
         Self { cx, volume: volume.to_owned(), copies, streams, _exclusive }
@@ -61,8 +60,8 @@ impl<'a> Session<'a> {
 
     /// Fails unless the node has responded.
     pub(super) fn require(&mut self, node: &str) -> Result<&mut ServiceStream> {
-        let stream = self.streams.get_mut(node).with_context(|| format!("node {node} is not connected"))?;
-        stream.as_mut().map_err(|error| anyhow!("node {node}: {error:#}"))
+        let stream = self.streams.get_mut(node).context(format!("node {node} is not connected"))?;
+        stream.as_mut().map_err(|error| Error::Other(format!("node {node}: {error}")))
     }
 
     async fn call<T: DeserializeOwned>(&mut self, node: &str, command: Command) -> Result<T> {
@@ -71,7 +70,7 @@ impl<'a> Session<'a> {
             send(stream, &command).await?;
             timeout(COMMAND_TIMEOUT, response(stream)).await?
         };
-        exchange.await.with_context(|| format!("node {node}"))
+        exchange.await.context(format!("node {node}"))
     }
 
     /// Sends a command whose response is the node's copy. After an error, the session must not be used again.
@@ -93,7 +92,7 @@ impl<'a> Session<'a> {
                 Some(Repair::PointAt(owner)) => self.point_at(&owner).await?,
             }
         }
-        bail!("the nodes' records of volume {} do not converge", self.volume)
+        Err(Error::Other(format!("the nodes' records of volume {} do not converge", self.volume)))
     }
 
     /// Sets the replica on `target` aside if a sync would overwrite writes that the volume lacks.
@@ -107,12 +106,11 @@ impl<'a> Session<'a> {
         match steps {
             Some(steps) if steps.is_empty() => Ok(()),
             Some(steps) => self.execute(target, steps).await,
-            None if self.copies[target].has_volume => bail!(volume_sync::Error::LiveVolume { name }),
-            None => {
-                bail!(volume_sync::Error::SourceUnavailable(format!(
-                    "volume {name} cannot be read: {DATA_MISSING}"
-                )))
-            }
+            None if self.copies[target].has_volume => Err(volume_sync::Error::LiveVolume { name }.into()),
+            None => Err(volume_sync::Error::SourceUnavailable(format!(
+                "volume {name} cannot be read: {DATA_MISSING}"
+            ))
+            .into()),
         }
     }
 
@@ -184,5 +182,5 @@ pub(super) async fn request(cx: &Context, node: &str, request: &Request) -> Resu
 }
 
 pub(super) async fn response<T: DeserializeOwned>(stream: &mut ServiceStream) -> Result<T> {
-    receive::<Result<T, String>>(stream).await.context("the connection was lost")?.map_err(anyhow::Error::msg)
+    receive::<Result<T, String>>(stream).await.context("the connection was lost")?.map_err(Error::Other)
 }

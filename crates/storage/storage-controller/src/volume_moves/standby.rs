@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
 use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -26,18 +25,14 @@ use volumes::VolumeSpec;
 
 use super::transfers::{Source, Transfers};
 use super::{images, milliseconds, nanoseconds};
-use crate::Context;
+use crate::{Context, Error, ErrorContext, Result};
 
 /// The delays after a sync that failed or could not start.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
-/// Marks an error of the source, which another target would not resolve.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot capture the changes")]
-struct CaptureFailed;
-
-fn is_target_full(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(volume_sync::Error::NoSpace(_))) && !error.is::<CaptureFailed>()
+/// A failed capture does not match, because it has a context. Another target would not resolve it.
+fn is_target_full(error: &Error) -> bool {
+    matches!(error, Error::Transfer(volume_sync::Error::NoSpace(_)))
 }
 
 fn find<'w>(world: &'w World, copy: &ObjectRef) -> Option<&'w StandbyCopy> {
@@ -96,7 +91,7 @@ impl Job {
             time = cx.now();
             let (start, captured) = (Instant::now(), transfers.capture().await);
             *frozen = pods.as_ref().map_or(Duration::ZERO, |_| start.elapsed());
-            captured.context(CaptureFailed)?;
+            captured.context("cannot capture the changes")?;
             if let Some(pods) = pods {
                 *frozen = pods.thaw().await?;
             }
@@ -117,18 +112,18 @@ impl Job {
             namespace: self.copies[0].namespace.clone(),
             claims: self.copies.iter().map(|copy| copy.name.clone()).collect(),
             peers: BTreeSet::new(),
-            limit: self.freeze_limit.clone().map_err(anyhow::Error::msg)?,
+            limit: self.freeze_limit.clone().map_err(Error::Other)?,
         };
         Ok(BTreeMap::from([(self.sources[0].node.clone(), request)]))
     }
 
     /// Returns `status.rejectedNodes` with the entry of `node` replaced or removed.
-    fn rejected_nodes(&self, cx: &Context, node: &str, error: Option<&anyhow::Error>) -> Vec<RejectedNode> {
+    fn rejected_nodes(&self, cx: &Context, node: &str, error: Option<&Error>) -> Vec<RejectedNode> {
         let world = cx.informers.world();
         let known = find(&world, &self.copies[0]).into_iter().flat_map(|copy| &copy.status.rejected_nodes);
         let time = Some(MicroTime(cx.now()));
         let new =
-            error.map(|error| RejectedNode { name: node.to_owned(), message: format!("{error:#}"), time });
+            error.map(|error| RejectedNode { name: node.to_owned(), message: format!("{error}"), time });
         known.filter(|known| known.name != node).cloned().chain(new).collect()
     }
 
@@ -149,10 +144,10 @@ impl Job {
             }
             Err(error) => {
                 // A disk may have come back with the volume that a promotion replaced.
-                if matches!(error.downcast_ref(), Some(volume_sync::Error::LiveVolume { .. })) {
+                if matches!(error, Error::Transfer(volume_sync::Error::LiveVolume { .. })) {
                     cx.moves.survey_needed.notify_one();
                 }
-                json!({"message": format!("{error:#}"), "progress": null})
+                json!({"message": format!("{error}"), "progress": null})
             }
         };
         status["rejectedNodes"] =

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
 use backoff::Backoff;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
@@ -22,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::placement::{READ_TIMEOUT, Session, request, response};
-use crate::Context;
+use crate::{Context, Error, Result};
 
 /// The delays between surveys while work is left.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
@@ -113,7 +112,7 @@ async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool
 async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
     // The connection of a lost node may stay open for a while.
     if planner::fencing::is_lost(&cx.informers.world(), name(&node.metadata)) {
-        bail!("the node is lost");
+        return Err(Error::Other("the node is lost".to_owned()));
     }
     let mut listing = BTreeMap::new();
     let Some(mut stream) = request(cx, name(&node.metadata), &Request::List).await? else {
@@ -122,7 +121,7 @@ async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
     while let Some(listed) = response::<Option<Listed>>(&mut stream).await? {
         let owner = listed.copy.placement.as_ref().map_or("", |placement| &placement.node);
         if listing.len() == MAX_VOLUMES || listed.volume.len().max(owner.len()) > MAX_NAME_LEN {
-            bail!("the list exceeds its limits");
+            return Err(Error::Other("the list exceeds its limits".to_owned()));
         }
         listing.insert(listed.volume.clone(), listed);
     }
@@ -151,7 +150,7 @@ async fn repair(cx: &Context, volume: &str, nodes: &BTreeSet<String>) -> bool {
     let message = match session.repair().await {
         Ok(None) => return session.copies.len() == nodes.len(),
         Ok(Some(obstacle)) => obstacle.to_string(),
-        Err(error) => format!("{error:#}"),
+        Err(error) => format!("{error}"),
     };
     session.warn(LOCATION_UNKNOWN, &message);
     false

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::Result;
 use futures::future::try_join_all;
 use planner::ObjectRef;
 use serde_json::json;
@@ -14,7 +13,7 @@ use volume_sync::Session;
 use volumes::VolumeSpec;
 
 use super::placement;
-use crate::Context;
+use crate::{Context, Result};
 
 /// The interval between updates of `status.progress`.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,13 +1,12 @@
 //! Copies a volume that has no PV, and therefore no writers.
 
-use anyhow::Result;
 use storage_plan::placement::DiskStep;
 use storage_plan::placement::protocol::Command;
 use volumes::VolumeSpec;
 
 use super::nanoseconds;
 use super::placement::Session;
-use crate::Context;
+use crate::{Context, Result};
 
 /// Copies the volume with the name of `spec` from the node `source` to a new name on `target`, and moves the original
 /// to the trash. Returns whether the original existed.

@@ -5,11 +5,12 @@ use std::time::Duration;
 use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+use planner::nodes::is_out_of_service;
 use planner::objects::{name, namespace};
 use planner::world::object_ref;
 use planner::{EventType, Plan, World};
 
-use super::{Failure, HasStatus, Next, Operation, Reason, milliseconds};
+use super::{Failure, HasStatus, Next, Operation, RECONNECT_TIMEOUT, Reason, milliseconds};
 use crate::backup::{Backup, BackupExt, BackupStatus, Phase, Retries, resolve_repository};
 
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(5));
@@ -90,6 +91,10 @@ impl Operation for Backup {
         }
         let message = if reason == Reason::Queued { message.clone() } else { format!("retrying: {message}") };
         failure.retry(&BACKOFF, report(self, reason, message, Some(retries)))
+    }
+
+    fn waits_for_node(&self, world: &World, node: &str, elapsed: Duration) -> bool {
+        elapsed < RECONNECT_TIMEOUT && world.nodes.get("", node).is_some_and(|node| !is_out_of_service(node))
     }
 }
 

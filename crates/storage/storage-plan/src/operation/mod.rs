@@ -1,6 +1,7 @@
 //! The decisions that the driver in `storage-controller` needs to run an operation of any kind.
 //!
 //! **Invariant: every limit that ends an operation is counted in its status**, so a new leader continues the count.
+//! Only the wait for a node starts again, because every node has to connect to the new leader.
 
 pub mod backup;
 mod failure;
@@ -13,11 +14,13 @@ mod tests;
 mod volume_move;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use apimachinery::patch::merge;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
+use planner::nodes::is_ready;
 use planner::objects::{name, namespace, status_patch};
 use planner::{Plan, World};
 use serde::Serialize;
@@ -25,6 +28,9 @@ use serde_json::json;
 
 pub use failure::{Failure, Reason, Streak, milliseconds};
 pub use repository::Check;
+
+/// The time for a node to reconnect, as after a restart or a change of leader.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The driver's next action.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,6 +56,16 @@ pub trait Operation: HasStatus {
 
     /// Returns the writes after a failure. They either end the operation, or have a delay in `requeue_after`.
     fn after_failure(&self, world: &World, failure: &Failure, now: Timestamp) -> Plan;
+
+    /// Returns the time after which `step` ends the operation, and the message for that.
+    fn time_left(&self, _step: &Self::Step, _now: Timestamp) -> Option<(Duration, String)> {
+        None
+    }
+
+    /// Returns whether a step still waits for a node that has been unreachable for `elapsed`.
+    fn waits_for_node(&self, world: &World, node: &str, elapsed: Duration) -> bool {
+        elapsed < RECONNECT_TIMEOUT && world.nodes.get("", node).is_some_and(|node| is_ready(node))
+    }
 
     /// Returns whether the delay that follows `step` ends early.
     fn ends_delay(&self, _world: &World, _step: &Self::Step) -> bool {

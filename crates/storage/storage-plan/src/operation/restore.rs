@@ -5,6 +5,7 @@ use std::time::Duration;
 use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use planner::objects::{display_name, namespace};
 use planner::world::object_ref;
 use planner::{EventType, Plan, World};
 
@@ -15,6 +16,8 @@ use crate::restore::{Restore, RestorePhase, RestoreStatus, Step, next_step};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// The time for which a phase is retried as long as no data has been replaced. Later ones are retried indefinitely.
 const RETRY_PERIOD: Duration = Duration::from_secs(120);
+/// The default of `spec.rehearsal.timeoutSeconds`.
+const REHEARSAL_TIMEOUT_SECONDS: i64 = 600;
 
 impl Operation for Restore {
     type Step = Step;
@@ -24,6 +27,10 @@ impl Operation for Restore {
     }
 
     fn next_step(&self, world: &World, _now: Timestamp) -> Next<Step> {
+        if self.is_running() && is_queued(self, world) {
+            let progress = "waiting for an earlier rehearsal".to_owned();
+            return Next::Write(self.update(|status| status.progress = progress));
+        }
         Next::Run(if self.is_running() { next_step(world, self) } else { Step::CleanUp })
     }
 
@@ -44,9 +51,40 @@ impl Operation for Restore {
         failure.retry(&BACKOFF, self.update(|status| (status.message, status.retries) = (message, retries)))
     }
 
+    /// A rehearsal is unattended, so the waits of each phase are limited.
+    fn time_left(&self, step: &Step, now: Timestamp) -> Option<(Duration, String)> {
+        let limit = self.spec.rehearsal.as_ref()?.timeout_seconds.unwrap_or(REHEARSAL_TIMEOUT_SECONDS);
+        let subject = match step {
+            Step::Wait(blocker, _) => display_name(blocker),
+            Step::Start => "the StatefulSets".to_owned(),
+            Step::Test => "the command".to_owned(),
+            _ => return None,
+        };
+        let started = self.status.last_transition_time.as_ref().map_or(now, |time| time.0);
+        let left = limit.saturating_sub(now.duration_since(started).as_secs()).try_into().unwrap_or(0);
+        let advice = "investigate in a copy made with --to-namespace";
+        let message = format!("timed out after {limit} s waiting for {subject}: {advice}");
+        Some((Duration::from_secs(left), message))
+    }
+
     fn ends_delay(&self, _world: &World, step: &Step) -> bool {
         !self.is_running() && *step != Step::CleanUp
     }
+}
+
+/// A namespace's rehearsals run one at a time, because each may take all of its unused quota.
+fn is_queued(restore: &Restore, world: &World) -> bool {
+    let order = |one: &Restore| (one.metadata.creation_timestamp.clone(), one.metadata.name.clone());
+    let mut all = world.restores.in_namespace(namespace(&restore.metadata));
+    restore.spec.rehearsal.is_some()
+        && restore.status.phase == RestorePhase::Pending
+        && all
+            .any(|other| other.spec.rehearsal.is_some() && other.has_work() && order(other) < order(restore))
+}
+
+/// Returns the class of any error from opening the repository. A restore that has begun may be holding PVCs.
+pub fn unopened_repository(phase: RestorePhase) -> Reason {
+    if phase == RestorePhase::Pending { Reason::Rejected } else { Reason::Other }
 }
 
 /// Returns whether an error ends a restore in any phase.

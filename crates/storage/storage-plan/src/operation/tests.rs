@@ -224,3 +224,42 @@ fn update_patches_only_the_changed_fields() {
     let plan = run.object.update(|status| (status.message, status.replaced) = (String::new(), true));
     assert_eq!(plan.actions, [status_patch(&run.object, &json!({"message": null, "replaced": true}))]);
 }
+
+#[test]
+fn unopened_repository_ends_only_a_pending_restore_at_once() {
+    for (name, retried) in [("Pending", 0), ("Staging", 120), ("Replacing", 200)] {
+        let mut run = Run::<Restore>::new(phase(name));
+        assert_eq!(run.retried(restore::unopened_repository(run.object.status.phase), 200), retried);
+    }
+}
+
+#[test]
+fn rehearsal_waits_for_its_turn_and_has_a_deadline_for_each_phase() {
+    let spec = json!({"rehearsal": {"timeoutSeconds": 60}});
+    let mut run = Run::<Restore>::new(json!({"spec": spec}));
+    assert_eq!(run.next(), Next::Run(Step::Resolve));
+    let earlier = json!({"metadata": {"name": "a", "namespace": "ns"}, "spec": spec});
+    run.world.apply((API_VERSION, "Restore"), earlier).unwrap();
+    assert!(matches!(run.next(), Next::Write(_)));
+    run.write(&restore::enter(&run.object, RestorePhase::Testing, run.now()));
+    for (step, elapsed, left) in
+        [(Step::Test, 45, Some(15)), (Step::Test, 99, Some(0)), (Step::Stage, 99, None)]
+    {
+        let limit = run.object.time_left(&step, run.now() + Duration::from_secs(elapsed));
+        assert_eq!(limit.map(|(left, _)| left.as_secs()), left);
+    }
+    assert_eq!(Restore::default().time_left(&Step::Test, run.now()), None);
+}
+
+#[test]
+fn only_a_backup_waits_for_a_node_that_is_not_ready() {
+    for (ready, seconds, expected) in
+        [("True", 19, [true; 2]), ("True", 20, [false; 2]), ("False", 0, [true, false])]
+    {
+        let (mut world, elapsed) = (World::default(), Duration::from_secs(seconds));
+        let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+        world.apply(("v1", "Node"), json!({"metadata": {"name": "a"}, "status": status})).unwrap();
+        let backup = Backup::default().waits_for_node(&world, "a", elapsed);
+        assert_eq!([backup, GroupSnapshot::default().waits_for_node(&world, "a", elapsed)], expected);
+    }
+}

@@ -1,6 +1,7 @@
 //! Checks that a restore can succeed before it changes anything.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use apimachinery::annotations::POD_PRIORITY;
 use apimachinery::meta::ObjectExt;
@@ -65,6 +66,28 @@ pub fn plan(
         }
     }
     Ok((volumes.collect::<Result<_, _>>()?, warnings))
+}
+
+/// Returns the Restore that `undo` names.
+///
+/// # Errors
+///
+/// Fails if it cannot be undone.
+pub fn find_undone<'w>(world: &'w World, undo: &Restore, named: &str) -> Result<&'w Arc<Restore>, Rejection> {
+    let (own, target) = (planner::objects::namespace(&undo.metadata), undo.target_namespace());
+    let Some(undone) = world.restores.get(own, named) else {
+        return Err(Rejection::RestoreMissing(named.to_owned(), own.to_owned()));
+    };
+    let mut others = world.restores.in_namespace(own).filter(|other| other.metadata.uid != undo.metadata.uid);
+    if let Some(earlier) = others.find(|other| other.spec.undo == undo.spec.undo && other.status.replaced) {
+        return Err(Rejection::AlreadyUndone(named.to_owned(), name(&earlier.metadata).to_owned()));
+    }
+    let status = &undone.status;
+    let has_changes = status.volumes.iter().any(|volume| volume.had_data) || !status.reverted.is_empty();
+    if !status.replaced || !has_changes || undone.target_namespace() != target {
+        return Err(Rejection::NothingReplaced(named.to_owned(), target));
+    }
+    Ok(undone)
 }
 
 fn check_concurrency(world: &World, restore: &Restore, source: &Selected<'_>) -> Result<(), Rejection> {

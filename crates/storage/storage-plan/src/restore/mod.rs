@@ -35,7 +35,9 @@ pub use planner::holds::held_by;
 pub use rehearsals::RehearsalPlanner;
 pub use rejection::Rejection;
 pub use stead_api::restore::*;
-pub use steps::{Step, is_ephemeral_claim, next_step, release, replace_waiting_pods, unmanaged_pod};
+pub use steps::{
+    Step, is_ephemeral_claim, next_step, release, release_claim, replace_waiting_pods, unmanaged_pod,
+};
 
 use crate::backup;
 

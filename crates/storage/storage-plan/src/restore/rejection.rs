@@ -73,6 +73,12 @@ pub enum Rejection {
     SnapshotWithoutClaim(String),
     #[error("volumesnapshot/{0} is not on the node of its PVC: {CLONE}")]
     SnapshotElsewhere(String),
+    #[error("restore/{0} does not exist in namespace {1}")]
+    RestoreMissing(String, String),
+    #[error("restore/{0} has already been undone by restore/{1}")]
+    AlreadyUndone(String, String),
+    #[error("restore/{0} has replaced nothing in namespace {1}, so it cannot be undone")]
+    NothingReplaced(String, String),
     #[error(
         "the replaced data of pvc/{claim} is in the trash of node {node}, which is not Ready: start the node"
     )]

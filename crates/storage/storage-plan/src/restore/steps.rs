@@ -172,8 +172,13 @@ pub fn release(world: &World, restore: &Restore) -> Vec<Action> {
     complete
         .filter_map(|volume| world.claims.get(&namespace, &volume.claim))
         .filter(|claim| holds(restore, claim))
-        .map(|claim| guarded_patch(&**claim, json!({"metadata": {"annotations": {HOLD: null}}})))
+        .map(|claim| release_claim(claim))
         .collect()
+}
+
+/// Returns the write that lets pods use a held PVC.
+pub fn release_claim(claim: &PersistentVolumeClaim) -> Action {
+    guarded_patch(claim, json!({"metadata": {"annotations": {HOLD: null}}}))
 }
 
 fn wait_for_sets(world: &World, namespace: &str) -> Option<Step> {

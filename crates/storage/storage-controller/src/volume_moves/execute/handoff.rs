@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result, bail};
 use planner::fencing::is_lost;
 use planner::objects::name;
 use storage_plan::placement::protocol::Command;
 use storage_plan::placement::{DiskStep, Obstacle, Placement};
 use storage_plan::volume_move::{MovePhase, Step, VolumeMove, promotion};
 
-use super::{Rejected, Task};
+use super::Task;
 use crate::volume_moves::nanoseconds;
 use crate::volume_moves::placement::{Session, complete_commits};
 use crate::volume_moves::transfers::{Source, Transfers};
+use crate::{Error, ErrorContext, Result};
 
 impl Task<'_> {
     /// Opens the placement of each volume on its source and the target, and completes any earlier handoff.
@@ -24,7 +24,7 @@ impl Task<'_> {
             session.require(&source.node)?;
             session.require(target)?;
             if let Some(obstacle) = session.repair().await? {
-                bail!("{obstacle}");
+                return Err(Error::Other(obstacle.to_string()));
             }
             sessions.push(session);
         }
@@ -69,7 +69,7 @@ impl Task<'_> {
         }
         repair_all(&mut sessions).await?;
         if !self.sources(current)?.is_empty() {
-            bail!("node {target} did not activate its copy");
+            return Err(Error::Other(format!("node {target} did not activate its copy")));
         }
         Ok(())
     }
@@ -82,7 +82,7 @@ impl Task<'_> {
                 unit.volumes.values().map(|(_, pv)| name(&pv.metadata).to_owned()).collect();
             let nodes =
                 world.nodes.iter().map(|node| name(&node.metadata)).filter(|node| !is_lost(&world, node));
-            let target = promotion::target(&world, current, &unit).map_err(Rejected)?;
+            let target = promotion::target(&world, current, &unit).map_err(Error::Rejected)?;
             (volumes, target.to_owned(), nodes.map(str::to_owned).collect::<BTreeSet<_>>())
         };
         let mut sessions = Vec::new();
@@ -100,7 +100,9 @@ impl Task<'_> {
         };
         self.write(&plan).await?;
         match repair_all(&mut sessions).await? {
-            Some(obstacle) if current.status.phase == MovePhase::Switching => bail!("{obstacle}"),
+            Some(obstacle) if current.status.phase == MovePhase::Switching => {
+                Err(Error::Other(obstacle.to_string()))
+            }
             _ => Ok(()),
         }
     }
@@ -111,7 +113,9 @@ async fn repair_all(sessions: &mut [Session<'_>]) -> Result<Option<Obstacle>> {
     let mut lost = None;
     for result in futures::future::join_all(sessions.iter_mut().map(Session::repair)).await {
         match result? {
-            Some(obstacle) if !matches!(obstacle, Obstacle::CopyLost(_)) => bail!("{obstacle}"),
+            Some(obstacle) if !matches!(obstacle, Obstacle::CopyLost(_)) => {
+                return Err(Error::Other(obstacle.to_string()));
+            }
             obstacle => lost = lost.or(obstacle),
         }
     }

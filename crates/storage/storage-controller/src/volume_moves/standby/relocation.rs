@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
 use planner::objects::guarded_status_patch;
 use planner::{EventType, ObjectRef, World};
 use serde_json::json;
@@ -10,7 +9,7 @@ use storage_plan::standby::{Relocation, RelocationPhase, sync_group};
 use tokio::time::sleep;
 
 use super::{BACKOFF, Job, Transfers, find, is_target_full};
-use crate::Context;
+use crate::{Context, Error, Result};
 
 /// Makes the first copy of each relocation, without delaying the syncs of the current copy.
 pub(super) async fn copy_forever(cx: &Context, copy: &ObjectRef) -> ! {
@@ -21,7 +20,7 @@ pub(super) async fn copy_forever(cx: &Context, copy: &ObjectRef) -> ! {
             let mut backoff = BACKOFF;
             loop {
                 if let Err(error) = first_copy(cx, copy).await {
-                    tracing::debug!(copy.name, "cannot record a relocation: {error:#}");
+                    tracing::debug!(copy.name, "cannot record a relocation: {error}");
                 }
                 sleep(backoff.next_delay()).await;
             }
@@ -43,7 +42,7 @@ async fn first_copy(cx: &Context, copy: &ObjectRef) -> Result<()> {
         let mut transfers = Transfers::open(cx, &job.sources, &next.node_name).await?;
         transfers.precopy(cx, copy).await?;
         transfers.keep();
-        anyhow::Ok(())
+        Ok::<_, Error>(())
     };
     match copied.await {
         Ok(()) => advance(cx, &job.copies, &next, RelocationPhase::Copied).await,
@@ -87,8 +86,8 @@ async fn advance(
     Ok(())
 }
 
-async fn report_failure(cx: &Context, job: &Job, node: &str, error: &anyhow::Error) -> Result<()> {
-    let message = format!("cannot relocate the copy to node {node}: {error:#}");
+async fn report_failure(cx: &Context, job: &Job, node: &str, error: &Error) -> Result<()> {
+    let message = format!("cannot relocate the copy to node {node}: {error}");
     cx.event(&job.copies[0], EventType::Warning, "RelocationFailed", &message);
     let rejected = job.rejected_nodes(cx, node, Some(error).filter(|error| is_target_full(error)));
     job.report(cx, json!({"rejectedNodes": rejected, "progress": null})).await
