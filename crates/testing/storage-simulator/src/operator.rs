@@ -5,6 +5,7 @@ mod manifests;
 mod operations;
 mod outcomes;
 mod recovery;
+mod undo;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -93,6 +94,8 @@ impl Operator {
             Event::DeleteSnapshot(set) => self.delete_snapshot(set).await?,
             Event::RollBack(set) => self.return_to(set, self.snapshots.get(&set).cloned()).await?,
             Event::Undo(set) => self.return_to(set, self.replaced.get(&set).cloned()).await?,
+            Event::ForgetNodes(set) => self.forget_nodes(set).await?,
+            Event::CancelRestores => self.cancel_restores().await?,
             Event::Move(set, node) => self.start_move(set, json!({"toNode": node})).await?,
             Event::Promote(set) => self.start_move(set, json!({"promote": true})).await?,
             Event::CancelMoves => self.cancel_moves().await?,

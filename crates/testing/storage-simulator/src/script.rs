@@ -90,6 +90,10 @@ pub(crate) enum Event {
     RollBack(Set),
     /// Undoes the last restore or rollback.
     Undo(Set),
+    /// Removes the nodes from the status of the last restore, as if release 0.2.0 had made it.
+    ForgetNodes(Set),
+    /// Deletes all Restores as soon as data is staged, and checks that none stays outside the trash.
+    CancelRestores,
     Move(Set, NodeOrSet),
     CancelMoves,
     Drain(NodeOrSet),

@@ -1,6 +1,7 @@
 mod bugs;
 mod scenarios;
 mod steps;
+mod undo;
 
 use std::ops::Range;
 

@@ -33,9 +33,13 @@ impl Job {
             crate::csi::mount_on(&self.cx, &target.volume, None).await;
             if !restore.status.replaced && !volume.staged_as.is_empty() {
                 // In an undo or an interrupted exchange, the staged volume may be the only copy of its data.
-                let is_unique =
-                    restore.spec.undo.is_some() || (volume.incomplete && restore.spec.rehearsal.is_none());
-                self.discard(&target, if is_unique { ReplaceStep::Trash } else { ReplaceStep::Purge }).await;
+                if restore.spec.undo.is_some() {
+                    self.return_to_trash(target.clone()).await;
+                } else if volume.incomplete && restore.spec.rehearsal.is_none() {
+                    self.discard(&target, ReplaceStep::Trash).await;
+                } else {
+                    self.discard(&target, ReplaceStep::Purge).await;
+                }
             }
             targets.push(target);
         }
@@ -46,7 +50,7 @@ impl Job {
     }
 
     /// A node that is down must not block the deletion. `stead volume ls` shows what remains on it.
-    async fn discard(&self, target: &Target, step: ReplaceStep) {
+    pub(super) async fn discard(&self, target: &Target, step: ReplaceStep) {
         if let Err(error) = self.request(target, step).await.unwrap_or_else(|error| Err(error.to_string())) {
             tracing::warn!("cannot remove volume {}: {error}", target.staged.name);
         }

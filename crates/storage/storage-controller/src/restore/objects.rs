@@ -70,6 +70,9 @@ impl Job {
         if self.get(object).await?.is_none() {
             let path = format!("{}?fieldManager={FIELD_MANAGER}", self.collection(object)?);
             let mut body = addresses::without_unavailable(&self.cx.informers.world(), object);
+            if self.restore.is_copy() {
+                body = adapt::without_preemption(&self.cx.informers.world(), body);
+            }
             body.meta_mut().remove("managedFields");
             match self.send(Method::POST, &path, &body).await {
                 Err(error) if has_code(&error, 409) => {}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use restic_repo::Contents;
 use serde_json::json;
 use storage_plan::manifests::accounts;
 use storage_plan::restore::adapt::{self, id, kind};
@@ -18,7 +19,7 @@ use volumes::Backing;
 use super::Job;
 use super::source::{Data, Source};
 use crate::layout::{VOLUMES_PATH, read_spec};
-use crate::{Error, Result};
+use crate::{Result, blocking};
 
 /// The field, API version and kind of the cluster-scoped objects without which a pod is rejected.
 const POD_CLASSES: [(&str, &str, &str); 2] = [
@@ -78,7 +79,11 @@ impl Job {
                 ));
                 continue;
             };
-            if self.restore.spec.keep_objects {
+            let is_earlier_copy = self.restore.is_copy() && {
+                let copy = adapt::without_preemption(&self.cx.informers.world(), object.clone());
+                copy != *object && reverter.revert(&live, &copy).reverted.is_none()
+            };
+            if self.restore.spec.keep_objects || is_earlier_copy {
                 continue;
             }
             let outcome = reverter.revert(&live, object);
@@ -129,18 +134,15 @@ impl Job {
     async fn check_capacity(&self, source: &Source) -> Result<Vec<String>> {
         let (mut warnings, created) = (Vec::new(), selection::world_of(&source.objects));
         for (claim, data) in &source.data {
-            let Data::Backup { contents, volume, .. } = data else { continue };
-            let (contents, volume) = (Arc::clone(contents), volume.clone());
-            let saved = crate::blocking(move || {
-                let (spec, dir) = (read_spec(&contents, &volume)?, Path::new(VOLUMES_PATH).join(volume));
-                Ok::<_, Error>(SavedVolume {
-                    capacity: spec.capacity_bytes,
-                    is_limited: spec.backing == Backing::Image || spec.enforce_size,
-                    is_device: contents.list_dir(&dir)?.iter().any(|name| name == "image"),
-                    bytes: contents.data_size(&dir)?,
-                })
-            });
-            let (saved, world) = (saved.await?, self.cx.informers.world());
+            let saved = match data {
+                Data::Backup { contents, volume, .. } => {
+                    let (contents, volume) = (Arc::clone(contents), volume.clone());
+                    blocking(move || measure(&contents, &volume)).await?
+                }
+                Data::Snapshot(_, saved) => *saved,
+                Data::Trashed(_) | Data::Empty => continue,
+            };
+            let world = self.cx.informers.world();
             if let Some(claim) =
                 [&*world, &created].into_iter().find_map(|all| all.claims.get(&self.namespace, claim))
             {
@@ -149,4 +151,14 @@ impl Job {
         }
         Ok(warnings)
     }
+}
+
+fn measure(contents: &Contents, volume: &str) -> Result<SavedVolume> {
+    let (spec, dir) = (read_spec(contents, volume)?, Path::new(VOLUMES_PATH).join(volume));
+    Ok(SavedVolume {
+        capacity: spec.capacity_bytes,
+        is_limited: spec.backing == Backing::Image || spec.enforce_size,
+        is_device: contents.list_dir(&dir)?.iter().any(|name| name == "image"),
+        bytes: Some(contents.data_size(&dir)?),
+    })
 }

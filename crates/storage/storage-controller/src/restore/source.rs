@@ -13,6 +13,7 @@ use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::stored::{StoredVolume, supersedes};
 use storage_plan::operation::restore::unopened_repository;
 use storage_plan::restore::adapt::{self, CLAIM, id, kind};
+use storage_plan::restore::capacity::SavedVolume;
 use storage_plan::restore::migrate::migrate;
 use storage_plan::restore::{Restore, RestorePhase, check, custom, placement, selection};
 
@@ -26,7 +27,7 @@ pub(super) enum Data {
     /// A volume in a backup, with the node that it was on.
     Backup { contents: Arc<Contents>, volume: String, node: Option<String> },
     /// A snapshot, by its name on disk.
-    Snapshot(String),
+    Snapshot(String, SavedVolume),
     /// An entry of the trash.
     Trashed(String),
     /// None, for a replica that was added after the backup.
@@ -318,8 +319,8 @@ impl Job {
         if self.current().status.phase <= RestorePhase::Staging {
             for snapshot in &spec.snapshots {
                 let found = placement::snapshot_source(&self.cx.informers.world(), &self.namespace, snapshot);
-                let (claim, handle) = found?;
-                if source.data.insert(claim.clone(), Data::Snapshot(handle)).is_some() {
+                let (claim, handle, saved) = found?;
+                if source.data.insert(claim.clone(), Data::Snapshot(handle, saved)).is_some() {
                     return Err(Error::Rejected(format!(
                         "spec.snapshots has several snapshots of pvc/{claim}: choose one"
                     )));

@@ -24,6 +24,7 @@ use crate::{Error, ErrorContext, Result, blocking, csi};
 const CONCURRENCY: usize = 3;
 
 /// A PVC's volume and its staged counterpart.
+#[derive(Clone)]
 pub(super) struct Target {
     pub(super) node: String,
     pub(super) volume: String,
@@ -102,10 +103,9 @@ impl Job {
             let data = source.data.get(&volume.claim);
             let data =
                 data.ok_or_else(|| Error::Rejected(format!("there is no data for pvc/{}", volume.claim)))?;
-            if let Data::Trashed(name) = data
-                && self.trash_left_behind(&volume.claim).is_none()
-            {
-                volume.staged_as.clone_from(name);
+            if let Data::Trashed(name) = data {
+                let has_moved = self.trash_left_behind(&volume.claim).is_some();
+                volume.staged_as = if has_moved { String::new() } else { name.clone() };
             }
             let target = self.target(volume)?;
             csi::annotate(&self.cx, &target.volume, RESTORE_NODE, Some(&target.node)).await?;
@@ -114,7 +114,14 @@ impl Job {
             let time = source.backup.as_ref().map(|(backup, _)| backup.started_at);
             work.push(self.stage_volume(target, data, time, transfer.clone()).boxed());
         }
-        self.update_status(|status| status.volumes = volumes).await?;
+        // Until its copy is complete, the status names the entry that a cleanup must return to the trash.
+        let mut pending = volumes.clone();
+        for volume in &mut pending {
+            if let Data::Trashed(name) = &source.data[&volume.claim] {
+                volume.staged_as.clone_from(name);
+            }
+        }
+        self.update_status(|status| status.volumes = pending).await?;
         let staging = futures::stream::iter(work).buffer_unordered(CONCURRENCY).try_collect::<()>().boxed();
         let staging = self.cx.with_progress(&*self.restore, staging, |status, elapsed| {
             let progress = Progress::new(transfer.progress.done(), transfer.progress.total(), elapsed);
@@ -122,7 +129,8 @@ impl Job {
                 (status.progress, status.message) = (progress.to_string(), String::new());
             }
         });
-        staging.await
+        staging.await?;
+        self.update_status(|status| status.volumes = volumes).await
     }
 
     async fn stage_volume(
@@ -143,7 +151,7 @@ impl Job {
                     restore_volume(&self.cx, Arc::clone(contents), volume, &target.node, &staged, transfer);
                 return restored.await.map(drop).context(&context);
             }
-            Data::Snapshot(handle) => ReplaceStep::StageSnapshot(handle.clone()),
+            Data::Snapshot(handle, _) => ReplaceStep::StageSnapshot(handle.clone()),
             Data::Trashed(name) if *name != target.staged.name => {
                 return self.fetch_trashed(&target, name).await.context(&context);
             }

@@ -1,16 +1,20 @@
 //! Stages the data of an undo for a volume that has moved to another node, disk or backing since it was replaced.
 
+use planner::nodes::is_ready;
+use planner::objects::name;
 use storage_plan::restore::{Rejection, RestoredVolume, placement};
 use volumes::ReplaceStep;
 
 use super::Job;
 use super::staging::Target;
 use crate::Result;
-use crate::volume_moves::copy_and_trash;
+use crate::volume_moves::{copy_and_trash, discard_copy};
 
 impl Job {
-    pub(super) fn trash_left_behind(&self, claim: &str) -> Option<String> {
-        placement::trash_left_behind(&self.cx.informers.world(), &self.restore, claim).map(str::to_owned)
+    pub(super) fn trash_left_behind(&self, claim: &str) -> Option<Vec<String>> {
+        let world = self.cx.informers.world();
+        let nodes = placement::trash_left_behind(&world, &self.restore, claim)?;
+        Some(nodes.into_iter().map(str::to_owned).collect())
     }
 
     /// Creates the staged volume as a copy of an entry in the trash, which stays there.
@@ -25,13 +29,30 @@ impl Job {
             ..RestoredVolume::default()
         })?;
         let replica = origin.staged.clone();
-        origin.node = self.trash_left_behind(&claim).unwrap_or(origin.node);
+        let nodes = self.trash_left_behind(&claim).unwrap_or_else(|| vec![target.node.clone()]);
         origin.staged.disk = None;
-        // This takes the entry out of the trash of any disk, but reports an error unless that is the default disk.
-        self.request(&origin, ReplaceStep::StageTrashed).await?.ok();
-        if !copy_and_trash(&self.cx, &replica, &origin.node, (&target.node, &target.staged.name)).await? {
-            return Err(Rejection::NotInTrash { claim, node: origin.node }.into());
+        for node in &nodes {
+            placement::check_trash_node(&self.cx.informers.world(), &claim, node)?;
+            origin.node.clone_from(node);
+            // This takes the entry out of the trash of any disk, but reports an error unless that is the default disk.
+            self.request(&origin, ReplaceStep::StageTrashed).await?.ok();
+            if copy_and_trash(&self.cx, &replica, node, (&target.node, &target.staged.name)).await? {
+                return Ok(());
+            }
         }
-        Ok(())
+        Err(Rejection::NotInTrash { claim, node: nodes.join(" or ") }.into())
+    }
+
+    /// Moves the entry that an unfinished undo has taken out of the trash, and its copy, to the trash of their nodes.
+    pub(super) async fn return_to_trash(&self, mut entry: Target) {
+        let mut copy = entry.clone();
+        copy.staged.name = format!("{}.replaced-{}", entry.volume, self.restore.short_uid());
+        let nodes = Vec::from_iter(self.cx.informers.world().nodes.iter().cloned());
+        for node in nodes.iter().filter(|node| is_ready(node)) {
+            (entry.node, copy.node) = (name(&node.metadata).to_owned(), name(&node.metadata).to_owned());
+            discard_copy(&self.cx, &entry.staged.name, &entry.node).await;
+            self.discard(&entry, ReplaceStep::Trash).await;
+            self.discard(&copy, ReplaceStep::Trash).await;
+        }
     }
 }

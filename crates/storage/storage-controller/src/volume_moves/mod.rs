@@ -24,7 +24,7 @@ use tokio::sync::{Mutex, Notify, Semaphore};
 pub(crate) use newest::newer_standby;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;
-pub(crate) use unbound::copy_and_trash;
+pub(crate) use unbound::{copy_and_trash, discard_copy};
 
 use locks::Locks;
 

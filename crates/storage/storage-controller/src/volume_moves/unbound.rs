@@ -47,3 +47,13 @@ pub(crate) async fn copy_and_trash(
     session.run(target, Command::Execute(steps)).await?;
     Ok(copied.map(|()| true)?)
 }
+
+/// Waits for the last command of an abandoned [`copy_and_trash`] on `node`, and removes its replica.
+pub(crate) async fn discard_copy(cx: &Context, name: &str, node: &str) {
+    let mut session = Session::open(cx, name, &[node.to_owned()].into()).await;
+    if session.copies.get(node).is_some_and(|copy| copy.replica.is_some())
+        && session.run(node, Command::Execute(vec![DiskStep::DiscardReplica])).await.is_err()
+    {
+        cx.moves.survey_needed.notify_one();
+    }
+}

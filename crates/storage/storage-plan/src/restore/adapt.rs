@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use apimachinery::annotations::{LAST_APPLIED, LOWEST, NON_PREEMPTING, POD_PRIORITY};
 use apimachinery::meta::ObjectExt;
 use planner::World;
+use planner::objects::label;
 use serde_json::{Value, json};
 
 use super::{EXCLUSIVE_POLICY, ISOLATION_POLICY, REHEARSAL_LABEL, Restore};
@@ -71,6 +72,21 @@ pub fn adapt(original: &Value, namespace: &str) -> Value {
             let ports = items(pod, containers).flat_map(|container| items(container, "ports"));
             ports.for_each(|port| remove(port, &["hostPort", "hostIP"]));
         }
+    }
+    object
+}
+
+/// Returns whether a namespace exists without the label that a new one gets for a copy.
+pub(super) fn allows_preemption(world: &World, namespace: &str) -> bool {
+    let found = world.namespaces.get("", namespace);
+    found.is_some_and(|found| !matches!(label(&found.metadata, POD_PRIORITY), Some(LOWEST | NON_PREEMPTING)))
+}
+
+/// Keeps the pods of a copy from preempting others. A label on an existing namespace would also affect its other pods.
+pub fn without_preemption(world: &World, mut object: Value) -> Value {
+    let pointer = pod_spec_pointer(kind(&object)).filter(|_| allows_preemption(world, object.namespace()));
+    if let Some(pod) = pointer.and_then(|spec| object.pointer_mut(spec.strip_suffix("/spec")?)) {
+        pod["metadata"]["annotations"][POD_PRIORITY] = NON_PREEMPTING.into();
     }
     object
 }

@@ -1,4 +1,4 @@
-//! Checks that the data in a backup fits into the PVC that receives it.
+//! Checks that the data in a backup or snapshot fits into the PVC that receives it.
 
 use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
@@ -11,7 +11,7 @@ use planner::volume_binder::volume_of;
 
 use super::Rejection;
 
-/// A volume in a backup.
+/// A volume in a backup or snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct SavedVolume {
     /// Its capacity, in bytes.
@@ -20,8 +20,8 @@ pub struct SavedVolume {
     pub is_limited: bool,
     /// Whether it is a block device.
     pub is_device: bool,
-    /// The size of its files. Small holes count as data.
-    pub bytes: u64,
+    /// The size of its files, which a snapshot does not record. Small holes count as data.
+    pub bytes: Option<u64>,
 }
 
 /// Returns a warning if `claim`, which need not exist yet, is smaller than the saved volume.
@@ -51,8 +51,8 @@ pub fn check(
     }
     let is_limited =
         is_csi || parameters.is_some_and(|class| class.backing == Backing::Image || class.enforce_size);
-    let needed = if saved.is_device { saved.capacity } else { saved.bytes };
-    if is_limited && needed > size {
+    let needed = if saved.is_device { Some(saved.capacity) } else { saved.bytes };
+    if let Some(needed) = needed.filter(|needed| is_limited && *needed > size) {
         return Err(Rejection::TooSmall {
             claim: claim_name,
             capacity: format_bytes(size),
@@ -60,7 +60,8 @@ pub fn check(
         });
     }
     Ok((size < saved.capacity).then(|| {
-        let [size, before, needed] = [size, saved.capacity, needed].map(format_bytes);
-        format!("pvc/{claim_name} may be too small: it has {size} instead of {before}, for {needed} of data")
+        let [size, before] = [size, saved.capacity].map(format_bytes);
+        let data = needed.map(|bytes| format!(", for {} of data", format_bytes(bytes))).unwrap_or_default();
+        format!("pvc/{claim_name} may be too small: it has {size} instead of {before}{data}")
     }))
 }

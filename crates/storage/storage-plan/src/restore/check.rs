@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use apimachinery::annotations::POD_PRIORITY;
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use planner::World;
-use planner::objects::{is_terminating, label, name};
+use planner::objects::{is_terminating, name};
 use planner::stateful_set::{ordinal_of_claim, replicas};
 use planner::volume_binder::matching::{class_name, volume_name};
 use planner::volume_binder::provisioner::{PROVISIONER, is_provisioned_by_stead};
@@ -170,13 +169,8 @@ fn plan_volume(
     if world.nodes.get("", node).is_some_and(|node| !planner::nodes::is_ready(node)) {
         return Err(Rejection::NodeNotReady { claim: empty.claim, node: node.to_owned() });
     }
-    if let Some(node) = placement::trash_left_behind(world, restore, claim_name) {
-        let (claim, node) = (claim_name.to_owned(), node.to_owned());
-        match world.nodes.get("", &node) {
-            Some(found) if planner::nodes::is_ready(found) => {}
-            Some(_) => return Err(Rejection::TrashUnreachable { claim, node }),
-            None => return Err(Rejection::NotInTrash { claim, node }),
-        }
+    if let Some([node, ..]) = placement::trash_left_behind(world, restore, claim_name).as_deref() {
+        placement::check_trash_node(world, claim_name, node)?;
     }
     unmanaged_pod(world, &namespace, claim_name)
         .map_or(Ok(RestoredVolume { incomplete: is_held, had_data: !is_held, ..empty }), |message| {
@@ -204,14 +198,9 @@ pub fn creation_warnings(world: &World, original: &Value, object: &Value) -> Vec
     let finalizers = list(&original["metadata"]["finalizers"]).filter_map(Value::as_str);
     let finalizers = finalizers.filter(|name| adapt::is_built_in(object) && !name.contains("kubernetes.io/"));
     warnings.extend(finalizers.map(|name| format!("{subject} is restored without the finalizer {name}")));
-    let target = world.namespaces.get("", object.namespace());
-    if let Some(class) = adapt::pod_spec(object).and_then(|pod| pod["priorityClassName"].as_str())
-        && original.namespace() != object.namespace()
-        && target.is_some_and(|target| label(&target.metadata, POD_PRIORITY).is_none())
-    {
-        warnings.push(format!(
-            "{subject} has the PriorityClass {class}, so its copy can preempt other pods: choose a new namespace"
-        ));
+    let is_copy = original.namespace() != object.namespace();
+    if is_copy && !adapt::is_built_in(object) && adapt::allows_preemption(world, object.namespace()) {
+        warnings.push(format!("the pods of {subject} can preempt other pods: choose a new namespace"));
     }
     warnings
 }

@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::adapt::{CLAIM, adapt, host_access, id};
+use super::adapt::{CLAIM, adapt, host_access, id, without_preemption};
 use super::check::Selected;
 use super::revert::Reverter;
 use super::selection::{newer_replicas, omitted, select, world_of};
@@ -237,4 +237,23 @@ fn skipped_objects_are_reported_unless_a_controller_recreates_them() {
     saved.push(owned_by_pg(object("Job", "join", &json!({}))));
     let reported: Vec<_> = omitted(&saved, &select(&saved, &[]).unwrap(), &[]).into_iter().map(id).collect();
     assert_eq!(reported, ["endpoints/external", "job/migrate"]);
+}
+
+#[test]
+fn the_pods_of_a_copy_do_not_preempt_in_a_namespace_that_allows_it() {
+    let (key, pod) = (apimachinery::annotations::POD_PRIORITY, json!({"spec": {"containers": []}}));
+    let job = object("CronJob", "j", &json!({"jobTemplate": {"spec": {"template": pod}}}));
+    let workloads = [
+        (set("db", "a"), "/spec/template"),
+        (object("Pod", "p", &pod["spec"]), ""),
+        (job, "/spec/jobTemplate/spec/template"),
+    ];
+    for (labels, expected) in [(json!({}), Some("non-preempting")), (json!({key: "lowest"}), None)] {
+        let mut world = world_of([]);
+        world.apply(("v1", "Namespace"), json!({"metadata": {"name": "ns", "labels": labels}})).unwrap();
+        for (workload, pointer) in &workloads {
+            let copy = without_preemption(&world, workload.clone());
+            assert_eq!(copy.pointer(pointer).unwrap()["metadata"]["annotations"][key].as_str(), expected);
+        }
+    }
 }

@@ -9,6 +9,7 @@ use planner::volume_binder::provisioner::{is_on_node, node_of};
 use planner::volume_binder::volume_of;
 use planner::{World, csi, nodes, snapshot};
 
+use super::capacity::SavedVolume;
 use super::{Rejection, Restore};
 use crate::backup::csi::{provisioning_driver, restore_node};
 
@@ -86,25 +87,52 @@ pub fn locate<'w>(
     }
 }
 
-/// Returns the node with the data that an undo brings back, if the PVC's volume has moved since it was replaced.
-pub fn trash_left_behind<'w>(world: &'w World, undo: &Restore, claim: &str) -> Option<&'w str> {
+/// Returns the nodes that may have the data that an undo brings back, in the order in which to search them, if the
+/// PVC's volume has moved since it was replaced.
+pub fn trash_left_behind<'w>(world: &'w World, undo: &Restore, claim: &str) -> Option<Vec<&'w str>> {
     let undone = world.restores.get(namespace(&undo.metadata), undo.spec.undo.as_ref()?)?;
     let replaced = undone.status.volumes.iter().find(|volume| volume.claim == claim)?;
     let (volume, node) = locate(world, &undo.target_namespace(), claim).ok()?;
     let moved_at: Option<jiff::Timestamp> =
         annotation(&volume.metadata, crate::placement::MOVED_AT).and_then(|time| time.parse().ok());
     let has_moved = moved_at > undone.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    // Release 0.2.0 did not record the node.
-    let origin = if replaced.node.is_empty() { node } else { &replaced.node };
-    (has_moved || origin != node).then_some(origin)
+    if !replaced.node.is_empty() {
+        return (has_moved || replaced.node != node).then(|| vec![&*replaced.node]);
+    }
+    // Release 0.2.0 did not record the node, and the VolumeMoves may have been deleted.
+    let had_volume = |other: &str| {
+        let mut moved = world.volume_moves.iter().flat_map(|one| &one.status.volumes);
+        other == node || moved.any(|one| one.volume == name(&volume.metadata) && one.source_node == other)
+    };
+    let mut all = Vec::from_iter(world.nodes.iter().map(|other| name(&other.metadata)));
+    all.sort_by_key(|other| (check_trash_node(world, claim, other).is_err(), !had_volume(other)));
+    has_moved.then_some(all)
 }
 
-/// Returns the PVC that a snapshot was taken of, and the snapshot's name on disk.
+/// Checks that an undo can read the trash of a node.
+///
+/// # Errors
+///
+/// Fails if the node has been removed or is not Ready.
+pub fn check_trash_node(world: &World, claim: &str, node: &str) -> Result<(), Rejection> {
+    let (claim, node) = (claim.to_owned(), node.to_owned());
+    match world.nodes.get("", &node) {
+        Some(found) if nodes::is_ready(found) => Ok(()),
+        Some(_) => Err(Rejection::TrashUnreachable { claim, node }),
+        None => Err(Rejection::NotInTrash { claim, node }),
+    }
+}
+
+/// Returns the PVC that a snapshot was taken of, the snapshot's name on disk, and its size.
 ///
 /// # Errors
 ///
 /// Fails if the PVC cannot be rolled back to the snapshot.
-pub fn snapshot_source(world: &World, ns: &str, snapshot_name: &str) -> Result<(String, String), Rejection> {
+pub fn snapshot_source(
+    world: &World,
+    ns: &str,
+    snapshot_name: &str,
+) -> Result<(String, String, SavedVolume), Rejection> {
     let error = |variant: fn(String) -> Rejection| variant(snapshot_name.to_owned());
     let snapshot = world.snapshots.get(ns, snapshot_name).ok_or_else(|| error(Rejection::SnapshotMissing))?;
     let content =
@@ -116,5 +144,9 @@ pub fn snapshot_source(world: &World, ns: &str, snapshot_name: &str) -> Result<(
     if !node.is_some_and(|node| snapshot::work::is_managed_by_node(world, content, node)) {
         return Err(error(Rejection::SnapshotElsewhere));
     }
-    Ok((name(&claim.metadata).to_owned(), snapshot::work::handle(content)))
+    let size = content.status.as_ref().and_then(|status| status.restore_size).unwrap_or(0);
+    let mode = content.spec.source_volume_mode.as_ref().or_else(|| claim.spec.as_ref()?.volume_mode.as_ref());
+    let is_device = mode.is_some_and(|mode| mode == "Block");
+    let saved = SavedVolume { capacity: size.unsigned_abs(), is_limited: false, is_device, bytes: None };
+    Ok((name(&claim.metadata).to_owned(), snapshot::work::handle(content), saved))
 }

@@ -42,11 +42,11 @@ pub enum Rejection {
     #[error("pvc/{0} is being deleted or belongs to a pod: restore it once it is gone")]
     ClaimTerminating(String),
     #[error(
-        "pvc/{claim} is too small: it has {capacity}, and its data in the backup needs {needed}; expand it \
+        "pvc/{claim} is too small: it has {capacity}, and the data to restore needs {needed}; expand it \
          with `stead volume resize`, or create it with a larger size"
     )]
     TooSmall { claim: String, capacity: String, needed: String },
-    #[error("pvc/{0} has another volumeMode than in the backup: delete the PVC, or use --to-namespace")]
+    #[error("pvc/{0} has another volumeMode than its saved data: delete the PVC, or use --to-namespace")]
     VolumeMode(String),
     #[error("stead cannot replace the data in the PV of pvc/{0}: use --to-namespace")]
     NotReplaceable(String),

@@ -15,7 +15,8 @@ pub(super) fn class_name(pod: &Value) -> Option<String> {
 }
 
 /// Sets a new pod's priority and preemption policy; values already set must match. `classes` holds the pod's class if
-/// it exists, or all classes if the pod names none. The label [`POD_PRIORITY`] of the namespace overrides the class.
+/// it exists, or all classes if the pod names none. The label [`POD_PRIORITY`] of the namespace overrides the class,
+/// and an annotation of the pod with that key can turn off preemption.
 pub(super) fn admit(pod: &mut Value, classes: &[&Value], namespace: Option<&Value>) -> Result<(), Status> {
     let name = pod.name().to_owned();
     let forbidden = |message: &str| Status::forbidden("pods", &name, message);
@@ -27,13 +28,14 @@ pub(super) fn admit(pod: &mut Value, classes: &[&Value], namespace: Option<&Valu
                 .ok_or_else(|| forbidden(&format!("no PriorityClass with name {requested} was found")))?,
         ),
     };
+    let is_non_preempting = pod.annotation(POD_PRIORITY) == Some(NON_PREEMPTING);
     let Some(spec) = object(pod, "spec") else { return Ok(()) };
     let priority = class.map_or(0, |class| number(&class["value"]));
     let policy = class.map_or(PREEMPT_LOWER_PRIORITY, |class| text(&class["preemptionPolicy"]));
     let limit = match namespace.and_then(|namespace| namespace.label(POD_PRIORITY)) {
         Some(LOWEST) => Some((i32::MIN.into(), "Never")),
         Some(NON_PREEMPTING) => Some((priority, "Never")),
-        _ => None,
+        _ => is_non_preempting.then_some((priority, "Never")),
     };
     if limit.is_some() {
         spec.remove("priority");

@@ -110,4 +110,50 @@ fn a_rehearsal_needs_replicas_and_quota_and_preempts_nothing() {
     stead.run("backup restore --only sts/db --to-namespace copy");
     stead.wait_for_pod_ready("db-0 -n copy");
     assert_eq!(priority("pod/db-0 -n copy"), ["1000", "Never"]);
+
+    stead.run("create namespace existing");
+    stead.run("backup restore --only sts/db --to-namespace existing");
+    stead.wait_for_pod_ready("db-0 -n existing");
+    assert_eq!(priority("pod/db-0 -n existing"), ["1000", "Never"]);
+    stead.run("run other -n existing --image=busybox");
+    assert_eq!(priority("pod/other -n existing"), ["1000", "PreemptLowerPriority"]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_dry_run_of_a_rollback_notices_a_smaller_claim() {
+    let stead = Stead::start("rollback-size", &[]);
+    stead.apply(
+"{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: image}, provisioner: stead.dev/local, \
+         parameters: {backing: image}}",
+);
+    for (name, mode, phase, expected) in [
+        ("files", "Filesystem", "Completed", "pvc/files may be too small"),
+        ("raw", "Block", "Failed", "pvc/raw is too small"),
+    ] {
+        let apply = |version: &str, kind: &str, spec: serde_json::Value| {
+            let object =
+                json!({"apiVersion": version, "kind": kind, "metadata": {"name": name}, "spec": spec});
+            stead.apply(&object.to_string());
+        };
+        let create_claim = |size: &str| {
+            let spec = json!({"storageClassName": "image", "volumeMode": mode, "accessModes": ["ReadWriteOnce"],
+                "resources": {"requests": {"storage": size}}});
+            apply("v1", "PersistentVolumeClaim", spec);
+            stead.wait("jsonpath={.status.phase}=Bound", &format!("pvc/{name}"));
+        };
+        create_claim("32Mi");
+        apply(
+            "snapshot.storage.k8s.io/v1",
+            "VolumeSnapshot",
+            json!({"source": {"persistentVolumeClaimName": name}}),
+        );
+        stead.wait("jsonpath={.status.readyToUse}=true", &format!("volumesnapshot/{name}"));
+        stead.run(&format!("delete pvc {name}"));
+        create_claim("16Mi");
+        apply("stead.dev/v1", "Restore", json!({"snapshots": [name], "dryRun": true}));
+        stead.wait(&format!("jsonpath={{.status.phase}}={phase}"), &format!("restore/{name}"));
+        let status = stead.field(&format!("restore/{name}"), ".status");
+        assert!(status.contains(expected), "{status}");
+    }
 }
