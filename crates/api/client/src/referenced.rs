@@ -62,7 +62,8 @@ pub(crate) async fn follow(informers: Arc<Informers>) {
     let mut is_awaited = true;
     loop {
         singles.changed.notified().await;
-        if is_awaited && informers.unsynced() > 1 {
+        // The initial sync would never end if a task were aborted before its first list.
+        if informers.unsynced() > usize::from(is_awaited) {
             continue;
         }
         let needed = singles.needed(&informers.world());
