@@ -40,6 +40,7 @@ impl Remove {
         }
         self.drain.drain(session, &url, &node).await?;
         self.evict_daemon_pods(session, &url, &node).await?;
+        let remaining = self.drain.pods(session).await?;
         let lease = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{name}");
         // Delete the Node last: that removes its server, which may be the one serving this command.
         for url in [&Url::new(lease), &url] {
@@ -48,10 +49,28 @@ impl Remove {
                 _ => {}
             }
         }
+        if let Err(error) = Self::delete_daemon_pods(session, &remaining).await {
+            session.eprintln(format!(
+                "Warning: DaemonSet pods of node {name} may remain ({error}): delete them with --force"
+            ))?;
+        }
         session.println(format!(
             "node/{name} removed: its certificate is revoked; `stead down --purge` there permanently \
              deletes its volumes and their data"
         ))
+    }
+
+    /// Deletes the DaemonSet pods that stop with the node, which can no longer confirm that. None is replaced.
+    async fn delete_daemon_pods(session: &Session, pods: &[Value]) -> Result<(), Error> {
+        for pod in pods.iter().filter(|pod| is_daemon(pod)) {
+            let url = Url::new(format!("/api/v1/namespaces/{}/pods/{}", pod.namespace(), pod.name()));
+            let options = json!({"gracePeriodSeconds": 0, "preconditions": {"uid": pod.uid()}});
+            match session.api.delete(&url, &options).await {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Evicts DaemonSet pods by tainting the node.

@@ -42,13 +42,26 @@ fn drain_moves_one_replica_at_a_time_and_a_move_can_be_cancelled() {
         "the pods cannot run on node b: it is cordoned",
     );
 
+    start_tolerant_daemon(a, "c");
     assert_contains(&a.run("node remove c"), "node/c removed");
+    assert_eq!(a.run("get pods -l app=agent -o name"), "");
     cluster.c.wait_for_exit();
     let a = &cluster.a;
     (0..3).for_each(|ordinal| ledger.assert_complete(a, ordinal, "a"));
     assert_eq!(a.shell("raw-0", "head -c 7 /dev/raw"), "written");
     assert_contains(&a.expect_failure("node drain a"), "no node can take pvc/data-db-2 (b: it is cordoned)");
     assert_eq!(a.field("node/a", ".spec.unschedulable"), "");
+}
+
+/// Starts a DaemonSet on one node whose pod no taint evicts.
+fn start_tolerant_daemon(stead: &Stead, node: &str) {
+    let pod = json!({"nodeSelector": {"kubernetes.io/hostname": node}, "tolerations": [{"operator": "Exists"}],
+        "containers": [{"name": "main", "image": "busybox", "command": ["sh", "-c", IDLE_SCRIPT]}]});
+    let set = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "agent"},
+        "spec": {"selector": {"matchLabels": {"app": "agent"}},
+            "template": {"metadata": {"labels": {"app": "agent"}}, "spec": pod}}});
+    stead.apply(&set.to_string());
+    stead.wait("jsonpath={.status.numberReady}=1", "ds/agent");
 }
 
 /// Starts the set `raw` with a block volume, and writes to that.
