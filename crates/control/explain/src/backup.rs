@@ -3,7 +3,10 @@
 use planner::Planner;
 use planner::cause::BackupWait;
 use planner::cause::Sentence::{self, Clause, Predicate};
-use planner::world::Key;
+use planner::nodes::is_ready;
+use planner::objects::{is_terminating, label};
+use planner::snapshot::MANAGED_BY;
+use planner::world::{Key, Object};
 use storage_plan::backup::maintenance::MaintenanceExt;
 use storage_plan::backup::{BackupExt, BackupSchedulePlanner, LastBackup};
 
@@ -45,6 +48,22 @@ pub(super) fn create_backup(repository: &str, namespace: Option<&str>) -> Fix {
 }
 
 impl Explainer<'_> {
+    /// Reports the node for which a recovery or the deletion of a snapshot waits, if it is not Ready.
+    pub(super) fn unavailable_data_node(&self, object: &Object) -> Option<Cause> {
+        let (node, advice) = match object {
+            Object::VolumeSnapshotContent(content) if is_terminating(&content.metadata) => {
+                (label(&content.metadata, MANAGED_BY)?, "remove it with `stead node remove --leave-volumes`")
+            }
+            Object::BackupMaintenance(run) if !run.status.phase.is_finished() => {
+                (&*run.spec.recover.as_ref()?.node, "replace it with a machine that joins under its name")
+            }
+            _ => return None,
+        };
+        self.world.nodes.get("", node).filter(|node| !is_ready(node))?;
+        let cause = Cause::new(format!("it needs node {node}, which is not Ready"));
+        Some(cause.fix(format!("start that node; if it is lost, {advice}")))
+    }
+
     /// Returns the last complete backup of a StatefulSet. Returns `None` if backups are not in use.
     pub(super) fn last_backup(&self, namespace: &str, name: &str) -> Option<Cause> {
         let set = self.world.stateful_sets.get(namespace, name)?;

@@ -354,6 +354,7 @@ impl<'w> Explainer<'w> {
             causes.extend(self.next_step(kind, namespace, name, &plan));
         }
         causes.extend(self.explain_waits(self.waits_of(&object)));
+        causes.extend(self.unavailable_data_node(&object));
         if let Object::CronJob(cron) = &object {
             causes.extend(self.unsuccessful_runs(cron));
         }

@@ -84,6 +84,8 @@ pub enum Remedy {
     DeleteMove,
     /// Continues with the standby copy of a lost volume.
     PromoteStandby,
+    /// Chooses the copy with which a volume continues after a disaster recovery.
+    ChooseCopy,
     /// Makes a Released volume available.
     ReuseVolume,
     /// Deletes an unpopulated PVC that holds a terminating snapshot.
@@ -125,9 +127,9 @@ pub enum Remedy {
 }
 
 impl Remedy {
-    /// Returns whether the command destroys data, or lets two pods run with one identity if it is used by mistake.
+    /// Returns whether the command can destroy or pass over data, or let two pods run with one identity.
     pub(crate) fn endangers_data(self) -> bool {
-        matches!(self, Self::NodeOff | Self::ForceDeletePod) || self.data_loss().is_some()
+        matches!(self, Self::ChooseCopy | Self::NodeOff | Self::ForceDeletePod) || self.data_loss().is_some()
     }
 
     /// Returns the warning that is printed with a command that destroys data.

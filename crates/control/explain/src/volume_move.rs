@@ -5,14 +5,14 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use planner::Waiting;
 use planner::cause::Sentence::{self, Predicate};
 use planner::fencing::is_lost;
-use planner::objects::{annotation, name, namespace};
-use planner::pods::{claim_names, phase};
+use planner::objects::{annotation, controller_of, name, namespace};
+use planner::pods::{claim_names, node_name, phase};
 use planner::stateful_set::ordinal_of_claim;
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::volume_of;
 use storage_plan::placement::{
-    COPY_KEPT, DATA_MISSING, LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, USE_BACKUP, USE_NEWEST, home,
-    is_comparing, is_unsettled,
+    DATA_MISSING, LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, USE_BACKUP, USE_NEWEST, generation, home,
+    is_comparing, is_unsettled, kept,
 };
 use storage_plan::standby::{StandbyWait, replication_warning};
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
@@ -55,6 +55,18 @@ pub(super) fn standby_sentence(wait: &StandbyWait) -> Sentence {
 fn list_copies(claim: &PersistentVolumeClaim) -> Fix {
     let (claim, flag) = (name(&claim.metadata), namespace_flag(namespace(&claim.metadata)));
     Fix::run(Remedy::Inspect, "list its copies", format!("stead volume copies {claim}{flag}"))
+}
+
+/// Reports the copies that are set aside. They have their own alert.
+pub(super) fn kept_copies(claim: &PersistentVolumeClaim) -> Option<Cause> {
+    let (claim_name, copies) =
+        (name(&claim.metadata), kept::of(claim).map(kept::message).collect::<Vec<_>>());
+    let advice =
+        "on that node, give it to a PVC with `stead volume adopt`, or delete it with `stead volume rm`";
+    (!copies.is_empty()).then(|| {
+        Cause::expected(format!("pvc/{claim_name} continued from older data: {}", copies.join("; ")))
+            .fix(list_copies(claim).then(advice))
+    })
 }
 
 impl<'w> Explainer<'w> {
@@ -100,7 +112,8 @@ impl<'w> Explainer<'w> {
                     name(&claim.metadata).to_owned(),
                 ));
                 causes.extend(self.unconfirmed_location(claim));
-                causes.extend(self.kept_copy(claim));
+                causes.extend(kept_copies(claim));
+                causes.extend(self.pods_left_behind(claim));
                 causes.extend(self.possible_promotion(claim));
                 causes.extend(self.past_promotions(claim));
             }
@@ -134,11 +147,16 @@ impl<'w> Explainer<'w> {
         if let Some(volume) =
             volume.filter(|volume| is_comparing(volume) && annotation(&volume.metadata, PROMOTION).is_none())
         {
-            let choose = format!("stead annotate pv {} --overwrite {UNVERIFIED}", name(&volume.metadata));
-            return Some(cause.fix(list_copies(claim).then(format!(
-                "start the missing nodes or declare them off, or choose a copy with `{choose}={USE_NEWEST}` or \
-                 `{choose}={USE_BACKUP}`; newer copies are kept"
-            ))));
+            let choose = |text: &str, choice: &str| {
+                let command =
+                    format!("stead annotate pv {} --overwrite {UNVERIFIED}={choice}", name(&volume.metadata));
+                Fix::run(Remedy::ChooseCopy, text, command)
+            };
+            let fix = list_copies(claim)
+                .then("start the missing nodes or declare them off")
+                .then(choose("or continue with the newest copy on the nodes that respond", USE_NEWEST))
+                .then(choose("or continue with the backup; newer copies are kept", USE_BACKUP));
+            return Some(cause.fix(fix));
         }
         let mut advice = "start that node with its disks, or declare it off if it is lost".to_owned();
         if let Some(volume) = volume
@@ -153,13 +171,23 @@ impl<'w> Explainer<'w> {
         Some(cause.fix(advice))
     }
 
-    fn kept_copy(&self, claim: &PersistentVolumeClaim) -> Option<Cause> {
+    /// Reports the pods that a restored state has bound to a node that the volume has left.
+    fn pods_left_behind(&self, claim: &'w PersistentVolumeClaim) -> Vec<Cause> {
         let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
-        let event = self.latest_event(PVC, ns, claim_name, &[COPY_KEPT])?;
-        let advice =
-            "on that node, give it to a PVC with `stead volume adopt`, or delete it with `stead volume rm`";
-        let cause = Cause::new(format!("pvc/{claim_name} continued from older data: {}", message(event)));
-        Some(cause.fix(list_copies(claim).then(advice)))
+        let moved =
+            volume_of(self.world, claim).filter(|volume| generation(volume) > 0 && !is_unsettled(volume));
+        let Some(node) = moved.map(|volume| home(self.world, volume)) else { return Vec::new() };
+        let is_left = |pod: &&Pod| {
+            controller_of(&pod.metadata).is_none() && node_name(pod).is_some_and(|bound| bound != node)
+        };
+        let causes = pods_using_claim(self.world, ns, claim_name).filter(is_left).map(|pod| {
+            let pod = name(&pod.metadata);
+            Cause::new(format!(
+                "pod/{pod} has no controller, and cannot follow pvc/{claim_name} to node {node}"
+            ))
+            .fix("delete the pod, and create it again without spec.nodeName")
+        });
+        causes.collect()
     }
 
     /// Advises a promotion if the PVC's node or data is lost. A user who cannot see nodes gets the advice once the pod

@@ -70,7 +70,8 @@ pub(crate) fn check_writable(host: &Host, pod: &Pod) -> Result<(), VolumeNotRead
             return Err(not_ready(format!("volume {volume_name} is being moved")));
         }
         let placement = host.volumes.placement(volume_name).map_err(|error| not_ready(error.to_string()))?;
-        check_mount(&volume, &host.config.name, placement.as_ref()).map_err(not_ready)?;
+        check_mount(&volume, &host.config.name, placement.as_ref())
+            .map_err(|error| not_ready(error.to_string()))?;
     }
     Ok(())
 }

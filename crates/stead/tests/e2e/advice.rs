@@ -85,6 +85,7 @@ cases! {
     }
     advice_about_standby_copies_works: after_node_loss {
         moves::lost_volume => [PromoteStandby],
+        moves::silent_node => [ChooseCopy],
     }
     advice_about_nodes_works: in_order {
         nodes::placement => [LabelNode, Uncordon, RemoveTaint],

@@ -1,5 +1,6 @@
 //! Reads and extends the cluster's record of its own backups.
 
+use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -11,7 +12,7 @@ use planner::world::object_ref;
 use restic_repo::{Backup, Error, Repository};
 use serde_json::json;
 use storage_plan::backup::SYSTEM_NAMESPACE;
-use storage_plan::backup::ancestry::{ANNOTATION, Ancestry, Provenance, Stamp};
+use storage_plan::backup::ancestry::{ANNOTATION, Ancestry, Machine, Provenance, Stamp};
 
 use crate::Context;
 use crate::layout::catalog::world_of;
@@ -45,29 +46,39 @@ pub fn continued_original<'b>(
     Ok(last.filter(|last| !provenance(&ancestry, last).is_ancestor()))
 }
 
-/// Returns a value that survives a reboot, and differs in a copy of the data directory or of the machine.
-fn machine(data_dir: &Path) -> String {
-    let firmware = std::fs::read_to_string("/sys/class/dmi/id/product_uuid").unwrap_or_default();
-    let Ok((path, metadata)) = data_dir.canonicalize().and_then(|path| Ok((path, data_dir.metadata()?)))
-    else {
-        return String::new();
-    };
+fn machine(data_dir: &Path) -> Option<Machine> {
+    let firmware = fs::read_to_string("/sys/class/dmi/id/product_uuid").unwrap_or_default();
+    let (path, metadata) = (data_dir.canonicalize().ok()?, data_dir.metadata().ok()?);
     let created =
         metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-    let facts = format!("{firmware} {} {} {}", path.display(), metadata.ino(), created.as_nanos());
-    format!("{:08x}", fnv1a_32(facts.bytes()))
+    let cards = fs::read_dir("/sys/class/net").into_iter().flatten().flatten().filter_map(|card| {
+        let read = |file: &str| fs::read_to_string(card.path().join(file)).ok();
+        // 0 is NET_ADDR_PERM.
+        let is_permanent = card.path().join("device").exists() && read("addr_assign_type")?.trim() == "0";
+        Some(fnv1a_32(is_permanent.then(|| read("address"))??.bytes()))
+    });
+    Some(Machine {
+        identity: fnv1a_32(format!("{firmware} {} {}", metadata.ino(), created.as_nanos()).bytes()),
+        cards: cards.collect(),
+        path: path.display().to_string(),
+    })
+}
+
+fn exists(recorded: &Machine) -> bool {
+    machine(recorded.path.as_ref())
+        .is_some_and(|found| found.path == recorded.path && found.identity == recorded.identity)
 }
 
 impl Context {
     /// Returns the cluster's record of its own backups.
     pub fn ancestry(&self) -> Ancestry {
-        let (machine, world) = (machine(&self.data_dir), self.informers.world());
+        let (machine, world) = (machine(&self.data_dir).unwrap_or_default(), self.informers.world());
         let Some(system) = world.namespaces.get("", SYSTEM_NAMESPACE) else { return Ancestry::default() };
         // A machine that joins in place of a removed server has its name, but another uid.
         let server = world.nodes.get("", &self.host).map(|node| uid(&node.metadata));
         match server.unwrap_or(&self.host) {
             "" => Ancestry::read(&system.metadata),
-            server => Ancestry::read_on(&system.metadata, server, &machine),
+            server => Ancestry::read_on(&system.metadata, server, machine, exists),
         }
     }
 
@@ -75,14 +86,31 @@ impl Context {
     /// gets no stamp, and only the cluster ID identifies it.
     pub(crate) async fn stamp_backup(&self, backup_uid: &str) -> Option<Stamp> {
         let mut last = self.last_stamp.lock().await;
-        let target = object_ref(&**self.informers.world().namespaces.get("", SYSTEM_NAMESPACE)?);
         let mut ancestry = self.ancestry();
         let stamp = ancestry.count_backup(*last, fnv1a_32(format!("{backup_uid} {}", self.now()).bytes()));
-        let patch = json!({"metadata": {"uid": target.uid, "annotations": {ANNOTATION: json!(ancestry).to_string()}}});
-        if let Err(error) = self.executor.execute_action(&Action::Patch { target, patch }).await {
-            tracing::warn!("cannot record the ancestry of the backup: {error}");
-            return None;
-        }
+        self.store_ancestry(&ancestry).await?;
         Some(*last.insert(stamp))
+    }
+
+    /// Records this machine once there is a repository, which may have backups of an earlier release.
+    pub(crate) async fn record_machine(&self) {
+        self.informers.synced().await;
+        self.wait_for(|world| {
+            world.backup_repositories.iter().next().and(world.nodes.get("", &self.host)).map(|_| ())
+        })
+        .await;
+        let _exclusive = self.last_stamp.lock().await;
+        self.store_ancestry(&self.ancestry()).await;
+    }
+
+    async fn store_ancestry(&self, ancestry: &Ancestry) -> Option<()> {
+        let system = self.informers.world().namespaces.get("", SYSTEM_NAMESPACE).cloned()?;
+        if Ancestry::read(&system.metadata) == *ancestry {
+            return Some(());
+        }
+        let target = object_ref(&*system);
+        let patch = json!({"metadata": {"uid": target.uid, "annotations": {ANNOTATION: json!(ancestry).to_string()}}});
+        let written = self.executor.execute_action(&Action::Patch { target, patch }).await;
+        written.inspect_err(|error| tracing::warn!("cannot record the ancestry of the backups: {error}")).ok()
     }
 }

@@ -48,7 +48,8 @@ fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Opt
 /// Runs operations until `stop` is cancelled.
 pub async fn run(cx: Arc<Context>, stop: CancellationToken) {
     let surveys = stop.run_until_cancelled(volume_moves::run_surveys(&cx).boxed());
-    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys);
+    let recording = stop.run_until_cancelled(cx.record_machine().boxed());
+    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys, recording);
 }
 
 async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {

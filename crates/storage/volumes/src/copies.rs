@@ -57,6 +57,7 @@ impl Volumes {
             replica: self.replica(name).map(|replica| replica.spec.lineage).unwrap_or_default(),
             held: trash.iter().filter(|entry| entry.is_held()).map(|entry| entry.name.clone()).collect(),
             trash: trash.iter().map(TrashedVolume::to_copy).collect(),
+            marks: Some(self.sync_marks(name)),
         })
     }
 

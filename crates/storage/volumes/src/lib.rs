@@ -56,6 +56,7 @@ mod quota;
 mod record;
 mod replace;
 mod replica;
+mod sync_marks;
 mod teardown;
 mod tracking;
 mod trash;

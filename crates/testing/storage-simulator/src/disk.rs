@@ -9,6 +9,9 @@ use volumes::Volumes;
 
 use crate::script::Set;
 
+/// The directory that a pod creates in each volume.
+pub(crate) const DIRECTORY: &str = "base";
+
 /// The number of a write, or 0 for none. The last write of a copy determines all others ([`crate::oracle`]).
 pub(crate) type Write = usize;
 

@@ -1,5 +1,6 @@
 //! Plays a script: the user's commands, and the accidents of the machines.
 
+mod disks;
 mod machines;
 mod manifests;
 mod operations;
@@ -73,6 +74,7 @@ impl Operator {
         }
         let running = self.sets.iter().filter_map(|set| Some((*set, self.site.node_of(*set)?))).collect();
         self.sim.report().running = running;
+        self.report_kept_copies().await;
         Ok(())
     }
 
@@ -105,6 +107,9 @@ impl Operator {
             Event::PowerOff(place) => self.fail(self.locate(place).await, Site::power_off),
             Event::Disconnect(place) => self.fail(self.locate(place).await, Site::kill),
             Event::Lose(place) => self.lose(self.locate(place).await).await?,
+            Event::SaveDisk(place) => self.save_disk(self.locate(place).await)?,
+            Event::RevertDisk(place) => self.revert_disk(self.locate(place).await).await?,
+            Event::Empty(set) => self.empty(set)?,
             Event::DeclareOff => self.declare_off().await?,
             Event::Return => self.boot_all().await,
             Event::LoseServer => self.lose_server().await?,

@@ -40,6 +40,8 @@ pub(crate) struct Report {
     pub(crate) ended: Vec<(String, String)>,
     /// The sets that run at the end, with their nodes.
     pub(crate) running: Vec<(Set, &'static str)>,
+    /// The copies that are set aside at the end, and whether `stead why` names each without any event.
+    pub(crate) kept: Vec<(String, bool)>,
 }
 
 impl Report {

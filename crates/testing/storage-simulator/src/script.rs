@@ -65,6 +65,7 @@ pub(crate) enum Bug {
     CommitIsSkipped,
     CommitSkipsOneVolume,
     SnapshotIsNeverDeleted,
+    SyncLeavesNoMark,
 }
 
 /// A node's name, or a set's name for the node of its volumes.
@@ -107,6 +108,12 @@ pub(crate) enum Event {
     Disconnect(NodeOrSet),
     /// Destroys a worker with its disk.
     Lose(NodeOrSet),
+    /// Saves an image of a machine's disk.
+    SaveDisk(NodeOrSet),
+    /// Reboots a machine from that image.
+    RevertDisk(NodeOrSet),
+    /// Deletes the files of the only set on a machine, whose pod then starts again.
+    Empty(Set),
     /// Runs `stead node off` for the machines without power.
     DeclareOff,
     /// Boots and reconnects all machines that still exist.

@@ -1,4 +1,4 @@
-//! Standby copies that are stale or cannot be created.
+//! Standby copies that are stale or cannot be created, and copies that are set aside.
 
 use planner::alert::Severity;
 use planner::objects::{is_terminating, name, namespace};
@@ -11,6 +11,12 @@ use crate::{Cause, Fix, Remedy, namespace_flag, volume_move};
 
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     let world = inputs.world;
+    for claim in world.claims.iter() {
+        let Some(cause) = volume_move::kept_copies(claim) else { continue };
+        let subject =
+            Subject::new("PersistentVolumeClaim", namespace(&claim.metadata), name(&claim.metadata));
+        found.warnings.push(Warning::new(AlertName::VolumeCopyKept, Severity::Warning, subject, cause));
+    }
     for copy in world.standby_copies.iter().filter(|copy| !is_terminating(&copy.metadata)) {
         let (ns, claim) = (namespace(&copy.metadata), name(&copy.metadata));
         let subject = Subject::new("StandbyCopy", ns, claim);

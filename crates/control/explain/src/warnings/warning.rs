@@ -43,6 +43,8 @@ pub enum AlertName {
     BackupOverdue,
     /// A standby copy is too old, or cannot be created.
     StandbyStale,
+    /// A copy that may have writes that its volume lacks is set aside.
+    VolumeCopyKept,
     /// A Job failed.
     JobFailed,
     /// An object keeps waiting for a cause that no other alert reports.
@@ -81,6 +83,7 @@ impl AlertName {
             | Self::WorkloadDegraded => "workload",
             Self::BackupFailed | Self::BackupPartial | Self::BackupOverdue => "backup",
             Self::StandbyStale => "standby",
+            Self::VolumeCopyKept => "copy",
             Self::JobFailed => "job",
             Self::Stuck => "stuck",
             Self::CertificateExpiring => "certificate",

@@ -9,7 +9,7 @@ use planner::volume_binder::adoption::OrphanedVolume;
 use storage_plan::copies::from_nanoseconds;
 use storage_plan::placement::{DiskStep, LocalCopy, Replica};
 use volume_sync::replica;
-use volumes::Volumes;
+use volumes::{VolumeSpec, Volumes};
 
 /// The result of a disk operation, whose error the leader receives as text.
 pub type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -72,6 +72,20 @@ pub fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Result<Loca
             }
             DiskStep::HoldTrashed(entry, is_held) => volumes.hold_trashed(entry, *is_held)?,
             DiskStep::Undelete(entry) => volumes.undelete_as(name, entry)?,
+            DiskStep::ForkVolume(lineage) => {
+                volumes.reassign(&VolumeSpec { lineage: lineage.clone(), ..volumes.describe(name)? })?;
+            }
+            DiskStep::MarkVolume(target, mark) => {
+                // A disk that has become read-only needs its standby copy most.
+                if let Err(error) = volumes.set_sync_mark(name, target, *mark) {
+                    tracing::warn!(%error, "cannot record the sync of volume {name}");
+                }
+                continue;
+            }
+            DiskStep::MarkReplica(mark) => {
+                volumes.replica(name).map(|replica| replica.set_sync_mark(*mark)).transpose()?;
+                continue;
+            }
         }
         tracing::info!(volume = name, ?step, "changed the placement of a volume");
     }

@@ -2,9 +2,10 @@
 
 use explain::Remedy;
 use serde_json::json;
+use storage_plan::placement::{COMPARING, RECOVERED, UNVERIFIED};
 
-use super::case::{Case, CaseSpec, claim, mounts_data, object, run, set};
-use crate::harness::{Hosts, kill_daemon_and_pods};
+use super::case::{Case, CaseSpec, claim, mounts_data, object, pod, run, set};
+use crate::harness::{Hosts, kill_daemon_and_pods, until};
 
 pub(super) fn failed_move(case: &Case<'_>) {
     case.apply(&object(
@@ -45,4 +46,17 @@ pub(super) fn lost_volume(case: &Case<'_>) {
     let output = case.paste("sts/db -n default", Remedy::PromoteStandby);
     assert!(output.contains("pvc/data-db-0 now uses the copy on node a"), "{output}");
     case.stead.wait("condition=Ready", "pod/db-0");
+}
+
+/// Continues with the volume that [`lost_volume`] has promoted.
+pub(super) fn silent_node(case: &Case<'_>) {
+    let volume = format!("pv/{}", case.stead.field("pvc/data-db-0", ".spec.volumeName"));
+    case.apply(&object("v1", "Node", "silent", json!({})));
+    case.patch(&volume, &json!({"metadata": {"annotations": {RECOVERED: "{}", UNVERIFIED: COMPARING}}}));
+    case.paste("sts/db -n default", Remedy::ChooseCopy);
+    until("the volume is located", || !case.field(&volume, ".metadata.annotations").contains(UNVERIFIED));
+
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}}]);
+    case.stead.apply(&pod("bare", json!({"nodeName": "silent", "volumes": volumes}), json!({})).to_string());
+    case.wait_for_explanation("pod/bare -n default", "cannot follow pvc/data-db-0 to node a");
 }

@@ -237,8 +237,8 @@ fn surviving_worker_reconnects_and_keeps_its_newer_data() {
         Stead::start_prepared_on(&hosts.share(0), &offsite.backup_command("restore", "--keep-nodes"));
     // One volume continues without the worker, at the user's request.
     let advice = wait_for_why(&stead, "sts/early", "node b may have the latest copy");
-    let command = advice.split('`').find(|part| part.ends_with("=use-backup")).expect("a command");
-    stead.run(command.trim_start_matches("stead "));
+    let command = advice.lines().find(|line| line.ends_with("=use-backup")).expect("a command");
+    stead.run(&format!("annotate pv {}", command.split_once(" pv ").expect("a command").1));
     stead.wait_for_pod_ready("early-0");
     assert_eq!(stead.field("pod/synced-0", ".status.phase"), "Pending");
     let warning = String::from_utf8(stead.try_run("volume copies data-early-0").stderr).expect("text");

@@ -99,6 +99,16 @@ fn drill_and_clone_do_not_affect_the_backups_of_the_original() {
     assert_default_backup(&stead, &production);
     assert_contains(&stead.run(&format!("{PRUNE} --dry-run")), "would remove 2 backups");
 
+    // Release 0.2 recorded no machine, and the next start must do that without a backup.
+    let recorded = |stead: &Stead| {
+        stead.run(r"get ns kube-system -o 'jsonpath={.metadata.annotations.stead\.dev/backup-ancestry}'")
+    };
+    let old = recorded(&stead).replace("servers", "unknown");
+    stead.run(&format!("annotate ns kube-system --overwrite 'stead.dev/backup-ancestry={old}'"));
+    stead.stop();
+    stead.up();
+    crate::harness::until("the machine is recorded", || recorded(&stead).contains("servers"));
+
     stead.stop();
     let clone = r#"mv "$0" "$0.old"; cp -al "$0.old" "$0"; rm -r "$0.old""#;
     assert!(Command::new("sh").args(["-ec", clone]).arg(stead.dir()).status().expect("sh").success());

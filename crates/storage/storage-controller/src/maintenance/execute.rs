@@ -158,6 +158,7 @@ fn candidate(catalog: &mut Catalog<'_>, ancestry: &Ancestry, backup: &Backup) ->
         cluster,
         namespace,
         schedule,
+        is_stamped: backup.origin().stamp.is_some(),
         is_diverged: provenance(ancestry, backup) == Provenance::Diverged,
         missing: backup.missing().into_iter().map(str::to_owned).collect(),
         volumes: catalog.volumes_of(backup)?,

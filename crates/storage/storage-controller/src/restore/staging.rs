@@ -9,7 +9,7 @@ use planner::objects::{name, uid};
 use restic_repo::Transfer;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
-use storage_plan::placement::is_comparing;
+use storage_plan::placement::is_unsettled;
 use storage_plan::restore::{RestoredVolume, placement};
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
@@ -65,13 +65,13 @@ impl Job {
         Ok(receive(&mut stream).await?)
     }
 
-    /// Fails while a disaster recovery may still switch a volume to another copy, which would revert this restore.
+    /// Fails while a recovery or a promotion may still switch a volume to another copy, which would revert this restore.
     pub(super) fn check_is_recovered(&self, source: &Source) -> Result<()> {
         let (world, namespace) = (self.cx.informers.world(), &self.namespace);
         for claim in source.data.keys() {
-            if placement::locate(&world, namespace, claim).is_ok_and(|(volume, _)| is_comparing(volume)) {
+            if placement::locate(&world, namespace, claim).is_ok_and(|(volume, _)| is_unsettled(volume)) {
                 return Err(Error::Other(format!(
-                    "a disaster recovery is still choosing among the copies of pvc/{claim}: \
+                    "stead is still choosing among the copies of pvc/{claim}: \
                      see `stead why pvc/{claim} -n {namespace}`"
                 )));
             }

@@ -8,6 +8,7 @@ mod images;
 mod locks;
 mod newest;
 mod placement;
+mod reverts;
 mod standby;
 mod survey;
 mod transfers;

@@ -12,8 +12,8 @@ use planner::world::object_ref;
 use serde::de::DeserializeOwned;
 use storage_plan::placement::protocol::{Command, Request};
 use storage_plan::placement::{
-    COPY_KEPT, Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted,
-    home, kept_message, next_repair, point_at, preserve_replica,
+    Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted, home,
+    next_repair, point_at, preserve_replica,
 };
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -114,12 +114,13 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Executes steps, and reports on the PVC if they set a copy aside.
+    /// Executes steps, and has a survey report it if they set a copy aside.
     async fn execute(&mut self, node: &str, steps: Vec<DiskStep>) -> Result<()> {
-        let volume = self.cx.informers.world().volumes.get("", &self.volume).cloned();
-        let message = volume.and_then(|volume| kept_message(&volume, node, self.copies.get(node)?, &steps));
+        let sets_aside = steps.iter().any(|step| matches!(step, DiskStep::SetAside(_)));
         self.run(node, Command::Execute(steps)).await?;
-        message.inspect(|message| self.warn(COPY_KEPT, message));
+        if sets_aside {
+            self.cx.moves.survey_needed.notify_one();
+        }
         Ok(())
     }
 

@@ -99,6 +99,9 @@ impl Job {
             transfers.keep();
             return Ok(None);
         }
+        if has_changed {
+            super::reverts::mark(cx, &self.sources, node, time).await?;
+        }
         let is_valid = is_current();
         if has_changed && is_valid {
             transfers.commit(nanoseconds(time)).await?;

@@ -12,9 +12,10 @@ use planner::nodes::{is_out_of_service, is_ready};
 use planner::objects::{annotation, name};
 use planner::state_restore::UNCONFIRMED;
 use planner::{Change, Object, World};
+use storage_plan::placement::kept::{self, Listings};
 use storage_plan::placement::protocol::{Listed, Request};
 use storage_plan::placement::{
-    LOCATION_UNKNOWN, PROMOTION, RECOVERED, UNVERIFIED, is_unsettled, next_repair,
+    LOCATION_UNKNOWN, PROMOTION, RECOVERED, UNVERIFIED, after_survey, is_stranded, is_unsettled, next_repair,
 };
 use storage_plan::{standby, volume_move};
 use tokio::sync::watch;
@@ -27,27 +28,32 @@ use crate::{Context, Error, Result};
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 /// The delay between other surveys. No object changes when data disappears, and the trash expires after a day.
 const IDLE_INTERVAL: Duration = Duration::from_hours(1);
+/// The same while a copy is set aside, whose alert ends when it is deleted.
+const KEPT_INTERVAL: Duration = Duration::from_secs(30);
 /// The number of volumes that a node may report.
 const MAX_VOLUMES: usize = 100_000;
 /// The longest name of a volume or a node.
 const MAX_NAME_LEN: usize = 253;
 
-/// The volumes of each node that responded.
-type Listings = BTreeMap<String, BTreeMap<String, Listed>>;
-
 /// Repairs volumes whenever that may be necessary. Never returns.
 pub(crate) async fn run(cx: &Context) {
     let (tracked, watched) = watch::channel(BTreeSet::new());
     let needed = Arc::clone(&cx.moves.survey_needed);
-    cx.informers.on_change(move |_, change| {
-        if needs_survey(change, &watched.borrow()) {
+    cx.informers.on_change(move |world, change| {
+        if needs_survey(world, change, &watched.borrow()) {
             needed.notify_one();
         }
     });
     cx.informers.synced().await;
     let mut backoff = BACKOFF;
     loop {
-        let delay = if survey(cx, &tracked).await { IDLE_INTERVAL } else { backoff.next_delay() };
+        let delay = match survey(cx, &tracked).await {
+            false => backoff.next_delay(),
+            true if cx.informers.world().claims.iter().any(|claim| kept::of(claim).next().is_some()) => {
+                KEPT_INTERVAL
+            }
+            true => IDLE_INTERVAL,
+        };
         if timeout(delay, cx.moves.survey_needed.notified()).await.is_ok() {
             backoff.reset();
         }
@@ -55,7 +61,7 @@ pub(crate) async fn run(cx: &Context) {
 }
 
 /// `tracked` are the volumes of which some node had a replica or a record at the last survey.
-fn needs_survey(change: &Change, tracked: &BTreeSet<String>) -> bool {
+fn needs_survey(world: &World, change: &Change, tracked: &BTreeSet<String>) -> bool {
     let state = |node: &Node| {
         (is_ready(node), is_out_of_service(node), annotation(&node.metadata, UNCONFIRMED).is_some())
     };
@@ -73,6 +79,7 @@ fn needs_survey(change: &Change, tracked: &BTreeSet<String>) -> bool {
             [PROMOTION, RECOVERED, UNVERIFIED]
                 .iter()
                 .any(|key| annotation(&old.metadata, key) != annotation(&new.metadata, key))
+                || is_stranded(world, new)
         }
         _ => false,
     }
@@ -101,12 +108,14 @@ async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool
         });
         in_need_of_repair(&world, &listings)
     };
-    let nodes: BTreeSet<String> = listings.into_keys().collect();
+    let nodes: BTreeSet<String> = listings.keys().cloned().collect();
     for volume in volumes {
         let is_busy = cx.moves.placements.get(volume.clone()).try_lock().is_err();
         is_done &= !is_busy && repair(cx, &volume, &nodes).await;
     }
-    is_done
+    let plan = after_survey(&cx.informers.world(), &listings);
+    let written = cx.executor.execute(&plan).await;
+    written.inspect_err(|error| tracing::debug!("cannot record a survey: {error}")).is_ok() && is_done
 }
 
 async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {

@@ -55,6 +55,9 @@ impl Transfers {
             }
             placement::complete_commits(&mut replicas, target).await?;
         }
+        if idle.iter().any(Option::is_none) && super::reverts::fork(cx, sources, target).await? {
+            idle.fill_with(|| None);
+        }
         let mut sessions = Vec::new();
         for (source, idle) in sources.iter().zip(idle) {
             sessions.push(match idle {

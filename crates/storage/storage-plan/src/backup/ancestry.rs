@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use apimachinery::hash::fnv1a_32;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use planner::objects::{annotation, uid};
 use planner::state_restore::REVISION_BUMP;
@@ -65,6 +66,27 @@ impl Provenance {
     }
 }
 
+/// The facts about a server that survive a reboot, and differ in a copy of its machine or its data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Machine {
+    /// A hash of the firmware's UUID, and of the data directory's inode number and creation time.
+    pub identity: u32,
+    /// The hashes of the permanent addresses of its network cards.
+    pub cards: BTreeSet<u32>,
+    /// The path of the data directory.
+    pub path: String,
+}
+
+impl Machine {
+    /// A card may be added or fail. A renamed directory differs from a file system snapshot in leaving no original.
+    fn is_copy_of(&self, recorded: &Self, exists: impl Fn(&Self) -> bool) -> bool {
+        self.identity != recorded.identity
+            || !self.cards.is_empty() && !recorded.cards.is_empty() && self.cards.is_disjoint(&recorded.cards)
+            || self.path != recorded.path && exists(recorded)
+    }
+}
+
 /// A cluster's record of its own backups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -73,8 +95,8 @@ pub struct Ancestry {
     pub cluster: String,
     /// The IDs of the clusters from which this one was restored or cloned.
     originals: BTreeSet<String>,
-    /// The machine of each server that has made a backup.
-    machines: BTreeMap<String, String>,
+    /// The machine of each server that has been the leader.
+    servers: BTreeMap<String, Machine>,
     /// The terms, oldest first, each with its number of backups.
     terms: Vec<(u32, u64)>,
     /// The number of resets and restores of the state.
@@ -100,19 +122,26 @@ impl Ancestry {
         ancestry
     }
 
-    /// Reads the record for a leader, which is `server` and runs on `machine`.
-    pub fn read_on(system: &ObjectMeta, server: &str, machine: &str) -> Self {
+    /// Reads the record for a leader, which is `server` and runs on `machine`. `exists` returns whether a recorded
+    /// data directory is still at its path.
+    pub fn read_on(
+        system: &ObjectMeta,
+        server: &str,
+        machine: Machine,
+        exists: impl Fn(&Machine) -> bool,
+    ) -> Self {
         let mut ancestry = Self::read(system);
-        if ancestry.machines.get(server).is_some_and(|recorded| recorded != machine) {
-            ancestry.rename(format!("{}-{machine}", uid(system)));
+        if ancestry.servers.get(server).is_some_and(|recorded| machine.is_copy_of(recorded, exists)) {
+            let suffix = fnv1a_32(serde_json::json!(machine).to_string().bytes());
+            ancestry.rename(format!("{}-{suffix:08x}", uid(system)));
         }
-        ancestry.machines.insert(server.to_owned(), machine.to_owned());
+        ancestry.servers.insert(server.to_owned(), machine);
         ancestry
     }
 
     fn rename(&mut self, cluster: String) {
         self.originals.insert(std::mem::replace(&mut self.cluster, cluster));
-        self.machines.clear();
+        self.servers.clear();
     }
 
     /// Counts a new backup. It continues the term of `last`, the leader's previous backup, or else starts `new_term`.
@@ -172,7 +201,8 @@ mod tests {
         }
 
         fn ancestry(&self) -> Ancestry {
-            Ancestry::read_on(&self.state, self.place.0, self.place.1)
+            let machine = Machine { identity: fnv1a_32(self.place.1.bytes()), ..Machine::default() };
+            Ancestry::read_on(&self.state, self.place.0, machine, |_| false)
         }
 
         fn back_up(&mut self, new_term: u32) -> (String, String) {
@@ -206,6 +236,24 @@ mod tests {
             assert_eq!(original.classify(&backups), [Own, Own, Own, other]);
             assert_eq!(copy.classify(&backups), [shared, shared, other, Own]);
             assert_eq!(original.ancestry().terms, [(1, 2)]);
+        }
+    }
+
+    #[test]
+    fn other_network_cards_make_a_clone_and_a_renamed_directory_does_not() {
+        let machine = |cards: &[u32], path: &str| Machine {
+            identity: 1,
+            cards: cards.iter().copied().collect(),
+            path: path.to_owned(),
+        };
+        for (current, exists, is_copy) in [
+            (machine(&[3, 4], "/old"), true, true),
+            (machine(&[2, 3], "/old"), true, false),
+            (machine(&[], "/old"), true, false),
+            (machine(&[1, 2], "/new"), false, false),
+            (machine(&[1, 2], "/new"), true, true),
+        ] {
+            assert_eq!(current.is_copy_of(&machine(&[1, 2], "/old"), |_| exists), is_copy, "{current:?}");
         }
     }
 

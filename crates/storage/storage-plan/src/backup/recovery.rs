@@ -159,6 +159,8 @@ impl Recovery {
     /// copies.
     fn mark_volumes(&self, objects: &mut [Value], result: &Recovered) {
         let has_others = objects.iter().filter(|object| is_core(object, "Node")).count() > 1;
+        let compares = !result.awaited_nodes.is_empty() || (has_others && self.nodes.keep);
+        objects.iter_mut().filter(|object| compares && is_core(object, "Pod")).for_each(workloads::gate);
         for volume in
             objects.iter_mut().filter(|object| is_core(object, "PersistentVolume") && is_managed(object))
         {
@@ -175,7 +177,7 @@ impl Recovery {
             };
             let annotations = &mut volume["metadata"]["annotations"];
             annotations[placement::RECOVERED] = json!(recovered).to_string().into();
-            if !result.awaited_nodes.is_empty() || (has_others && self.nodes.keep) {
+            if compares {
                 annotations[placement::UNVERIFIED] = placement::COMPARING.into();
             }
         }

@@ -35,7 +35,8 @@ fn is_kept(annotation: &str) -> bool {
 /// Returns the annotations with stead's settings that [`sanitize`] removes.
 pub fn removed_settings(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     object.meta_map("annotations").into_iter().flatten().filter(|(key, _)| {
-        let mut state = STATEFUL_SET_STATE.into_iter().chain([crate::restore::HOLD]);
+        let mut state =
+            STATEFUL_SET_STATE.into_iter().chain([crate::restore::HOLD, crate::placement::kept::ANNOTATION]);
         key.starts_with(PREFIX) && !is_kept(key) && !state.any(|state| key.starts_with(state))
     })
 }

@@ -71,6 +71,9 @@ fn step_violation(
         | DiskStep::CommitReplica
         | DiskStep::Record(_)
         | DiskStep::ForkReplica(_)
+        | DiskStep::ForkVolume(_)
+        | DiskStep::MarkVolume(..)
+        | DiskStep::MarkReplica(_)
         | DiskStep::HoldTrashed(..) => {}
     }
     None

@@ -3,18 +3,23 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use planner::objects::{annotation, controller_of, delete, guarded_patch, is_terminating, namespace};
+use planner::phases::volume_phase;
 use planner::pods::{claim_names, node_name};
 use planner::scheduler::SELECTED_NODE;
 use planner::volume_binder::adoption::OrphanedVolume;
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::matching::class_name;
-use planner::volume_binder::provisioner::{BACKING, DISK, ENFORCE_SIZE};
+use planner::volume_binder::provisioner::{BACKING, DISK, ENFORCE_SIZE, is_provisioned_by_stead};
 use planner::volume_binder::volume_of;
+use planner::world::object_ref;
 use planner::{Action, Key, Object, Plan, Planner, World};
 use serde_json::json;
 
+use super::kept::{self, Listings};
 use super::{GENERATION, MOVED_AT, PROMOTION, USER, generation, home, is_unsettled};
 
+/// The scheduling gate of a restored pod that no controller would replace if its volumes turned out to be elsewhere.
+pub const LOCATION_GATE: &str = "stead.dev/volume-location";
 /// The time after a move within which a new pod may still have been scheduled to the old node.
 const SCHEDULING_DELAY: SignedDuration = SignedDuration::from_secs(1);
 
@@ -57,6 +62,41 @@ pub fn update_claim(
     }
     (generation(volume) > 0 && !is_unsettled(volume) && patch != json!({}))
         .then(|| guarded_patch(claim, patch))
+}
+
+/// Returns whether a PV waits for its deletion by a node that has been removed.
+pub fn is_stranded(world: &World, volume: &PersistentVolume) -> bool {
+    volume_phase(volume) == Some("Released")
+        && volume.spec.as_ref().and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref())
+            == Some("Delete")
+        && is_provisioned_by_stead(volume)
+        && !is_terminating(&volume.metadata)
+        && !is_unsettled(volume)
+        && world.nodes.get("", home(world, volume)).is_none()
+}
+
+/// Returns the writes that list the kept copies, remove [`LOCATION_GATE`], and delete the objects of stranded PVs.
+pub fn after_survey(world: &World, listings: &Listings) -> Plan {
+    let mut plan = Plan { independent: true, ..Plan::default() };
+    kept::do_plan(world, listings, &mut plan);
+    for pod in world.pods.iter().map(|pod| &**pod) {
+        let gates = pod.spec.iter().flat_map(|spec| spec.scheduling_gates.iter().flatten());
+        let (own, others): (Vec<_>, Vec<_>) = gates.partition(|gate| gate.name == LOCATION_GATE);
+        let mut volumes = claim_names(pod)
+            .filter_map(|claim| volume_of(world, world.claims.get(namespace(&pod.metadata), &claim)?));
+        if !own.is_empty() && !volumes.any(is_unsettled) {
+            plan.actions.push(guarded_patch(pod, json!({"spec": {"schedulingGates": others}})));
+        }
+    }
+    for volume in world.volumes.iter().filter(|volume| is_stranded(world, volume)) {
+        let resource_version = volume.metadata.resource_version.clone();
+        plan.actions.push(Action::Delete {
+            target: object_ref(&**volume),
+            resource_version,
+            grace_period: None,
+        });
+    }
+    plan
 }
 
 /// Updates the PVCs of volumes that have moved, and replaces the pods that are left on the old node.

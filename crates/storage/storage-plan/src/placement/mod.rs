@@ -15,10 +15,12 @@
 
 pub mod check;
 mod dependents;
+pub mod kept;
 mod newest;
 pub mod protocol;
 mod recovered;
 mod repair;
+pub mod reverts;
 #[cfg(test)]
 mod scenarios;
 
@@ -34,8 +36,8 @@ use planner::volume_binder::provisioner;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-pub use dependents::{PlacementPlanner, point_at, update_claim};
-pub use newest::{COPY_KEPT, History, kept_message, passed_over, preserve_replica};
+pub use dependents::{LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, update_claim};
+pub use newest::{History, passed_over, preserve_replica};
 pub use recovered::{COMPARING, Newest, RECOVERED, Recovered, USE_BACKUP, USE_NEWEST, is_comparing};
 pub use repair::{Obstacle, Repair, commit_interrupted, next_repair, superseded_name};
 pub use stead_api::volume_move::USER;
@@ -146,8 +148,8 @@ impl LocalCopy {
 /// The copies of one volume, by node. Nodes that did not respond are absent.
 pub type Copies = BTreeMap<String, LocalCopy>;
 
-/// An atomic and durable change to a node's copies of a volume. Only a node that reports a [`History`] knows the last
-/// three.
+/// An atomic and durable change to a node's copies of a volume. Only a node that reports a [`History`] knows those
+/// from `ForkReplica` on, and only one that reports [`History::marks`] the last three.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskStep {
     /// Replace the node's record.
@@ -168,6 +170,12 @@ pub enum DiskStep {
     HoldTrashed(String, bool),
     /// Turn this entry of the trash into the volume.
     Undelete(String),
+    /// Replace the lineage of the volume.
+    ForkVolume(Lineage),
+    /// Replace the volume's mark for this target node, unless its disk rejects the write.
+    MarkVolume(String, reverts::SyncMark),
+    /// Replace the replica's mark.
+    MarkReplica(reverts::SyncMark),
 }
 
 /// Returns the node that a PV points at, which may no longer exist.
@@ -207,31 +215,45 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
     }
 }
 
+/// The reason why a node must not mount the named volume.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages document the variants")]
+pub enum MountError {
+    #[error("volume {volume} {NOT_WRITABLE}: it has been handed over to node {node}")]
+    HandedOver { volume: String, node: String },
+    #[error("volume {0} {NOT_WRITABLE}: it is being moved")]
+    Moving(String),
+    #[error("volume {0} {NOT_WRITABLE}: it is being replaced by its standby copy")]
+    Promoting(String),
+    #[error("volume {0} {NOT_WRITABLE}: it may have a copy that is newer than the backup")]
+    Comparing(String),
+    #[error(
+        "volume {0} {NOT_WRITABLE}: it may have moved since the snapshot from which the state was restored"
+    )]
+    Unverified(String),
+}
+
 /// Checks that `node`, whose record is `placement`, has the writable copy of a volume whose PV selects that node.
 ///
 /// # Errors
 ///
-/// Returns a message with the reason.
+/// Fails if it does not, or if that is unknown.
 pub fn check_mount(
     volume: &PersistentVolume,
     node: &str,
     placement: Option<&Placement>,
-) -> Result<(), String> {
-    let problem = match placement {
+) -> Result<(), MountError> {
+    let name = name(&volume.metadata).to_owned();
+    Err(match placement {
         Some(placement) if placement.node != node => {
-            format!("has been handed over to node {}", placement.node)
+            MountError::HandedOver { volume: name, node: placement.node.clone() }
         }
-        Some(placement) if placement.replica.is_some() => "is being moved".to_owned(),
-        _ if annotation(&volume.metadata, PROMOTION).is_some() => {
-            "is being replaced by its standby copy".to_owned()
-        }
-        _ if is_comparing(volume) => "may have a copy that is newer than the backup".to_owned(),
-        _ if is_unsettled(volume) => {
-            "may have moved since the snapshot from which the state was restored".to_owned()
-        }
+        Some(placement) if placement.replica.is_some() => MountError::Moving(name),
+        _ if annotation(&volume.metadata, PROMOTION).is_some() => MountError::Promoting(name),
+        _ if is_comparing(volume) => MountError::Comparing(name),
+        _ if is_unsettled(volume) => MountError::Unverified(name),
         _ => return Ok(()),
-    };
-    Err(format!("volume {} {NOT_WRITABLE}: it {problem}", name(&volume.metadata)))
+    })
 }
 
 #[cfg(test)]

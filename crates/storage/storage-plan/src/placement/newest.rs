@@ -8,11 +8,9 @@ use planner::World;
 use planner::objects::name;
 use serde::{Deserialize, Serialize};
 
+use super::reverts::{SyncMarks, reverted_to};
 use super::{Copies, DiskStep, LocalCopy, Placement, Recovered, generation, home};
 use crate::copies::{Lineage, StoredCopy, Version, compare, from_nanoseconds};
-
-/// The reason of the event on a PVC of which a copy with other writes was set aside.
-pub const COPY_KEPT: &str = "VolumeCopyKept";
 
 /// The lineages of a node's copies of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +24,8 @@ pub struct History {
     pub trash: Vec<StoredCopy>,
     /// The names of those that do not expire.
     pub held: Vec<String>,
+    /// The records of syncs; `None` from a release that has none.
+    pub marks: Option<SyncMarks>,
 }
 
 impl LocalCopy {
@@ -81,7 +81,9 @@ pub fn preserve_replica(
     let Some(time) = copy.replica_time() else { return Some(Vec::new()) };
     let live = copies.get(home).filter(|live| live.has_volume)?;
     let lineage = copy.history.as_ref().map(|history| &history.replica);
-    if is_redundant(volume, live, lineage, from_nanoseconds(time)) {
+    if is_redundant(volume, live, lineage, from_nanoseconds(time))
+        && reverted_to(world, name(&volume.metadata), copies, node).is_none()
+    {
         return Some(Vec::new());
     }
     // The record keeps pods from the data while that has the volume's name.
@@ -93,27 +95,6 @@ pub fn preserve_replica(
 /// Returns the name under which a replica with this capture time is kept.
 pub(super) fn kept_name(volume: &str, time: i64) -> String {
     format!("{volume}-standby-{}", from_nanoseconds(time).as_second())
-}
-
-/// Returns the message of [`COPY_KEPT`] if the steps set aside data whose loss no promotion has announced.
-pub fn kept_message(
-    volume: &PersistentVolume,
-    node: &str,
-    copy: &LocalCopy,
-    steps: &[DiskStep],
-) -> Option<String> {
-    let is_late_survivor = Recovered::of(volume).is_some_and(|recovered| {
-        recovered.restored_on.as_deref() != Some(node)
-            && copy.lineage().is_none_or(|lineage| lineage.forked_at() < Some(recovered.at))
-    });
-    let kept = match steps {
-        [.., DiskStep::ActivateReplica(_), DiskStep::SetAside(kept)] => kept,
-        [DiskStep::SetAside(kept), ..] if is_late_survivor => kept,
-        _ => return None,
-    };
-    Some(format!(
-        "node {node} has a copy that may have writes that the volume lacks, and keeps it as volume {kept}"
-    ))
 }
 
 /// Returns the step that keeps the source of a move in the trash for as long as `is_needed` holds for it.

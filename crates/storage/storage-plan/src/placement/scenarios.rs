@@ -7,8 +7,10 @@ use planner::volume_binder::adoption::OrphanedVolume;
 use planner::world::to_value;
 use serde_json::json;
 
+use super::reverts::{SyncMark, SyncMarks};
 use super::*;
 use crate::copies::{Role, StoredCopy, from_nanoseconds};
+use crate::volume_move::tests::Cluster;
 
 const SECOND: i64 = 1_000_000_000;
 const VOLUMES: [&str; 2] = ["data-db-0", "wal-db-0"];
@@ -172,4 +174,116 @@ fn last_copy_does_not_expire() {
     }
     source.history.as_mut().unwrap().held.push("data-db-0-moved-150".to_owned());
     check(world(None), Some(&live(Lineage::default())), [Some(&source); 2], "-moved-150\", false");
+}
+
+/// Returns a volume on node a with a mark of this second, and its replica of second 200 on node b.
+fn marked(sent: Option<i64>, is_emptied: bool) -> Copies {
+    let mark = |second| SyncMark { generation: 0, time: second * SECOND };
+    let sent = sent.map(|second| ("b".to_owned(), (mark(second), is_emptied))).into_iter().collect();
+    let history =
+        Some(History { marks: Some(SyncMarks { sent, received: Some(mark(200)) }), ..History::default() });
+    let copies = [("a", live(Lineage::default())), ("b", standby(200))];
+    copies.map(|(node, copy)| (node.to_owned(), LocalCopy { history: history.clone(), ..copy })).into()
+}
+
+#[test]
+fn volume_that_lost_writes_diverges_from_its_replica_together_with_its_siblings() {
+    let intact = marked(Some(200), false);
+    for (sent, is_emptied, from) in [
+        (Some(200), false, None),
+        (Some(230), false, None),
+        (Some(170), false, Some(170)),
+        (None, false, Some(0)),
+        (Some(200), true, Some(0)),
+    ] {
+        let copies = marked(sent, is_emptied);
+        check(
+            world(None),
+            copies.get("a"),
+            [copies.get("b"); 2],
+            from.map_or("DiscardReplica", |_| "SetAside"),
+        );
+        let forks =
+            reverts::forks(&world(None), &[(VOLUMES[0], &copies), (VOLUMES[1], &intact)], "b", at(400));
+        let expected = from.map(|from| vec![(1, from_nanoseconds(200 * SECOND - 1)), (0, at(from))]);
+        let found: Vec<_> = forks.iter().map(|(index, lineage)| (*index, lineage.0[0].from)).collect();
+        assert_eq!(found, expected.unwrap_or_default());
+    }
+}
+
+#[test]
+fn moves_spools_and_clock_steps_are_no_reverts() {
+    let (mut cluster, emptied) = (Cluster::new(&["x"]), marked(Some(200), true));
+    let is_reverted =
+        |cluster: &Cluster, copies| reverts::reverted_to(&cluster.world(), "x", copies, "b").is_some();
+    let unmarked = marked(None, false);
+    cluster.put(
+        "PersistentVolumeClaim",
+        "x",
+        json!({"metadata": {"annotations": {kept::ANNOTATION: "b/1,b/2,b/3"}}}),
+    );
+    assert!(!is_reverted(&cluster, &emptied) && is_reverted(&cluster, &unmarked));
+    cluster.put("PersistentVolume", "x", json!({"metadata": {"annotations": {GENERATION: "7"}}}));
+    assert!(!is_reverted(&cluster, &unmarked));
+    let next = |replica: &LocalCopy| reverts::next_mark(&emptied["a"], ("b", replica), SyncMark::default());
+    assert_eq!(next(&emptied["b"]).unwrap().time, 200 * SECOND + 1);
+    assert_eq!(next(&standby(200)), None);
+}
+
+#[test]
+fn kept_copy_is_listed_until_it_is_deleted_or_adopted() {
+    let mut cluster = Cluster::new(&["x", "x-standby-9"]);
+    for (node, names, expected) in [
+        ("b", "x x-superseded-0 x-standby-9 x-standby-9-standby-1 x.replaced-1", Some("b/x-superseded-0")),
+        ("c", "x-standby-5-1", Some("b/x-superseded-0,c/x-standby-5-1")),
+        ("b", "x", Some("c/x-standby-5-1")),
+        ("c", "", None),
+    ] {
+        let listed = |name: &str| {
+            (
+                name.to_owned(),
+                protocol::Listed {
+                    volume: name.to_owned(),
+                    copy: live(Lineage::default()),
+                    has_session: false,
+                },
+            )
+        };
+        let listings = [(node.to_owned(), names.split(' ').map(listed).collect())].into();
+        cluster.execute(after_survey(&cluster.world(), &listings));
+        let world = cluster.world();
+        assert_eq!(annotation(&world.claims.get("ns", "x").unwrap().metadata, kept::ANNOTATION), expected);
+        assert_eq!(after_survey(&world, &listings).actions, []);
+    }
+}
+
+#[test]
+fn gate_is_removed_once_the_volume_is_located() {
+    let mut cluster = Cluster::new(&["x"]);
+    let spec = json!({"schedulingGates": [{"name": LOCATION_GATE}, {"name": "other"}],
+        "volumes": [{"name": "x", "persistentVolumeClaim": {"claimName": "x"}}]});
+    cluster.put("Pod", "p", json!({"spec": spec}));
+    for (state, first) in [(Some(COMPARING), LOCATION_GATE), (None, "other")] {
+        cluster.put("PersistentVolume", "x", json!({"metadata": {"annotations": {UNVERIFIED: state}}}));
+        cluster.execute(after_survey(&cluster.world(), &kept::Listings::new()));
+        let pod = to_value(&**cluster.world().pods.get("ns", "p").unwrap());
+        assert_eq!(pod["spec"]["schedulingGates"][0]["name"], first);
+    }
+}
+
+#[test]
+fn released_volume_of_a_removed_node_is_deleted_unless_it_is_retained() {
+    for (node, phase, policy, deletes) in [
+        ("gone", "Released", "Delete", 1),
+        ("gone", "Released", "Retain", 0),
+        ("gone", "Bound", "Delete", 0),
+        ("a", "Released", "Delete", 0),
+    ] {
+        let mut cluster = Cluster::new(&["x"]);
+        let host = json!({"key": provisioner::HOSTNAME_LABEL, "operator": "In", "values": [node]});
+        let spec = json!({"persistentVolumeReclaimPolicy": policy,
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}});
+        cluster.put("PersistentVolume", "x", json!({"spec": spec, "status": {"phase": phase}}));
+        assert_eq!(after_survey(&cluster.world(), &kept::Listings::new()).actions.len(), deletes);
+    }
 }

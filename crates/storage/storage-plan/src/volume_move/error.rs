@@ -47,6 +47,26 @@ pub enum MoveError {
     NodeLost(String),
     #[error("pod/{0} was given a node without the scheduler: stop its workload, and repeat the move")]
     BypassedScheduler(String),
+    #[error(
+        "node {0} does not respond, but its pods may still write: power it off, and run `stead node off {0}` first"
+    )]
+    MayStillWrite(String),
+    #[error("pvc/{0} has no standby copy: restore it from a backup instead")]
+    NoStandby(String),
+    #[error("the standby copy was on node {0}, which is no longer in the cluster")]
+    StandbyRemoved(String),
+    #[error("the standby copy of pvc/{claim} on node {node} is missing or incomplete")]
+    StandbyIncomplete { claim: String, node: String },
+    #[error(
+        "the volume of pvc/{0} is not lost: move it instead, which loses no writes, or unmount its disk if that has \
+         failed"
+    )]
+    NotLost(String),
+    #[error(
+        "the standby copies of pvc/{0} and its pod's other volumes are from different times: restore them from a \
+         backup instead"
+    )]
+    StandbysDiffer(String),
 }
 
 /// The reason for which a node cannot store a volume.

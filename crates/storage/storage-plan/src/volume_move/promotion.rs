@@ -12,7 +12,7 @@ use planner::world::object_ref;
 use planner::{Plan, World};
 use serde_json::json;
 
-use super::{MovePhase, MoveWait, MovedVolume, Step, Unit, VolumeMove, enter, fail, start};
+use super::{MoveError, MovePhase, MoveWait, MovedVolume, Step, Unit, VolumeMove, enter, fail, start};
 use crate::copies::{Lineage, Relation, Version, compare};
 use crate::placement::{Copies, PROMOTION, Placement, generation, home, superseded_name};
 use crate::standby;
@@ -35,9 +35,9 @@ pub fn unit<'w>(world: &'w World, current: &'w VolumeMove) -> Unit<'w> {
     unit
 }
 
-/// Returns the first step of a promotion, or the message with which it fails.
-pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<Step, String> {
-    let (_, volume) = start::named_volume(world, current, unit).map_err(|error| error.to_string())?;
+/// Returns the first step of a promotion.
+pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<Step, MoveError> {
+    let (_, volume) = start::named_volume(world, current, unit)?;
     let others = world.volume_moves.in_namespace(namespace(&current.metadata));
     let mut started = others.filter(|other| {
         other.spec.promote
@@ -54,36 +54,30 @@ pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Res
         {
             return Ok(Step::Wait(object_ref(&**node), MoveWait::Fencing));
         }
-        Some(node) if !is_ready(node) => return Err(may_still_write(source)),
+        Some(node) if !is_ready(node) => return Err(MoveError::MayStillWrite(source.to_owned())),
         _ => {}
     }
     match world.nodes.get("", target) {
         // No writes are given up for a pod that could not start.
         Some(node) if is_ready(node) => Ok(match unit.check_node(world, node) {
             Ok(()) => Step::Promote,
-            Err(problem) => Step::Wait(object_ref(&**node), MoveWait::PodsDoNotFit(problem)),
+            Err(problem) => Step::Wait(object_ref(&**node), MoveWait::PodsDoNotFit(problem.to_string())),
         }),
         Some(node) => Ok(Step::Wait(object_ref(&**node), MoveWait::NodeNotReady)),
-        None => Err(format!("the standby copy was on node {target}, which is no longer in the cluster")),
+        None => Err(MoveError::StandbyRemoved(target.to_owned())),
     }
-}
-
-fn may_still_write(node: &str) -> String {
-    format!(
-        "node {node} does not respond, but its pods may still write: power it off, and run `stead node off {node}` first"
-    )
 }
 
 /// Returns the node with the standby copies.
 ///
 /// # Errors
 ///
-/// Returns a message if a volume of the unit has no copy there.
-pub fn target<'w>(world: &'w World, current: &'w VolumeMove, unit: &Unit<'w>) -> Result<&'w str, String> {
+/// Fails if a volume of the unit has no copy there.
+pub fn target<'w>(world: &'w World, current: &'w VolumeMove, unit: &Unit<'w>) -> Result<&'w str, MoveError> {
     if current.status.phase != MovePhase::Pending {
         return Ok(&current.status.target_node);
     }
-    let no_copy = |claim: &str| format!("pvc/{claim} has no standby copy: restore it from a backup instead");
+    let no_copy = |claim: &str| MoveError::NoStandby(claim.to_owned());
     let named = unit.volumes.get(&*current.spec.claim_name);
     let node = named.and_then(|(_, volume)| standby::node_of(world, volume));
     let node = node.ok_or_else(|| no_copy(&current.spec.claim_name))?;
@@ -97,7 +91,7 @@ pub fn target<'w>(world: &'w World, current: &'w VolumeMove, unit: &Unit<'w>) ->
 
 /// Returns the writes of [`Step::Promote`]. `copies` must include those of the target, and need no repair.
 pub fn plan(world: &World, current: &VolumeMove, copies: &CopiesByVolume, now: Timestamp) -> Plan {
-    try_plan(world, current, copies, now).unwrap_or_else(|message| fail(current, &message, now))
+    try_plan(world, current, copies, now).unwrap_or_else(|error| fail(current, &error.to_string(), now))
 }
 
 /// Returns a node with newer replicas of all volumes than the assigned one, which a restored state or an interrupted
@@ -141,7 +135,7 @@ fn try_plan(
     current: &VolumeMove,
     copies: &CopiesByVolume,
     now: Timestamp,
-) -> Result<Plan, String> {
+) -> Result<Plan, MoveError> {
     let ns = namespace(&current.metadata);
     let unit = unit(world, current);
     let assigned = target(world, current, &unit)?;
@@ -154,7 +148,7 @@ fn try_plan(
             continue;
         }
         let incomplete =
-            || format!("the standby copy of pvc/{claim} on node {target} is missing or incomplete");
+            || MoveError::StandbyIncomplete { claim: (*claim).to_owned(), node: target.to_owned() };
         let copies = copies.get(volume_name).ok_or_else(incomplete)?;
         let time = copies.get(target).and_then(|copy| copy.replica_time()).ok_or_else(incomplete)?;
         times.insert(time);
@@ -165,7 +159,7 @@ fn try_plan(
                 plan.actions.extend(world.nodes.get("", source).map(|node| confirm_lost(world, node)));
             }
             None if current.is_past_return(world) => {}
-            None => return Err(may_still_write(source)),
+            None => return Err(MoveError::MayStillWrite(source.to_owned())),
         }
         let handoff = Placement::handoff(world, volume, copies, (target, time), now).to_string();
         plan.actions.push(guarded_patch(*volume, json!({"metadata": {"annotations": {PROMOTION: handoff}}})));
@@ -179,16 +173,10 @@ fn try_plan(
     }
     let claim = &current.spec.claim_name;
     if !is_justified {
-        return Err(format!(
-            "the volume of pvc/{claim} is not lost: move it instead, which loses no writes, or unmount its disk \
-             if that has failed"
-        ));
+        return Err(MoveError::NotLost(claim.clone()));
     }
     if times.len() > 1 {
-        return Err(format!(
-            "the standby copies of pvc/{claim} and its pod's other volumes are from different times: restore them from \
-             a backup instead"
-        ));
+        return Err(MoveError::StandbysDiffer(claim.clone()));
     }
     if current.status.phase != MovePhase::Pending {
         return Ok(plan);

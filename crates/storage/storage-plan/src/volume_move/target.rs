@@ -23,6 +23,9 @@ pub enum Obstacle {
     /// The pods could not be scheduled, for the scheduler's reason.
     #[error("{0}")]
     Pods(String),
+    /// The volume of this PVC is tied to other nodes.
+    #[error("the pod also uses pvc/{0}, whose volume cannot move")]
+    Pinned(String),
     /// An earlier attempt failed with this message.
     #[error("{0}")]
     Rejected(String),
@@ -43,7 +46,7 @@ impl Obstacle {
     fn severity(&self) -> u8 {
         match self {
             Self::Workload(..) => 0,
-            Self::Pods(_) => 1,
+            Self::Pods(_) | Self::Pinned(_) => 1,
             Self::Rejected(_) => 2,
             Self::Storage(_) | Self::NotReady => 3,
         }

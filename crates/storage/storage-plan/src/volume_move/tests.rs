@@ -4,7 +4,8 @@ use planner::volume_binder::capacity::STORAGE;
 use planner::{Action, Plan, World};
 use serde_json::{Value, json};
 
-use super::{MovePhase, Step, Unit, VolumeMoveStatus, next_step, reject_target};
+use super::{MovePhase, Step, Unit, VolumeMoveStatus, next_step, promotion, reject_target};
+use crate::placement::{LocalCopy, Replica};
 
 pub(crate) const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
@@ -158,5 +159,43 @@ fn budget_that_never_lets_the_pods_stop_together_fails_the_move() {
         let status = cluster.drain();
         assert_eq!(status.phase, phase, "{status:?}");
         assert_eq!(status.message.contains("let it allow 2 disruptions"), phase == MovePhase::Failed);
+    }
+}
+
+#[test]
+fn promotion_prefers_newer_replicas_on_a_node_that_a_move_has_chosen() {
+    for (on_b, on_c, was_chosen, is_cordoned, expected) in [
+        (Some(5), [9, 9], true, false, "c"),
+        (Some(5), [9, 9], false, false, "b"),
+        (Some(5), [9, 9], true, true, "b"),
+        (Some(5), [9, 8], true, false, "b"),
+        (Some(5), [5, 5], true, false, "b"),
+        (None, [3, 3], false, false, "c"),
+    ] {
+        let (mut cluster, mut copies) = (Cluster::new(&["x", "y"]), promotion::CopiesByVolume::new());
+        for (claim, on_c) in ["x", "y"].into_iter().zip(on_c) {
+            cluster.put("StandbyCopy", claim, json!({"spec": {"volumeName": claim, "nodeName": "b"}}));
+            let replicas = [("a", None), ("b", on_b), ("c", Some(on_c))].map(|(node, committed)| {
+                (
+                    node.to_owned(),
+                    LocalCopy {
+                        replica: Some(Replica { committed, prepared: None }),
+                        ..LocalCopy::default()
+                    },
+                )
+            });
+            copies.insert(claim.to_owned(), replicas.into());
+        }
+        cluster.put("Pod", "p", template(&["x", "y"]));
+        cluster.cordon("c", is_cordoned);
+        if was_chosen {
+            let status = json!({"phase": "Failed", "targetNode": "c"});
+            cluster.put("VolumeMove", "old", json!({"spec": {"claimName": "x"}, "status": status}));
+        }
+        cluster.put("VolumeMove", "m", json!({"spec": {"claimName": "x", "promote": true}}));
+        let world = cluster.world();
+        cluster.execute(promotion::plan(&world, world.volume_moves.get("ns", "m").unwrap(), &copies, NOW));
+        let status = cluster.world().volume_moves.get("ns", "m").unwrap().status.clone();
+        assert_eq!(status.target_node, expected, "{on_b:?} {on_c:?} {status:?}");
     }
 }

@@ -138,26 +138,23 @@ impl<'w> Unit<'w> {
 
     /// Like [`Unit::check_node`], but also for the workloads that have no pod at the moment.
     pub(super) fn check_workloads(&self, world: &World, node: &Node) -> Result<(), Obstacle> {
-        self.check_node(world, node).map_err(Obstacle::Pods)?;
+        self.check_node(world, node)?;
         self.templates.iter().try_for_each(|template| template.check_node(world, node))
     }
 
     /// Checks that the pods could be scheduled to the node if the volumes were there.
-    pub(crate) fn check_node(&self, world: &World, node: &Node) -> Result<(), String> {
+    pub(crate) fn check_node(&self, world: &World, node: &Node) -> Result<(), Obstacle> {
         for (claim, volume) in &self.unmanaged {
             let required =
                 volume.spec.as_ref().and_then(|spec| spec.node_affinity.as_ref()?.required.as_ref());
             if required.is_some_and(|required| !selects(required, node)) {
-                return Err(format!(
-                    "the pod also uses pvc/{}, whose volume cannot move",
-                    name(&claim.metadata)
-                ));
+                return Err(Obstacle::Pinned(name(&claim.metadata).to_owned()));
             }
         }
         let pods: Vec<&Pod> =
             self.pods.iter().copied().filter(|pod| !is_terminating(&pod.metadata)).collect();
         if !pods.is_empty() {
-            return check_move_target(world, &pods, &self.pods, node);
+            return check_move_target(world, &pods, &self.pods, node).map_err(Obstacle::Pods);
         }
         let mut future = Pod::default();
         if let Some((set, spec)) = self.replica.and_then(|(set, _)| Some((set, set.spec.as_ref()?))) {
@@ -167,7 +164,7 @@ impl<'w> Unit<'w> {
         } else if let Some(template) = self.templates.first() {
             future.spec.get_or_insert_default().tolerations.clone_from(&template.spec.tolerations);
         }
-        check_move_target(world, &[&future], &self.pods, node)
+        check_move_target(world, &[&future], &self.pods, node).map_err(Obstacle::Pods)
     }
 
     /// Checks that the pods will be recreated after an eviction, and will then wait for the scheduler.

@@ -46,7 +46,12 @@ impl Disk {
             DiskStep::DiscardReplica => (self.committed, self.prepared) = (None, None),
             DiskStep::Trash(_) => self.volume = None,
             DiskStep::SetAside(_) => self.set_aside.extend(self.volume.take()),
-            DiskStep::ForkReplica(_) | DiskStep::HoldTrashed(..) | DiskStep::Undelete(_) => {
+            DiskStep::ForkReplica(_)
+            | DiskStep::ForkVolume(_)
+            | DiskStep::MarkVolume(..)
+            | DiskStep::MarkReplica(_)
+            | DiskStep::HoldTrashed(..)
+            | DiskStep::Undelete(_) => {
                 panic!("{step:?} was sent to a node that reports no history")
             }
         }

@@ -70,6 +70,7 @@ impl Agent {
         let (site, sim) = (&self.link.site, &self.link.site.sim);
         planner::state_restore::check_start(&self.informers.world(), pod).map_err(Error::msg)?;
         let files = self.mount(set)?;
+        files.iter().try_for_each(|file| std::fs::create_dir_all(file.with_file_name(disk::DIRECTORY)))?;
         let texts: Vec<String> =
             files.iter().map(|file| std::fs::read_to_string(file).unwrap_or_default()).collect();
         let last = disk::writes(&texts[0]).next().unwrap_or(0);
@@ -98,8 +99,7 @@ impl Agent {
             ensure!(home(&world, volume) == self.name, "the volume is on another node");
             ensure!(!self.is_locked(volume_name), "volume {volume_name} is being moved");
             if self.link.site.sim.bug != Some(Bug::NodeIgnoresPlacement) {
-                check_mount(volume, self.name, self.volumes.placement(volume_name)?.as_ref())
-                    .map_err(Error::msg)?;
+                check_mount(volume, self.name, self.volumes.placement(volume_name)?.as_ref())?;
             }
             Ok(self.volumes.path(volume_name)?.join(claim_name))
         };

@@ -118,6 +118,9 @@ impl Agent {
             }
             Command::Execute(steps) => steps,
         };
+        if self.link.site.sim.bug == Some(Bug::SyncLeavesNoMark) {
+            steps.retain(|step| !matches!(step, DiskStep::MarkVolume(..)));
+        }
         for step in &mut steps {
             if let DiskStep::Trash(name) | DiskStep::SetAside(name) = step {
                 self.check_unused(&volume)?;

@@ -55,3 +55,11 @@ fn endless_operation_is_detected() {
     let events = [Deploy(Queue, "a"), Snapshot(Queue), Settle, DeleteSnapshot(Queue)];
     check(Bug::SnapshotIsNeverDeleted, &events, Rule::Stuck);
 }
+
+#[test]
+fn sync_over_newer_standby_is_detected() {
+    for accident in [RevertDisk("b"), Empty(Db)] {
+        let events = [Deploy(Db, "b"), Write(2), SaveDisk("b"), Write(35), accident, Write(70)];
+        check(Bug::SyncLeavesNoMark, &events, Rule::Destroyed);
+    }
+}

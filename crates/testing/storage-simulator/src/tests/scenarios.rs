@@ -143,3 +143,56 @@ fn recovery_that_waits_for_node_does_not_block_prune() {
     let report = check(&[Deploy(Queue, "b"), BackUp, Settle, Lose("c"), LoseServer, Write(5), Prune]);
     assert_eq!(report.ended.len(), 2, "\n{report}");
 }
+
+/// Checks that a script sets this many copies aside, that `stead why` names them, and that its set runs.
+#[track_caller]
+fn check_keeps(copies: usize, events: &[Event]) {
+    let report = check(events);
+    let named: Vec<bool> = report.kept.iter().map(|(_, is_named)| *is_named).collect();
+    assert_eq!((named, report.running.len()), (vec![true; copies], 1), "{:?}\n{report}", report.kept);
+}
+
+#[test]
+fn standby_of_reverted_disk_is_kept() {
+    check_keeps(2, &[Deploy(Db, "b"), Write(2), SaveDisk("b"), Write(35), RevertDisk("b"), Write(70)]);
+}
+
+#[test]
+fn standby_of_emptied_volume_is_kept() {
+    check_keeps(2, &[Deploy(Db, "b"), Write(35), Empty(Db), Write(70)]);
+}
+
+#[test]
+fn move_of_emptied_volume_keeps_its_standby() {
+    check_keeps(2, &[Deploy(Db, "b"), Write(35), Empty(Db), Drain("b"), Write(5)]);
+}
+
+#[test]
+fn moves_and_reboots_keep_no_copy() {
+    check_keeps(0, &[Deploy(Db, "b"), Move(Db, "c"), Write(40), PowerOff("c"), Return, Write(40)]);
+}
+
+#[test]
+fn shutdown_that_reaches_no_server_keeps_the_last_writes() {
+    check_keeps(2, &[Deploy(Db, "b"), Disconnect("b"), Write(5), ShutDown("b"), Settle, Return, Write(40)]);
+}
+
+#[test]
+fn deletion_of_snapshot_on_lost_node_names_a_way_out() {
+    check(&[Deploy(Queue, "b"), Snapshot(Queue), Settle, Lose("b"), DeleteSnapshot(Queue)]);
+}
+
+#[test]
+fn restore_waits_until_restored_state_has_located_the_volume() {
+    let moved = [Deploy(Queue, "b"), BackUp, Settle, SaveState, Move(Queue, "a"), Settle];
+    check_completes(
+        3,
+        &[&moved[..], &[PowerOff("c"), RestoreState, Restore(Queue), Write(15), Return]].concat(),
+    );
+}
+
+#[test]
+fn recovery_of_node_that_is_lost_again_names_a_way_out() {
+    let report = crate::sim::run(crate::script::Script::random(171));
+    assert!(report.violation.is_none(), "\n{report}");
+}

@@ -59,6 +59,7 @@ sweeps! {
     restore: [BackUp], [], [Restore(Db)];
     drain: [], [], [Drain("db")];
     sync_and_promotion: [], [Write(2), Move(Db, "b"), Settle, Write(5)], [Write(30), PowerOff("b")];
+    reverted_disk: [], [SaveDisk("b"), Write(35)], [RevertDisk("b"), Write(10)];
     state_restore: [], [SaveState, Drain("db")], [RestoreState, Write(5)];
     recovery: [], [Move(Db, "a"), Settle, BackUp, Write(35)], [LoseServer];
 }

@@ -109,6 +109,18 @@ fn command_of_a_warning_never_endangers_data() {
 }
 
 #[test]
+fn kept_copy_alerts_for_as_long_as_it_exists() {
+    let mut cluster = Cluster::new();
+    let annotations = json!({storage_plan::placement::kept::ANNOTATION: "b/v-superseded-0"});
+    cluster.put("PersistentVolumeClaim", "data", json!({"metadata": {"annotations": annotations}}));
+    assert_eq!(cluster.step(1), "+VolumeCopyKept persistentvolumeclaim/data");
+    assert_eq!(cluster.step(9_000_000), "");
+    assert!(cluster.text.contains("keeps it as volume v-superseded-0"), "{}", cluster.text);
+    cluster.put("PersistentVolumeClaim", "data", json!({}));
+    assert_eq!(cluster.step(9_000_001), "-persistentvolumeclaim/data");
+}
+
+#[test]
 fn failed_rehearsals_and_snapshot_schedules_are_failed_backups() {
     let mut cluster = Cluster::new();
     cluster.put("Restore", "manual", json!({"status": {"phase": "Failed"}}));

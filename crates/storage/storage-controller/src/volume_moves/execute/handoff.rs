@@ -44,6 +44,7 @@ impl Task<'_> {
         for (source, session) in sources.iter().zip(&mut sessions) {
             session.run(&source.node, Command::Lock).await?;
         }
+        crate::volume_moves::reverts::check(self.cx, &sessions, target)?;
         if current.status.attempts > 1 {
             // A capture is faster, but the source may lack the space to stage the changes.
             transfers.precopy(self.cx, &self.reference).await?;
@@ -82,7 +83,8 @@ impl Task<'_> {
                 unit.volumes.values().map(|(_, pv)| name(&pv.metadata).to_owned()).collect();
             let nodes =
                 world.nodes.iter().map(|node| name(&node.metadata)).filter(|node| !is_lost(&world, node));
-            let target = promotion::target(&world, current, &unit).map_err(Error::Rejected)?;
+            let target =
+                promotion::target(&world, current, &unit).map_err(|error| Error::Rejected(error.to_string()))?;
             (volumes, target.to_owned(), nodes.map(str::to_owned).collect::<BTreeSet<_>>())
         };
         let mut sessions = Vec::new();

@@ -25,6 +25,8 @@ pub struct Candidate {
     pub namespace: Option<String>,
     /// `NAMESPACE/NAME` of its schedule.
     pub schedule: Option<String>,
+    /// Whether it has a stamp, which those of release 0.2 lack.
+    pub is_stamped: bool,
     /// Whether a clone with the same cluster ID made it.
     pub is_diverged: bool,
     /// The names of the volumes whose absence makes it partial.
@@ -36,7 +38,7 @@ pub struct Candidate {
 /// The fate of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It belongs to another cluster, namespace or schedule.
+    /// It belongs to another cluster, namespace or schedule, or a clone may still need it.
     Ignore,
     /// The policy keeps it.
     Keep,
@@ -100,6 +102,8 @@ pub fn decide(
             return Err(Refusal::LastComplete(id.clone()));
         }
     }
+    let shared =
+        if is_system && spec.cluster.is_some() { Vec::new() } else { shared_with_clone(backups, cluster) };
     for mut scope in scopes.into_values() {
         // A backup from a clock that was ahead must not displace the ones that are really the newest.
         scope.retain(|index| verdicts[*index] == Verdict::Keep && backups[*index].time <= now);
@@ -108,11 +112,32 @@ pub fn decide(
         for indices in [diverged, own] {
             let series: Vec<_> = indices.iter().map(|index| &backups[*index]).collect();
             for (index, verdict) in indices.into_iter().zip(expire(&series, &spec.retention)) {
-                verdicts[index] = verdict;
+                let is_spared = verdict == Verdict::Remove && shared.contains(&index);
+                verdicts[index] = if is_spared { Verdict::Ignore } else { verdict };
             }
         }
     }
     Ok(verdicts)
+}
+
+/// If two clusters with one ID write to the repository, returns the backups that may belong to the other one too.
+/// They include one later backup, which shows every later prune on either side where the shared ones end.
+fn shared_with_clone(oldest_first: &[Candidate], cluster: &str) -> Vec<usize> {
+    let all =
+        || oldest_first.iter().enumerate().filter(|(_, backup)| backup.cluster.as_deref() == Some(cluster));
+    let mut shared = Vec::new();
+    if let Some((first, _)) = all().find(|(_, backup)| backup.is_diverged) {
+        let next = all().find(|(index, backup)| *index > first && !backup.is_diverged);
+        shared.extend(0..=next.map_or(first, |(index, _)| index));
+    }
+    // The original of an upgraded clone may still run release 0.2.
+    let unstamped = || all().filter(|(_, backup)| !backup.is_stamped).map(|(index, _)| index);
+    if let Some((first, _)) = all().find(|(_, backup)| backup.is_stamped)
+        && unstamped().any(|index| index > first)
+    {
+        shared.extend(unstamped().chain([first]));
+    }
+    shared
 }
 
 /// Applies the policy to all backups, to the complete ones, and to those that are complete for each existing group.
@@ -151,7 +176,7 @@ mod tests {
     use crate::copies::Version;
 
     /// Backups are `c`omplete, `p`artial, `s`cheduled, of the `n`amespace shop, of an`o`ther cluster, of an `e`arlier
-    /// release, `d`iverged, or from the `f`uture. Returns those that remain.
+    /// release, `d`iverged, `u`nstamped, or from the `f`uture. Returns those that remain.
     fn prune(backups: &str, namespace: &str, spec: &Value) -> Result<String, Refusal> {
         let time = |second| Timestamp::from_second(second).unwrap();
         let candidate = |(index, letter): (i64, char)| Candidate {
@@ -160,6 +185,7 @@ mod tests {
             cluster: (letter != 'e').then(|| if letter == 'o' { "other" } else { "own" }.to_owned()),
             namespace: (letter == 'n').then(|| "shop".to_owned()),
             schedule: (letter == 's').then(|| "kube-system/daily".to_owned()),
+            is_stamped: letter != 'u',
             is_diverged: letter == 'd',
             missing: Vec::from_iter((letter == 'p').then(|| "shop/data".to_owned())),
             volumes: Vec::new(),
@@ -235,7 +261,11 @@ mod tests {
             ("ccnn", "web", json!({}), "ccnn"),
             ("eeccoo", SYSTEM_NAMESPACE, json!({"cluster": "other"}), "eecc.o"),
             ("eeccoo", SYSTEM_NAMESPACE, json!({"cluster": UNKNOWN_CLUSTER}), ".eccoo"),
-            ("ccdd", SYSTEM_NAMESPACE, json!({}), ".cdd"),
+            ("ccdd", SYSTEM_NAMESPACE, json!({}), "ccdd"),
+            ("ccdcdccc", SYSTEM_NAMESPACE, json!({}), "ccdcd..c"),
+            ("ccdd", SYSTEM_NAMESPACE, json!({"remove": ["0"]}), ".cdd"),
+            ("uucc", SYSTEM_NAMESPACE, json!({}), "...c"),
+            ("uccucc", SYSTEM_NAMESPACE, json!({}), "uc.u.c"),
             ("ccdd", SYSTEM_NAMESPACE, json!({"cluster": "own"}), ".c.d"),
             ("cssc", SYSTEM_NAMESPACE, json!({"schedule": "daily"}), "c.sc"),
             ("ccc", SYSTEM_NAMESPACE, json!({"remove": ["2"]}), ".c."),

@@ -86,3 +86,16 @@ fn unfinished_operations_do_not_continue_in_the_new_cluster() {
     let phases = objects.iter().filter_map(|object| object["status"]["phase"].as_str());
     assert_eq!(phases.collect::<Vec<_>>(), ["Completed"; 3]);
 }
+
+#[test]
+fn pod_without_a_controller_is_gated_if_its_volume_may_be_elsewhere() {
+    for keep in [false, true] {
+        let (mut recovery, mut objects) = backup("a");
+        recovery.nodes.keep = keep;
+        let spec = json!({"nodeName": "a", "volumes": [{"persistentVolumeClaim": {"claimName": "a"}}]});
+        objects.push(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}));
+        let pod =
+            recovery.plan(objects).unwrap().objects.into_iter().find(|pod| is_core(pod, "Pod")).unwrap();
+        assert_eq!(pod["spec"]["schedulingGates"][0]["name"] == placement::LOCATION_GATE, keep);
+    }
+}

@@ -7,6 +7,7 @@ use planner::volume_binder::provisioner::HOSTNAME_LABEL;
 use serde_json::{Value, json};
 
 use super::text;
+use crate::placement::LOCATION_GATE;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
@@ -56,6 +57,17 @@ pub(super) fn adapt(
     }
     (*spec != before && object["metadata"]["ownerReferences"].is_null())
         .then(|| format!("{} {}/{}", text(&object["kind"]), object.namespace(), object.name()))
+}
+
+/// Keeps an unscheduled pod with PVCs from being bound to a node before its volumes have been located.
+pub(super) fn gate(pod: &mut Value) {
+    let has_claims =
+        items(pod, "/spec/volumes").iter().any(|volume| volume["persistentVolumeClaim"].is_object());
+    let (mut gates, gate) = (items(pod, "/spec/schedulingGates").to_vec(), json!({"name": LOCATION_GATE}));
+    if has_claims && pod["spec"]["nodeName"].is_null() && !gates.contains(&gate) {
+        gates.push(gate);
+        pod["spec"]["schedulingGates"] = gates.into();
+    }
 }
 
 fn items<'v>(value: &'v mut Value, pointer: &str) -> &'v mut [Value] {

@@ -1,0 +1,109 @@
+//! Detects a volume that has lost writes without a fork: its disk was reverted to an image, or its files were deleted.
+//!
+//! Before a standby sync commits, it leaves a [`SyncMark`] beside the volume, and then the same one beside the replica.
+//! The replica therefore has the later mark only if the volume has gone back. Releases without marks change neither.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use planner::World;
+use planner::volume_binder::inventory::bound_claim;
+use serde::{Deserialize, Serialize};
+
+use super::{Copies, LocalCopy, generation, home, kept};
+use crate::copies::{Lineage, Version, from_nanoseconds};
+
+/// The number of kept copies from which emptying a volume counts as a write. A spool does that all the time.
+const MAX_KEPT_WHEN_EMPTIED: usize = 3;
+
+/// The record of a sync.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SyncMark {
+    /// The generation of the source.
+    pub generation: u64,
+    /// The capture time in nanoseconds since 1970, raised above that of the previous mark.
+    pub time: i64,
+}
+
+/// The marks of a volume on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SyncMarks {
+    /// The volume's mark for each target node, and whether all files of that time have been deleted.
+    pub sent: BTreeMap<String, (SyncMark, bool)>,
+    /// The replica's mark.
+    pub received: Option<SyncMark>,
+}
+
+impl LocalCopy {
+    fn marks(&self) -> Option<&SyncMarks> {
+        self.history.as_ref()?.marks.as_ref()
+    }
+
+    /// Returns the volume's mark for a target node.
+    pub fn sent_mark(&self, target: &str) -> Option<SyncMark> {
+        Some(self.marks()?.sent.get(target)?.0)
+    }
+}
+
+/// Returns the mark of a sync from `live` to the replica on `target`, unless a node's release has no marks.
+pub fn next_mark(
+    live: &LocalCopy,
+    (target, replica): (&str, &LocalCopy),
+    wanted: SyncMark,
+) -> Option<SyncMark> {
+    live.marks()?;
+    let previous = live.sent_mark(target).into_iter().chain(replica.marks()?.received);
+    Some(SyncMark {
+        time: previous.map(|mark| mark.time.saturating_add(1)).fold(wanted.time, i64::max),
+        ..wanted
+    })
+}
+
+/// Returns the volume and the replica's version, if the replica is complete and has the volume's lineage.
+fn same_lineage<'c>(
+    world: &World,
+    volume: &str,
+    copies: &'c Copies,
+    node: &str,
+) -> Option<(&'c LocalCopy, Version)> {
+    let live = copies.get(home(world, world.volumes.get("", volume)?)).filter(|live| live.has_volume)?;
+    let replica = copies.get(node)?.replica_version(live.lineage()?)?;
+    (live.lineage() == Some(&replica.lineage)).then_some((live, replica))
+}
+
+/// If a volume has lost writes that the replica on `node` has, returns the time up to which it still has all.
+pub fn reverted_to(world: &World, volume: &str, copies: &Copies, node: &str) -> Option<Timestamp> {
+    let (live, _) = same_lineage(world, volume, copies, node)?;
+    let (sent, is_emptied) = live.marks()?.sent.get(node).copied().unwrap_or_default();
+    let current = generation(world.volumes.get("", volume)?);
+    // A volume that changes hands leaves its marks behind.
+    let received = copies.get(node)?.marks()?.received.filter(|mark| mark.generation >= current)?;
+    let claim = bound_claim(world, volume).and_then(|(ns, claim)| world.claims.get(&ns, &claim));
+    if is_emptied && claim.is_none_or(|claim| kept::of(claim).count() < MAX_KEPT_WHEN_EMPTIED) {
+        return Some(Timestamp::UNIX_EPOCH);
+    }
+    (received.time > sent.time).then(|| from_nanoseconds(sent.time))
+}
+
+/// Returns the indices and the new lineages of a pod's volumes if one has lost writes. All then diverge from their
+/// replicas on `node`, which are only usable together. The intact ones come first, so that a retry finds the cause.
+pub fn forks(
+    world: &World,
+    volumes: &[(&str, &Copies)],
+    node: &str,
+    now: Timestamp,
+) -> Vec<(usize, Lineage)> {
+    let reverted: Vec<_> =
+        volumes.iter().map(|(volume, copies)| reverted_to(world, volume, copies, node)).collect();
+    let forks = volumes.iter().enumerate().filter_map(|(index, (volume, copies))| {
+        reverted.iter().flatten().next()?;
+        let (_, replica) = same_lineage(world, volume, copies, node)?;
+        let before = from_nanoseconds(copies[node].replica_time()?.saturating_sub(1));
+        let time = reverted[index].map_or(before, |time| time.min(before));
+        Some((index, Version { time, ..replica }.fork(now)))
+    });
+    let mut forks: Vec<_> = forks.collect();
+    forks.sort_by_key(|(index, _)| reverted[*index].is_some());
+    forks
+}

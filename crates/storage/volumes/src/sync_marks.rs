@@ -1,0 +1,118 @@
+//! Stores the marks of [`storage_plan::placement::reverts`] as symbolic links beside the data.
+
+use std::fs::{self, DirEntry, Metadata};
+use std::io;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use storage_plan::placement::reverts::{SyncMark, SyncMarks};
+
+use crate::files::{entries, sync};
+use crate::image::{IMAGE, MOUNT};
+use crate::persistent::DATA;
+use crate::{Replica, VolumeError, Volumes};
+
+const SENT_PREFIX: &str = "synced-to.";
+const RECEIVED: &str = "synced";
+/// The number of top-level entries that a mark considers.
+const SAMPLE_SIZE: usize = 256;
+/// The creation time that no entry exceeds.
+const ANY_TIME: u64 = u64::MAX;
+
+impl Volumes {
+    /// Durably records a sync to the node `target`, with the creation time of the volume's newest top-level entry.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn set_sync_mark(&self, name: &str, target: &str, mark: SyncMark) -> Result<(), VolumeError> {
+        let dir = self.find_dir(name)?;
+        let sample: Vec<_> = top_level(&dir).into_iter().flatten().take(SAMPLE_SIZE).flatten().collect();
+        // Applications replace all their files by renaming others over them, but keep their directories.
+        let has_directory = sample.iter().any(Metadata::is_dir);
+        let newest =
+            sample.iter().map(|entry| created(entry).filter(|_| has_directory).unwrap_or(ANY_TIME)).max();
+        write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
+    }
+
+    /// Returns the readable marks. Mounts nothing.
+    pub(crate) fn sync_marks(&self, name: &str) -> SyncMarks {
+        let received = self.replica(name).and_then(|replica| Some(read(&replica.dir.join(RECEIVED))?.0));
+        let Ok(dir) = self.find_dir(name) else { return SyncMarks { received, ..SyncMarks::default() } };
+        let sent = entries(&dir).unwrap_or_default().into_iter().filter_map(|link| {
+            let (target, (mark, newest)) = (link.strip_prefix(SENT_PREFIX)?, read(&dir.join(&link))?);
+            Some((target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(&dir, newest)))))
+        });
+        SyncMarks { sent: sent.collect(), received }
+    }
+}
+
+impl Replica {
+    /// Durably records a sync.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn set_sync_mark(&self, mark: SyncMark) -> Result<(), VolumeError> {
+        write(&self.dir, RECEIVED, mark, None)
+    }
+}
+
+/// Returns whether no top-level entry is left that was created until `newest`.
+fn is_emptied(dir: &Path, newest: u64) -> bool {
+    let is_new = |entry: io::Result<Metadata>| entry.is_ok_and(|entry| created(&entry) > Some(newest));
+    // All entries are new in a copy of the data directory.
+    let is_copy = is_new(dir.metadata());
+    top_level(dir).is_some_and(|mut entries| entries.all(|entry| !is_copy && is_new(entry)))
+}
+
+/// Returns the entries that `rm -r *` removes, or `None` for a block device or an image that is not mounted.
+fn top_level(dir: &Path) -> Option<impl Iterator<Item = io::Result<Metadata>>> {
+    let data = if dir.join(IMAGE).exists() { dir.join(MOUNT).join(DATA) } else { dir.join(DATA) };
+    let is_hidden = |entry: &DirEntry| entry.file_name().as_encoded_bytes().starts_with(b".");
+    let entries = fs::read_dir(data).ok()?.filter(move |entry| !entry.as_ref().is_ok_and(is_hidden));
+    Some(entries.map(|entry| entry?.metadata()))
+}
+
+fn created(entry: &Metadata) -> Option<u64> {
+    entry.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
+}
+
+fn read(link: &Path) -> Option<(SyncMark, Option<u64>)> {
+    let (generation, time, newest) = serde_json::from_str(fs::read_link(link).ok()?.to_str()?).ok()?;
+    Some((SyncMark { generation, time }, newest))
+}
+
+/// The link is short enough to need no data block on a full disk.
+fn write(dir: &Path, name: &str, mark: SyncMark, newest: Option<u64>) -> Result<(), VolumeError> {
+    let (link, temporary) = (dir.join(name), dir.join("synced.new"));
+    // If a leftover cannot be removed, the next call reports that.
+    let _ = fs::remove_file(&temporary);
+    let written = symlink(serde_json::json!([mark.generation, mark.time, newest]).to_string(), &temporary);
+    written.and_then(|()| fs::rename(&temporary, &link)).map_err(VolumeError::io("write", &link))?;
+    sync(dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::persistent::tests::{open, spec};
+
+    #[test]
+    fn deleting_all_files_empties_a_volume_and_replacing_them_does_not() {
+        let ((_dir, volumes), mark) = (open(), SyncMark { generation: 1, time: 2 });
+        let data = volumes.provision(&spec("v")).unwrap();
+        let check = |change: &dyn Fn() -> io::Result<()>, is_emptied| {
+            volumes.set_sync_mark("v", "b", mark).unwrap();
+            change().unwrap();
+            assert_eq!(volumes.sync_marks("v").sent["b"], (mark, is_emptied));
+        };
+        let save =
+            || fs::write(data.join("new"), "").and_then(|()| fs::rename(data.join("new"), data.join("dump")));
+        check(&|| fs::write(data.join(".lock"), ""), false);
+        check(&save, false);
+        check(&save, false);
+        check(&|| fs::remove_file(data.join("dump")), true);
+    }
+}
