@@ -5,8 +5,10 @@
 
 #[path = "../../crates/storage/volume-sync/src/error.rs"]
 mod error;
-#[path = "../../crates/storage/volume-sync/src/index.rs"]
+#[path = "../../crates/storage/volume-sync/src/index/mod.rs"]
 mod index;
+#[path = "../../crates/storage/volume-sync/src/origin.rs"]
+mod origin;
 #[path = "../../crates/storage/volume-sync/src/protocol.rs"]
 mod protocol;
 
@@ -25,7 +27,7 @@ const FORMAT: Format = Format { checksum: |_| [0; 16], compresses: true };
 
 fn check(input: &[u8]) -> Option<()> {
     let frame = block_on(protocol::Frame::read(&mut &*input)).ok().map(drop);
-    let index = index::IndexDecoder::default().feed(input, 0).ok();
+    let index = index::records::IndexDecoder::new(0).feed(input).ok();
     frame.or(index).or(apply(input))
 }
 
@@ -81,7 +83,8 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
     FORMAT.write_blocks(&mut changes, 0, &b"abcd".repeat(64), true).unwrap();
     write_end_of_file(&mut changes).unwrap();
     write_entry(&mut changes, &entry("h", EntryKind::HardLink(b"d/f".to_vec())), false).unwrap();
-    index::write_entry(&mut index, &entry("f", EntryKind::File(1)), 1).unwrap();
-    index::write_fingerprints(&mut index, &[7]).unwrap();
+    index::records::write_entry(&mut index, &entry("f", EntryKind::File(1)), 1).unwrap();
+    index::records::write_fingerprints(&mut index, &[7]);
+    index::records::write_origin(&mut index, &origin::Origin::default());
     vec![changes, index, b"\0\0\0\0\x06\"Sync\"".to_vec()]
 }

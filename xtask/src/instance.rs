@@ -60,8 +60,8 @@ impl Instance {
             }
         }
         let run_dir = Path::new("/run/stead").join(&self.id);
-        if run_dir.exists() {
-            traces.push(format!("folder {}", run_dir.display()));
+        for dir in [run_dir.with_extension("bpf"), run_dir].iter().filter(|dir| dir.exists()) {
+            traces.push(format!("folder {}", dir.display()));
         }
         // A process is in a cgroup of every hierarchy.
         let mut seen = std::collections::HashSet::new();

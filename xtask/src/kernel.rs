@@ -80,6 +80,24 @@ pub(crate) fn ensure(tools: &Path) -> Result<()> {
     link(&unpack(tools)?, &tools.join("kernel"))
 }
 
+/// Unpacks Debian 13's kernel, which Debian 12 offers too, into `tools/kernel-6.12`.
+pub(crate) fn ensure_nightly(tools: &Path) -> Result<()> {
+    if emulator().is_none() {
+        return Ok(());
+    }
+    setup::ensure(&[
+        Requirement { program: "dmsetup", packages: &["dmsetup"], purpose: "tests stack block devices" },
+        Requirement { program: "xz", packages: &["xz-utils"], purpose: "it decompresses kernel modules" },
+    ])?;
+    let mut metapackages = ["linux-image-6.12-cloud-amd64", "linux-image-cloud-amd64"].into_iter();
+    let image = metapackages.find_map(|package| dependency(package, "linux-image-6.12."));
+    let image = image.context("apt-cache cannot find Linux 6.12: run `apt-get update`")?;
+    link(
+        &setup::unpack(&image, "virtual machines boot it", tools)?.canonicalize()?,
+        &tools.join("kernel-6.12"),
+    )
+}
+
 /// Unpacks Debian's or Ubuntu's kernel for virtual machines. Returns the directory with `vmlinuz`, `initrd` and the
 /// modules.
 pub(crate) fn unpack(tools: &Path) -> Result<PathBuf> {

@@ -6,6 +6,7 @@
 mod architecture;
 mod arm64;
 mod bench;
+mod bpf;
 mod clients;
 mod conda_forge;
 mod demo;
@@ -83,6 +84,12 @@ enum Command {
     Python,
     /// Check the GitHub workflows with actionlint
     Workflows,
+    /// Check that the BPF object matches its source
+    Bpf {
+        /// Rebuild the object
+        #[arg(long)]
+        write: bool,
+    },
     /// Check the `stead ui` page, and that its built files match its sources
     #[command(alias = "page")]
     Ui(ui::Args),
@@ -125,6 +132,7 @@ fn main() -> ExitCode {
         Command::Deny => shell::Runner::new().and_then(|runner| deny::check(&runner)),
         Command::Python => shell::Runner::new().and_then(|runner| python::check(&runner)),
         Command::Workflows => shell::Runner::new().and_then(|runner| workflows::check(&runner)),
+        Command::Bpf { write } => bpf::run(write),
         Command::Ui(args) => ui::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Pgo => pgo::run(),

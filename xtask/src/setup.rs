@@ -88,6 +88,9 @@ pub(crate) const MKFS_EXT4: Requirement =
 /// For tests of XFS volumes.
 pub(crate) const MKFS_XFS: Requirement =
     Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests create volumes with XFS" };
+/// For tests of change tracking.
+pub(crate) const MKFS_BTRFS: Requirement =
+    Requirement { program: "mkfs.btrfs", packages: &["btrfs-progs"], purpose: "tests copy volumes on btrfs" };
 
 /// For the web UI and the JavaScript client.
 pub(crate) const NODE: Requirement = Requirement {

@@ -19,7 +19,7 @@ use anyhow::{Result, ensure};
 use crate::host::{self, Access};
 use crate::shell::Runner;
 use crate::sweep::TEST_ROOT;
-use crate::{cargo, demo, deny, docs, msrv, python, root, setup, tidy, workflows, xtask};
+use crate::{bpf, cargo, demo, deny, docs, msrv, python, root, setup, tidy, workflows, xtask};
 use nextest::Nextest;
 use prerequisites::Scope;
 use report::Report;
@@ -106,6 +106,7 @@ fn lint(args: &Args, runner: &Runner, report: &mut Report<'_>) -> Option<()> {
     if args.checks(Tier::Full) {
         report.step("Python", || python::check(runner))?;
         report.step_unless(workflows::skip_reason(), "workflows", || workflows::check(runner))?;
+        report.step_unless(bpf::skip_reason(), "BPF object", || bpf::run(false))?;
         report.step_unless(deny::skip_reason(), "cargo-deny", || deny::check(runner))?;
     }
     Some(())

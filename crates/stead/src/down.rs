@@ -182,7 +182,9 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
     // Keep the pods' files, so that pods restarted by the next start find them.
     volumes::nfs::detach_below(&instance.dir.join("pods"))?;
     volumes::unmount_below(&instance.dir.join("pods"))?;
-    Volumes::open(&instance.dir.join("volumes"))?.close_all()?;
+    let volumes = Volumes::open(&instance.dir.join("volumes"))?;
+    volumes.stop_tracking(&instance.run_dir())?;
+    volumes.close_all()?;
     if let Err(error) = VarLog::new(Path::new(VAR_LOG), &instance.dir).remove_all() {
         eprintln!("warning: cannot remove the pods' logs from {VAR_LOG}: {error}");
     }

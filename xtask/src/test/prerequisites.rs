@@ -26,7 +26,7 @@ pub(super) const PROGRAMS: [(&str, &str, &str); 7] = [
 const SSHD_LIBRARIES: [&str; 2] = ["libwrap0", "libwtmpdb0"];
 const SSH: Requirement =
     Requirement { program: "ssh", packages: &["openssh-client"], purpose: "tests back up over SFTP" };
-const DEFAULT_PACKAGES: [Requirement; 11] = [
+const DEFAULT_PACKAGES: [Requirement; 12] = [
     SSH,
     setup::MMDEBSTRAP,
     setup::BUSYBOX,
@@ -36,6 +36,7 @@ const DEFAULT_PACKAGES: [Requirement; 11] = [
     setup::SYSCTL,
     setup::MKFS_EXT4,
     setup::MKFS_XFS,
+    setup::MKFS_BTRFS,
     setup::CRUN,
     clients::PYTHON,
 ];
@@ -118,6 +119,7 @@ pub(crate) fn run(&Args { scope }: &Args) -> Result<()> {
         outcomes.push(images.join().expect("building images does not panic"));
     });
     if scope == Scope::Nightly {
+        outcomes.push(kernel::ensure_nightly(&tools));
         outcomes.push(images::ensure(&NIGHTLY_IMAGES, &target_dir().join("images")).map(drop));
     }
     let errors: Vec<_> =

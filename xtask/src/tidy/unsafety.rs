@@ -19,6 +19,8 @@ const MODULES: &[&str] = &[
     "crates/storage/volumes/src/loop_device/sys.rs",
     "crates/storage/volumes/src/quota/sys.rs",
     "crates/storage/volumes/src/xfs.rs",
+    "crates/storage/write-tracking/src/sys.rs",
+    "crates/storage/write-tracking/tests/tracking/sys.rs",
     "crates/testing/storage-simulator/src/clock/sys.rs",
 ];
 

@@ -76,6 +76,13 @@ enum VolumeCommand {
         #[arg(long, value_name = "QUANTITY")]
         size: Option<String>,
     },
+    /// Write the files of a packed snapshot to a new directory, without a running stead
+    Extract {
+        /// The snapshot's directory, like DIR/volumes/snapshot-UID
+        from: std::path::PathBuf,
+        /// The directory to create, or the image for a block volume
+        to: std::path::PathBuf,
+    },
     /// Expand a PVC, even while pods use it
     Resize {
         /// The PVC
@@ -117,7 +124,7 @@ enum VolumeCommand {
     },
 }
 
-/// Runs a command that needs only the API. Returns `None` for those that need the data directory.
+/// Runs a command that needs at most the API. Returns `None` for those that need the data directory.
 pub fn run_with_api(volume: &Volume, connection: &cli::Connection) -> Option<Result<()>> {
     Some(match &volume.verb {
         VolumeCommand::Snapshot { target: Target::StatefulSet(set), name } => {
@@ -138,6 +145,7 @@ pub fn run_with_api(volume: &Volume, connection: &cli::Connection) -> Option<Res
         VolumeCommand::Copies(args) => {
             with_cluster(connection, async |cluster| copies::run(cluster, args).await)
         }
+        VolumeCommand::Extract { from, to } => volumes::extract(from, to).map_err(Into::into),
         _ => return None,
     })
 }
@@ -165,6 +173,7 @@ pub fn run(volume: &Volume, data_dir: &Path, namespace: &str) -> Result<()> {
             VolumeCommand::Snapshot { target: Target::StatefulSet(_), .. }
             | VolumeCommand::Schedule(_)
             | VolumeCommand::Copies(_)
+            | VolumeCommand::Extract { .. }
             | VolumeCommand::Move(_)
             | VolumeCommand::Promote(_)
             | VolumeCommand::Rollback(_) => unreachable!("run_with_api handles these commands"),

@@ -75,6 +75,8 @@ pub(crate) struct Disk {
     pub(crate) is_noexec: bool,
     pub(crate) space: Observations,
     pub(crate) writes: Writes,
+    /// `None` without root.
+    pub(crate) tracking: Option<volumes::TrackingMethod>,
 }
 
 /// The result of writing and syncing a temporary file.

@@ -96,9 +96,12 @@ fn firewall(
     let inspection = Inspection::new(config).map_err(|error| error.to_string())?;
     let has_pods = !target.settings.no_node;
     let api = target.listen().filter(|listen| !listen.ip().is_loopback()).map(|listen| listen.port());
+    let etcd = ETCD_PORTS.into_iter().filter(|_| target.has_etcd_ports);
+    let kubelet =
+        Some(target.settings.kubelet_port).filter(|port| *port != 0 && has_pods && overlay.is_some());
     let inbound = Inbound {
         address: target.node_ip(),
-        tcp_ports: api.into_iter().chain(ETCD_PORTS.into_iter().filter(|_| target.has_etcd_ports)).collect(),
+        tcp_ports: api.into_iter().chain(etcd).chain(kubelet).collect(),
         overlay_port: inspection
             .overlay_port()
             .or(overlay.and_then(Transport::default_port))

@@ -17,6 +17,7 @@ pub(crate) fn judge(facts: &Facts) -> Report {
     }
     for (dir, disk) in &facts.disks {
         checks.extend(disk::judge(facts, dir, disk.as_ref()));
+        checks.extend(disk.as_ref().and_then(|disk| disk::change_tracking(facts, dir, disk)));
     }
     checks.extend(networking::judge(facts));
     checks.push(clock(&facts.is_clock_synchronised, facts.api.iter().flatten().find_map(|api| api.skew)));

@@ -9,6 +9,7 @@ use planner::snapshot::MANAGED_BY;
 use planner::world::{Key, Object};
 use storage_plan::backup::maintenance::MaintenanceExt;
 use storage_plan::backup::{BackupExt, BackupSchedulePlanner, LastBackup};
+use storage_plan::operation::Reason;
 
 use super::fix::shell_quote;
 use super::{Cause, Explainer, Fix, Remedy};
@@ -62,6 +63,16 @@ impl Explainer<'_> {
         self.world.nodes.get("", node).filter(|node| !is_ready(node))?;
         let cause = Cause::new(format!("it needs node {node}, which is not Ready"));
         Some(cause.fix(format!("start that node; if it is lost, {advice}")))
+    }
+
+    /// Explains the restore for which a backup waits, if the readers of the backup may see it.
+    pub(super) fn blocking_restore(&mut self, object: &Object) -> Option<Cause> {
+        let Object::Backup(backup) = object else { return None };
+        let Key { namespace, name } = backup.blocking_restore(self.world)?;
+        let is_relevant = backup.status.reason == Reason::Queued.as_str()
+            && backup.scope().is_none_or(|scope| scope == namespace)
+            && !self.has_visited("Restore", &namespace, &name);
+        is_relevant.then(|| self.explain_object("Restore", &namespace, &name))
     }
 
     /// Returns the last complete backup of a StatefulSet. Returns `None` if backups are not in use.

@@ -355,6 +355,7 @@ impl<'w> Explainer<'w> {
         }
         causes.extend(self.explain_waits(self.waits_of(&object)));
         causes.extend(self.unavailable_data_node(&object));
+        causes.extend(self.blocking_restore(&object));
         if let Object::CronJob(cron) = &object {
             causes.extend(self.unsuccessful_runs(cron));
         }

@@ -12,6 +12,7 @@ use planner::Key;
 use planner::objects::uid;
 use planner::volume_binder::provisioner::{disk, is_provisioned_by_stead};
 use serde::{Deserialize, Serialize};
+use storage_plan::change_tracking::TrackingReport;
 
 /// The latest measurements of a cluster. The default has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,6 +103,8 @@ pub struct VolumeMeasurement {
     pub write_rate: u64,
     /// The API's response to the last automatic expansion, if it was rejected.
     pub growth_error: Option<String>,
+    /// The state of its change tracking, if it has been copied recently.
+    pub tracking: Option<TrackingReport>,
 }
 
 /// The state of a node's machine.

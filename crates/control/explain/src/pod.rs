@@ -23,6 +23,7 @@ use planner::stateful_set::{Ordinals, parent_and_ordinal};
 use planner::taint_eviction::TaintEviction;
 use planner::volume_binder::matching::is_bound;
 use planner::world::Key;
+use storage_plan::placement::LOCATION_GATE;
 
 use super::node::RESTART_COMMAND;
 use super::{
@@ -304,6 +305,11 @@ impl Explainer<'_> {
                     }
                     _ => cause.because(underlying),
                 }
+            }
+            reasons::SCHEDULING_GATED if matches!(&waiting.cause, WaitCause::Scheduling(SchedulingWait::Gated { gates }) if *gates == [LOCATION_GATE]) =>
+            {
+                let claims: Vec<_> = claim_names(pod).map(|claim| self.claim(namespace, &claim)).collect();
+                Cause::new(format!("pod/{name} waits until its volumes have been located")).because(claims)
             }
             reasons::SCHEDULING_GATED => {
                 cause.fix("the controller or user that set the gates must remove them")

@@ -81,7 +81,12 @@ impl Framing {
         })
     }
 
-    async fn limit<T>(self, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    /// Applies the idle timeout to an operation.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the operation fails or times out.
+    pub async fn limit<T>(self, operation: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         match self.idle_timeout {
             Some(limit) => tokio::time::timeout(limit, operation).await?,
             None => operation.await,

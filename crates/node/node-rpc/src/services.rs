@@ -28,3 +28,6 @@ pub const VOLUME_COPIES: &str = "volume-copies";
 pub const VOLUME_PLACEMENT: &str = "volume-placement";
 /// Syncs a replica (`volume_sync`). A byte before each frame says whether it is JSON or data.
 pub const VOLUME_TRANSFER: &str = "volume-transfer";
+
+/// The services that carry whole volumes or images.
+pub const BULK: [&str; 4] = [BACKUP_DATA, BACKUP_FOLDER, IMAGE, VOLUME_TRANSFER];

@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use restic_repo::Error;
-use restic_repo::remote::{self, Connection, Fill, ImportedImages, NodeStorage, Source};
+use restic_repo::remote::{
+    self, Connection, Fill, FullScan, ImportedImages, NodeStorage, Resume, Source, Tracker,
+};
 use serde_json::Value;
 use storage_plan::backup::stored::Root;
 use tokio::runtime::Handle;
@@ -41,6 +43,7 @@ impl Node {
             throttle: Mutex::new(Throttle::new()),
             static_volumes: Mutex::default(),
             roots: Mutex::default(),
+            exports: Mutex::default(),
         };
         tokio::select! {
             served = tokio::task::spawn_blocking(move || remote::serve(&connection, &storage)) => Ok(served?),
@@ -59,6 +62,7 @@ struct Storage {
     static_volumes: Mutex<Vec<StaticVolumeData>>,
     /// The path and the identity of each open directory that stead did not provision.
     roots: Mutex<Vec<(Source, PathBuf, String)>>,
+    exports: Mutex<Vec<volumes::Export>>,
 }
 
 /// Identifies a directory across reboots, which can change its device number.
@@ -94,7 +98,10 @@ impl NodeStorage for Storage {
             Source::Volume(name) => {
                 let spec =
                     self.host.volumes.describe(name).ok().and_then(|spec| serde_json::to_value(spec).ok());
-                (self.host.volumes.data_path(name).map_err(Error::node)?, spec)
+                let export = self.host.volumes.export(name).map_err(Error::node)?;
+                let path = export.path.clone();
+                lock(&self.exports).push(export);
+                (path, spec)
             }
             Source::Path(path) => {
                 let data = StaticVolumeData::open(&self.host, path, false).map_err(Error::node)?;
@@ -113,6 +120,10 @@ impl NodeStorage for Storage {
             }
             Source::Image(path) => (self.host.images.dir().join(path), None),
         })
+    }
+
+    fn tracker(&self, source: &Source, path: &Path) -> Arc<dyn Tracker> {
+        if matches!(source, Source::Image(_)) { Arc::new(FullScan) } else { self.host.volumes.tracker(path) }
     }
 
     fn flush(&self, source: &Source) -> Result<(), Error> {
@@ -137,16 +148,24 @@ impl NodeStorage for Storage {
     }
 
     fn create_volume(&self, spec: Value, fill: Fill<'_>) -> Result<PathBuf, Error> {
+        self.resume_volume(spec, "", &|path, headroom, _| fill(path, headroom))
+    }
+
+    fn resume_volume(&self, spec: Value, content: &str, fill: Resume<'_>) -> Result<PathBuf, Error> {
         let spec: VolumeSpec = serde_json::from_value(spec).map_err(Error::node)?;
-        let created = self.host.volumes.populate::<Box<dyn std::error::Error>>(&spec, |path| {
-            // An image is allocated beforehand, and may be filled completely.
-            let headroom = if spec.backing == Backing::Image {
-                0
-            } else {
-                self.host.volumes.on_disk(spec.disk.as_deref())?.headroom()?
-            };
-            Ok(fill(path, headroom)?)
-        });
+        let created = self.host.volumes.populate_resumable::<Box<dyn std::error::Error>>(
+            &spec,
+            content,
+            |path, file| {
+                // An image is allocated beforehand, and may be filled completely.
+                let headroom = if spec.backing == Backing::Image {
+                    0
+                } else {
+                    self.host.volumes.on_disk(spec.disk.as_deref())?.headroom()?
+                };
+                Ok(fill(path, headroom, file)?)
+            },
+        );
         created.map_err(|error| error.downcast::<Error>().map_or_else(Error::node, |error| *error))
     }
 }

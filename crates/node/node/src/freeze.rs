@@ -1,5 +1,6 @@
 //! Quiesces the pods that write to volumes: runs their hooks and freezes their processes.
 
+mod forecast;
 mod hooks;
 mod service;
 
@@ -19,6 +20,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::claims;
 use crate::host::Host;
 
+pub(crate) use forecast::{LastFreezes, tracking_report};
 pub(crate) use hooks::resume_interrupted;
 
 /// The number of rounds for freezing pods, since new ones may start while others are being frozen.
@@ -82,13 +84,12 @@ impl Freezer {
         }
     }
 
-    /// Runs `before-snapshot` in all pods that have it.
+    /// Runs `before-snapshot` in all pods that have it. Hooks run concurrently, because each may pause its application.
     pub(crate) async fn run_before_hooks(&mut self) -> Result<(), String> {
-        for pod in self.pods() {
-            self.hooked_pods.push(Arc::clone(&pod));
-            hooks::run_before_hook(&self.host, &pod).await?;
-        }
-        Ok(())
+        self.hooked_pods = self.pods();
+        let running =
+            Vec::from_iter(self.hooked_pods.iter().map(|pod| hooks::run_before_hook(&self.host, pod)));
+        join_all(running).await.into_iter().collect()
     }
 
     /// Freezes the writers, and the pods with the uids in `peers` if possible.
@@ -147,9 +148,11 @@ impl Freezer {
     /// Thaws the pods if necessary, and runs `after-snapshot`. A failure is an event on `event_target`, or on the pod.
     pub(crate) async fn finish(&mut self, event_target: Option<&ObjectRef>) {
         self.release();
-        for pod in std::mem::take(&mut self.hooked_pods) {
-            hooks::run_after_hook(&self.host, &pod, event_target.unwrap_or(&object_ref(&*pod))).await;
-        }
+        let (host, pods) = (&self.host, std::mem::take(&mut self.hooked_pods));
+        join_all(pods.into_iter().map(|pod| async move {
+            hooks::run_after_hook(host, &pod, event_target.unwrap_or(&object_ref(&*pod))).await;
+        }))
+        .await;
         self.hooks_lock = None;
     }
 }

@@ -147,6 +147,7 @@ pub(crate) struct Host {
     /// Serializes volume copies that run pod hooks. Otherwise a pod could resume writing after one copy while another
     /// is still running.
     pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) last_freezes: crate::freeze::LastFreezes,
     /// The leader's requests for snapshots of groups.
     pub(crate) group_copies: GroupCopies,
     pub(crate) placement_sessions: crate::placement::PlacementSessions,
@@ -229,6 +230,7 @@ impl Host {
             network: dependencies.network,
             volumes: dependencies.volumes,
             quiesce_lock: Arc::default(),
+            last_freezes: Default::default(),
             group_copies: GroupCopies::default(),
             placement_sessions: crate::placement::PlacementSessions::default(),
             trashed: Mutex::default(),

@@ -14,19 +14,19 @@ use std::time::{Duration, SystemTime};
 use apimachinery::size::format_bytes;
 use backoff::Backoff;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use planner::objects::annotation;
+use planner::objects::{annotation, label};
 use planner::snapshot::types::VolumeSnapshotContent;
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
 use planner::volume_binder::expansion::{ExpansionStep, ResizeOperation};
 use planner::volume_binder::provisioner::{self, VolumeAction};
 use planner::world::to_value;
 use planner::{Action, EventType, Object, ObjectRef};
-use storage_plan::group::SKIP_TRASH_ANNOTATION;
+use storage_plan::group::{SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
-use volumes::{DiskProblem, SnapshotSource, VolumeError, VolumeSpec, Volumes};
+use volumes::{DiskProblem, SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers};
 
 use crate::freeze::{self, Freezer};
 use crate::host::{Host, lock, now};
@@ -152,13 +152,15 @@ impl FailureReporter {
                     failed.remove(&object.uid);
                 });
             }
-            Err(Failure { reason, message }) => {
+            Err(Failure { reason, message, is_permanent }) => {
                 if reason == PROVISIONING_FAILED {
                     self.failed_claims.send_if_modified(|failed| {
                         failed.len() < MAX_FAILED_CLAIMS && failed.insert(object.uid.clone())
                     });
                 }
-                if self.messages.insert(object.clone(), message.clone()).as_ref() != Some(&message) {
+                if self.messages.insert(object.clone(), message.clone()).as_ref() != Some(&message)
+                    || is_permanent
+                {
                     host.provisioner.recorder.record(object, EventType::Warning, reason, &message);
                 }
             }
@@ -185,15 +187,24 @@ fn copies_data(action: &VolumeAction) -> bool {
     }
 }
 
+#[derive(Clone)]
 struct Failure {
     reason: &'static str,
     message: String,
+    /// Whether another attempt would copy the volume only to fail in the same way.
+    is_permanent: bool,
+}
+
+impl Failure {
+    fn new(reason: &'static str, message: String) -> Self {
+        Self { reason, message, is_permanent: false }
+    }
 }
 
 /// Moves a volume's data to the trash, then deletes its object. The data is moved only once: the object may stay in the
 /// cache for a while, during which a user may already have restored the data.
 async fn delete(host: &Host, volume: ObjectRef, disk: Option<String>) -> Result<(), Failure> {
-    let failed = |message: String| Failure { reason: "VolumeFailedDelete", message };
+    let failed = |message: String| Failure::new("VolumeFailedDelete", message);
     if !lock(&host.trashed).contains(&volume.uid) {
         let (name, volumes) = (volume.name.clone(), Arc::clone(&host.volumes));
         let deleted = blocking(move || {
@@ -220,9 +231,9 @@ async fn execute(
 ) -> Result<(), Failure> {
     match action {
         VolumeAction::ProvisionVolume { claim, volume, source } => {
-            let failed = |message: String| Failure { reason: PROVISIONING_FAILED, message };
+            let failed = |message: String| Failure::new(PROVISIONING_FAILED, message);
             let name = volume.metadata.name.clone().unwrap_or_default();
-            let path = create_volume(host, &claim, &volume, source, cancellation).await.map_err(failed)?;
+            let path = create_volume(host, &claim, &volume, source, cancellation).await?;
             let mut volume = *volume;
             if let Some(local) = volume.spec.as_mut().and_then(|s| s.local.as_mut()) {
                 local.path = path.display().to_string();
@@ -274,7 +285,7 @@ async fn expand(host: &Arc<Host>, expansion: ExpansionStep) -> Result<(), Failur
     } else {
         "VolumeResizeFailed"
     };
-    let failed = |message: String| Failure { reason, message };
+    let failed = |message: String| Failure::new(reason, message);
     let (volumes, name, work) = (Arc::clone(&host.volumes), expansion.volume.clone(), expansion.operation);
     let expanded = blocking(move || match work {
         ResizeOperation::Nothing => Ok(()),
@@ -316,9 +327,15 @@ async fn create_volume(
     volume: &PersistentVolume,
     source: Option<String>,
     cancellation: CancellationToken,
-) -> Result<PathBuf, String> {
+) -> Result<PathBuf, Failure> {
     let spec = VolumeSpec::from_volume(volume);
-    let failed = |error: VolumeError| format!("failed to provision volume for claim {}: {error}", claim.name);
+    let failed = |error: VolumeError| {
+        let is_permanent = matches!(error, VolumeError::AttributesTooLarge(_));
+        let advice =
+            if is_permanent { "; then recreate the PVC, because the copy is not retried" } else { "" };
+        let message = format!("failed to provision volume for claim {}: {error}{advice}", claim.name);
+        Failure { reason: PROVISIONING_FAILED, message, is_permanent }
+    };
     if let Some(path) = spec.disk.clone().filter(|path| !host.volumes.allowed_disks().contains(path)) {
         return Err(failed(VolumeError::Disk { path, problem: DiskProblem::NotAllowed }));
     }
@@ -377,12 +394,15 @@ async fn snapshot(
         SnapshotStep::Take { volume } => {
             let spec = snapshot_spec(host, &content, handle, &volume);
             let writers = writers_to(host, &volume, &snapshot_ref(&content), cancellation);
+            let is_scheduled = label(&content.metadata, SCHEDULE_LABEL).is_some();
+            let copy = if is_scheduled { Volumes::copy_on_schedule } else { Volumes::copy };
             let taken = blocking(move || {
-                match leader {
-                    Some(stream) => volumes.copy(&spec, &volume, &GroupWriters::new(writers, stream)),
-                    None => volumes.copy(&spec, &volume, &writers),
-                }?;
-                volumes.describe(&spec.name)
+                let take = |writers: &dyn Writers| {
+                    copy(&volumes, &spec, &volume, writers).and_then(|_| volumes.describe(&spec.name))
+                };
+                let Some(stream) = leader else { return take(&writers) };
+                let group = GroupWriters::new(writers, stream);
+                take(&group).inspect(|taken| group.report(&taken.version()))
             });
             taken.await.map(|spec| ready(&content, &spec))
         }
@@ -394,16 +414,13 @@ async fn snapshot(
             let write = work::mark_failed(&content, &now().to_string(), &error.to_string());
             // Events of cluster-scoped objects are stored in `default`, and the error may contain a command's output.
             let message = "the snapshot operation failed; see status.error".to_owned();
-            (write, Some(Failure { reason: "SnapshotCreationFailed", message }))
+            (write, Some(Failure::new("SnapshotCreationFailed", message)))
         }
     };
     if let Some(write) = write {
         match host.provisioner.executor.execute_action(&write).await {
             Err(error) if !error.is_stale() => {
-                return Err(Failure {
-                    reason: "SnapshotContentObjectUpdateFailed",
-                    message: error.to_string(),
-                });
+                return Err(Failure::new("SnapshotContentObjectUpdateFailed", error.to_string()));
             }
             _ => {}
         }
@@ -460,6 +477,10 @@ async fn empty_trash(host: &Arc<Host>) {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => tracing::info!("emptied from the trash: {}", removed.join(", ")),
             Err(error) => tracing::warn!("cannot empty the volume trash: {error}"),
+        }
+        let volumes = Arc::clone(&host.volumes);
+        if let Err(error) = blocking(move || volumes.expire_partial_volumes(SystemTime::now())).await {
+            tracing::warn!("cannot remove the partial volumes of abandoned restores: {error}");
         }
         tokio::time::sleep(TRASH_CHECK_INTERVAL).await;
     }

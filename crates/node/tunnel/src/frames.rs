@@ -1,7 +1,10 @@
 //! The framing within one stream. Each frame has a kind, a length and a payload. A stream starts with the request and
 //! ends with its outcome. Frames of unknown kinds, which another release may send, are skipped.
 
+use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::stream::{BoxStream, StreamExt};
@@ -69,16 +72,28 @@ pub(crate) type Body = StreamBody<BoxStream<'static, Result<BodyFrame<Bytes>, io
 
 /// Writes frames to a stream, which ends when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Writer(mpsc::Sender<Bytes>);
+pub(crate) struct Writer {
+    lanes: Vec<mpsc::Sender<Bytes>>,
+    turn: Arc<AtomicUsize>,
+}
 
 /// Returns a body and the writer that feeds it.
 pub(crate) fn body() -> (Writer, Body) {
     let (sender, mut queue) = mpsc::channel(QUEUE_SIZE);
     let frames = futures::stream::poll_fn(move |cx| queue.poll_recv(cx));
-    (Writer(sender), StreamBody::new(frames.map(|frame| Ok(BodyFrame::data(frame))).boxed()))
+    (
+        Writer { lanes: vec![sender], turn: Arc::default() },
+        StreamBody::new(frames.map(|frame| Ok(BodyFrame::data(frame))).boxed()),
+    )
 }
 
 impl Writer {
+    /// Adds a stream. Frames then use the streams in turn, and must not be sent concurrently.
+    pub(crate) fn add_lane(&mut self, lane: Self) {
+        self.lanes.extend(lane.lanes);
+        self.turn = Arc::default();
+    }
+
     /// Sends a frame, waiting while the queue is full. Fails if the reader is gone.
     pub(crate) async fn send(&self, kind: Kind, bytes: &[u8]) -> io::Result<()> {
         debug_assert!(bytes.len() <= MAX_FRAME, "callers split larger payloads");
@@ -86,7 +101,10 @@ impl Writer {
         frame.put_u8(kind as u8);
         frame.put_u32(u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         frame.put_slice(bytes);
-        self.0.send(frame.freeze()).await.map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let turn = self.turn.load(Ordering::Relaxed);
+        self.lanes[turn].send(frame.freeze()).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.turn.store((turn + 1) % self.lanes.len(), Ordering::Relaxed);
+        Ok(())
     }
 
     /// Sends a frame with a JSON payload.
@@ -104,7 +122,7 @@ impl Writer {
 
     /// Completes when the reader is gone.
     pub(crate) async fn closed(&self) {
-        self.0.closed().await;
+        self.lanes[0].closed().await;
     }
 }
 
@@ -127,13 +145,18 @@ impl ChunkSink for Channel {
 
 /// Reads frames from a stream.
 pub(crate) struct Reader {
-    body: Incoming,
-    buffer: BytesMut,
+    /// Each stream with its undecoded bytes. The first has the next frame.
+    lanes: VecDeque<(Incoming, BytesMut)>,
 }
 
 impl Reader {
     pub(crate) fn new(body: Incoming) -> Self {
-        Self { body, buffer: BytesMut::new() }
+        Self { lanes: [(body, BytesMut::new())].into() }
+    }
+
+    /// Adds a stream, after the same frame as [`Writer::add_lane`].
+    pub(crate) fn add_lane(&mut self, lane: Self) {
+        self.lanes.extend(lane.lanes);
     }
 
     /// Returns the next frame, or `None` at the end. Cancellation-safe.
@@ -143,16 +166,22 @@ impl Reader {
     /// Fails if the connection or stream breaks, or a frame is malformed.
     pub(crate) async fn next(&mut self) -> io::Result<Option<Frame>> {
         loop {
-            if let Some(frame) = decode_frame(&mut self.buffer)? {
+            let (body, buffer) = &mut self.lanes[0];
+            if let Some(frame) = decode_frame(buffer)? {
+                if buffer.is_empty() {
+                    // An idle stream keeps no allocation.
+                    *buffer = BytesMut::new();
+                }
+                self.lanes.rotate_left(1);
                 return Ok(Some(frame));
             }
-            match self.body.frame().await {
-                None if self.buffer.is_empty() => return Ok(None),
+            match body.frame().await {
+                None if buffer.is_empty() => return Ok(None),
                 None => return Err(io::ErrorKind::UnexpectedEof.into()),
                 Some(Err(error)) => return Err(io::Error::other(error)),
                 Some(Ok(frame)) => {
                     if let Ok(data) = frame.into_data() {
-                        self.buffer.extend_from_slice(&data);
+                        buffer.extend_from_slice(&data);
                     }
                 }
             }

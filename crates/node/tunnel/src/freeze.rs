@@ -32,6 +32,9 @@ pub struct Request {
     pub peers: BTreeSet<String>,
     /// The time after which the node thaws the pods by itself.
     pub limit: Duration,
+    /// Whether CSI drivers take snapshots during the freeze. The node then flushes the volumes, and reads nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_driver: bool,
 }
 
 /// The steps of a freeze, in order.
@@ -59,6 +62,8 @@ pub enum FreezeErrorKind {
     Hook,
     /// The request's limit expired.
     Expired,
+    /// The node predicts that the limit would expire, and has frozen nothing.
+    TooLong,
     /// A pod could not be frozen, or started or stopped during the freeze.
     #[serde(other)]
     Interrupted,

@@ -3,7 +3,7 @@
 //! A node may be limited to outbound connections, so it connects: it sends a request to [`PATH`] with its certificate,
 //! which is upgraded to HTTP/2 with the roles reversed. Each log, exec and pod connection is one stream, so a slow
 //! reader blocks no others, and disconnects are detected. [`reconnect`] is the node's end and [`Tunnels`] the server's,
-//! where a [`Link`] behaves like an in-process node.
+//! where a [`Link`] behaves like an in-process node. [`peer`] connects two nodes directly.
 //!
 //! The two ends may run different releases. The protocol evolves through optional fields (`#[serde(default)]`), which
 //! older peers ignore, and new request types, which they reject with a message. Anything that must not be ignored needs
@@ -20,6 +20,7 @@ mod limits;
 mod link;
 pub mod metrics;
 pub mod node_streams;
+pub mod peer;
 mod protocol;
 mod reconnect;
 mod serve;

@@ -5,10 +5,18 @@ use std::time::Duration;
 
 /// The maximum number of concurrent sessions per node: followed logs, commands and connections.
 pub(crate) const MAX_SESSIONS: usize = 500;
-/// The flow-control window of one session. At a latency of 20 ms it allows 25 MB/s.
+/// The flow-control window of one HTTP/2 stream, and so the memory that a stalled log or command takes.
 pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
+/// All streams have the same window, so a bulk service gets a further stream, a *lane*, for each such part of the
+/// round-trip time. That allows 400 MB/s.
+pub(crate) const ROUND_TRIP_PER_LANE: Duration = Duration::from_micros(1250);
+pub(crate) const MAX_LANES_PER_SESSION: usize = 16;
+/// The maximum number of lanes per node. Further sessions work without them.
+pub(crate) const MAX_LANES: usize = 1500;
+/// Closing streams may still count while new ones open.
+pub(crate) const MAX_STREAMS: u32 = 2 * (MAX_SESSIONS + MAX_LANES) as u32;
 /// The connection's flow-control window, large enough that stalled sessions never block others.
-pub(crate) const CONNECTION_WINDOW: u32 = (2 * MAX_SESSIONS as u32 + 1) * STREAM_WINDOW;
+pub(crate) const CONNECTION_WINDOW: u32 = (MAX_STREAMS + 1) * STREAM_WINDOW;
 /// The send buffer size per session.
 pub(crate) const SEND_BUFFER: usize = 64 << 10;
 /// The buffer size between a session's stream and its reader or writer.

@@ -9,16 +9,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use apimachinery::status::Status;
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use http::Request;
 use hyper::client::conn::http2::SendRequest;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
 
 use crate::chunks::CHUNK_SIZE;
 use crate::frames::{self, Body, Frame, Kind, Reader, Writer};
-use crate::limits::{BULK_CHUNK_SIZE, LINGER_TIMEOUT, MAX_SESSIONS, METRICS_TIMEOUT};
+use crate::limits::{
+    BULK_CHUNK_SIZE, LINGER_TIMEOUT, MAX_LANES, MAX_LANES_PER_SESSION, MAX_SESSIONS, METRICS_TIMEOUT,
+    ROUND_TRIP_PER_LANE,
+};
 use crate::metrics::{MetricsSource, UsageSample};
 use crate::node_streams::{
     ContainerRef, ExecOptions, ExecSession, LogOptions, LogStream, NodeStreams, PodConnection, StreamOptions,
@@ -32,6 +36,7 @@ pub struct Link {
     pub(crate) node: String,
     sender: SendRequest<Body>,
     sessions: Arc<Semaphore>,
+    lanes: Arc<Semaphore>,
     next_session: AtomicU64,
 }
 
@@ -41,7 +46,7 @@ pub(crate) struct Session {
     pub(crate) writer: Writer,
     pub(crate) started: Frame,
     pub(crate) node: String,
-    pub(crate) permit: OwnedSemaphorePermit,
+    pub(crate) permits: Vec<OwnedSemaphorePermit>,
     pub(crate) canceller: Canceller,
 }
 
@@ -85,6 +90,7 @@ impl Link {
             node,
             sender,
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
+            lanes: Arc::new(Semaphore::new(MAX_LANES)),
             next_session: AtomicU64::new(0),
         }
     }
@@ -102,8 +108,30 @@ impl Link {
 
     /// Sends a request and waits until the node has started or rejected it.
     async fn open_session(&self, tunnel_request: &TunnelRequest) -> Result<Session, RemoteError> {
+        self.open_with_lanes(tunnel_request, Vec::new()).await
+    }
+
+    /// Opens the lanes that the link's latency calls for, as far as the node grants them.
+    async fn open_lanes(&self) -> Vec<Session> {
+        let start = Instant::now();
+        self.ping().await;
+        let wanted =
+            (0..start.elapsed().as_micros() / ROUND_TRIP_PER_LANE.as_micros()).take(MAX_LANES_PER_SESSION);
+        join_all(wanted.map(|_| self.open_session(&TunnelRequest::Lane)))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    async fn open_with_lanes(
+        &self,
+        tunnel_request: &TunnelRequest,
+        lanes: Vec<Session>,
+    ) -> Result<Session, RemoteError> {
         let node = &self.node;
-        let permit = Arc::clone(&self.sessions).try_acquire_owned().map_err(|_| {
+        let limit = if *tunnel_request == TunnelRequest::Lane { &self.lanes } else { &self.sessions };
+        let permit = Arc::clone(limit).try_acquire_owned().map_err(|_| {
             let message = format!(
                 "node {node} already serves {MAX_SESSIONS} logs, commands and connections through this server: \
                  close some"
@@ -111,16 +139,21 @@ impl Link {
             RemoteError::from(&Status::new(503, "ServiceUnavailable", message))
         })?;
         let lost = || RemoteError::from(&connection_lost(node));
-        let (writer, body) = frames::body();
+        let (mut writer, body) = frames::body();
         writer.send_json(Kind::Request, tunnel_request).await.map_err(|error| RemoteError::from(&error))?;
         let (mut request, session) = (request(body), self.next_session.fetch_add(1, Ordering::Relaxed));
         request.headers_mut().insert(SESSION_HEADER, session.into());
         let response = self.sender.clone().send_request(request).await.map_err(|_| lost())?;
-        let mut reader = Reader::new(response.into_body());
+        let (mut reader, mut permits) = (Reader::new(response.into_body()), vec![permit]);
+        for lane in lanes {
+            reader.add_lane(lane.reader);
+            writer.add_lane(lane.writer);
+            permits.extend(lane.permits);
+        }
         match reader.next().await {
             Ok(Some(started)) if started.kind == Kind::Started => {
                 let canceller = Canceller { sender: self.sender.clone(), session };
-                Ok(Session { reader, writer, started, node: node.clone(), permit, canceller })
+                Ok(Session { reader, writer, started, node: node.clone(), permits, canceller })
             }
             Ok(Some(failed)) => Err(failed.parse_json().unwrap_or_else(|_| lost())),
             _ => Err(lost()),
@@ -161,7 +194,7 @@ impl NodeStreams for Link {
         options: LogOptions,
     ) -> BoxFuture<'a, Result<LogStream, Status>> {
         Box::pin(async move {
-            let Session { reader, writer, node, permit, .. } =
+            let Session { reader, writer, node, permits, .. } =
                 self.open_session(&TunnelRequest::Logs { container: container.clone(), options }).await?;
             drop(writer);
             let next = async move |(mut reader, node, permit): (Reader, String, _)| {
@@ -175,7 +208,7 @@ impl NodeStreams for Link {
                 };
                 Some((chunk, (reader, node, permit)))
             };
-            Ok(futures::stream::unfold((reader, node, permit), next).boxed())
+            Ok(futures::stream::unfold((reader, node, permits), next).boxed())
         })
     }
 
@@ -227,10 +260,11 @@ impl NodeStreams for Link {
 
     fn open_service<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
         Box::pin(async move {
-            Ok(session::connection(
-                self.open_session(&TunnelRequest::Service { name: name.to_owned() }).await?,
-                BULK_CHUNK_SIZE,
-            ))
+            let lanes =
+                if node_rpc::services::BULK.contains(&name) { self.open_lanes().await } else { Vec::new() };
+            let sessions = lanes.iter().map(|lane| lane.canceller.session).collect();
+            let request = TunnelRequest::Service { name: name.to_owned(), lanes: sessions };
+            Ok(session::connection(self.open_with_lanes(&request, lanes).await?, BULK_CHUNK_SIZE))
         })
     }
 }

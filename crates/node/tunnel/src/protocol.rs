@@ -48,7 +48,12 @@ pub(crate) enum TunnelRequest {
     },
     Service {
         name: String,
+        /// The sessions of earlier [`TunnelRequest::Lane`]s, which all further frames use in turn with this stream.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        lanes: Vec<u64>,
     },
+    /// Reserves this stream for a [`TunnelRequest::Service`]. Older nodes refuse it.
+    Lane,
 }
 
 /// Reports that a command has started, and which streams it has.

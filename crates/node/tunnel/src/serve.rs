@@ -21,7 +21,7 @@ use crate::chunks::{CHUNK_SIZE, copy, write_and_flush};
 use crate::frames::{self, Body, Channel, Kind, Reader, Writer};
 use crate::limits::{
     BULK_CHUNK_SIZE, CONNECTION_WINDOW, KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT, MAX_HTTP2_FRAME,
-    MAX_SESSIONS, SEND_BUFFER, STREAM_WINDOW, run_with_linger,
+    MAX_STREAMS, SEND_BUFFER, STREAM_WINDOW, run_with_linger,
 };
 use crate::metrics::MetricsSource;
 use crate::node_streams::{ExecSession, Input, LogStream, NodeStreams, Output, PodConnection, TerminalSize};
@@ -38,17 +38,31 @@ pub struct Handler {
 
 /// The running sessions of one connection, by [`SESSION_HEADER`].
 #[derive(Clone, Default)]
-struct Sessions(Arc<Mutex<HashMap<u64, CancellationToken>>>);
+struct Sessions(Arc<Mutex<HashMap<u64, Running>>>);
+
+struct Running {
+    cancel: CancellationToken,
+    /// The stream of a [`TunnelRequest::Lane`], until a service takes it.
+    lane: Option<(Reader, Writer)>,
+}
 
 impl Sessions {
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, CancellationToken>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Running>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn cancel(&self, session: u64) {
-        if let Some(token) = self.lock().remove(&session) {
-            token.cancel();
-        }
+    /// Ends a session. Returns its stream if it is a lane.
+    fn cancel(&self, session: u64) -> Option<(Reader, Writer)> {
+        let running = self.lock().remove(&session)?;
+        running.cancel.cancel();
+        running.lane
+    }
+
+    /// Keeps a stream until its session is cancelled.
+    async fn reserve_lane(&self, session: Option<u64>, reader: Reader, writer: &Writer) -> Option<()> {
+        self.lock().get_mut(&session?)?.lane = Some((reader, writer.clone()));
+        writer.send(Kind::Started, &[]).await.ok()?;
+        std::future::pending().await
     }
 }
 
@@ -67,15 +81,14 @@ pub async fn serve(
         .timer(TokioTimer::new())
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        // Closing streams may still count while new ones open.
-        .max_concurrent_streams(2 * MAX_SESSIONS as u32)
+        .max_concurrent_streams(MAX_STREAMS)
         .max_frame_size(MAX_HTTP2_FRAME)
         .max_send_buf_size(SEND_BUFFER)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         // The server is trusted, and stream resets from its clients' disconnects are normal.
         .max_local_error_reset_streams(None)
-        .max_pending_accept_reset_streams(MAX_SESSIONS);
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize);
     let sessions = Sessions::default();
     let service =
         service_fn(move |request| std::future::ready(start_session(&node, sessions.clone(), request)));
@@ -87,7 +100,7 @@ fn start_session(
     sessions: Sessions,
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
-    let (writer, body) = frames::body();
+    let (mut writer, body) = frames::body();
     let session =
         request.headers().get(SESSION_HEADER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let reader = Reader::new(request.into_body());
@@ -96,13 +109,15 @@ fn start_session(
         let peer = writer.clone();
         let disconnected = CancellationToken::new();
         let _guard = disconnected.clone().drop_guard();
-        sessions.lock().extend(session.map(|session| (session, disconnected.clone())));
+        sessions
+            .lock()
+            .extend(session.map(|session| (session, Running { cancel: disconnected.clone(), lane: None })));
         tokio::select! {
             biased;
             // The client has disconnected. Drop its session, as for a local client.
             () = peer.closed() => {}
             () = disconnected.cancelled() => {}
-            () = handle_request(&node, &sessions, reader, &writer, &disconnected) => {}
+            () = handle_request(&node, &sessions, session, reader, &mut writer, &disconnected) => {}
         }
         if let Some(session) = session {
             sessions.cancel(session);
@@ -114,8 +129,9 @@ fn start_session(
 async fn handle_request(
     node: &Handler,
     sessions: &Sessions,
+    session: Option<u64>,
     mut reader: Reader,
-    writer: &Writer,
+    writer: &mut Writer,
     disconnected: &CancellationToken,
 ) {
     let Ok(Some(frame)) = reader.next().await else { return };
@@ -151,16 +167,17 @@ async fn handle_request(
             relay_connection(node.streams.dial(address, with_tls), CHUNK_SIZE, (reader, disconnected), writer)
                 .await
         }
-        TunnelRequest::Service { name } => {
-            relay_connection(
-                node.streams.open_service(&name),
-                BULK_CHUNK_SIZE,
-                (reader, disconnected),
-                writer,
-            )
-            .await
+        TunnelRequest::Service { name, lanes } => {
+            for lane in lanes {
+                let Some((input, output)) = sessions.cancel(lane) else { return };
+                reader.add_lane(input);
+                writer.add_lane(output);
+            }
+            let service = node.streams.open_service(&name);
+            relay_connection(service, BULK_CHUNK_SIZE, (reader, disconnected), writer).await
         }
-        TunnelRequest::Cancel { session } => return sessions.cancel(session),
+        TunnelRequest::Lane => return sessions.reserve_lane(session, reader, writer).await.unwrap_or(()),
+        TunnelRequest::Cancel { session } => return drop(sessions.cancel(session)),
         TunnelRequest::Metrics => respond(writer, node.metrics.text().await.as_bytes()).await,
         TunnelRequest::NodeUsage => respond_json(writer, &node.metrics.nodes().await).await,
         TunnelRequest::PodsUsage => {

@@ -61,7 +61,7 @@ impl AsyncWrite for PipeEnd {
 
 /// Wraps a session as a connection to a target that the node can reach.
 pub(crate) fn connection(session: Session, chunk_size: usize) -> PodConnection {
-    let Session { reader, writer, node, permit, canceller, .. } = session;
+    let Session { reader, writer, node, permits, canceller, .. } = session;
     let disconnected = CancellationToken::new();
     let (pipe, inner) = tokio::io::duplex(2 * chunk_size);
     let failure = Arc::default();
@@ -70,7 +70,7 @@ pub(crate) fn connection(session: Session, chunk_size: usize) -> PodConnection {
     let (input, output) = tokio::io::split(inner);
     tokio::spawn(forward_input(input, chunk_size, writer, disconnected.clone()));
     tokio::spawn(async move {
-        let _permit = permit;
+        let _permits = permits;
         let mut outputs = Outputs { output: Some(output), errors: None };
         let outcome = tokio::select! {
             biased;
@@ -89,7 +89,7 @@ pub(crate) fn connection(session: Session, chunk_size: usize) -> PodConnection {
 
 /// Wraps a session as a command running on the node.
 pub(crate) fn command(session: Session) -> ExecSession {
-    let Session { reader, writer, started, node, permit, canceller } = session;
+    let Session { reader, writer, started, node, permits, canceller } = session;
     let started: SessionStarted = started.parse_json().unwrap_or_default();
     let disconnected = CancellationToken::new();
     let alive = Arc::new(disconnected.clone().drop_guard());
@@ -111,7 +111,7 @@ pub(crate) fn command(session: Session) -> ExecSession {
     });
     let (exit_tx, exit) = oneshot::channel();
     tokio::spawn(async move {
-        let _permit = permit;
+        let _permits = permits;
         let mut outputs = Outputs { output, errors };
         let outcome = tokio::select! {
             biased;

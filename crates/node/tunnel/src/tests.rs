@@ -12,8 +12,9 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
+use node_rpc::services::{BACKUP_DATA, IMAGE};
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -161,6 +162,22 @@ impl NodeStreams for FakeNode {
                 let _ = remote.read_to_end(&mut all).await;
                 let _ = remote.write_all(&all).await;
                 drop(guard);
+            });
+            Ok(Box::pin(local) as PodConnection)
+        })
+    }
+
+    /// Has one service, which echoes its input after EOF.
+    fn open_service<'a>(&'a self, name: &'a str) -> BoxFuture<'a, io::Result<PodConnection>> {
+        Box::pin(async move {
+            if name != BACKUP_DATA {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
+            let ((local, mut remote), guard) = (tokio::io::duplex(256 << 10), self.start_session());
+            tokio::spawn(async move {
+                let (_guard, mut all) = (guard, Vec::new());
+                remote.read_to_end(&mut all).await?;
+                remote.write_all(&all).await
             });
             Ok(Box::pin(local) as PodConnection)
         })
@@ -436,4 +453,54 @@ async fn unknown_service_is_reported_as_unsupported() {
     let server = Server::new().await;
     let error = server.link().open_service("unknown").await.err().expect("an error");
     assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+}
+
+/// Returns the ends of a connection with unlimited bandwidth.
+fn distant_pair(round_trip: Duration) -> [DuplexStream; 2] {
+    let [(near, a), (far, b)] = [(); 2].map(|()| tokio::io::duplex(1 << 20));
+    let ((from_a, to_a), (from_b, to_b)) = (tokio::io::split(a), tokio::io::split(b));
+    for (from, mut to) in [(from_a, to_b), (from_b, to_a)] {
+        let (sender, mut in_flight) = futures::channel::mpsc::unbounded();
+        let chunks = tokio_util::io::ReaderStream::with_capacity(from, 64 << 10);
+        tokio::spawn(chunks.map(move |chunk| Ok((Instant::now() + round_trip / 2, chunk))).forward(sender));
+        tokio::spawn(async move {
+            while let Some((arrival, chunk)) = in_flight.next().await {
+                tokio::time::sleep_until(arrival).await;
+                to.write_all(&chunk?).await?;
+            }
+            io::Result::Ok(())
+        });
+    }
+    [near, far]
+}
+
+#[tokio::test(start_paused = true)]
+async fn bulk_service_sends_megabytes_per_round_trip_in_both_directions() {
+    let (round_trip, node, tunnels) = (Duration::from_millis(20), FakeNode::new(), Arc::<Tunnels>::default());
+    let ([near, far], server) = (distant_pair(round_trip), Arc::clone(&tunnels));
+    tokio::spawn(serve(TokioIo::new(far), node.handler()));
+    tokio::spawn(async move { server.run("b", TokioIo::new(near)).await });
+    while tunnels.find("b").is_none() {
+        tokio::task::yield_now().await;
+    }
+    let link = tunnels.find("b").expect("a node");
+    assert_eq!(link.open_service(IMAGE).await.err().expect("an error").kind(), io::ErrorKind::Unsupported);
+    let sent = Vec::from_iter(0..251_u8).repeat((32 << 20) / 251);
+    for is_abandoned in [true, false] {
+        let mut stream = link.open_service(BACKUP_DATA).await.expect("a stream");
+        let (start, mut received) = (Instant::now(), Vec::new());
+        stream.write_all(&sent).await.expect("a reader");
+        stream.shutdown().await.expect("an end");
+        if !is_abandoned {
+            stream.read_to_end(&mut received).await.expect("an echo");
+            let round_trips = start.elapsed().div_duration_f64(round_trip);
+            assert!(
+                received == sent && round_trips < 12.0,
+                "{} bytes in {round_trips} round trips",
+                received.len()
+            );
+        }
+        drop(stream);
+        node.wait_until_idle().await;
+    }
 }

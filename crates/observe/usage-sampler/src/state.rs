@@ -172,9 +172,15 @@ impl State {
                 .filter(|previous| previous.size == report.size)
                 .and_then(|previous| previous.growth_error);
             let (uid, node, size) = (report.uid.clone(), node.to_owned(), report.size);
-            self.measurements
-                .volumes
-                .insert(key, VolumeMeasurement { uid, node, size, bytes, inodes, write_rate, growth_error });
+            let mut tracking = report.tracking.clone();
+            if let Some(tracking) = &mut tracking {
+                let reason = tracking.forecast.iter_mut().map(|forecast| &mut forecast.reason);
+                reason.chain(&mut tracking.missed_write).for_each(|text| *text = sanitize(text));
+            }
+            self.measurements.volumes.insert(
+                key,
+                VolumeMeasurement { uid, node, size, bytes, inodes, write_rate, growth_error, tracking },
+            );
             let set = set_of(world, claim).map(|set| name(&set.metadata));
             let point = Point { used: bytes.used, capacity: bytes.capacity, ..Point::default() };
             points.push((series_id(world, Kind::Claim, &claim.metadata, set), point));

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::inject::Clock;
@@ -308,6 +308,8 @@ async fn start_node(
     images.set_disk_reserve(store::release_reserve, instance.state());
     let volumes = Volumes::open(&volumes_dir)?;
     volumes.allow_disks(&settings.volume_path)?;
+    volumes.persist_tracking(&instance.run_dir());
+    components.clients.spawn_until_stop(maintain_tracking(volumes.clone()));
     let deps = node::Dependencies {
         clients,
         informers,
@@ -328,6 +330,14 @@ async fn start_node(
     let requests = shutdown::listen(instance)?;
     group.spawn_until_stop(shutdown::serve(requests, node.clone(), components.pods_stopped.clone()));
     Ok(node)
+}
+
+async fn maintain_tracking(volumes: Volumes) {
+    loop {
+        let volumes = volumes.clone();
+        let _ = tokio::task::spawn_blocking(move || volumes.maintain_tracking(SystemTime::now())).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
 }
 
 /// Opens the kubelet port. Call it after binding the API's sockets, which take precedence if the ports are equal.

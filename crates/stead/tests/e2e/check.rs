@@ -97,6 +97,7 @@ fn fresh_host_passes_and_stays_unchanged() {
     .lacks("skipped")
     .has("ok ports", "127.0.0.1:6443 (API) is free")
     .has("", "fsync /run/stead/disk/data: median")
+    .has("info change-tracking", "/run/stead/disk/data: copies reread")
     .has("warning disk", "a reboot deletes its data");
     check("as='setpriv --reuid=65534 --clear-groups'; check")
         .lacks("failed")
@@ -213,8 +214,7 @@ fn ports_and_firewalls_are_checked_for_the_role() {
         .has("failed ports 10.42.0.1:53", "in use")
         .has("ok vxlan", "");
 
-    let chain =
-        "chain input { type filter hook input priority 0; policy drop; tcp dport { 2379, 2380 } accept; }";
+    let chain = "chain input { type filter hook input priority 0; policy drop; tcp dport { 2379, 2380, 10250 } accept; }";
     check(&format!("nft 'table inet own {{ {chain}; }}'; check")).has("ok firewall", "");
     let fixes = check("check --role server").fixes("warning firewall");
     assert_eq!(fixes, "nft insert rule inet own input tcp dport 6443 accept");
@@ -223,8 +223,10 @@ fn ports_and_firewalls_are_checked_for_the_role() {
         assert!(succeeds(&format!(
             "{program} -w -A INPUT -p tcp --dport 1; {program} -w -P INPUT DROP; {program} -w -P FORWARD DROP"
         )));
-        let fixes =
-            check("check --role server").has("warning firewall", "2379/tcp").fixes("warning firewall");
+        let fixes = check("check --role server")
+            .has("warning firewall", "2379/tcp")
+            .has("warning firewall", "10250/tcp")
+            .fixes("warning firewall");
         let fixes = fixes.replace("iptables -I", "iptables-nft -I").replace(" -I", " -w -I");
         check(&format!("{fixes}; check --role server")).has("ok firewall", "");
     }

@@ -204,3 +204,14 @@ fn access_modes_limit_pvc_sharing() {
     fixture.delete::<Pod>("first");
     fixture.watch_object_until::<Pod>("second", "ready", is_ready);
 }
+
+/// Reads a file from the directory of a snapshot, which is packed unless the host has reflinks.
+fn read_in_snapshot(stead: &Stead, dir: &std::path::Path, file: &str) -> String {
+    let scratch = tempfile::tempdir().expect("a directory");
+    let mut data = dir.join("data");
+    if !data.exists() {
+        data = scratch.path().join("data");
+        stead.run(&format!("volume extract '{}' '{}'", dir.display(), data.display()));
+    }
+    std::fs::read_to_string(data.join(file)).expect("a file in the snapshot")
+}

@@ -34,14 +34,46 @@ pub(crate) fn fd_path(handle: &File) -> PathBuf {
     format!("/proc/self/fd/{}", handle.as_raw_fd()).into()
 }
 
-/// Returns the sorted names in a directory.
-pub(crate) fn names(dir: &File) -> Result<Vec<Vec<u8>>, Errno> {
-    let entries = Dir::new(openat(dir, c".", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)?;
-    let names = entries.map(|entry| Ok(entry?.file_name().to_bytes().to_vec()));
-    let mut names = names.collect::<Result<Vec<_>, Errno>>()?;
-    names.retain(|name| !matches!(&name[..], b"." | b".."));
-    names.sort_unstable();
-    Ok(names)
+/// The sorted names in a directory. They share buffers, because there may be millions.
+#[derive(Default)]
+pub(crate) struct Names {
+    buffers: Vec<Vec<u8>>,
+    /// The buffer, start and end of each name.
+    positions: Vec<(u32, u16, u16)>,
+}
+
+impl Names {
+    const BUFFER_BYTES: usize = 8 << 10;
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        self.positions.iter().map(|position| self.get(*position))
+    }
+
+    fn get(&self, (buffer, start, end): (u32, u16, u16)) -> &[u8] {
+        &self.buffers[buffer as usize][start.into()..end.into()]
+    }
+}
+
+pub(crate) fn names(dir: &File) -> Result<Names, Errno> {
+    let (mut names, mut buffer, mut positions) = (Names::default(), Vec::new(), Vec::new());
+    for entry in Dir::new(openat(dir, c".", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)? {
+        let entry = entry?;
+        let name = entry.file_name().to_bytes();
+        if buffer.len() + name.len() > Names::BUFFER_BYTES {
+            names.buffers.push(std::mem::replace(&mut buffer, Vec::with_capacity(Names::BUFFER_BYTES)));
+        }
+        if !matches!(name, b"." | b"..") {
+            positions.push((
+                names.buffers.len() as u32,
+                buffer.len() as u16,
+                (buffer.len() + name.len()) as u16,
+            ));
+            buffer.extend_from_slice(name);
+        }
+    }
+    names.buffers.push(buffer);
+    positions.sort_unstable_by_key(|position| names.get(*position));
+    Ok(Names { positions, ..names })
 }
 
 #[cfg(test)]

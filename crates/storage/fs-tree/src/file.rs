@@ -4,10 +4,10 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use rustix::fs::{SeekFrom, fgetxattr, flistxattr, seek};
+use rustix::fs::{FileType, SeekFrom, Stat, fgetxattr, flistxattr, fstat, seek};
 use rustix::io::{Errno, pread, retry_on_intr};
 
-use crate::{Error, Xattrs, xattr};
+use crate::{Error, Version, Xattrs, wait_for_direct_writes, xattr};
 
 /// The unit in which files are read. It fits in a CPU's cache, and is a multiple of every block size.
 pub const SEGMENT_BYTES: usize = 256 << 10;
@@ -24,6 +24,18 @@ pub struct OpenFile {
 }
 
 impl OpenFile {
+    /// Prepares a file for reading, by waiting for its direct writes where that is possible.
+    pub fn new(file: File, path: PathBuf, size: u64) -> Self {
+        let is_idle = |stat: Stat| {
+            Version::from_stat(&stat).is_idle() && FileType::from_raw_mode(stat.st_mode).is_file()
+        };
+        if !fstat(&file).is_ok_and(is_idle) {
+            // Otherwise the copy may lack an unacknowledged write, as after a power failure. Such a file never settles.
+            let _ = wait_for_direct_writes(&file);
+        }
+        Self { file, path, size }
+    }
+
     /// Fills `buffer` from `offset`.
     ///
     /// # Errors

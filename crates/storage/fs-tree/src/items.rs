@@ -8,7 +8,7 @@ use std::path::Path;
 use rustix::fs::FileType;
 
 use crate::entry::{Entry, EntryKind, Meta, join, split_time};
-use crate::{DirEntry, Error, ListedFile, Listing, OpenFile, Xattrs};
+use crate::{DirEntry, Entries, Error, ListedFile, Listing, OpenFile, Xattrs};
 
 /// A listed entry. The image of a block volume is a file with an empty path and no metadata.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct Item<'l> {
     pub path: Vec<u8>,
     /// The type. That of a directory has no names.
     pub kind: EntryKind,
-    children: &'l [DirEntry],
+    children: Option<&'l Entries>,
 }
 
 impl Item<'_> {
@@ -30,12 +30,16 @@ impl Item<'_> {
 
     /// Returns the sorted names in a directory.
     pub fn names(&self) -> Vec<Vec<u8>> {
-        self.children.iter().map(|child| child.name.as_bytes().to_vec()).collect()
+        self.children
+            .into_iter()
+            .flat_map(Entries::iter)
+            .map(|child| child.name.as_bytes().to_vec())
+            .collect()
     }
 
     /// Returns the entry. That of a regular file lacks the extended attributes.
     pub fn entry(&self) -> Entry {
-        let details = self.listed.entry.details.as_ref();
+        let details = self.listed.entry.details;
         self.with_xattrs(details.map(|details| details.xattrs.clone()).unwrap_or_default())
     }
 
@@ -45,7 +49,7 @@ impl Item<'_> {
     }
 
     fn with_xattrs(&self, attributes: Xattrs) -> Entry {
-        let DirEntry { mode, uid: user, gid: group, version, .. } = *self.listed.entry;
+        let DirEntry { mode, uid: user, gid: group, version, .. } = self.listed.entry;
         let modified = split_time(version.mtime);
         let meta = match self.kind {
             EntryKind::HardLink(_) => Meta::default(),
@@ -65,10 +69,16 @@ impl Listing {
     /// Returns the entries in traversal order: a directory is followed by its contents, sorted by name.
     pub fn items(&self) -> impl Iterator<Item = Item<'_>> {
         let mut first_paths = HashMap::new();
-        let mut stack = vec![ListedFile { dir: Path::new(""), entry: &self.root }];
+        let mut stack = vec![(Path::new(""), self.root.iter())];
         std::iter::from_fn(move || {
-            let listed @ ListedFile { dir, entry } = stack.pop()?;
-            let (path, mut children) = (join(dir.as_os_str().as_bytes(), entry.name.as_bytes()), &[][..]);
+            let listed @ ListedFile { dir, entry } = loop {
+                let (dir, entries) = stack.last_mut()?;
+                if let Some(entry) = entries.next() {
+                    break ListedFile { dir, entry };
+                }
+                stack.pop();
+            };
+            let (path, mut children) = (join(dir.as_os_str().as_bytes(), entry.name.as_bytes()), None);
             let mut kind = match (entry.file_type(), &entry.details) {
                 (_, None) => EntryKind::File(entry.version.size),
                 (FileType::Directory, _) => EntryKind::Directory(Vec::new()),
@@ -77,8 +87,8 @@ impl Listing {
             };
             if matches!(kind, EntryKind::Directory(_)) {
                 if let Some((dir, entries)) = self.dirs.get_key_value(Path::new(OsStr::from_bytes(&path))) {
-                    stack.extend(entries.iter().rev().map(|entry| ListedFile { dir, entry }));
-                    children = entries.as_slice();
+                    stack.push((dir, entries.iter()));
+                    children = Some(entries);
                 }
             } else if entry.links > 1 {
                 let first = first_paths.entry(entry.key).or_insert_with(|| path.clone());

@@ -1,24 +1,30 @@
 //! The tree walker, change detector and writer behind snapshots, clones, backups, volume moves and `stead move`.
 //!
 //! [`Root::scan`] lists a tree with the [`Version`] of each file. A file that was read after [`Root::settle`] need not
-//! be read again while its version stays the same. For a file that does change, a [`BlockMap`] finds the blocks that
-//! differ from the first read, and keeps them in a [`Stage`]. [`Writer`] and [`Target`] write a copy. The crate does
+//! be read again while its version stays the same. For a file that does change, [`Fingerprints`] find the blocks that
+//! differ from the first read, and a [`Stage`] keeps them. [`Writer`] and [`Target`] write a copy. The crate does
 //! not freeze writers. All calls block. It uses no procedural macros, because the copier's build compiles it again.
 //!
 //! **Invariant: a file counts as unchanged only if every write to it would have changed its version. No operation
 //! follows a symbolic link in a tree.**
 
 mod beneath;
-mod block_map;
+mod btrfs;
+mod direct_io;
 pub mod entry;
 mod file;
 mod fingerprints;
+mod forecast;
 mod items;
+mod listing;
 mod parallel;
 mod scan;
+pub mod scrub;
 mod stage;
 mod sys;
 mod target;
+#[cfg(test)]
+mod test_disk;
 mod tracking;
 mod version;
 mod writer;
@@ -27,13 +33,16 @@ pub mod xattr;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
-pub use block_map::BlockMap;
+pub use btrfs::Btrfs;
+pub use direct_io::wait_for_direct_writes;
 pub use file::{OpenFile, SEGMENT_BYTES};
-pub use fingerprints::{Fingerprints, Segment};
+pub use fingerprints::{Fingerprints, Segment, align, split};
+pub use forecast::FreezeForecast;
 pub use items::Item;
+pub use listing::{Details, DirEntry, Entries, ListedFile, Listing};
 pub use parallel::{for_each, threads};
-pub use scan::{Details, DirEntry, ListedFile, Listing, Root};
-pub use stage::{Stage, Staged};
+pub use scan::Root;
+pub use stage::{Reflink, Stage, Staged};
 pub use target::{Target, set_metadata, write_sparse};
 pub use tracking::{Changes, FullScan, Mark, Tracker};
 pub use version::{FileKey, Time, Version};

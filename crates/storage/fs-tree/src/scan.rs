@@ -16,8 +16,9 @@ use rustix::io::Errno;
 
 use crate::beneath::{self, fd_path};
 use crate::file::{self, OpenFile};
+use crate::listing::{Details, DirEntry, Entries, EntriesBuilder, ListedFile, Listing};
 use crate::version::{self, FileKey, Version};
-use crate::{Error, FullScan, Time, Tracker, Xattrs, for_each, threads, xattr};
+use crate::{Error, FullScan, Time, Tracker, for_each, threads, xattr};
 
 const MAX_SCAN_THREADS: usize = 8;
 
@@ -30,79 +31,6 @@ pub struct Root {
     pub(crate) has_reliable_versions: bool,
     pub(crate) tracker: Arc<dyn Tracker>,
     excluded: &'static [u8],
-}
-
-/// A directory entry.
-#[derive(Debug)]
-pub struct DirEntry {
-    /// The name, which is empty for the root.
-    pub name: Box<OsStr>,
-    /// The file's identity.
-    pub key: FileKey,
-    /// The size and times.
-    pub version: Version,
-    /// The access time.
-    pub atime: Time,
-    /// `st_mode`.
-    pub mode: u32,
-    /// The owner.
-    pub uid: u32,
-    /// The group.
-    pub gid: u32,
-    /// The number of hard links.
-    pub links: u64,
-    /// The disk space in use, in bytes.
-    pub allocated: u64,
-    /// Set for everything but regular files.
-    pub details: Option<Box<Details>>,
-}
-
-impl DirEntry {
-    /// Returns the file type.
-    pub fn file_type(&self) -> FileType {
-        FileType::from_raw_mode(self.mode)
-    }
-}
-
-/// The content of an entry that is not a regular file.
-#[derive(Debug, Default)]
-pub struct Details {
-    /// The target of a symbolic link.
-    pub target: Vec<u8>,
-    /// The number of a device.
-    pub device: u64,
-    /// The extended attributes.
-    pub xattrs: Xattrs,
-}
-
-/// The result of a scan.
-#[derive(Debug)]
-pub struct Listing {
-    /// The root itself.
-    pub root: DirEntry,
-    /// The entries of each directory, by its path relative to the root.
-    pub dirs: BTreeMap<PathBuf, Vec<DirEntry>>,
-}
-
-/// A regular file in a listing.
-#[derive(Clone, Copy, Debug)]
-pub struct ListedFile<'a> {
-    /// Its directory, relative to the root.
-    pub dir: &'a Path,
-    /// Its entry.
-    pub entry: &'a DirEntry,
-}
-
-impl Listing {
-    /// Returns the regular files. A file with hard links appears once per name.
-    pub fn files(&self) -> impl Iterator<Item = ListedFile<'_>> {
-        let nested = self
-            .dirs
-            .iter()
-            .flat_map(|(dir, entries)| entries.iter().map(move |entry| ListedFile { dir, entry }));
-        let root = ListedFile { dir: Path::new(""), entry: &self.root };
-        nested.chain([root]).filter(|file| file.entry.details.is_none())
-    }
 }
 
 impl Root {
@@ -153,7 +81,7 @@ impl Root {
             })?;
             for (dir, entries) in listed.try_iter() {
                 let subdirs = entries.iter().filter(|entry| entry.file_type() == FileType::Directory);
-                level.extend(subdirs.map(|entry| dir.join(&*entry.name)));
+                level.extend(subdirs.map(|entry| dir.join(entry.name)));
                 dirs.insert(dir, entries);
             }
         }
@@ -166,50 +94,50 @@ impl Root {
         }
     }
 
-    fn root_entry(&self) -> Result<DirEntry, Errno> {
-        let mut entry = self.entry(OsStr::new(""), &fstat(&self.file)?);
+    fn root_entry(&self) -> Result<Entries, Errno> {
+        let (mut entry, mut root) =
+            (self.entry(OsStr::new(""), &fstat(&self.file)?), EntriesBuilder::default());
         if self.is_dir() {
-            entry.details =
-                Some(Box::new(Details { xattrs: file::xattrs(&self.file)?, ..Details::default() }));
+            root.push(&entry, Some(Details { xattrs: file::xattrs(&self.file)?, ..Details::default() }));
         } else {
             entry.mode = FileType::RegularFile.as_raw_mode() | (entry.mode & 0o7777);
             entry.version.size = seek(&self.file, SeekFrom::End(0))?;
+            root.push(&entry, None);
         }
-        Ok(entry)
+        Ok(root.finish())
     }
 
-    fn list(&self, path: &Path, is_live: bool) -> Result<Vec<DirEntry>, Errno> {
+    fn list(&self, path: &Path, is_live: bool) -> Result<Entries, Errno> {
         let dir = beneath::handle(&self.file, path.as_os_str().as_bytes(), OFlags::DIRECTORY)?;
-        let names = beneath::names(&dir)?;
-        let mut entries = Vec::with_capacity(names.len());
+        let (names, mut entries) = (beneath::names(&dir)?, EntriesBuilder::default());
         for name in names.iter().filter(|name| !path.as_os_str().is_empty() || *name != self.excluded) {
             match self.read_entry(&dir, name) {
+                Ok((entry, details)) => entries.push(&entry, details),
                 Err(Errno::NOENT | Errno::INVAL | Errno::STALE) if is_live => {}
-                entry => entries.push(entry?),
+                Err(errno) => return Err(errno),
             }
         }
-        Ok(entries)
+        Ok(entries.finish())
     }
 
-    fn read_entry(&self, dir: &File, name: &[u8]) -> Result<DirEntry, Errno> {
+    fn read_entry<'n>(&self, dir: &File, name: &'n [u8]) -> Result<(DirEntry<'n>, Option<Details>), Errno> {
         let stat = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-        let mut entry = self.entry(OsStr::from_bytes(name), &stat);
+        let entry = self.entry(OsStr::from_bytes(name), &stat);
         let target = match entry.file_type() {
-            FileType::RegularFile => return Ok(entry),
+            FileType::RegularFile => return Ok((entry, None)),
             FileType::Symlink => readlinkat(dir, name, Vec::new())?.into_bytes(),
             _ => Vec::new(),
         };
-        let path = fd_path(dir).join(&*entry.name);
+        let path = fd_path(dir).join(entry.name);
         let xattrs =
             xattr::read(|names| llistxattr(&path, names), |name, value| lgetxattr(&path, name, value))?;
-        entry.details = Some(Box::new(Details { target, device: stat.st_rdev, xattrs }));
-        Ok(entry)
+        Ok((entry, Some(Details { target, device: stat.st_rdev, xattrs })))
     }
 
     #[allow(clippy::useless_conversion, reason = "st_nlink has 32 bits on arm64")]
-    fn entry(&self, name: &OsStr, stat: &Stat) -> DirEntry {
+    fn entry<'n>(&self, name: &'n OsStr, stat: &Stat) -> DirEntry<'n> {
         DirEntry {
-            name: name.into(),
+            name,
             key: FileKey { device: stat.st_dev ^ self.metadata.dev(), inode: stat.st_ino },
             version: Version::from_stat(stat),
             atime: Time::from(stat.st_atime) * 1_000_000_000 + Time::from(stat.st_atime_nsec),
@@ -231,9 +159,9 @@ impl Root {
         let size = listed.entry.version.size;
         if !self.is_dir() {
             let file = self.file.try_clone().map_err(Error::read(&self.path))?;
-            return Ok(OpenFile { file, size, path: self.path.clone() });
+            return Ok(OpenFile::new(file, self.path.clone(), size));
         }
-        let path = listed.dir.join(&*listed.entry.name);
+        let path = listed.dir.join(listed.entry.name);
         let open = || {
             // Check the type first: opening a device that has replaced the file could have side effects.
             let handle = beneath::handle(&self.file, path.as_os_str().as_bytes(), OFlags::empty())?;
@@ -246,7 +174,7 @@ impl Root {
             open(OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY))
         };
         let file = open().map_err(|errno| self.error(&path, errno))?.into();
-        Ok(OpenFile { file, size, path: self.path.join(path) })
+        Ok(OpenFile::new(file, self.path.join(path), size))
     }
 
     fn error(&self, path: &Path, errno: Errno) -> Error {

@@ -4,9 +4,9 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use rustix::fs::{fstatvfs, ioctl_ficlone};
 use rustix::io::Errno;
@@ -17,6 +17,10 @@ use crate::{Error, OpenFile};
 const MAX_MEMORY_BYTES: u64 = 16 << 20;
 /// The number of bytes written between checks of the free space.
 const SPACE_CHECK_BYTES: u64 = 1 << 20;
+/// A smaller file is read about as fast as it is cloned.
+const MIN_REFLINK_BYTES: u64 = 32 << 20;
+/// Each reflink holds a descriptor.
+const MAX_REFLINKS: usize = 256;
 
 /// Holds compressed blocks until it is dropped.
 #[derive(Debug)]
@@ -26,11 +30,21 @@ pub struct Stage {
     memory_bytes: AtomicU64,
     file_bytes: AtomicU64,
     file: OnceLock<File>,
+    /// Each [`Reflink`] holds a reference, which counts them.
+    reflinks: Arc<()>,
+}
+
+/// A point-in-time copy that shares the blocks of a file. It has none of its metadata.
+#[derive(Debug)]
+pub struct Reflink {
+    /// The copy.
+    pub file: OpenFile,
+    _counted: Arc<()>,
 }
 
 /// The location of a staged block.
 #[derive(Debug)]
-pub(crate) enum Slot {
+enum Slot {
     Memory(Box<[u8]>),
     File { offset: u64, length: usize },
 }
@@ -51,16 +65,21 @@ impl Stage {
             memory_bytes: 0.into(),
             file_bytes: 0.into(),
             file: OnceLock::new(),
+            reflinks: Arc::default(),
         }
     }
 
-    /// Returns a point-in-time copy that shares the file's blocks, if the file system supports that.
-    pub fn reflink(&self, source: &OpenFile) -> Option<OpenFile> {
+    /// Clones a large file, if the file system supports that. An untracked file can then be read after the freeze.
+    pub fn reflink(&self, source: &OpenFile) -> Option<Reflink> {
+        if source.size < MIN_REFLINK_BYTES || Arc::strong_count(&self.reflinks) > MAX_REFLINKS {
+            return None;
+        }
         let file = tempfile::tempfile_in(&self.dir).ok()?;
         // While the copy exists, the writer needs new space for each block that it overwrites.
         self.check_space(&file, source.size).ok()?;
         ioctl_ficlone(&file, &source.file).ok()?;
-        Some(OpenFile { file, path: source.path.clone(), size: source.size })
+        let file = OpenFile { file, path: source.path.clone(), size: source.size };
+        Some(Reflink { file, _counted: Arc::clone(&self.reflinks) })
     }
 
     /// Stores bytes.
@@ -69,7 +88,22 @@ impl Stage {
     ///
     /// Fails if the disk is full.
     pub fn put(&self, bytes: &[u8]) -> Result<Staged, Error> {
-        Ok(Staged { slot: self.write(bytes, None)?, size: bytes.len() })
+        self.replace(None, bytes)
+    }
+
+    /// Like [`Stage::put`], but reuses the space of `previous` if possible.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk is full.
+    pub fn replace(&self, previous: Option<Staged>, bytes: &[u8]) -> Result<Staged, Error> {
+        Ok(Staged { slot: self.write(bytes, previous.map(|old| old.slot).as_ref())?, size: bytes.len() })
+    }
+
+    /// Returns whether less space is left than is in use.
+    pub fn is_half_full(&self) -> bool {
+        let used = self.memory_bytes.load(Relaxed) + self.file_bytes.load(Relaxed);
+        used > MAX_MEMORY_BYTES / 2 && self.file().and_then(|file| self.check_space(file, used)).is_err()
     }
 
     /// Returns the bytes that were passed to [`Stage::put`].
@@ -82,7 +116,7 @@ impl Stage {
     }
 
     /// Stores a block, in the space of its `previous` version if it fits.
-    pub(crate) fn write(&self, block: &[u8], previous: Option<&Slot>) -> Result<Slot, Error> {
+    fn write(&self, block: &[u8], previous: Option<&Slot>) -> Result<Slot, Error> {
         let mut bytes = Vec::new();
         blocks::lz4::compress(block, &mut bytes);
         let length = bytes.len() as u64;
@@ -108,7 +142,7 @@ impl Stage {
     }
 
     /// Returns a block of `size` bytes.
-    pub(crate) fn read(&self, slot: &Slot, size: usize) -> Result<Vec<u8>, Error> {
+    fn read(&self, slot: &Slot, size: usize) -> Result<Vec<u8>, Error> {
         let block = match slot {
             Slot::Memory(bytes) => blocks::lz4::decompress(bytes, size),
             Slot::File { offset, length } => {

@@ -1,13 +1,112 @@
-//! The one system call that `rustix` lacks.
+//! The system calls that `rustix` lacks.
 //!
-//! Safety: it receives an open descriptor and no pointers.
+//! Safety: each receives open descriptors, and buffers that have the size and layout of the kernel's structure and
+//! outlive its use of them. Structures are written as 64-bit words, for little-endian CPUs.
 
 #![allow(unsafe_code)]
 
 use std::fs::File;
+use std::io;
 use std::os::fd::AsRawFd;
+
+use rustix::ioctl::opcode;
 
 /// Starts to write the file's dirty pages to disk. A later sync reports any error.
 pub(crate) fn start_writeback(file: &File) {
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
+}
+
+fn check(result: impl Into<i64>) -> io::Result<()> {
+    if result.into() < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+pub(crate) fn descriptor(file: &File) -> u64 {
+    file.as_raw_fd().cast_unsigned().into()
+}
+
+/// Returns false only if no process has the file open for writing, which is the condition for a read lease.
+pub(crate) fn may_have_writers(file: &File) -> bool {
+    const F_SETSIG: i32 = 10;
+    let set = |command, value: i32| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    // A broken lease raises a signal. SIGURG is ignored by default, whereas SIGIO terminates the process.
+    !(set(F_SETSIG, libc::SIGURG)
+        && set(libc::F_SETLEASE, libc::F_RDLCK)
+        && set(libc::F_SETLEASE, libc::F_UNLCK))
+}
+
+/// Calls `EXT4_IOC_MOVE_EXT` for a block that no file can have.
+pub(crate) fn move_invalid_extent(file: &File, donor: &File) -> io::Result<()> {
+    let mut request: [u64; 5] = [descriptor(donor) << 32, u32::MAX.into(), u32::MAX.into(), 1, 0];
+    check(unsafe {
+        libc::ioctl(file.as_raw_fd(), opcode::read_write::<[u64; 5]>(b'f', 15) as _, &raw mut request)
+    })
+}
+
+/// Calls `FIDEDUPERANGE` for the start of two files, and returns whether the kernel found a difference.
+pub(crate) fn deduplicate(source: &File, target: &File, length: u64) -> io::Result<bool> {
+    let mut request: [u64; 7] = [0, length, 1, descriptor(target), 0, 0, 0];
+    check(unsafe {
+        libc::ioctl(source.as_raw_fd(), opcode::read_write::<[u64; 3]>(0x94, 54) as _, &raw mut request)
+    })?;
+    match request[6] as i32 {
+        status @ ..0 => Err(io::Error::from_raw_os_error(-status)),
+        status => Ok(status == 1),
+    }
+}
+
+/// Submits an asynchronous write of `length` bytes of ones to the start of a file, and calls `meanwhile`.
+pub(crate) fn during_write<T>(file: &File, length: usize, meanwhile: impl FnOnce() -> T) -> io::Result<T> {
+    const ALIGNMENT: usize = 4096;
+    const IOCB_CMD_PWRITE: u64 = 1;
+    struct Context(u64);
+    impl Drop for Context {
+        /// Waits for the write, before its buffer is freed.
+        fn drop(&mut self) {
+            unsafe { libc::syscall(libc::SYS_io_destroy, self.0) };
+        }
+    }
+    let buffer = vec![1_u8; length + ALIGNMENT];
+    let address = buffer.as_ptr().expose_provenance().next_multiple_of(ALIGNMENT) as u64;
+    let mut request: [u64; 8] =
+        [0, 0, IOCB_CMD_PWRITE | descriptor(file) << 32, address, length as u64, 0, 0, 0];
+    let (mut context, requests) = (Context(0), [&raw mut request]);
+    check(unsafe { libc::syscall(libc::SYS_io_setup, 1_u64, &raw mut context.0) })?;
+    check(unsafe { libc::syscall(libc::SYS_io_submit, context.0, 1_u64, &raw const requests) })?;
+    Ok(meanwhile())
+}
+
+/// A request whose argument is at most [`IOCTL_BYTES`] long, and contains no pointers.
+#[derive(Clone, Copy)]
+pub(crate) enum BtrfsRequest {
+    CreateSnapshot,
+    DestroySnapshot,
+    SearchTree,
+    LookUpInode,
+    FileSystemInfo,
+}
+
+pub(crate) const IOCTL_BYTES: usize = 4096;
+
+/// Sends `words` followed by `name` and zeros, and returns the argument as the kernel left it.
+pub(crate) fn btrfs(file: &File, request: BtrfsRequest, words: &[u64], name: &[u8]) -> io::Result<Vec<u8>> {
+    let opcode = match request {
+        BtrfsRequest::CreateSnapshot => opcode::write::<[u8; IOCTL_BYTES]>(0x94, 1),
+        BtrfsRequest::DestroySnapshot => opcode::write::<[u8; IOCTL_BYTES]>(0x94, 15),
+        BtrfsRequest::SearchTree => opcode::read_write::<[u8; IOCTL_BYTES]>(0x94, 17),
+        BtrfsRequest::LookUpInode => opcode::read_write::<[u8; IOCTL_BYTES]>(0x94, 18),
+        BtrfsRequest::FileSystemInfo => opcode::read::<[u8; 1024]>(0x94, 31),
+    };
+    let mut argument = vec![0; IOCTL_BYTES];
+    let input = words.iter().flat_map(|word| word.to_le_bytes()).chain(name.iter().copied());
+    argument.iter_mut().zip(input).for_each(|(to, byte)| *to = byte);
+    check(unsafe { libc::ioctl(file.as_raw_fd(), opcode as _, argument.as_mut_ptr()) })?;
+    Ok(argument)
+}
+
+/// Calls `FS_IOC_FIEMAP` with `FIEMAP_FLAG_SYNC`, and requests no extents.
+pub(crate) fn sync_extents(file: &File) -> io::Result<()> {
+    let mut request: [u64; 4] = [0, 1, 1, 0];
+    check(unsafe {
+        libc::ioctl(file.as_raw_fd(), opcode::read_write::<[u64; 4]>(b'f', 11) as _, &raw mut request)
+    })
 }

@@ -109,7 +109,10 @@ impl Target {
     /// Removes the entries of a directory whose names are not kept.
     pub fn retain(&self, dir: &[u8], is_kept: impl Fn(&Vec<u8>) -> bool) -> io::Result<()> {
         let names = names(&self.handle(dir)?)?;
-        names.iter().filter(|name| !is_kept(name)).try_for_each(|name| self.remove(&join(dir, name)))
+        names
+            .iter()
+            .filter(|name| !is_kept(&name.to_vec()))
+            .try_for_each(|name| self.remove(&join(dir, name)))
     }
 
     /// Like [`Target::create`], but replaces an existing entry.

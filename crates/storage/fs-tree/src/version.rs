@@ -1,9 +1,9 @@
 //! Decides when a file's metadata proves that its content is unchanged.
 //!
-//! A version includes `st_ctime`, which a process cannot set. Two kinds of write still leave it unchanged: one in the
-//! same tick of the kernel's clock as the previous write, and one through `mmap` to a page that is already dirty.
-//! [`Root::settle`] rules out both: it waits for the tick to end, then has dirty pages written back, which
-//! write-protects them.
+//! A version includes `st_ctime`, which a process cannot set. Three kinds of write still leave it unchanged: one in the
+//! same tick of the kernel's clock as the previous write, a direct write that is still in flight, and one through
+//! `mmap` to a page that is already dirty. [`Root::settle`] waits for the first two, then has dirty pages written back,
+//! which write-protects them.
 
 use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -12,13 +12,18 @@ use rustix::fs::{Stat, fstat, fstatfs, syncfs};
 
 use crate::{Error, ListedFile, Root};
 
-/// Covers a tick of the kernel's clock, and direct writes that have set the ctime but are still in flight.
-const SETTLE_TIME: Duration = Duration::from_millis(200);
+/// Covers a tick of the kernel's clock, also one that is late.
+pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(200);
+/// A write has completed or failed this long after it set the ctime. Disks time out much earlier.
+const MAX_WRITE_TIME: Duration = Duration::from_secs(600);
 /// With more files than this, one `syncfs` is cheaper than syncing each.
 const MAX_SYNCED_FILES: usize = 64;
 /// The file systems that update the ctime when a mapped page becomes dirty: ext4, XFS, btrfs and F2FS. Others, such as
 /// tmpfs, do so late or never.
-const RELIABLE_FILE_SYSTEMS: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0xF2F5_2010];
+const RELIABLE_FILE_SYSTEMS: [i128; 4] = [EXT4, XFS, BTRFS, 0xF2F5_2010];
+pub(crate) const EXT4: i128 = 0xEF53;
+pub(crate) const XFS: i128 = 0x5846_5342;
+pub(crate) const BTRFS: i128 = 0x9123_683E;
 
 /// Nanoseconds since 1970.
 pub type Time = i128;
@@ -53,6 +58,16 @@ impl Version {
         }
     }
 
+    /// Returns the time since the last change.
+    pub(crate) fn age(&self) -> Duration {
+        Duration::from_nanos(u64::try_from(now() - self.ctime).unwrap_or(0))
+    }
+
+    /// Returns whether the last write is too old to be in flight.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.age() > MAX_WRITE_TIME
+    }
+
     /// Returns the time until a write is sure to get another ctime, or `None` if the ctime is in the future.
     fn settles_in(&self, now: Time) -> Option<Duration> {
         let age = Duration::from_nanos(u64::try_from(now - self.ctime).ok()?);
@@ -62,8 +77,17 @@ impl Version {
     }
 }
 
+fn now() -> Time {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().cast_signed()
+}
+
+/// Returns the magic number of a file's file system, or zero.
+pub(crate) fn file_system(file: &File) -> i128 {
+    fstatfs(file).map_or(0, |stat| stat.f_type.into())
+}
+
 pub(crate) fn has_reliable_versions(root: &File) -> bool {
-    fstatfs(root).is_ok_and(|stat| RELIABLE_FILE_SYSTEMS.contains(&stat.f_type.into()))
+    RELIABLE_FILE_SYSTEMS.contains(&file_system(root))
 }
 
 impl Root {
@@ -77,18 +101,25 @@ impl Root {
         if !self.has_reliable_versions {
             return Ok(vec![false; files.len()]);
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().cast_signed();
+        let now = now();
         let delay = |file: &ListedFile<'_>| file.entry.version.settles_in(now);
         std::thread::sleep(files.iter().filter_map(delay).max().unwrap_or_default());
         let syncs_all = files.len() > MAX_SYNCED_FILES;
         if syncs_all {
             syncfs(&self.file).map_err(Error::read(&self.path))?;
         }
-        files.iter().map(|file| Ok(delay(file).is_some() && (syncs_all || self.sync(*file)?))).collect()
+        files
+            .iter()
+            .map(|file| Ok(delay(file).is_some() && self.complete_writes(*file, syncs_all)?))
+            .collect()
     }
 
-    /// Syncs a file, unless it has changed again: that would slow its writer for nothing.
-    fn sync(&self, listed: ListedFile<'_>) -> Result<bool, Error> {
+    /// Completes the writes to a file, unless it has changed again: that would slow its writer for nothing.
+    fn complete_writes(&self, listed: ListedFile<'_>, is_synced: bool) -> Result<bool, Error> {
+        let is_idle = listed.entry.version.is_idle();
+        if is_idle && is_synced {
+            return Ok(true);
+        }
         let open = match self.open_file(listed) {
             Err(Error::Replaced(_)) => return Ok(false),
             open => open?,
@@ -96,8 +127,10 @@ impl Root {
         if Version::from_stat(&fstat(&open.file).map_err(Error::read(&open.path))?) != listed.entry.version {
             return Ok(false);
         }
-        open.file.sync_data().map_err(Error::read(&open.path))?;
-        Ok(true)
+        if !is_synced {
+            open.file.sync_data().map_err(Error::read(&open.path))?;
+        }
+        Ok(is_idle || open.wait_for_direct_writes().is_ok())
     }
 }
 

@@ -22,7 +22,7 @@ impl Change {
     pub fn apply(&self, writer: &mut Writer) -> io::Result<()> {
         let target = writer.target();
         match self {
-            Self::Heartbeat | Self::End(_) => Ok(()),
+            Self::Heartbeat | Self::Note(..) | Self::End(_) => Ok(()),
             Self::Rename(from, to) => target.rename(from, to).map_err(path_error("rename", from)),
             Self::Remove(path) => target.remove(path).map_err(path_error("remove", path)),
             Self::Truncate(path, size) => target

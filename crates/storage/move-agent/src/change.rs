@@ -33,7 +33,11 @@ pub(crate) mod mark {
     pub(crate) const TRUNCATE: u64 = 8;
     /// The renaming of a file.
     pub(crate) const RENAME: u64 = 9;
+    /// A note about a file.
+    pub(crate) const NOTE: u64 = 10;
 }
+
+const MAX_NOTE_BYTES: usize = 256;
 
 /// The options of a change stream.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +77,8 @@ pub enum Change {
     },
     /// Completes the current file.
     EndOfFile,
+    /// A path, and bytes that the receiver keeps for the sender. Release 0.2.0 rejects it.
+    Note(Vec<u8>, Vec<u8>),
     /// Ends the stream, with the digest of the tree's metadata.
     End(Hash),
 }
@@ -88,6 +94,13 @@ pub fn write_rename(out: &mut impl Write, from: &[u8], to: &[u8]) -> io::Result<
     write_varint(out, mark::RENAME)?;
     write_bytes(out, from)?;
     write_bytes(out, to)
+}
+
+/// Writes a [`Change::Note`].
+pub fn write_note(out: &mut impl Write, path: &[u8], note: &[u8]) -> io::Result<()> {
+    write_varint(out, mark::NOTE)?;
+    write_bytes(out, path)?;
+    write_bytes(out, note)
 }
 
 /// Writes a [`Change::Truncate`].
@@ -186,6 +199,7 @@ impl Decoder {
     pub fn decode(&mut self, input: &mut impl Read) -> io::Result<Change> {
         Ok(match (read_varint(input)?, self.file_size) {
             (mark::HEARTBEAT, _) => Change::Heartbeat,
+            (mark::NOTE, _) => Change::Note(read_path(input)?, read_bytes(input, MAX_NOTE_BYTES)?),
             (mark::REMOVE..=mark::RENAME, _) if self.has_entries => {
                 return Err(corrupt_stream("a change is out of order"));
             }

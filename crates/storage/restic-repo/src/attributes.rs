@@ -21,7 +21,7 @@ const SOCKET: u32 = 1 << 24;
 const CHAR_DEVICE: u32 = 1 << 21;
 
 /// Converts an entry to a node, without its content and its identity.
-pub(crate) fn to_node(entry: &DirEntry) -> io::Result<Node> {
+pub(crate) fn to_node(entry: &DirEntry<'_>) -> io::Result<Node> {
     let (kind, type_bits) = match entry.file_type() {
         FileType::RegularFile => (Kind::File, 0),
         FileType::Directory => (Kind::Dir, DIR),
@@ -32,7 +32,7 @@ pub(crate) fn to_node(entry: &DirEntry) -> io::Result<Node> {
         FileType::CharacterDevice => (Kind::Chardev, DEVICE | CHAR_DEVICE),
         FileType::Unknown => return Err(io::Error::other("its file type is unknown")),
     };
-    let mut node = Node::new(&entry.name, kind);
+    let mut node = Node::new(entry.name, kind);
     if let Some(details) = &entry.details {
         match kind {
             Kind::Symlink => node.set_target(&details.target),

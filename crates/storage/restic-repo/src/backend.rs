@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload, Result};
+use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, Result};
 
 use crate::fault::optional;
 use crate::format::id::Id;
@@ -69,12 +69,13 @@ impl Backend for Objects {
             return list_config(self).await;
         }
         let root = self.prefixed(&kind.root());
-        let files: Vec<_> = self.store.list(Some(&root)).try_collect().await?;
         // Files whose names are not IDs are incomplete or belong to another program.
-        Ok(files
-            .iter()
-            .filter_map(|file| Some((file.location.filename()?.parse().ok()?, file.size)))
-            .collect())
+        let parse = |file: ObjectMeta| Some((file.location.filename()?.parse::<Id>().ok()?, file.size));
+        self.store
+            .list(Some(&root))
+            .try_filter_map(|file| std::future::ready(Ok(parse(file))))
+            .try_collect()
+            .await
     }
 
     async fn read(&self, kind: Kind, id: Id, range: Option<Range<u64>>) -> Result<Bytes> {

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::scratch::ScratchError;
 use crate::storage::StorageError;
 
 /// An error from a backup or a restore.
@@ -133,6 +134,12 @@ pub enum Error {
     /// The operation was cancelled.
     #[error("the operation was cancelled")]
     Cancelled,
+}
+
+impl From<ScratchError> for Error {
+    fn from(error: ScratchError) -> Self {
+        Self::Source(error.to_string())
+    }
 }
 
 impl Error {

@@ -1,87 +1,96 @@
-//! The in-memory index that maps each blob to its location in a pack.
-
-use std::collections::HashMap;
+//! Maps each blob to its location in a pack.
 
 use bytes::Bytes;
 
+use crate::blob_table::{BlobTable, PackRef};
 use crate::format::FormatError;
 use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::index::Pack;
 use crate::format::key::OVERHEAD;
 use crate::format::pack::{Blob, Kind};
-use crate::inventory::Inventory;
+use crate::inventory::{Damage, Inventory};
+use crate::scratch::ScratchError;
 use crate::storage::{self, EncryptedFiles, StorageError};
 
-/// The location of a blob.
+/// One copy of a blob.
 #[derive(Clone, Copy, Debug)]
-struct BlobLocation {
-    /// An index into `packs`.
-    pack: u32,
-    offset: u32,
-    length: u32,
-    uncompressed_length: Option<u32>,
+pub(crate) struct BlobCopy {
+    /// Its number in the table.
+    pub(crate) number: u32,
+    pub(crate) pack: Id,
+    pub(crate) blob: Blob,
 }
 
-/// The index of all blobs in a repository.
-#[derive(Debug, Default)]
+/// The index of the blobs in a set of packs.
 pub(crate) struct Index {
-    packs: Vec<Id>,
-    locations: HashMap<(Kind, Id), BlobLocation>,
+    pub(crate) table: BlobTable,
+    /// In the order of their numbers.
+    pub(crate) packs: Vec<PackRef>,
+    pub(crate) damage: Damage,
 }
 
 impl Index {
-    /// Loads the repository's index files.
+    pub(crate) fn new(table: &BlobTable, packs: impl Iterator<Item = PackRef>, damage: Damage) -> Self {
+        let mut packs: Vec<_> = packs.collect();
+        packs.sort_unstable_by_key(|pack| (pack.numbers.start, pack.numbers.end));
+        Self { table: table.clone(), packs, damage }
+    }
+
+    fn from_inventory(inventory: Inventory) -> Self {
+        let damage = inventory.damage();
+        Self::new(&inventory.table, inventory.listings.into_iter().flat_map(|(_, file)| file.packs), damage)
+    }
+
+    /// Loads the index for reading.
     pub(crate) fn read(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        Self::from_packs(Inventory::read_complete(files)?.into_readable_packs())
+        Inventory::read_cached(files)?.complete(files).map(Self::from_inventory)
     }
 
-    fn from_packs(packs: Vec<Pack>) -> Result<Self, StorageError> {
-        let mut index = Self::default();
-        index.locations.reserve(packs.iter().map(|pack| pack.blobs.len()).sum());
-        packs.into_iter().try_for_each(|pack| index.insert(&pack))?;
-        Ok(index)
-    }
-
-    /// Loads the index for a backup, without lost or damaged blobs. See [`Inventory::repair`].
+    /// Loads the index for a backup. See [`Inventory::repair`].
     pub(crate) fn repair(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        Self::from_packs(Inventory::repair(files)?.into_intact_packs())
+        Inventory::read_cached(files)?.repair(files).map(Self::from_inventory)
     }
 
-    pub(crate) fn insert(&mut self, entry: &Pack) -> Result<(), StorageError> {
-        let pack =
-            u32::try_from(self.packs.len()).map_err(|_| FormatError("it has too many packs".to_owned()))?;
-        self.packs.push(entry.id);
-        for Blob { id, kind, offset, length, uncompressed_length } in entry.blobs.iter().copied() {
-            self.locations.insert((kind, id), BlobLocation { pack, offset, length, uncompressed_length });
-        }
-        Ok(())
+    pub(crate) fn insert(&mut self, pack: &Pack) -> Result<(), ScratchError> {
+        self.table.add(pack).map(|pack| self.packs.push(pack))
     }
 
-    /// Removes a blob, and returns its pack with only that blob.
-    pub(crate) fn remove(&mut self, kind: Kind, id: Id) -> Option<Pack> {
-        let BlobLocation { pack, offset, length, uncompressed_length } =
-            self.locations.remove(&(kind, id))?;
-        Some(Pack {
-            id: self.packs[pack as usize],
-            blobs: vec![Blob { id, kind, offset, length, uncompressed_length }],
-        })
+    /// Marks the copy that [`Index::find`] returns as damaged, and returns its pack with only that blob.
+    pub(crate) fn remove(&mut self, kind: Kind, id: Id) -> Result<Option<Pack>, ScratchError> {
+        Ok(self.intact_copies(kind, &id)?.pop().map(|copy| {
+            self.damage.0.entry(copy.pack).or_default().insert((kind, id));
+            Pack { id: copy.pack, blobs: vec![copy.blob] }
+        }))
     }
 
-    pub(crate) fn contains(&self, kind: Kind, id: &Id) -> bool {
-        self.locations.contains_key(&(kind, *id))
+    fn copies(&self, kind: Kind, id: &Id) -> Result<impl Iterator<Item = BlobCopy>, ScratchError> {
+        Ok(self.table.find(kind, id)?.into_iter().filter_map(|(number, blob)| self.resolve(number, blob)))
     }
 
+    /// Finds the pack of an entry in the table.
+    pub(crate) fn resolve(&self, number: u32, blob: Blob) -> Option<BlobCopy> {
+        let pack = self.packs.get(self.packs.partition_point(|pack| pack.numbers.end <= number))?;
+        pack.numbers.contains(&number).then_some(BlobCopy { number, pack: pack.id, blob })
+    }
+
+    pub(crate) fn is_intact(&self, copy: &BlobCopy) -> bool {
+        !self.damage.contains(&copy.pack, &copy.blob)
+    }
+
+    pub(crate) fn intact_copies(&self, kind: Kind, id: &Id) -> Result<Vec<BlobCopy>, ScratchError> {
+        Ok(self.copies(kind, id)?.filter(|copy| self.is_intact(copy)).collect())
+    }
+
+    /// Returns an intact copy of a blob.
+    pub(crate) fn find(&self, kind: Kind, id: &Id) -> Result<Option<PackedBlob>, ScratchError> {
+        Ok(self.intact_copies(kind, id)?.pop().map(PackedBlob::new))
+    }
+
+    /// Returns an intact copy, or else a damaged one, because its pack may have been repaired.
     pub(crate) fn locate(&self, kind: Kind, id: &Id) -> Result<PackedBlob, StorageError> {
-        let BlobLocation { pack, offset, length, uncompressed_length } =
-            *self.locations.get(&(kind, *id)).ok_or_else(|| FormatError(format!("blob {id} is missing")))?;
-        Ok(PackedBlob {
-            id: *id,
-            pack: self.packs[pack as usize],
-            offset: offset.into(),
-            length: length.into(),
-            uncompressed_length,
-        })
+        let best = self.copies(kind, id)?.max_by_key(|copy| self.is_intact(copy));
+        Ok(PackedBlob::new(best.ok_or_else(|| FormatError(format!("blob {id} is missing")))?))
     }
 
     /// Reads, decrypts and verifies a blob.
@@ -102,10 +111,15 @@ pub(crate) struct PackedBlob {
     pub(crate) pack: Id,
     pub(crate) offset: u64,
     pub(crate) length: u64,
-    uncompressed_length: Option<u32>,
+    pub(crate) uncompressed_length: Option<u32>,
 }
 
 impl PackedBlob {
+    fn new(BlobCopy { pack, blob, .. }: BlobCopy) -> Self {
+        let Blob { id, offset, length, uncompressed_length, .. } = blob;
+        Self { id, pack, offset: offset.into(), length: length.into(), uncompressed_length }
+    }
+
     pub(crate) fn end(&self) -> u64 {
         self.offset + self.length
     }

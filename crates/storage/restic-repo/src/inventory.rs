@@ -1,16 +1,24 @@
 //! The index files of a repository, reconciled with the packs that exist.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Mutex;
 
 use serde::{Deserialize, Serialize};
 
+use crate::blob_table::{BlobTable, PackRef};
 use crate::format::id::Id;
 use crate::format::index::Pack;
 use crate::format::pack::{self, Blob};
+use crate::locked;
 use crate::storage::{EncryptedFiles, Kind, NO_ID, StorageError};
 
 /// restic limits an index file to about this many blobs.
 pub(crate) const MAX_BLOBS_PER_FILE: usize = 50_000;
+/// A smaller index is read again by each operation.
+const MIN_CACHED_BLOBS: usize = 250_000;
+
+/// The last large inventory, with the location of its repository.
+static CACHE: Mutex<Option<(String, Inventory)>> = Mutex::new(None);
 
 /// The identity of a blob. The ID alone is ambiguous, because a file can have the same bytes as a directory listing.
 pub(crate) type BlobKey = (pack::Kind, Id);
@@ -33,41 +41,87 @@ pub(crate) struct Listing {
     pub(crate) damaged: Vec<Pack>,
 }
 
+/// A [`Listing`] without its blob lists.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ListingRef {
+    pub(crate) packs: Vec<PackRef>,
+    pub(crate) retired: Vec<Id>,
+    pub(crate) damaged: Vec<Pack>,
+}
+
+impl ListingRef {
+    pub(crate) fn blob_count(&self) -> usize {
+        self.packs.iter().map(|pack| pack.numbers.len()).sum()
+    }
+}
+
 /// All index files of a repository.
-#[derive(Debug)]
-pub(crate) struct Inventory(pub(crate) Vec<(Id, Listing)>);
+#[derive(Clone)]
+pub(crate) struct Inventory {
+    pub(crate) table: BlobTable,
+    pub(crate) listings: Vec<(Id, ListingRef)>,
+}
 
 impl Inventory {
     pub(crate) fn read(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        files.read_all(Kind::Index).map(Self)
+        Self { table: BlobTable::new(files.scratch_dir()), listings: Vec::new() }.refresh(files)
     }
 
-    /// Reads the index files and the blob lists of unindexed packs, so that a restore survives a lost index file.
-    pub(crate) fn read_complete(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        let mut inventory = Self::read(files)?;
-        let packs = inventory.unindexed(files, &pack_lengths(files)?)?;
-        inventory.0.push((NO_ID, Listing { packs, ..Listing::default() }));
-        Ok(inventory)
-    }
-
-    /// Reads the index files and updates them to match the packs. Blobs in lost packs are dropped so that they are
-    /// stored again, and packs left by an interrupted backup are reused.
-    pub(crate) fn repair(files: &EncryptedFiles) -> Result<Self, StorageError> {
-        // Read the index before listing packs, because packs are written before their index.
-        let mut inventory = Self::read(files)?;
-        let lengths = pack_lengths(files)?;
-        let recovered = inventory.unindexed(files, &lengths)?;
-        for (id, file) in &mut inventory.0 {
-            let indexed_count = file.packs.len();
-            file.packs.retain(|pack| is_present(pack, &lengths));
-            if file.packs.len() < indexed_count {
-                // Write before removing, so that the surviving packs are always indexed.
-                let old = std::mem::replace(id, files.write(Kind::Index, file)?);
-                files.storage.try_remove(Kind::Index, &old)?;
-            }
+    /// Like [`Inventory::read`], but may skip the files that this process has read before. Their names are checksums.
+    pub(crate) fn read_cached(files: &EncryptedFiles) -> Result<Self, StorageError> {
+        let location = &files.storage.0.display_name;
+        let cached = locked(&CACHE).take_if(|(cached, _)| cached == location);
+        let inventory =
+            cached.map_or_else(|| Self::read(files), |(_, inventory)| inventory.refresh(files))?;
+        let blobs: usize = inventory.listings.iter().map(|(_, file)| file.blob_count()).sum();
+        // A table never shrinks, so it is replaced once half of it is outdated.
+        if blobs >= MIN_CACHED_BLOBS.max(inventory.table.count() / 2) {
+            *locked(&CACHE) = Some((location.clone(), inventory.clone()));
         }
-        inventory.add(files, recovered)?;
         Ok(inventory)
+    }
+
+    /// Forgets the files that were removed, and reads the new ones.
+    pub(crate) fn refresh(mut self, files: &EncryptedFiles) -> Result<Self, StorageError> {
+        let mut listed = BTreeMap::from_iter(files.storage.list(Kind::Index)?);
+        self.listings.retain(|(id, _)| listed.remove(id).is_some());
+        files.read_each(
+            Kind::Index,
+            &Vec::from_iter(listed),
+            |id, Listing { packs, retired, damaged }| {
+                let packs = packs.iter().map(|pack| self.table.add(pack)).collect::<Result<_, _>>()?;
+                self.listings.push((id, ListingRef { packs, retired, damaged }));
+                Ok(())
+            },
+        )?;
+        Ok(self)
+    }
+
+    /// Adds the unindexed packs, so that a restore survives a lost index file.
+    pub(crate) fn complete(mut self, files: &EncryptedFiles) -> Result<Self, StorageError> {
+        let packs = self.unindexed(files, &pack_lengths(files)?)?;
+        self.listings.push((NO_ID, ListingRef { packs, ..ListingRef::default() }));
+        Ok(self)
+    }
+
+    /// Updates the index files to match the packs. Blobs in lost packs are dropped so that they are stored again, and
+    /// packs left by an interrupted backup are reused.
+    pub(crate) fn repair(mut self, files: &EncryptedFiles) -> Result<Self, StorageError> {
+        // The index was read before this listing, because packs are written before their index.
+        let lengths = pack_lengths(files)?;
+        let recovered = self.unindexed(files, &lengths)?;
+        for (id, mut file) in std::mem::take(&mut self.listings) {
+            if file.packs.iter().all(|pack| is_present(pack, &lengths)) {
+                self.listings.push((id, file));
+                continue;
+            }
+            file.packs.retain(|pack| is_present(pack, &lengths));
+            // Write before removing, so that the surviving packs are always indexed.
+            self.write(files, file)?;
+            files.storage.try_remove(Kind::Index, &id)?;
+        }
+        self.add(files, recovered)?;
+        Ok(self)
     }
 
     /// Returns the readable packs that are neither indexed nor retired.
@@ -75,62 +129,53 @@ impl Inventory {
         &self,
         files: &EncryptedFiles,
         lengths: &HashMap<Id, u64>,
-    ) -> Result<Vec<Pack>, StorageError> {
-        let retired = self.0.iter().flat_map(|(_, file)| &file.retired);
+    ) -> Result<Vec<PackRef>, StorageError> {
+        let retired = self.listings.iter().flat_map(|(_, file)| &file.retired);
         let known: HashSet<&Id> = self.packs().map(|pack| &pack.id).chain(retired).collect();
         let unknown = lengths.iter().filter(|(id, _)| !known.contains(id));
-        unknown.filter_map(|(id, length)| read_unindexed_pack(files, *id, *length).transpose()).collect()
+        let packs = unknown.filter_map(|(id, length)| read_unindexed_pack(files, *id, *length).transpose());
+        packs.map(|pack| Ok(self.table.add(&pack?)?)).collect()
     }
 
     /// Writes index files for `packs`.
-    pub(crate) fn add(&mut self, files: &EncryptedFiles, mut packs: Vec<Pack>) -> Result<(), StorageError> {
+    pub(crate) fn add(
+        &mut self,
+        files: &EncryptedFiles,
+        mut packs: Vec<PackRef>,
+    ) -> Result<(), StorageError> {
         while !packs.is_empty() {
-            let (mut file, mut blobs) = (Listing::default(), 0);
+            let (mut file, mut blobs) = (ListingRef::default(), 0);
             while blobs < MAX_BLOBS_PER_FILE
                 && let Some(pack) = packs.pop()
             {
-                blobs += pack.blobs.len();
+                blobs += pack.numbers.len();
                 file.packs.push(pack);
             }
-            self.0.push((files.write(Kind::Index, &file)?, file));
+            self.write(files, file)?;
         }
         Ok(())
     }
 
+    pub(crate) fn write(&mut self, files: &EncryptedFiles, file: ListingRef) -> Result<(), StorageError> {
+        let packs = file.packs.iter().map(|pack| self.table.load(pack)).collect::<Result<_, _>>()?;
+        let listing = Listing { packs, retired: file.retired.clone(), damaged: file.damaged.clone() };
+        self.listings.push((files.write(Kind::Index, &listing)?, file));
+        Ok(())
+    }
+
     /// Returns each indexed pack once.
-    pub(crate) fn packs(&self) -> impl Iterator<Item = &Pack> {
+    pub(crate) fn packs(&self) -> impl Iterator<Item = &PackRef> {
         let mut seen = HashSet::new();
-        self.0.iter().flat_map(|(_, file)| &file.packs).filter(move |pack| seen.insert(pack.id))
+        self.listings.iter().flat_map(|(_, file)| &file.packs).filter(move |&pack| seen.insert(&pack.id))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn load_packs(&self) -> Vec<Pack> {
+        self.packs().map(|pack| self.table.load(pack).unwrap()).collect()
     }
 
     pub(crate) fn damage(&self) -> Damage {
-        Damage::new(self.0.iter().flat_map(|(_, file)| &file.damaged))
-    }
-
-    /// Returns the packs without their damaged blobs, so that a backup stores those again.
-    pub(crate) fn into_intact_packs(self) -> Vec<Pack> {
-        self.without_damaged(|_| true)
-    }
-
-    /// Returns the packs without the damaged blobs that have an intact copy. The others remain, because their pack may
-    /// have been repaired.
-    pub(crate) fn into_readable_packs(self) -> Vec<Pack> {
-        let damage = self.damage();
-        let damaged: HashSet<&BlobKey> = damage.0.values().flatten().collect();
-        let intact = self.packs().flat_map(|pack| damage.intact_blobs(pack)).map(key);
-        let replaced: HashSet<BlobKey> = intact.filter(|blob| damaged.contains(blob)).collect();
-        self.without_damaged(|blob| replaced.contains(&key(blob)))
-    }
-
-    fn without_damaged(self, is_dropped: impl Fn(&Blob) -> bool) -> Vec<Pack> {
-        let damage = self.damage();
-        let mut packs: Vec<Pack> = self.0.into_iter().flat_map(|(_, file)| file.packs).collect();
-        for pack in &mut packs {
-            if let Some(damaged) = damage.0.get(&pack.id) {
-                pack.blobs.retain(|blob| !(damaged.contains(&key(blob)) && is_dropped(blob)));
-            }
-        }
-        packs
+        Damage::new(self.listings.iter().flat_map(|(_, file)| &file.damaged))
     }
 }
 
@@ -145,9 +190,8 @@ impl Damage {
         damage
     }
 
-    pub(crate) fn intact_blobs<'p>(&'p self, pack: &'p Pack) -> impl Iterator<Item = &'p Blob> {
-        let damaged = self.0.get(&pack.id);
-        pack.blobs.iter().filter(move |blob| !damaged.is_some_and(|damaged| damaged.contains(&key(blob))))
+    pub(crate) fn contains(&self, pack: &Id, blob: &Blob) -> bool {
+        self.0.get(pack).is_some_and(|damaged| damaged.contains(&key(blob)))
     }
 }
 
@@ -156,8 +200,8 @@ pub(crate) fn pack_lengths(files: &EncryptedFiles) -> Result<HashMap<Id, u64>, S
 }
 
 /// Returns whether a pack exists and is not truncated.
-pub(crate) fn is_present(pack: &Pack, lengths: &HashMap<Id, u64>) -> bool {
-    lengths.get(&pack.id).is_some_and(|length| *length >= pack.length())
+pub(crate) fn is_present(pack: &PackRef, lengths: &HashMap<Id, u64>) -> bool {
+    lengths.get(&pack.id).is_some_and(|length| *length >= pack.length)
 }
 
 /// Reads the blob list of an unindexed pack. Returns `None` if the pack is corrupt or missing.

@@ -32,6 +32,14 @@ pub(crate) fn unlock(storage: &Storage, password: &str) -> Result<Option<Key>, S
     damage.map_or(Ok(None), Err)
 }
 
+/// Caches the key of a new key file.
+pub(crate) fn remember(file: Id, password: &str, key: &Key) {
+    let mut cache = crate::locked(&CACHE);
+    if cache.len() < MAX_CACHED_KEYS {
+        cache.insert((file, Id::digest(password.as_bytes())), Some(key.clone()));
+    }
+}
+
 fn open(file: &[u8], password: &str) -> Result<Option<Key>, FormatError> {
     let digests = (Id::digest(file), Id::digest(password.as_bytes()));
     let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -28,6 +28,7 @@
 
 mod attributes;
 mod backend;
+mod blob_table;
 mod bucket;
 mod capture;
 mod error;
@@ -36,6 +37,7 @@ pub mod folder;
 mod format;
 mod index;
 mod inventory;
+mod journal;
 mod keys;
 mod location;
 mod lock;
@@ -50,6 +52,7 @@ mod repository_location;
 mod rest;
 mod restore;
 mod retry;
+mod scratch;
 pub mod settings;
 mod sftp;
 mod storage;

@@ -20,12 +20,13 @@ use crate::format::tree::Node;
 use crate::index::Index;
 use crate::inventory::Listing;
 use crate::locked;
+use crate::scratch::BlobSet;
 use crate::storage::{self, EncryptedFiles, StorageError};
 use crate::transfer::{RateLimiter, Transfer};
 use crate::tree_reader::TreeReader;
 
 /// The size and the blob count at which a pack is full.
-pub(crate) const TARGET_PACK_BYTES: u64 = 16 << 20;
+pub(crate) const TARGET_PACK_BYTES: u64 = 8 << 20;
 pub(crate) const MAX_BLOBS_PER_PACK: usize = 10_000;
 /// A pack is uploaded at full speed, so under a bandwidth limit it holds a second's worth, but at least this much.
 const MIN_PACK_BYTES: u64 = 2 << 20;
@@ -46,11 +47,10 @@ pub(crate) struct Packer {
     state: Mutex<Result<State, String>>,
 }
 
-#[derive(Default)]
 struct Trees {
     reader: TreeReader,
     /// The trees that are intact if the index has them.
-    checked: HashSet<Id>,
+    checked: BlobSet,
 }
 
 struct State {
@@ -84,12 +84,13 @@ impl Packer {
             indexed_at: Instant::now(),
             added: Summary::default(),
         };
+        let trees = Trees { reader: TreeReader::default(), checked: BlobSet::new(files.scratch_dir()) };
         Self {
             files,
             transfer,
             limiter: RateLimiter::new(),
             index: Mutex::new(index),
-            trees: Mutex::default(),
+            trees: Mutex::new(trees),
             state: Mutex::new(Ok(state)),
         }
     }
@@ -115,28 +116,29 @@ impl Packer {
     /// Reads a tree. A missing or corrupt one yields `None`, and is stored again if the new backup needs it.
     pub(crate) fn read_tree(&self, id: &Id) -> Result<Option<Vec<Node>>, Error> {
         let mut trees = locked(&self.trees);
-        let location = self.index().locate(Kind::Tree, id);
-        let nodes = match location.map(|blob| trees.reader.read(&self.files, &blob)) {
-            Ok(Ok(nodes)) => Some(nodes),
-            Ok(Err(StorageError::Missing(_) | StorageError::Damaged { .. } | StorageError::Other(_))) => self
-                .with_state(|state| {
-                    state.damaged.extend(self.index().remove(Kind::Tree, *id));
-                    Ok(None)
-                })?,
-            Ok(Err(error)) => return Err(self.error(error)),
-            Err(_) => None,
+        let nodes = loop {
+            let Some(blob) = self.index().find(Kind::Tree, id)? else { break None };
+            match trees.reader.read(&self.files, &blob) {
+                Ok(nodes) => break Some(nodes),
+                Err(StorageError::Missing(_) | StorageError::Damaged { .. } | StorageError::Other(_)) => {}
+                Err(error) => return Err(self.error(error)),
+            }
+            self.with_state(|state| {
+                state.damaged.extend(self.index().remove(Kind::Tree, *id)?);
+                Ok(())
+            })?;
         };
-        trees.checked.insert(*id);
+        trees.checked.insert(Kind::Tree, id)?;
         Ok(nodes)
     }
 
     /// Returns whether the repository has a blob. A tree is read once, because the parent's walk does not reach the
     /// trees below a corrupt one, or those outside the volumes.
     fn has(&self, kind: Kind, id: &Id) -> Result<bool, Error> {
-        if kind == Kind::Tree && !locked(&self.trees).checked.contains(id) {
+        if kind == Kind::Tree && !locked(&self.trees).checked.contains(Kind::Tree, id)? {
             self.read_tree(id)?;
         }
-        Ok(self.index().contains(kind, id))
+        Ok(self.index().find(kind, id)?.is_some())
     }
 
     /// Stores a blob unless it is a duplicate. The caller has checked its ID.
@@ -155,7 +157,7 @@ impl Packer {
         let pack_bytes =
             self.transfer.bytes_per_second.unwrap_or(u64::MAX).clamp(MIN_PACK_BYTES, TARGET_PACK_BYTES);
         self.with_state(|state| {
-            if self.index().contains(kind, &id) || !state.pending.insert((kind, id)) {
+            if self.index().find(kind, &id)?.is_some() || !state.pending.insert((kind, id)) {
                 return Ok(());
             }
             match kind {
@@ -175,9 +177,9 @@ impl Packer {
         })
     }
 
-    /// Reads a data blob, which may have been added just now.
+    /// Reads a data blob, which may have been added just now. Only nodes of 0.2.0 request that.
     pub(crate) fn read(&self, id: &Id) -> Result<Encoded, Error> {
-        if !self.index().contains(Kind::Data, id) {
+        if self.index().find(Kind::Data, id)?.is_none() {
             self.with_state(|state| {
                 self.start_upload(state, Kind::Data)?;
                 self.await_uploads(state, 0)
@@ -185,6 +187,11 @@ impl Packer {
         }
         let location = self.index().locate(Kind::Data, id);
         location.and_then(|location| location.read(&self.files)).map_err(|error| self.error(error))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn await_started_uploads(&self) {
+        self.with_state(|state| self.await_uploads(state, 0)).unwrap();
     }
 
     /// Waits until all blobs are stored and indexed. Returns the statistics of the added data.
@@ -256,9 +263,5 @@ impl BlobStore for Packer {
             self.add(kind, id, Encoded::compress(plain).map_err(|error| self.error(error))?)?;
         }
         Ok(id)
-    }
-
-    fn get(&self, id: &Id) -> Result<Bytes, Error> {
-        self.read(id)?.decode(id).map_err(|error| self.error(error))
     }
 }

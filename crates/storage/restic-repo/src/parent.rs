@@ -1,16 +1,16 @@
 //! Finds the data that earlier backups have for a path.
 
-use std::collections::HashSet;
-use std::path::Path;
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
 
 use fs_tree::{FileKey, Version};
 use serde::{Deserialize, Serialize};
 
-use crate::capture::ParentFile;
+use crate::capture::{Captured, LARGE_FILE_BYTES, Totals};
 use crate::error::Error;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
-use crate::format::tree::Node;
+use crate::format::tree::{Attribute, Node};
 use crate::packer::Packer;
 use crate::repository::Backup;
 
@@ -19,38 +19,99 @@ const MAX_PARENTS: usize = 64;
 /// The number of files and blobs at which a batch is full.
 const BATCH_SIZE: usize = 2048;
 
+/// A file of the parent backup. Without a layout, its content is complete, and valid if it has this version.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ParentFile {
+    #[serde(with = "FileKeyFields")]
+    pub(crate) key: FileKey,
+    #[serde(with = "VersionFields")]
+    pub(crate) version: Version,
+    pub(crate) xattrs: Vec<Attribute>,
+    pub(crate) content: Vec<Id>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) layout: Option<Layout>,
+}
+
+/// Allows replacing single chunks of a large file. Its last chunks may be missing.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Layout {
+    /// The hash of the path within the volume.
+    pub(crate) path: u64,
+    pub(crate) lengths: Vec<u64>,
+    pub(crate) mark: Option<(u64, u64)>,
+    /// Whether the content is valid if the file has the same version.
+    pub(crate) is_settled: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "FileKey")]
+struct FileKeyFields {
+    device: u64,
+    inode: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Version")]
+struct VersionFields {
+    size: u64,
+    mtime: fs_tree::Time,
+    ctime: fs_tree::Time,
+}
+
 /// A part of the parent backup. All its blobs are in the repository.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct ParentBatch {
+    /// The files that are complete and settled.
     pub(crate) files: Vec<ParentFile>,
+    /// The files that are only valid with their layouts. Nodes of 0.2.0 ignore them.
+    pub(crate) other_files: Vec<ParentFile>,
     /// The trees, and the chunks of files that must be read again.
     other_blobs: Vec<(Kind, Id)>,
+    pub(crate) scrubbed_until: Option<u64>,
+    #[serde(skip)]
+    size: usize,
 }
 
 impl ParentBatch {
     pub(crate) fn blobs(&self) -> impl Iterator<Item = (Kind, Id)> {
-        let chunks = self.files.iter().flat_map(|file| &file.content).map(|id| (Kind::Data, *id));
-        chunks.chain(self.other_blobs.iter().copied())
+        let chunks = self.files.iter().chain(&self.other_files).flat_map(|file| &file.content);
+        chunks.map(|id| (Kind::Data, *id)).chain(self.other_blobs.iter().copied())
     }
 
-    fn add_file(&mut self, node: Node, device_id: u64, packer: &Packer) {
-        let Some(mut content) = node.content else { return };
-        let count = content.len();
-        content.retain(|id| packer.index().contains(Kind::Data, id));
-        match node.mtime.zip(node.ctime).filter(|_| content.len() == count) {
-            Some((mtime, ctime)) => self.files.push(ParentFile {
-                key: FileKey { device: node.device_id ^ device_id, inode: node.inode },
-                version: Version {
-                    size: node.size,
-                    mtime: mtime.as_nanosecond(),
-                    ctime: ctime.as_nanosecond(),
-                },
-                xattrs: node.extended_attributes,
-                content,
-            }),
-            None => self.other_blobs.extend(content.into_iter().map(|id| (Kind::Data, id))),
+    /// Adds a file that has a layout, up to its first chunk that the repository lacks.
+    pub(crate) fn add_file(&mut self, mut file: ParentFile, packer: &Packer) -> Result<(), Error> {
+        let Some(mut layout) = file.layout.take() else { return Ok(()) };
+        self.size += file.content.len();
+        layout.lengths.clear();
+        for (number, id) in file.content.iter().enumerate() {
+            match packer.index().find(Kind::Data, id)? {
+                Some(blob) if number == layout.lengths.len() => layout.lengths.push(blob.size()),
+                found => self.other_blobs.extend(found.map(|_| (Kind::Data, *id))),
+            }
         }
+        file.content.truncate(layout.lengths.len());
+        let is_valid = layout.is_settled && layout.lengths.iter().sum::<u64>() == file.version.size;
+        file.layout = (file.version.size >= LARGE_FILE_BYTES).then_some(layout);
+        match file.layout {
+            _ if is_valid => self.files.push(file),
+            Some(_) => self.other_files.push(file),
+            None => self.other_blobs.extend(file.content.into_iter().map(|id| (Kind::Data, id))),
+        }
+        Ok(())
     }
+}
+
+fn to_file(node: Node, path: &Path, device_id: u64, mark: Option<(u64, u64)>) -> Option<ParentFile> {
+    let [mtime, ctime] = [node.mtime, node.ctime].map(|time| time.unwrap_or_default().as_nanosecond());
+    let is_settled = node.mtime.and(node.ctime).is_some();
+    Some(ParentFile {
+        key: FileKey { device: node.device_id ^ device_id, inode: node.inode },
+        version: Version { size: node.size, mtime, ctime },
+        xattrs: node.extended_attributes,
+        content: node.content?,
+        layout: Some(Layout { path: Id::of_path(path), lengths: Vec::new(), mark, is_settled }),
+    })
 }
 
 /// The earlier backups, newest first.
@@ -71,22 +132,57 @@ impl Parents {
         device_id: u64,
         mut send: impl FnMut(ParentBatch) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let found = self.roots.iter().find_map(|root| Self::find(packer, *root, path).transpose());
-        let mut pending = Vec::from_iter(found.transpose()?);
+        let mut pending = Vec::from_iter(self.newest(packer, path)?.map(|node| (PathBuf::new(), node)));
         let (mut batch, mut visited) = (ParentBatch::default(), HashSet::new());
-        while let Some(node) = pending.pop() {
+        let mut marks = HashMap::new();
+        while let Some((path, mut node)) = pending.pop() {
+            if let Some(tracking) = node.tracking.take() {
+                batch.scrubbed_until = Some(tracking.scrubbed_until);
+                marks = HashMap::from_iter(tracking.marks);
+            }
             if let Some(tree) = node.subtree.filter(|tree| visited.insert(*tree))
                 && let Some(nodes) = packer.read_tree(&tree)?
             {
                 batch.other_blobs.push((Kind::Tree, tree));
-                pending.extend(nodes);
+                // The directories above a volume's root are implied, and have no owner.
+                let path = |child: &Node| node.uid.map_or_else(PathBuf::new, |_| path.join(child.name()));
+                pending.extend(nodes.into_iter().map(|child| (path(&child), child)));
             }
-            batch.add_file(node, device_id, packer);
-            if pending.is_empty() || batch.files.len() + batch.other_blobs.len() >= BATCH_SIZE {
+            let mark = marks.get(&(node.device_id, node.inode)).copied();
+            to_file(node, &path, device_id, mark).map_or(Ok(()), |file| batch.add_file(file, packer))?;
+            batch.size += 1;
+            if pending.is_empty() || batch.size >= BATCH_SIZE {
                 send(std::mem::take(&mut batch))?;
             }
         }
         Ok(())
+    }
+
+    /// Returns `path` in the newest backup that has it, unless the repository lacks one of its blobs.
+    pub(crate) fn complete_tree(&self, packer: &Packer, path: &Path) -> Result<Option<Captured>, Error> {
+        let Some(root) = self.newest(packer, path)? else { return Ok(None) };
+        let (mut totals, mut pending) = (Totals::default(), vec![root.clone()]);
+        while let Some(node) = pending.pop() {
+            packer.transfer.check_cancelled()?;
+            if let Some(tree) = node.subtree {
+                let Some(children) = packer.read_tree(&tree)? else { return Ok(None) };
+                pending.extend(children);
+                totals.dirs += 1;
+            } else if let Some(chunks) = node.content {
+                for id in &chunks {
+                    if packer.index().find(Kind::Data, id)?.is_none() {
+                        return Ok(None);
+                    }
+                }
+                totals.files += 1;
+                totals.bytes = totals.bytes.saturating_add(node.size);
+            }
+        }
+        Ok(Some(Captured { node: root, totals }))
+    }
+
+    fn newest(&self, packer: &Packer, path: &Path) -> Result<Option<Node>, Error> {
+        self.roots.iter().find_map(|root| Self::find(packer, *root, path).transpose()).transpose()
     }
 
     fn find(packer: &Packer, root: Id, path: &Path) -> Result<Option<Node>, Error> {

@@ -4,7 +4,7 @@
 //! their data. The other side ([`Session`]) encrypts and uploads it.
 //!
 //! **Invariant: a node can read or refer to only the blobs that it has sent, or that its volumes had in the parent
-//! backup.**
+//! backup or in an interrupted one.**
 
 mod agent;
 mod connection;
@@ -14,7 +14,8 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-pub use agent::{Fill, NodeStorage, serve};
+pub use agent::{Fill, NodeStorage, Resume, serve};
 pub use connection::Connection;
+pub use fs_tree::{FullScan, Tracker};
 pub use message::{ImportedImages, Source};
 pub use session::{CapturedTree, Session};

@@ -1,6 +1,7 @@
 //! Opens repositories, and commits and lists their backups.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 
 use blocks::chunker::Chunker;
@@ -136,11 +137,17 @@ impl Repository {
             let (file, key) = KeyFile::create(password)?;
             let file = serde_json::to_vec(&file).map_err(|error| FormatError(error.to_string()))?;
             let id = Id::digest(&file);
+            keys::remember(id, password, &key);
             storage.create()?;
             // Write the config last, so that its presence implies a key file and suitable storage.
             storage.write(Kind::Key, &id, file.into())?;
             probe::check_new_key(&storage, id).inspect_err(|_| _ = storage.remove(Kind::Key, &id))?;
-            let files = EncryptedFiles { storage: storage.clone(), key: key.clone(), compresses: false };
+            let files = EncryptedFiles {
+                storage: storage.clone(),
+                key: key.clone(),
+                compresses: false,
+                local_dir: None,
+            };
             files.write(Kind::Config, &Config::new())?;
             Self::with_key(storage, key)
         };
@@ -149,7 +156,7 @@ impl Repository {
 
     /// Opens the repository with its master key and reads the config.
     fn with_key(storage: Storage, key: Key) -> Result<Self, StorageError> {
-        let mut files = EncryptedFiles { storage, key, compresses: false };
+        let mut files = EncryptedFiles { storage, key, compresses: false, local_dir: None };
         let config: Config = files.read(Kind::Config, &NO_ID)?;
         files.compresses = config.compresses()?;
         Ok(Self { chunker: Arc::new(config.chunker()?), files, cluster: None, marker: None })
@@ -168,6 +175,13 @@ impl Repository {
     #[must_use]
     pub fn owned_by(self, cluster: &str) -> Self {
         Self { cluster: Some(cluster.to_owned()), ..self }
+    }
+
+    /// Sets a private directory on this host for temporary files, and for the progress of interrupted backups.
+    #[must_use]
+    pub fn with_local_dir(mut self, dir: &Path) -> Self {
+        self.files.local_dir = Some(dir.to_owned());
+        self
     }
 
     /// Returns the location as the user specified it.

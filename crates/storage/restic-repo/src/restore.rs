@@ -1,6 +1,7 @@
 //! Reads the contents of a backup and restores them to disk.
 
 mod batches;
+mod checkpoint;
 mod extract;
 
 use std::ffi::OsStr;
@@ -58,10 +59,25 @@ impl Contents {
     ///
     /// Fails if data is missing or corrupt, or cannot be written. The partial output remains and is unusable.
     pub fn restore(&self, from: &Path, to: &Path) -> Result<(), Error> {
+        self.resume(from, to, None)
+    }
+
+    /// Like [`Contents::restore`], but records its progress in a file, and continues if that exists. The file is valid
+    /// only for the same [`Contents::content_id`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Contents::restore`].
+    pub fn resume(&self, from: &Path, to: &Path, progress_file: Option<&Path>) -> Result<(), Error> {
         let progress = Progress::default();
-        let extractor = Extractor::new(to, 0, &progress);
-        self.restore_to(from, &extractor)?;
-        extractor.finish()
+        let extractor = Extractor::new(to, 0, progress_file, &progress);
+        extractor.finish(self.restore_to(from, &extractor, &|number, _| Some(number) < extractor.resumed))
+    }
+
+    /// Identifies the restore of `from` to the volume `spec`.
+    pub fn content_id(&self, from: &Path, spec: &serde_json::Value) -> String {
+        Id::digest_all(&[&self.tree.0, from.as_os_str().as_encoded_bytes(), spec.to_string().as_bytes()])
+            .to_string()
     }
 
     /// Reads the entries of a tree blob.
@@ -96,7 +112,7 @@ impl Contents {
     fn error_at(&self, path: &Path) -> impl Fn(StorageError) -> Error {
         let (location, backup, path) = (self.location.clone(), self.backup.clone(), path.to_owned());
         move |error| match error {
-            StorageError::Store { .. } => Error::repository(&location)(error),
+            StorageError::Store { .. } | StorageError::Scratch(_) => Error::repository(&location)(error),
             _ => Error::Damaged {
                 location: location.clone(),
                 backup: backup.clone(),

@@ -1,5 +1,7 @@
 //! Blocking access to a repository's files, raw or with the master key.
 
+use std::path::PathBuf;
+
 use bytes::Bytes;
 use futures::StreamExt;
 use object_store::PutPayload;
@@ -12,9 +14,12 @@ use crate::format::id::Id;
 use crate::format::key::Key;
 use crate::format::{self, FormatError};
 use crate::repository_location::RepositoryLocation;
+use crate::scratch::ScratchError;
 
 /// The number of small files read concurrently.
-const MAX_CONCURRENT_READS: usize = 16;
+const MAX_CONCURRENT_READS: u64 = 16;
+/// Larger files are read with less concurrency, so that about this much is buffered.
+const READ_BUFFER_BYTES: u64 = 8 << 20;
 
 /// The type of a repository file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +83,8 @@ pub(crate) enum StorageError {
     LockLost,
     #[error("the operation was cancelled")]
     Cancelled,
+    #[error(transparent)]
+    Scratch(#[from] ScratchError),
     #[error("{0}")]
     Other(#[from] FormatError),
 }
@@ -185,9 +192,16 @@ pub(crate) struct EncryptedFiles {
     pub(crate) key: Key,
     /// Whether new files are compressed.
     pub(crate) compresses: bool,
+    /// See [`crate::Repository::with_local_dir`].
+    pub(crate) local_dir: Option<PathBuf>,
 }
 
 impl EncryptedFiles {
+    /// Returns the directory for temporary files. `/tmp` is often in memory.
+    pub(crate) fn scratch_dir(&self) -> &std::path::Path {
+        self.local_dir.as_deref().unwrap_or("/var/tmp".as_ref())
+    }
+
     /// Reads, decrypts and parses a file.
     pub(crate) fn read<T: DeserializeOwned>(&self, kind: Kind, id: &Id) -> Result<T, StorageError> {
         self.decode(kind, id, &self.storage.read(kind, id)?)
@@ -205,22 +219,38 @@ impl EncryptedFiles {
 
     /// Reads and parses all files of a type, skipping those that are removed concurrently.
     pub(crate) fn read_all<T: DeserializeOwned>(&self, kind: Kind) -> Result<Vec<(Id, T)>, StorageError> {
-        let ids = self.storage.list(kind)?.into_iter().map(|(id, _)| id);
+        let mut values = Vec::new();
+        self.read_each(kind, &self.storage.list(kind)?, |id, value| {
+            values.push((id, value));
+            Ok(())
+        })?;
+        Ok(values)
+    }
+
+    /// Like [`EncryptedFiles::read_all`], for the listed files and one at a time.
+    pub(crate) fn read_each<T: DeserializeOwned>(
+        &self,
+        kind: Kind,
+        listed: &[(Id, u64)],
+        mut visit: impl FnMut(Id, T) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        let largest = listed.iter().map(|(_, length)| *length).fold(1, u64::max);
+        let concurrency = (READ_BUFFER_BYTES / largest).clamp(2, MAX_CONCURRENT_READS);
+        let ids = listed.iter().map(|(id, _)| *id);
         let backend = &self.storage.0.backend;
         let read = |id| async move {
             let bytes = backend.read(kind, id, None).await;
             (id, bytes.map_err(StorageError::store("read", &kind.path(&id))))
         };
-        let mut read = futures::stream::iter(ids).map(read).buffered(MAX_CONCURRENT_READS);
-        let mut values = Vec::new();
+        let mut read = futures::stream::iter(ids).map(read).buffered(concurrency as usize);
         while let Some((id, bytes)) = self.storage.0.runtime.block_on(read.next()) {
             match bytes {
-                Ok(bytes) => values.push((id, self.decode(kind, &id, &bytes)?)),
+                Ok(bytes) => visit(id, self.decode(kind, &id, &bytes)?)?,
                 Err(StorageError::Missing(_)) => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(values)
+        Ok(())
     }
 
     /// Writes a value into a new file.

@@ -10,7 +10,7 @@ use crate::index::PackedBlob;
 use crate::storage::{EncryptedFiles, Kind, StorageError};
 
 /// Once this much is cached, the trees of further packs are read one by one.
-const MAX_CACHED_BYTES: usize = 24 << 20;
+const MAX_CACHED_BYTES: usize = 12 << 20;
 
 /// A cache of the packs that hold trees.
 #[derive(Default)]

@@ -15,6 +15,7 @@ use crate::format::pack;
 use crate::format::snapshot::Summary;
 use crate::format::tree::{Kind, Node, TreeBuilder};
 use crate::index::Index;
+use crate::journal::Journal;
 use crate::lock::Lock;
 use crate::locked;
 use crate::packer::Packer;
@@ -36,6 +37,7 @@ pub struct Writer {
     pub(crate) repository: Repository,
     pub(crate) packer: Packer,
     pub(crate) parents: Parents,
+    pub(crate) journal: Journal,
     started_at: Timestamp,
     root: Mutex<Directory>,
     catalog: Mutex<Value>,
@@ -63,6 +65,7 @@ impl Repository {
             repository: self.clone(),
             packer: Packer::new(self.files.clone(), index, transfer),
             parents: Parents::new(parents),
+            journal: Journal::new(self.files.clone()),
             started_at,
             root: Mutex::default(),
             catalog: Mutex::default(),
@@ -95,20 +98,34 @@ impl Writer {
             checkpoint: &|| self.transfer().check_cancelled(),
         };
         let captured = match content {
-            Content::Disk(source) => Capture::store_unused(&source, &pipeline)?,
+            Content::Disk(source) => {
+                Capture::store_unused(&source, self.packer.files.scratch_dir(), &pipeline)?
+            }
             Content::Bytes(bytes) => {
                 let mut node = Node::new(OsStr::new(""), Kind::File);
                 (node.mode, node.links, node.size) = (Some(0o600), 1, bytes.len() as u64);
                 pipeline.progress.add_total(node.size);
-                let chunks = pipeline.store(0..node.size, 1, |segment, offset| {
+                let chunks = pipeline.cut(0..node.size, None, |segment, offset| {
                     segment.copy_from_slice(&bytes[offset as usize..][..segment.len()]);
                     Ok(())
-                })?;
-                node.content = Some(chunks.iter().map(|chunk| chunk.id).collect());
+                });
+                let ids = chunks.map(|chunk| self.packer.put(pack::Kind::Data, &chunk?.1));
+                node.content = Some(ids.collect::<Result<_, _>>()?);
+                pipeline.progress.add_done(node.size);
                 Captured { totals: Totals { files: 1, dirs: 0, bytes: node.size }, node }
             }
         };
         self.insert(path, captured)
+    }
+
+    /// Takes a path whose data never changes from a parent. Returns `false` if that copy is missing or incomplete.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the path is taken, or the repository cannot be read.
+    pub fn reuse(&self, path: &Path) -> Result<bool, Error> {
+        let Some(tree) = self.parents.complete_tree(&self.packer, path)? else { return Ok(false) };
+        self.insert(path, tree).map(|()| true)
     }
 
     pub(crate) fn insert(&self, path: &Path, mut captured: Captured) -> Result<(), Error> {
@@ -153,10 +170,9 @@ impl Writer {
         };
         let (host, description) = (host.to_owned(), description.to_owned());
         let catalog = locked(&self.catalog).clone();
-        self.repository.commit(
-            &self.lock,
-            NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary },
-        )
+        let backup =
+            NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary };
+        self.repository.commit(&self.lock, backup).inspect(|_| self.journal.clear())
     }
 
     fn store_directory(&self, dir: &Directory, totals: &mut Totals) -> Result<Id, Error> {

@@ -1,4 +1,6 @@
-//! Has CSI volumes attached to a node while no pod uses them.
+//! Has CSI volumes attached to a node while no pod uses them, and backs them up from snapshots.
+
+pub(crate) mod snapshots;
 
 use planner::Action;
 use planner::csi::{MOUNT_ON, source};

@@ -57,7 +57,9 @@ impl Error {
             Self::Rejected(_)
             | Self::Restore(_)
             | Self::Transfer(NoSpace(_) | Unsupported { .. })
-            | Self::Freeze(FreezeError { kind: FreezeErrorKind::Hook, .. }) => Reason::Rejected,
+            | Self::Freeze(FreezeError { kind: FreezeErrorKind::Hook | FreezeErrorKind::TooLong, .. }) => {
+                Reason::Rejected
+            }
             Self::Freeze(_) | Self::CopyInterrupted { .. } => Reason::Interrupted,
             Self::Context(_, cause) => cause.reason(),
             Self::Classified(reason, _) => *reason,

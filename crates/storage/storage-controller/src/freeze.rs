@@ -17,7 +17,18 @@ pub(crate) async fn freeze(
     namespace: &str,
     claims: &[(String, String)],
 ) -> Result<Frozen, FreezeError> {
-    let requests = plan(&cx.informers.world(), namespace, claims);
+    freeze_with(cx, namespace, claims, false).await
+}
+
+/// Like [`freeze`], with a value for [`Request::is_for_driver`].
+pub(crate) async fn freeze_with(
+    cx: &Context,
+    namespace: &str,
+    claims: &[(String, String)],
+    is_for_driver: bool,
+) -> Result<Frozen, FreezeError> {
+    let mut requests = plan(&cx.informers.world(), namespace, claims);
+    requests.iter_mut().flatten().for_each(|(_, request)| request.is_for_driver = is_for_driver);
     let invalid = |message| FreezeError { node: String::new(), kind: FreezeErrorKind::Hook, message };
     tunnel::freeze::freeze(&*cx.nodes, requests.map_err(invalid)?).await
 }

@@ -1,5 +1,6 @@
 //! Takes a GroupSnapshot: creates its VolumeSnapshots, and keeps their copies in step around one freeze.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,9 +14,8 @@ use serde_json::Value;
 use storage_plan::backup::Phase;
 use storage_plan::group::GroupSnapshot;
 use storage_plan::group::GroupSnapshotExt;
-use storage_plan::group::snapshot::sources;
+use storage_plan::group::snapshot::{record_versions, sources};
 use storage_plan::operation::group_snapshot::complete;
-use tokio::io::AsyncReadExt;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tunnel::group_copy::Stage;
@@ -76,12 +76,16 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
     // A restore that began meanwhile may have exchanged some of the volumes.
     sources(&cx.informers.world(), namespace, &group.spec.stateful_set).map_err(Error::Rejected)?;
     release(&mut copies, Stage::Captured).await?;
+    let mut versions = BTreeMap::new();
     for mut copy in copies {
-        // The node closes the stream once the copy is on disk.
-        let _ = copy.stream.read_u8().await;
+        // The node sends this once the copy is on disk. One of release 0.2 only closes the stream.
+        if let Ok(version) = receive(&mut copy.stream).await {
+            versions.insert(copy.snapshot.clone(), version);
+        }
         wait_for_status(cx, namespace, &copy.snapshot, |status| status.ready_to_use.filter(|ready| *ready))
             .await?;
     }
+    cx.executor.execute_action(&record_versions(group, &versions)).await?;
     Ok(complete(&cx.latest(group), time, duration, cx.now()))
 }
 

@@ -10,6 +10,7 @@ use futures::future::BoxFuture;
 use planner::objects::uid;
 use planner::{Object, ObjectRef, World};
 use storage_plan::backup::API_VERSION;
+use storage_plan::operation::Operation;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -35,12 +36,9 @@ fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Opt
         Object::GroupSnapshot(object) => task(cx, object, cancel),
         Object::Restore(object) => task(cx, object, cancel),
         Object::VolumeMove(object) => task(cx, object, cancel),
-        Object::StandbyCopy(copy) if !copy.spec.node_name.is_empty() => Some(Box::pin(async move {
-            if let Err(error) = volume_moves::run_standby(cx, copy, cancel.clone()).await {
-                tracing::warn!("retrying a standby sync: {error}");
-                cancel.run_until_cancelled(sleep(RESTART_DELAY)).await;
-            }
-        })),
+        Object::StandbyCopy(copy) => {
+            copy.has_work().then(|| volume_moves::run_standby(cx, copy, cancel).boxed())
+        }
         _ => None,
     }
 }
@@ -61,6 +59,7 @@ async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
         }
     });
     stop.run_until_cancelled(cx.informers.synced()).await;
+    crate::csi::snapshots::delete_copies(&cx, |_| true);
     let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<ObjectRef, CancellationToken>::new());
     while !stop.is_cancelled() {
         running

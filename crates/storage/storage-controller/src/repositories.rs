@@ -82,7 +82,10 @@ impl Context {
         if !object.update(record).actions.is_empty() {
             self.update_status(object, record).await?;
         }
-        Ok(opened?.own_only(OBJECTS_PATH).owned_by(&self.cluster_id()))
+        Ok(opened?
+            .own_only(OBJECTS_PATH)
+            .owned_by(&self.cluster_id())
+            .with_local_dir(&self.data_dir.join("volumes")))
     }
 
     /// A repository is created only once: an unmounted disk looks like an empty directory, and backups would then fill

@@ -4,6 +4,7 @@
 //! clock or randomness.**
 
 pub mod backup;
+pub mod change_tracking;
 pub mod copies;
 pub mod group;
 pub mod manifests;

@@ -46,6 +46,9 @@ pub enum Error {
         /// The cause.
         reason: String,
     },
+    /// The direct connection has broken or timed out.
+    #[error("the transfer lost the connection between its two nodes")]
+    PeerLost,
     /// Any other failure.
     #[error("{0}")]
     Failed(String),

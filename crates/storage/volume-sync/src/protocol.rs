@@ -1,12 +1,15 @@
-//! The frames between the leader and a node. Each has a kind, a length, and a JSON message or whole records.
+//! The frames of a session. Each has a kind, a length, and a JSON message or whole records.
 
 use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use blocks::hash::Hash;
 use move_agent::wire::corrupt_stream;
 use node_rpc::Framing;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tunnel::peer::Identity;
 use volumes::VolumeSpec;
 
 use crate::error::Error;
@@ -40,6 +43,12 @@ pub(crate) enum Message {
     Prepare { captured_at: i64, digest: Hash },
     /// Has the target apply the prepared instant.
     Commit,
+    /// Like [`Message::Index`]. This and the next two messages need [`Outcome::has_origins`] from both nodes.
+    Describe(Detail),
+    /// Like [`Message::Capture`], but the source may postpone it.
+    TryCapture,
+    /// Has the target keep the origins and the scrub's progress for an unchanged volume.
+    Confirm { digest: Hash },
     /// Precedes the records of a pass, with the space that the volume's data needs.
     BeginPass(Usage),
     /// Follows the records of a pass.
@@ -50,6 +59,38 @@ pub(crate) enum Message {
     Done(Outcome),
     /// Ends the session.
     Failed(Error),
+    /// A step towards a direct connection. This and the following messages need [`Outcome::can_connect`].
+    Introduce(Introduction),
+    /// The response to an introduction that generates a key.
+    Identity(Identity),
+    /// The response to an introduction that has failed. The session continues.
+    NotConnected(String),
+    /// Precedes a request whose payload goes to the other node.
+    SendToPeer,
+    /// Stands for the other node's payload, up to its [`Message::Done`].
+    ReceiveFromPeer,
+    /// Shows the other node that an idle connection works.
+    Heartbeat,
+}
+
+/// The steps that connect two nodes, in order. They go to the client and the server in turn.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Introduction {
+    Identify,
+    Listen(Identity),
+    Dial(SocketAddr, Identity),
+    Accept,
+}
+
+/// The content of the target's description of its replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Detail {
+    /// The index, with fingerprints only for data without an origin.
+    Origins,
+    /// The index, with all fingerprints. The target discards its uncommitted changes.
+    Fingerprints,
+    /// The fingerprints of the segments that the scrub compares next.
+    Samples,
 }
 
 /// The space that a tree takes.
@@ -63,12 +104,26 @@ pub(crate) struct Usage {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Outcome {
+    /// The node's release has direct connections.
+    pub(crate) can_connect: bool,
+    /// The size of the records that the request received over the direct connection.
+    pub(crate) received_bytes: u64,
     /// From the target: the replica has been committed before.
     pub(crate) is_committed: bool,
     /// From the source: the versions of all files prove that they have been sent.
     pub(crate) is_settled: bool,
     /// From the source: the digest of the last listing.
     pub(crate) digest: Hash,
+    /// The node's release keeps the origins of files with a replica.
+    pub(crate) has_origins: bool,
+    /// From the target: it has [`Detail::Samples`] to send.
+    pub(crate) is_scrub_due: bool,
+    /// From the source: its records were only origins.
+    pub(crate) has_no_changes: bool,
+    /// From the source: the request must be repeated after [`Detail::Fingerprints`].
+    pub(crate) needs_fingerprints: bool,
+    /// From the source: it has not captured an instant.
+    pub(crate) is_postponed: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -78,15 +133,27 @@ pub(crate) enum Frame {
 }
 
 impl Frame {
+    /// Returns whether the frame may pass from one node to the other. Requests may not.
+    pub(crate) fn is_payload(&self) -> bool {
+        matches!(self, Self::Data(_) | Self::Message(Message::BeginPass(_) | Message::EndPass))
+    }
+
     /// Reads a frame. Not cancellation-safe.
     pub(crate) async fn read(input: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
-        let kind = input.read_u8().await?;
+        Self::read_with_timeout(input, None).await
+    }
+
+    pub(crate) async fn read_with_timeout(
+        input: &mut (impl AsyncRead + Unpin),
+        idle_timeout: Option<Duration>,
+    ) -> io::Result<Self> {
+        let kind = Framing { idle_timeout, ..FRAMING }.limit(input.read_u8()).await?;
         let max_bytes = match kind {
             MESSAGE => MAX_MESSAGE_BYTES,
             DATA => MAX_FRAME_BYTES,
             _ => return Err(corrupt_stream("invalid frame header")),
         };
-        let bytes = Framing { max_bytes, ..FRAMING }.read(input).await?;
+        let bytes = Framing { max_bytes, idle_timeout }.read(input).await?;
         if bytes.is_empty() {
             return Err(corrupt_stream("invalid frame header"));
         }

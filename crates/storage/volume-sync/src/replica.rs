@@ -2,6 +2,7 @@
 
 pub(crate) mod journal;
 pub(crate) mod lock;
+pub(crate) mod origins;
 pub(crate) mod writer;
 
 use serde::{Deserialize, Serialize};

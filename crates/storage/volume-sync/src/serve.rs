@@ -1,7 +1,10 @@
 //! The node's service: connects a stream to a thread that does the blocking work.
 
+mod peer;
+
 use std::io;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
@@ -13,6 +16,7 @@ use crate::protocol::{Frame, Message};
 use crate::source::Source;
 use crate::target::Target;
 use crate::{Error, lock};
+use peer::{Peer, Role};
 
 /// The number of frames queued in each direction.
 const QUEUE_SIZE: usize = 8;
@@ -30,7 +34,10 @@ pub async fn serve(volumes: Volumes, stream: ServiceStream) -> io::Result<()> {
     let cancel = CancellationToken::new();
     let _cancel_on_drop = cancel.clone().drop_guard();
     let progress = Mutex::new(Reported { done: 0, total: 0, at: Instant::now() });
-    let leader = Leader { input: Mutex::new(input), output, cancel: cancel.clone(), progress };
+    let ((peer, queues), (introduce, introductions)) = (Peer::new(), mpsc::channel(1));
+    let (connecting, is_connected) =
+        (peer::connect(introductions, output.downgrade()), AtomicBool::new(false));
+    let leader = Leader { input: Mutex::new(input), output, peer, cancel: cancel.clone(), progress };
     // A session can last for months, so it does not take a thread of the blocking pool.
     std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
         if let Err(error) = run(volumes, &leader) {
@@ -40,20 +47,36 @@ pub async fn serve(volumes: Volumes, stream: ServiceStream) -> io::Result<()> {
     let reading = async {
         loop {
             // After a failure, frames are discarded until the error has been sent.
-            let _ = incoming.send(Frame::read(&mut reader).await?).await;
+            match Frame::read(&mut reader).await? {
+                Frame::Message(Message::Introduce(step)) => drop(introduce.send(step).await),
+                frame => drop(incoming.send(frame).await),
+            }
         }
     };
     let writing = async {
         while let Some(frame) = outgoing.recv().await {
             frame.write(&mut writer).await?;
         }
+        if is_connected.load(Ordering::Relaxed) {
+            // The leader must get this node's error before the other node reports a lost connection.
+            tokio::time::sleep(peer::IDLE_TIMEOUT).await;
+        }
         Ok(())
+    };
+    let exchanging = async {
+        if let Some(stream) = connecting.await {
+            is_connected.store(true, Ordering::Relaxed);
+            // The next request that needs the connection reports its loss.
+            let _ = queues.pump(stream).await;
+        }
+        std::future::pending().await
     };
     tokio::select! {
         biased;
         () = cancel.cancelled() => Ok(()),
         result = writing => result,
         result = reading => result,
+        never = exchanging => never,
     }
 }
 
@@ -69,10 +92,12 @@ fn run(volumes: Volumes, leader: &Leader) -> Result<(), Error> {
     }
 }
 
-/// The blocking end of the stream. All waits end when the session does.
+/// The blocking end of the stream, and of the direct connection if the leader selects that. All waits end with the
+/// session.
 pub(crate) struct Leader {
     input: Mutex<mpsc::Receiver<Frame>>,
     output: mpsc::Sender<Frame>,
+    peer: Peer,
     cancel: CancellationToken,
     progress: Mutex<Reported>,
 }
@@ -85,7 +110,18 @@ struct Reported {
 
 impl Leader {
     pub(crate) fn receive(&self) -> Result<Frame, Error> {
-        lock(&self.input).blocking_recv().filter(|_| !self.cancel.is_cancelled()).ok_or_else(Error::aborted)
+        while !self.cancel.is_cancelled() {
+            if self.peer.has_role(Role::Receiver) {
+                return self.peer.receive();
+            }
+            let frame = lock(&self.input).blocking_recv().filter(|_| !self.cancel.is_cancelled());
+            *lock(&self.peer.role) = match frame.ok_or_else(Error::aborted)? {
+                Frame::Message(Message::SendToPeer) => Role::Sender,
+                Frame::Message(Message::ReceiveFromPeer) => Role::Receiver,
+                frame => return Ok(frame),
+            };
+        }
+        Err(Error::aborted())
     }
 
     pub(crate) fn request(&self) -> Result<Message, Error> {
@@ -95,12 +131,22 @@ impl Leader {
         }
     }
 
-    pub(crate) fn send(&self, message: Message) -> Result<(), Error> {
-        self.output.blocking_send(Frame::Message(message)).map_err(|_| Error::aborted())
+    pub(crate) fn send(&self, mut message: Message) -> Result<(), Error> {
+        if let Message::Done(outcome) = &mut message {
+            self.peer.finish(outcome)?;
+        }
+        self.route(Frame::Message(message))
     }
 
     pub(crate) fn send_data(&self, records: Vec<u8>) -> Result<(), Error> {
-        self.output.blocking_send(Frame::Data(records)).map_err(|_| Error::aborted())
+        self.route(Frame::Data(records))
+    }
+
+    fn route(&self, frame: Frame) -> Result<(), Error> {
+        if frame.is_payload() && self.peer.has_role(Role::Sender) {
+            return self.peer.send(frame).and_then(|()| self.advance(0));
+        }
+        self.output.blocking_send(frame).map_err(|_| Error::aborted())
     }
 
     /// Starts to report the progress of reading `total` bytes.

@@ -1,4 +1,6 @@
-//! The leader's end: sends requests to both nodes and relays between them.
+//! The leader's end: sends requests to both nodes, and relays between them unless they are connected.
+
+mod direct;
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -9,8 +11,9 @@ use tokio::time::timeout;
 use tunnel::service::{NodeServices, ServiceStream};
 use volumes::VolumeSpec;
 
-use crate::protocol::{Frame, Message, Outcome};
+use crate::protocol::{Detail, Frame, Message, Outcome};
 use crate::{Error, lock};
+pub use direct::Route;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The longest time without progress. It covers a scan, a sync or mkfs; the tunnel detects a lost node much sooner.
@@ -65,8 +68,12 @@ pub struct Session {
     spec: VolumeSpec,
     progress: Progress,
     phase: Phase,
+    is_direct: bool,
     /// Whether the replica has a commit, and nothing has been sent since.
     is_committed: bool,
+    /// Whether the releases of both nodes know origins.
+    pub(crate) has_origins: bool,
+    is_scrub_due: bool,
 }
 
 impl Session {
@@ -86,12 +93,22 @@ impl Session {
         let (spec, is_same_node, seed) = (target.clone(), source_node == target_node, rand::random());
         let (name, is_device) = (spec.name.clone(), spec.is_device());
         let compresses = !(nodes.is_local(source_node) && nodes.is_local(target_node));
-        let mut source = Node::connect(nodes, source_node).await?;
-        source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
-        let mut target = Node::connect(nodes, target_node).await?;
+        let (mut source, mut target) =
+            tokio::try_join!(Node::connect(nodes, source_node), Node::connect(nodes, target_node))?;
+        let opened = source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
         let request = Message::OpenTarget { spec: Box::new(spec.clone()), is_same_node, seed };
-        let is_committed = target.call(request).await?.is_committed;
-        Ok(Self { source, target, spec, progress: Progress::default(), phase: Phase::Opened, is_committed })
+        let Outcome { is_committed, has_origins, is_scrub_due, .. } = target.call(request).await?;
+        Ok(Self {
+            source,
+            target,
+            spec,
+            progress: Progress::default(),
+            phase: Phase::Opened,
+            is_direct: false,
+            is_committed,
+            has_origins: has_origins && opened.has_origins,
+            is_scrub_due,
+        })
     }
 
     /// Returns the replica's spec.
@@ -116,10 +133,17 @@ impl Session {
     /// Fails if a node or the source is unavailable, or the data does not fit.
     pub async fn precopy(&mut self) -> Result<Pass, Error> {
         self.begin().await?;
-        let (outcome, sent_bytes) = self.send_changes(Message::Sync).await?;
+        if std::mem::take(&mut self.is_scrub_due) && self.has_origins && self.is_committed {
+            self.describe(Detail::Samples).await?;
+        }
+        let (outcome, sent_bytes) = self.run_pass(|| Message::Sync).await?;
         let total = self.progress.total_bytes();
         self.progress.set(total, total);
         let is_unchanged = self.is_committed && outcome.is_settled;
+        if is_unchanged && self.has_origins {
+            self.is_scrub_due =
+                self.target.call(Message::Confirm { digest: outcome.digest }).await?.is_scrub_due;
+        }
         self.phase = if is_unchanged { Phase::Captured } else { Phase::Copied };
         Ok(Pass { sent_bytes, is_unchanged })
     }
@@ -130,10 +154,22 @@ impl Session {
     ///
     /// Fails if the source is unavailable, or its disk has no space for the changes.
     pub async fn capture(&mut self) -> Result<(), Error> {
+        self.stage(|| Message::Capture).await?.then_some(()).ok_or_else(Error::unexpected_message)
+    }
+
+    /// Like [`Session::capture`], but returns `false` instead of reading files whose changes have become unknown. The
+    /// caller then thaws the writers, and starts again with a precopy.
+    pub async fn try_capture(&mut self) -> Result<bool, Error> {
+        self.stage(if self.has_origins { || Message::TryCapture } else { || Message::Capture }).await
+    }
+
+    async fn stage(&mut self, request: fn() -> Message) -> Result<bool, Error> {
         self.begin().await?;
-        self.source.call(Message::Capture).await?;
-        self.phase = Phase::Captured;
-        Ok(())
+        // Samples would lack the staged changes.
+        self.is_scrub_due = false;
+        let is_captured = !self.run_pass(request).await?.0.is_postponed;
+        self.phase = if is_captured { Phase::Captured } else { Phase::Copied };
+        Ok(is_captured)
     }
 
     /// Sends the captured changes and makes them durable, without replacing the last commit. `captured_at` is in
@@ -146,7 +182,7 @@ impl Session {
         if self.begin().await? != Phase::Captured {
             return Err(Error::Failed("the volume has not been captured".to_owned()));
         }
-        let (Outcome { digest, .. }, sent_bytes) = self.send_changes(Message::Flush).await?;
+        let (Outcome { digest, .. }, sent_bytes) = self.run_pass(|| Message::Flush).await?;
         self.target.call(Message::Prepare { captured_at, digest }).await?;
         self.phase = Phase::Prepared;
         Ok(Pass { sent_bytes, is_unchanged: self.is_committed })
@@ -161,7 +197,7 @@ impl Session {
         if self.begin().await? != Phase::Prepared {
             return Err(Error::Failed("the copy has not been prepared".to_owned()));
         }
-        self.target.call(Message::Commit).await?;
+        self.is_scrub_due = self.target.call(Message::Commit).await?.is_scrub_due;
         (self.phase, self.is_committed) = (Phase::Copied, true);
         Ok(())
     }
@@ -170,21 +206,42 @@ impl Session {
     async fn begin(&mut self) -> Result<Phase, Error> {
         match std::mem::replace(&mut self.phase, Phase::Broken) {
             Phase::Broken => Err(Error::aborted()),
-            Phase::Opened => {
-                self.source.send(Message::Index).await?;
-                self.target.send(Message::Index).await?;
-                relay(&mut self.target, &mut self.source, &self.progress).await?;
-                Ok(Phase::Copied)
-            }
+            Phase::Opened => self.describe(Detail::Origins).await.map(|()| Phase::Copied),
             phase => Ok(phase),
         }
+    }
+
+    async fn describe(&mut self, detail: Detail) -> Result<(), Error> {
+        let request = || if self.has_origins { Message::Describe(detail) } else { Message::Index };
+        self.source.send(request()).await?;
+        transmit(&mut self.target, request(), &mut self.source, self.is_direct, &self.progress)
+            .await
+            .map(drop)
+    }
+
+    /// Has the source send or stage its changes, after getting the replica's fingerprints if it needs them.
+    async fn run_pass(&mut self, request: fn() -> Message) -> Result<(Outcome, u64), Error> {
+        for is_repeated in [false, true] {
+            if is_repeated {
+                self.describe(Detail::Fingerprints).await?;
+            }
+            let (outcome, sent_bytes) = match request() {
+                request @ (Message::Sync | Message::Flush) => self.send_changes(request).await?,
+                request => (self.source.call(request).await?, 0),
+            };
+            if !outcome.needs_fingerprints {
+                return Ok((outcome, sent_bytes));
+            }
+        }
+        Err(Error::unexpected_message())
     }
 
     async fn send_changes(&mut self, request: Message) -> Result<(Outcome, u64), Error> {
         let progress = if request == Message::Sync { self.progress() } else { Progress::default() };
         self.target.send(Message::Sync).await?;
-        self.source.send(request).await?;
-        let (outcome, sent_bytes) = relay(&mut self.source, &mut self.target, &progress).await?;
+        let (outcome, sent_bytes) =
+            transmit(&mut self.source, request, &mut self.target, self.is_direct, &progress).await?;
+        let sent_bytes = if outcome.has_no_changes { 0 } else { sent_bytes };
         self.is_committed &= sent_bytes == 0;
         Ok((outcome, sent_bytes))
     }
@@ -192,6 +249,7 @@ impl Session {
 
 struct Node {
     name: String,
+    can_connect: bool,
     reader: ReadHalf<ServiceStream>,
     writer: WriteHalf<ServiceStream>,
 }
@@ -201,7 +259,7 @@ impl Node {
         let (reader, writer) = tokio::io::split(
             wait(name, CONNECT_TIMEOUT, nodes.open(name, node_rpc::services::VOLUME_TRANSFER)).await?,
         );
-        Ok(Self { name: name.to_owned(), reader, writer })
+        Ok(Self { name: name.to_owned(), can_connect: false, reader, writer })
     }
 
     async fn send(&mut self, message: Message) -> Result<(), Error> {
@@ -214,18 +272,38 @@ impl Node {
 
     async fn call(&mut self, request: Message) -> Result<Outcome, Error> {
         self.send(request).await?;
+        self.response(&Progress::default()).await.inspect(|outcome| self.can_connect = outcome.can_connect)
+    }
+
+    async fn response(&mut self, progress: &Progress) -> Result<Outcome, Error> {
         loop {
             match self.receive().await? {
-                Frame::Message(Message::Progress { .. }) => {}
+                Frame::Message(Message::Progress { done, total }) => progress.set(done, total),
                 frame => return outcome(frame),
             }
         }
     }
 }
 
+/// Sends a request to `from`, whose payload `to` already awaits.
+async fn transmit(
+    from: &mut Node,
+    request: Message,
+    to: &mut Node,
+    is_direct: bool,
+    progress: &Progress,
+) -> Result<(Outcome, u64), Error> {
+    if is_direct {
+        to.send(Message::ReceiveFromPeer).await?;
+        from.send(Message::SendToPeer).await?;
+    }
+    from.send(request).await?;
+    if is_direct { direct::follow(from, to, progress).await } else { relay(from, to, progress).await }
+}
+
 /// Forwards records until both nodes are done. Returns the sender's outcome and the size of the records.
 async fn relay(from: &mut Node, to: &mut Node, progress: &Progress) -> Result<(Outcome, u64), Error> {
-    let Node { name, reader, writer } = to;
+    let Node { name, reader, writer, .. } = to;
     let forwarding = async {
         let mut bytes = 0;
         loop {
@@ -238,7 +316,7 @@ async fn relay(from: &mut Node, to: &mut Node, progress: &Progress) -> Result<(O
                     bytes += records.len() as u64;
                     (Frame::Data(records), None)
                 }
-                frame @ Frame::Message(Message::BeginPass(_) | Message::EndPass) => (frame, None),
+                frame if frame.is_payload() => (frame, None),
                 // No other message is forwarded, so that a node cannot send requests to the other.
                 frame => (Frame::Message(Message::Done(Outcome::default())), Some(outcome(frame)?)),
             };

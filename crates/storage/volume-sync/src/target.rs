@@ -1,27 +1,24 @@
 //! The target's end of a session. Between passes it holds no descriptor of the replica.
 
+mod describe;
 mod limits;
 
 use std::fs::File;
 use std::io::Write;
 
-use fs_tree::{Fingerprints, Item, Root, threads};
-use move_agent::change::Decoder;
-use rustix::fs::syncfs;
+use fs_tree::Root;
+use move_agent::change::{Change, Decoder};
 use tokio_util::sync::CancellationToken;
 use volumes::{Backing, VolumeSpec, Volumes};
 
-use crate::protocol::{FRAME_BYTES, Frame, Message, Outcome, Usage};
-use crate::replica::check_not_live;
+use crate::protocol::{Detail, Frame, Message, Outcome, Usage};
 use crate::replica::journal::Journal;
 use crate::replica::lock::ReplicaLock;
 use crate::replica::writer::Writer;
+use crate::replica::{check_not_live, origins};
 use crate::serve::Leader;
-use crate::tree;
-use crate::{Error, index};
+use crate::{Error, tree};
 use limits::{Reserve, check_fits, check_record};
-
-const MAX_INDEX_THREADS: usize = 4;
 
 pub(crate) struct Target {
     journal: Journal,
@@ -34,6 +31,8 @@ pub(crate) struct Target {
     next_usage: Usage,
     /// An upper bound for the space that applying the journal takes from the disk.
     replay_bytes: u64,
+    /// The scrub's cursor after the next commit.
+    scrubbed_until: u64,
     _lock: ReplicaLock,
 }
 
@@ -63,6 +62,7 @@ impl Target {
         journal.remove_unused()?;
         let (usage, next_usage) = Default::default();
         Ok(Self {
+            scrubbed_until: journal.state.scrubbed_until,
             journal,
             spec: spec.clone(),
             is_same_node,
@@ -75,8 +75,12 @@ impl Target {
 
     pub(crate) fn serve(mut self, leader: &Leader, seed: u64) -> Result<(), Error> {
         loop {
-            leader
-                .send(Message::Done(Outcome { is_committed: self.is_committed(), ..Outcome::default() }))?;
+            leader.send(Message::Done(Outcome {
+                is_committed: self.is_committed(),
+                has_origins: true,
+                is_scrub_due: self.is_scrub_due(),
+                ..Outcome::default()
+            }))?;
             let request = leader.request()?;
             let replica = &self.journal.replica;
             // An idle session must notice that the replica or its disk is gone.
@@ -85,7 +89,9 @@ impl Target {
                 check_not_live(&replica.disk, &replica.spec.name)?;
             }
             match request {
-                Message::Index => self.send_index(leader, seed)?,
+                Message::Index => self.send_index(leader, seed, None)?,
+                Message::Describe(Detail::Samples) => self.send_samples(leader, seed)?,
+                Message::Describe(detail) => self.send_index(leader, seed, Some(detail))?,
                 Message::Sync => self.receive_passes(leader)?,
                 Message::Prepare { captured_at, digest } => {
                     if self.replay_bytes > 0 {
@@ -94,9 +100,14 @@ impl Target {
                     self.journal.prepare(captured_at, digest)?;
                 }
                 Message::Commit => {
+                    self.journal.state.scrubbed_until = self.scrubbed_until;
                     self.journal.commit()?;
                     self.journal.replica.set_lineage(&self.spec.lineage)?;
-                    (self.usage, self.replay_bytes) = (self.next_usage, 0);
+                    self.finish_commit()?;
+                }
+                Message::Confirm { digest } => {
+                    self.journal.confirm(digest, self.scrubbed_until)?;
+                    self.finish_commit()?;
                 }
                 _ => return Err(Error::unexpected_message()),
             }
@@ -107,38 +118,14 @@ impl Target {
         self.journal.state.captured_at.is_some()
     }
 
-    fn send_index(&mut self, leader: &Leader, seed: u64) -> Result<(), Error> {
-        let path = self.journal.replica.data_path()?;
-        let root = Root::open(&path)?;
-        let listing = root.scan(false)?;
-        let items = tree::items(&listing);
-        if !self.is_committed() && (items.len() > 1 || !root.is_dir()) {
-            // An interrupted pass may have left writes in the page cache, which are not sent again.
-            syncfs(File::open(&path)?)?;
+    fn finish_commit(&mut self) -> Result<(), Error> {
+        (self.usage, self.replay_bytes) = (self.next_usage, 0);
+        let replica = &self.journal.replica;
+        if origins::needs_compaction(&replica.dir, self.usage.inodes) {
+            let compacted = origins::compact(&replica.dir, &Root::open(&replica.data_path()?)?.scan(false)?);
+            compacted.map(drop).or_else(|_| origins::remove(&replica.dir))?;
         }
-        self.usage = tree::usage(&items);
-        self.next_usage = self.usage;
-        leader.start_progress(items.iter().map(Item::data_bytes).sum())?;
-        let (tree_bytes, mut frame) = (tree::apparent_bytes(&items)?, Vec::new());
-        let send_if_full = |frame: &mut Vec<u8>| {
-            if frame.len() < FRAME_BYTES { Ok(()) } else { leader.send_data(std::mem::take(frame)) }
-        };
-        for item in &items {
-            send_if_full(&mut frame)?;
-            if !item.is_file() {
-                index::write_entry(&mut frame, &item.entry(), 0)?;
-                continue;
-            }
-            let (file, mut blocks) = (root.open_file(item.listed)?, Fingerprints::new(seed, tree_bytes));
-            index::write_entry(&mut frame, &item.file_entry(&file)?, tree_bytes)?;
-            blocks
-                .update(&file, 0, threads(MAX_INDEX_THREADS), |segment| leader.advance(segment.read_bytes))?;
-            for values in blocks.values().chunks(FRAME_BYTES / size_of::<u64>()) {
-                send_if_full(&mut frame)?;
-                index::write_fingerprints(&mut frame, values)?;
-            }
-        }
-        leader.send_data(frame)
+        Ok(())
     }
 
     fn receive_passes(&mut self, leader: &Leader) -> Result<(), Error> {
@@ -170,7 +157,12 @@ impl Target {
             Destination::Data(Box::new(Writer::open(replica)?))
         };
         loop {
-            let frame = match leader.receive()? {
+            let received = leader.receive();
+            if let (Err(_), Destination::Data(writer)) = (&received, &mut destination) {
+                // The next session continues from here.
+                writer.save()?;
+            }
+            let frame = match received? {
                 Frame::Data(frame) => frame,
                 Frame::Message(Message::EndPass) if !decoder.is_in_file() => break,
                 Frame::Message(_) => return Err(Error::unexpected_message()),
@@ -180,7 +172,9 @@ impl Target {
                 let change = decoder.decode(&mut records)?;
                 let bytes = check_record(&replica.spec, &data, &change)?;
                 // An image is allocated beforehand.
-                let bytes = if replica.spec.backing == Backing::Image { 0 } else { bytes };
+                let is_in_image =
+                    replica.spec.backing == Backing::Image && !matches!(change, Change::Note(..));
+                let bytes = if is_in_image { 0 } else { bytes };
                 match &mut destination {
                     Destination::Data(writer) => {
                         reserve.take(bytes).and_then(|()| Ok(writer.apply(&change)?))?;

@@ -1,6 +1,8 @@
 //! Tests of sessions between two nodes in this process. They need root.
 
 mod contract;
+mod costs;
+mod direct;
 mod faults;
 mod harness;
 mod random;

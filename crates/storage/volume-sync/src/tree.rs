@@ -1,8 +1,8 @@
 //! Measures a listing, in the same way on both nodes.
 
 use blocks::hash::{Hash, fingerprint};
+use fs_tree::Listing;
 use fs_tree::entry::EntryKind;
-use fs_tree::{Item, Listing};
 use move_agent::change::Format;
 use move_agent::entry::chain_digest;
 
@@ -20,41 +20,37 @@ fn checksum(block: &[u8]) -> Hash {
     u128::from(fingerprint(0, block)).to_le_bytes()
 }
 
-/// Returns the entries in traversal order.
-pub(crate) fn items(listing: &Listing) -> Vec<Item<'_>> {
-    listing.items().collect()
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Measures {
+    /// The space that a copy needs, which excludes preallocation beyond the end of a file.
+    pub(crate) usage: Usage,
+    /// The size of all files, including their holes.
+    pub(crate) apparent_bytes: u64,
+    /// A digest of all names, types, sizes, links, owners and modes. It omits times, whose range and precision depend
+    /// on the file system, extended attributes, of which older releases copy fewer, and a block volume's image, which
+    /// may be larger on the target.
+    pub(crate) digest: Hash,
 }
 
-/// Returns the space that a copy needs, which excludes preallocation beyond the end of a file.
-pub(crate) fn usage(items: &[Item<'_>]) -> Usage {
-    let inodes = items
-        .iter()
-        .filter(|item| !matches!(item.kind, EntryKind::HardLink(_)))
-        .map(|item| item.listed.entry);
-    let sizes = inodes.map(|entry| entry.allocated.min(entry.version.size.next_multiple_of(PAGE_BYTES)));
-    Usage { bytes: sizes.clone().sum(), inodes: sizes.count() as u64 }
-}
-
-/// Returns the size of all files, including their holes.
-pub(crate) fn apparent_bytes(items: &[Item<'_>]) -> Result<u64, Error> {
-    let sizes = items.iter().filter(|item| item.is_file()).map(|item| item.listed.entry.version.size);
-    match sizes.fold(0, u64::saturating_add) {
-        total @ ..=MAX_TREE_BYTES => Ok(total),
-        _ => {
-            Err(Error::Failed("the volume's files exceed the limit of 15Ti, counting their holes".to_owned()))
+pub(crate) fn measure(listing: &Listing) -> Result<Measures, Error> {
+    let mut tree = Measures::default();
+    for item in listing.items() {
+        let size = item.listed.entry.version.size;
+        tree.apparent_bytes += if item.is_file() { size } else { 0 };
+        if tree.apparent_bytes > MAX_TREE_BYTES {
+            return Err(Error::Failed(
+                "the volume's files exceed the limit of 15Ti, counting their holes".to_owned(),
+            ));
+        }
+        if !matches!(item.kind, EntryKind::HardLink(_)) {
+            tree.usage.bytes += item.listed.entry.allocated.min(size.next_multiple_of(PAGE_BYTES));
+            tree.usage.inodes += 1;
+        }
+        if !(item.is_file() && item.path.is_empty()) {
+            let mut entry = item.entry();
+            (entry.meta.modified, entry.meta.attributes) = Default::default();
+            tree.digest = chain_digest(entry, tree.digest)?;
         }
     }
-}
-
-/// Returns a digest of all names, types, sizes, links, owners and modes. It omits times, whose range and precision
-/// depend on the file system, extended attributes, of which older releases copy fewer, and a block volume's image,
-/// which may be larger on the target.
-pub(crate) fn digest(items: &[Item<'_>]) -> Result<Hash, Error> {
-    let mut digest = Hash::default();
-    for item in items.iter().filter(|item| !(item.is_file() && item.path.is_empty())) {
-        let mut entry = item.entry();
-        (entry.meta.modified, entry.meta.attributes) = Default::default();
-        digest = chain_digest(entry, digest)?;
-    }
-    Ok(digest)
+    Ok(tree)
 }

@@ -8,7 +8,7 @@ use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +62,7 @@ pub(crate) struct DiskTable {
     /// The data directory's volume directory.
     default_dir: PathBuf,
     entries: Mutex<Vec<Entry>>,
+    pub(crate) tracking: Arc<write_tracking::Tracking>,
 }
 
 impl DiskTable {
@@ -72,7 +73,11 @@ impl DiskTable {
             Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
             Err(error) => return Err(VolumeError::io("read", &path)(error)),
         };
-        Ok(Self { default_dir: default_dir.to_owned(), entries: Mutex::new(entries) })
+        Ok(Self {
+            default_dir: default_dir.to_owned(),
+            entries: Mutex::new(entries),
+            tracking: Arc::default(),
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {

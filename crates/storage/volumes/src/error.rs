@@ -218,6 +218,27 @@ pub enum VolumeError {
         /// The volumes directory.
         path: PathBuf,
     },
+    /// A schedule's snapshot would leave too little space.
+    #[error("the scheduled snapshot of pvc/{claim} was skipped, because it could leave less than {} free on the file \
+         system of {}: free space, or keep fewer snapshots", format_bytes(*reserve), path.display())]
+    SnapshotSkipped {
+        /// The PVC.
+        claim: String,
+        /// The bytes that schedules leave free.
+        reserve: u64,
+        /// The volumes directory.
+        path: PathBuf,
+    },
+    /// A file's extended attributes exceed the limit of the copy's file system. No retry helps.
+    #[error("{0}")]
+    AttributesTooLarge(io::Error),
+    /// The directory has nothing to extract.
+    #[error("{} has no packed snapshot: name a directory with the files map and blocks, or copy its data or image \
+         directly", path.display())]
+    NotPacked {
+        /// The directory.
+        path: PathBuf,
+    },
     /// The copy ran out of space. Converted to [`VolumeError::DoesNotFit`] or [`VolumeError::NoSpaceForCopy`].
     #[error("there is not enough space for the copy")]
     CopyFull,

@@ -111,6 +111,7 @@ impl Volumes {
     /// Fails if the volume is missing or has a file system, or no loop device is available.
     pub fn device(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let dir = self.find_dir(name)?;
+        self.ensure_unpacked(name)?;
         let image = dir.join(IMAGE);
         let is_device = record::read(&dir).is_some_and(|spec| spec.is_device());
         if !is_device || !image.exists() {
@@ -133,7 +134,10 @@ impl Volumes {
         }
         let image = dir.join(IMAGE);
         let device = LoopDevice::find(&image).map_err(VolumeError::io("find the block device of", &image))?;
-        device.map_or(Ok(()), |device| sync(&device.path))
+        let Some(device) = device else { return Ok(()) };
+        // This fails while pods keep the device busy. Their writes change the image's version when they arrive.
+        let _ = std::fs::File::open(&device.path).and_then(|device| fs_tree::wait_for_direct_writes(&device));
+        sync(&device.path)
     }
 
     /// Syncs the file system in an image. Unmounting also syncs it, but does not report write errors.
@@ -195,6 +199,7 @@ impl Volumes {
         if capacity_bytes <= spec.capacity_bytes {
             return Ok(());
         }
+        disk.unpack(name, 0)?;
         let spec = VolumeSpec { capacity_bytes, ..spec };
         match spec.backing {
             Backing::Directory => disk.apply_quota(&dir, &spec)?,

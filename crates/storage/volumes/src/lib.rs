@@ -33,6 +33,7 @@
 //!   is stopped, and an interrupted one leaves a volume to adopt.
 
 mod block_device;
+mod btrfs;
 mod copies;
 mod copy;
 mod disks;
@@ -49,6 +50,7 @@ mod mount_options;
 mod mount_point;
 mod mounts;
 pub mod nfs;
+mod packed;
 mod persistent;
 mod placement;
 mod projected;
@@ -71,11 +73,13 @@ pub use empty_dir::{EmptyDir, Medium, set_up_empty_dir};
 pub use error::{DiskProblem, VolumeError};
 pub use fs_group::{FsGroupChangePolicy, apply_fs_group};
 pub use mount_point::prepare_mount_point;
+pub use packed::{Export, extract};
 pub use persistent::{Space, Volume, Volumes};
 pub use projected::{ProjectedFile, set_up_projected, write_projected};
 pub use record::{Backing, FsType, SnapshotSource, VolumeSpec};
 pub use replace::{ReplaceRequest, ReplaceStep};
 pub use replica::Replica;
 pub use teardown::{tear_down, unmount_below};
+pub use tracking::{MissedWrite, TrackingMethod, TrackingStatus, Untracked};
 pub use trash::TrashedVolume;
 pub use usage::{FsStats, TreeSize, VolumeUsage, tree_size};

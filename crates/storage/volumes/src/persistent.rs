@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use crate::disks::DiskTable;
 use crate::error::VolumeError;
 use crate::files::{ensure_data_dir, ensure_dir, entries, set_mode, sync, sync_file_system};
+use crate::packed::is_packed;
 use crate::record::{self, Backing, VolumeSpec};
 use crate::trash::{TrashedVolume, rename_no_replace};
 use crate::{image, usage};
@@ -93,6 +94,7 @@ impl Volumes {
             });
         }
         disk.check_total(spec)?;
+        disk.unpack(&spec.name, 0)?;
         let is_new = ensure_dir(&volume_dir, 0o700)?;
         let result = disk.create(&volume_dir, existing.as_ref(), spec);
         // An existing directory may hold data, even without a record.
@@ -154,6 +156,7 @@ impl Volumes {
     pub fn path(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let disk = self.locate(name)?;
         let volume_dir = disk.volume_dir(name)?;
+        disk.unpack(name, 0)?;
         let spec = record::read(&volume_dir).unwrap_or_default();
         let mut path = volume_dir.join(DATA);
         if spec.backing == Backing::Image {
@@ -185,6 +188,7 @@ impl Volumes {
     /// See [`Volumes::path`].
     pub fn data_path(&self, name: &str) -> Result<PathBuf, VolumeError> {
         let volume_dir = self.find_dir(name)?;
+        self.ensure_unpacked(name)?;
         let image = volume_dir.join(image::IMAGE);
         let is_device = record::read(&volume_dir).is_some_and(|spec| spec.is_device());
         if is_device && image.is_file() { Ok(image) } else { self.path(name) }
@@ -220,7 +224,8 @@ impl Volumes {
         if volume_dir.join(image::IMAGE).exists() {
             return Ok(self.used_in_image(&volume_dir));
         }
-        Ok(Some(usage::tree_bytes(&volume_dir.join(DATA))))
+        // Packed copies each count an equal part of their pool.
+        Ok(Some(usage::tree_bytes(&if is_packed(&volume_dir) { volume_dir } else { volume_dir.join(DATA) })))
     }
 
     /// The bytes that a volume in the trash takes on disk.

@@ -67,7 +67,7 @@ impl Volumes {
     /// Returns whether a mounted disk has the volume's data. Mounts nothing.
     pub fn has_data(&self, name: &str) -> bool {
         let mut dirs = self.available_disks().into_iter().filter_map(|disk| disk.volume_dir(name).ok());
-        dirs.any(|dir| dir.join(DATA).is_dir() || dir.join(IMAGE).is_file())
+        dirs.any(|dir| dir.join(DATA).is_dir() || dir.join(IMAGE).is_file() || crate::packed::is_packed(&dir))
     }
 
     fn link_path(&self, prefix: &str, name: &str) -> Result<PathBuf, VolumeError> {

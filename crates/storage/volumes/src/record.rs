@@ -81,7 +81,7 @@ pub struct VolumeSpec {
     /// Whether a project quota limits a directory to its capacity.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub enforce_size: bool,
-    /// The source, if this is a snapshot. Snapshots are never written to, and a file system snapshot is a directory.
+    /// The source, if this is a snapshot. Snapshots are never written to, and a file system snapshot holds files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<SnapshotSource>,
     /// The history of the data.

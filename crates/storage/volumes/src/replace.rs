@@ -16,7 +16,7 @@ use storage_plan::copies::Version;
 use crate::files::{ensure_dir, entries, sync};
 use crate::image::IMAGE;
 use crate::persistent::DATA;
-use crate::{NoWriters, VolumeError, VolumeSpec, Volumes, record};
+use crate::{VolumeError, VolumeSpec, Volumes, packed, record};
 
 /// The file in a volume's directory that identifies the operation that supplied its data.
 const MARKER: &str = "restored-by";
@@ -68,15 +68,16 @@ impl Volumes {
             ReplaceStep::StageSnapshot(snapshot) => {
                 // The snapshot may have expired since an earlier attempt, whose copy is kept.
                 let Version { lineage, time } = self.describe(snapshot).unwrap_or_default().version();
-                self.copy(&VolumeSpec { lineage, time: Some(time), ..staged.clone() }, snapshot, &NoWriters)
-                    .map(drop)
+                let disk = self.target_disk(staged)?;
+                disk.stage_snapshot(&VolumeSpec { lineage, time: Some(time), ..staged.clone() }, snapshot)?;
+                disk.prepare_exchange(volume, &staged.name)
             }
             ReplaceStep::StageTrashed => {
                 if !self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists() {
-                    self.undelete(&staged.name)?;
+                    self.undelete_as(&staged.name, &staged.name)?;
                 }
                 // The volume may have moved to another disk since its data was replaced.
-                self.target_disk(staged).map(drop)
+                self.target_disk(staged)?.prepare_exchange(volume, &staged.name)
             }
             ReplaceStep::Trash => self.delete(&staged.name, SystemTime::now()).map(drop),
             ReplaceStep::Purge => self.purge(&staged.name),
@@ -97,6 +98,8 @@ impl Volumes {
         let (live_dir, staged_dir) = (self.find_dir(volume)?, self.volume_dir(&staged.name)?);
         let now = staged.time.unwrap_or_else(Timestamp::now);
         if !is_marked(&live_dir, operation) {
+            let _lock = live_dir.exists().then(|| packed::lock(&live_dir)).transpose()?;
+            self.unpack_staged(volume, &staged.name)?;
             // The PVC may have been expanded since the staged volume was created.
             if self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {
                 self.grow(&staged.name, staged.capacity_bytes)?;
@@ -134,6 +137,7 @@ impl Volumes {
         if self.trash()?.iter().any(|entry| entry.name == staged.name && is_marked(&entry.dir, operation)) {
             return Ok(());
         }
+        self.ensure_unpacked(&staged.name)?;
         let path = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
         let copy = if staged.is_device() { copy_device } else { Self::mirror };
         let data = dir.join(if staged.is_device() { IMAGE } else { DATA });
@@ -163,11 +167,15 @@ impl Volumes {
     }
 
     fn has_no_files(&self, name: &str) -> bool {
+        if self.find_dir(name).is_ok_and(|dir| packed::is_packed(&dir)) {
+            return false;
+        }
         let names = self.path(name).and_then(|path| entries(&path));
         names.is_ok_and(|names| names.iter().all(|name| name == "lost+found"))
     }
 
     fn purge(&self, name: &str) -> Result<(), VolumeError> {
+        self.discard_partial(name)?;
         self.delete(name, SystemTime::now())?;
         self.trash()?
             .iter()
@@ -202,6 +210,7 @@ mod tests {
     use storage_plan::copies::{Relation, Role, compare};
 
     use super::*;
+    use crate::NoWriters;
     use crate::persistent::tests::{open, spec};
 
     fn request(step: ReplaceStep) -> ReplaceRequest {

@@ -151,10 +151,13 @@ impl Volumes {
     ///
     /// Fails if the volume is not in the trash, another volume has its name, or on an I/O error.
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
-        self.undelete_as(name, name)
+        self.undelete_as(name, name)?;
+        let disk = self.locate(name)?;
+        disk.unpack(name, disk.headroom()?)
     }
 
-    /// Like [`Volumes::undelete`], but the entry in the trash is named `trash_name`.
+    /// Like [`Volumes::undelete`], but the entry in the trash is named `trash_name`, and is unpacked only on its first
+    /// use.
     ///
     /// # Errors
     ///
@@ -196,6 +199,7 @@ impl Volumes {
         let mut removed = Vec::new();
         for disk in self.available_disks() {
             removed.extend(disk.empty_trash_of_disk(now, retention)?);
+            disk.free_unused_blocks();
         }
         removed.sort();
         Ok(removed)
@@ -226,12 +230,15 @@ impl Volumes {
     /// Fails if the entry no longer exists, or on an I/O error.
     pub fn remove_trashed(&self, trashed: &TrashedVolume) -> Result<(), VolumeError> {
         let missing = || VolumeError::NotInTrash { name: trashed.name.clone() };
-        let directory = self.disk_of(trashed)?.lock_trash()?.ok_or_else(missing)?;
+        let disk = self.disk_of(trashed)?;
+        let directory = disk.lock_trash()?.ok_or_else(missing)?;
         // Another process may have restored it in the meantime.
         if !self.trash()?.contains(trashed) {
             return Err(missing());
         }
-        tree::reclaim(directory.as_fd(), trashed.dir.file_name().unwrap_or_default(), &trashed.dir)
+        tree::reclaim(directory.as_fd(), trashed.dir.file_name().unwrap_or_default(), &trashed.dir)?;
+        disk.free_unused_blocks();
+        Ok(())
     }
 
     /// Returns the trash directory, creating it if necessary.
@@ -241,7 +248,7 @@ impl Volumes {
         Ok(trash)
     }
 
-    fn trash_dir(&self) -> PathBuf {
+    pub(crate) fn trash_dir(&self) -> PathBuf {
         self.dir.join(TRASH)
     }
 

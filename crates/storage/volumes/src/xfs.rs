@@ -1,4 +1,4 @@
-//! Waits for XFS to free the blocks of deleted files.
+//! Waits for XFS to free the blocks of deleted files, and clones ranges of files.
 //!
 //! Since Linux 5.15 XFS frees them in the background, and neither `sync` nor `statfs` waits for that. A free-space
 //! check right after a deletion would refuse a volume that fits.
@@ -36,5 +36,26 @@ pub(crate) fn wait_for_freed_blocks(directory: BorrowedFd<'_>) {
     // SAFETY: on XFS this call only reads a `struct xfs_fs_eofblocks`, which `EofBlocks` is.
     if let Err(error) = unsafe { ioctl(directory, Setter::<FREE_EOFBLOCKS, EofBlocks>::new(request)) } {
         tracing::debug!(%error, "cannot wait for XFS to free deleted files");
+    }
+}
+
+/// Makes a range of `to` share the blocks of the same range of `from`. This also works on btrfs.
+pub(crate) fn clone_range(
+    from: &std::fs::File,
+    to: &std::fs::File,
+    offset: u64,
+    length: u64,
+) -> std::io::Result<()> {
+    use std::os::fd::AsRawFd as _;
+    let range = libc::file_clone_range {
+        src_fd: from.as_raw_fd().into(),
+        src_offset: offset,
+        src_length: length,
+        dest_offset: offset,
+    };
+    // Safety: the kernel only reads the structure, during the call.
+    match unsafe { libc::ioctl(to.as_raw_fd(), libc::FICLONERANGE, &raw const range) } {
+        0 => Ok(()),
+        _ => Err(std::io::Error::last_os_error()),
     }
 }

@@ -156,9 +156,12 @@ fn copy_preserves_metadata_links_and_holes() {
         let files = create_sample_files(&data);
         nix::unistd::sync();
         let before = used_bytes(dir);
-        let copy = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
+        volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
         nix::unistd::sync();
-        assert_eq!(copy, dir.join("snapshot-1/data"));
+        let added_bytes = used_bytes(dir) - before;
+        let export = volumes.export("snapshot-1").unwrap();
+        let copy = &export.path;
+        assert_eq!(*copy == dir.join("snapshot-1/data"), supports_reflink);
         for file in &files {
             assert_eq!(
                 describe_metadata(&copy.join(file)),
@@ -170,11 +173,11 @@ fn copy_preserves_metadata_links_and_holes() {
         assert_eq!(fs::read(copy.join("plain")).unwrap(), fs::read(data.join("plain")).unwrap());
         let inode = |path: &str| fs::metadata(copy.join(path)).unwrap().ino();
         assert_eq!(inode("plain"), inode("deep/second-name"), "one file with two names");
-        let added_bytes = used_bytes(dir) - before;
         assert!(added_bytes < if supports_reflink { 2 * MIB } else { 6 * MIB }, "{added_bytes} bytes");
         // Overwriting the original does not change the copy.
         File::options().write(true).open(data.join("plain")).unwrap().write_all_at(b"new", 0).unwrap();
-        assert_eq!(fs::read(copy.join("plain")).unwrap()[0], 7);
+        drop(export);
+        assert_eq!(fs::read(volumes.export("snapshot-1").unwrap().path.join("plain")).unwrap()[0], 7);
         assert_eq!(unfinished_copy_count(dir), 0);
     });
 }
@@ -278,11 +281,12 @@ fn copy_during_writes_is_point_in_time() {
                 let name = format!("{}-{round}", original.name.replace("pvc", "snapshot"));
                 let (copy, minimum) = counter.while_writing(&data, || {
                     let minimum = counter.last_written.load(Ordering::Relaxed);
-                    (volumes.copy(&snapshot(&name, &original), &original.name, &counter).unwrap(), minimum)
+                    volumes.copy(&snapshot(&name, &original), &original.name, &counter).unwrap();
+                    (volumes.export(&name).unwrap(), minimum)
                 });
                 assert_eq!(counter.pause_count.load(Ordering::Relaxed), 1);
-                CountingWriter::assert_point_in_time(&copy, minimum);
-                assert_eq!(fs::metadata(copy.join("large")).unwrap().len(), 40 << 20);
+                CountingWriter::assert_point_in_time(&copy.path, minimum);
+                assert_eq!(fs::metadata(copy.path.join("large")).unwrap().len(), 40 << 20);
                 volumes.delete(&name, SystemTime::now()).unwrap();
                 volumes.empty_trash(SystemTime::now(), std::time::Duration::ZERO).unwrap();
             }
@@ -334,7 +338,7 @@ fn snapshot_restores_to_any_backing_and_size() {
     on_each_file_system(900, |volumes, _, _| {
         let original = volume("pvc-1", 100);
         let files = create_sample_files(&volumes.provision(&original).unwrap());
-        let snapshot_path = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
+        volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
         let specs = [
             volume("pvc-2", 200),
             image("pvc-3", 64, Some(FsType::Ext4)),
@@ -345,7 +349,7 @@ fn snapshot_restores_to_any_backing_and_size() {
             for file in &files {
                 assert_eq!(
                     describe_metadata(&data.join(file)),
-                    describe_metadata(&snapshot_path.join(file)),
+                    describe_metadata(&volumes.path("pvc-1").unwrap().join(file)),
                     "{}",
                     file.display()
                 );
@@ -373,7 +377,7 @@ fn block_device_snapshot_is_sparse() {
         let counter = CountingWriter::new();
         let snapshot_path = volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &counter).unwrap();
         assert_eq!(counter.pause_count.load(Ordering::Relaxed), 1);
-        assert!(fs::metadata(&snapshot_path).unwrap().blocks() * 512 < 8 * MIB, "sparse");
+        assert!(volumes::tree_size(&snapshot_path).bytes < 8 * MIB, "sparse");
         write(b"replaced", 32 * MIB);
         volumes.copy(&image("pvc-2", 128, None), "snapshot-1", &NoWriters).unwrap();
         let mut restored = File::open(volumes.device("pvc-2").unwrap()).unwrap();

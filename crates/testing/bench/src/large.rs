@@ -24,7 +24,7 @@ use limits::Limits;
 /// The time for which a standby's age is sampled.
 const SAMPLING: Duration = Duration::from_secs(20);
 /// The scale of the copy over a delayed link, whose emulation in user space is slow.
-const DELAYED_SCALE: u32 = 10;
+const DELAYED_SCALE: u32 = 68;
 /// The largest scale of the second and third replica, which limits the disk space.
 const REPLICA_SCALE: u32 = 68;
 /// The names and pgbench flags of the loads, with the goals for a pause in milliseconds and an age in seconds.
@@ -66,17 +66,14 @@ pub(crate) async fn measure(
         limits.iter().zip(db.pids()?).try_for_each(|(limits, pid)| limits.add(pid))?;
         let mut large = Large { db, limits: &limits[0], runs };
         fs::write(large.path("password"), "benchmark")?;
-        // The first run fills PostgreSQL's buffers.
-        let warm_throughput = |db: &Database<'_>| db.throughput().and_then(|_| db.throughput());
-        let untracked = wants(Step::Throughput).then(|| warm_throughput(&large.db)).transpose()?;
         if wants(Step::Backup) {
             large.backups().await?;
         }
         if wants(Step::Snapshot) {
             large.snapshots()?;
         }
-        if let Some(untracked) = untracked {
-            large.throughput(untracked).await?;
+        if wants(Step::Throughput) {
+            large.throughput().await?;
         }
         if wants(Step::Standby) {
             large.standby().await?;
@@ -149,15 +146,38 @@ impl Large<'_> {
         self.memory("snapshots")
     }
 
-    /// Compares the throughput with tracking, and then with a standby, to that before any copy.
-    async fn throughput(&mut self, untracked: f64) -> Result<()> {
-        self.backup()?;
-        self.db.throughput()?;
-        self.ratio("pgbench kept with tracking", 0.98, self.db.throughput()? / untracked);
-        self.set_interval("30s").await?;
-        self.db.throughput()?;
-        self.ratio("pgbench kept with a 30 s standby", 0.9, self.db.throughput()? / untracked);
-        self.checkpoint().map(drop)
+    /// Compares the throughput with tracking, and with a standby, to the mean of the untracked runs around them.
+    async fn throughput(&mut self) -> Result<()> {
+        let mut before = self.untracked_throughput().await?;
+        for _ in 0..self.runs {
+            self.backup()?;
+            let tracked = self.warm_throughput()?;
+            self.set_interval("30s").await?;
+            // The first run supplies a whole interval of changes.
+            self.db.throughput()?;
+            let synced = self.warm_throughput()?;
+            self.db.remove_standby().await?;
+            let after = self.untracked_throughput().await?;
+            self.ratio("pgbench kept with tracking", 0.98, tracked / before.midpoint(after));
+            self.ratio("pgbench kept with a 30 s standby", 0.9, synced / before.midpoint(after));
+            self.db.add("pgbench untracked, after / before", Unit::Ratio, Goal::NONE, after / before);
+            before = after;
+        }
+        Ok(())
+    }
+
+    /// A node stops tracking a disk whose logs are gone, and then removes their parent directory.
+    async fn untracked_throughput(&self) -> Result<f64> {
+        let logs = self.db.nodes[self.db.location()?].dir().join("volumes/.tracking");
+        fs::read_dir(&logs).into_iter().flatten().try_for_each(|disk| fs::remove_dir_all(disk?.path()))?;
+        crate::moves::wait_for("the end of tracking", || Ok(!logs.exists())).await?;
+        self.warm_throughput()
+    }
+
+    /// Starts each run after a checkpoint, and with the tables in the pod's page cache.
+    fn warm_throughput(&self) -> Result<f64> {
+        self.db.shell("psql -c checkpoint && cat $PGDATA/base/*/[0-9]* >/dev/null")?;
+        self.db.throughput()
     }
 
     async fn standby(&mut self) -> Result<()> {

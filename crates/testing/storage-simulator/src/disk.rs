@@ -63,6 +63,9 @@ pub(crate) fn survey(node: &'static str, volumes: &Volumes) -> anyhow::Result<Ve
         dirs.extend(replica.map(|replica| (state.spec.name, Role::Standby, replica.dir.join("data"))));
     }
     let read = |(name, role, dir): (String, Role, PathBuf)| {
+        let scratch = (!dir.exists()).then(|| tempfile::tempdir_in("/dev/shm").expect("a directory"));
+        let extracted = scratch.as_ref().map(|scratch| scratch.path().join("data"));
+        let dir = extracted.filter(|to| volumes::extract(&dir.with_file_name(""), to).is_ok()).unwrap_or(dir);
         let mut claims = Set::ALL.into_iter().flat_map(Set::claims);
         let (claim, text) =
             claims.find_map(|claim| Some((*claim, fs::read_to_string(dir.join(claim)).ok()?)))?;

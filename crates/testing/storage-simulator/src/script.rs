@@ -73,6 +73,7 @@ pub(crate) type NodeOrSet = &'static str;
 
 /// An action of the user, or an accident. Operations continue in the background, and impossible events are skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(test), expect(dead_code, reason = "some events occur only in scenarios"))]
 pub(crate) enum Event {
     Deploy(Set, NodeOrSet),
     /// Lets the pods write for this many seconds.

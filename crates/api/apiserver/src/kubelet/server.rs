@@ -1,4 +1,4 @@
-//! Serves the kubelet API over TLS and HTTP/1.1.
+//! Serves the kubelet API over TLS and HTTP/1.1. The port also accepts the connections of [`tunnel::peer`].
 
 use std::convert::Infallible;
 use std::net::IpAddr;
@@ -17,7 +17,6 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 
 use super::Kubelet;
 use super::access::Access;
@@ -85,9 +84,9 @@ struct Handler {
 
 impl Handler {
     async fn serve(self: Arc<Self>, stream: TcpStream) -> Option<()> {
-        stream.set_nodelay(true).ok()?;
-        let acceptor = TlsAcceptor::from(self.kubelet.tls().await?);
-        let tls = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.ok()?.ok()?;
+        let start = timeout(HANDSHAKE_TIMEOUT, tunnel::peer::intercept(stream)).await.ok()?.ok()??;
+        let config = self.kubelet.tls().await?;
+        let tls = timeout(HANDSHAKE_TIMEOUT, start.into_stream(config)).await.ok()?.ok()?;
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
         let service = hyper::service::service_fn(move |request: Request<Incoming>| {
             Arc::clone(&self).respond(chain.clone(), request.into_parts().0)

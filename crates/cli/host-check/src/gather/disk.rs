@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use node_plan::node_pressure::{Capacity, Observations};
 use rustix::fs::{StatVfsMountFlags, statvfs};
-use volumes::{FsStats, fstab};
+use volumes::{FsStats, TrackingMethod, fstab};
 
 use super::read;
 use crate::facts::{Disk, Writes};
@@ -45,6 +45,7 @@ pub(super) fn examine(dir: &Path) -> Disk {
         fs_type: above.max_by_key(|[_, at, ..]| at.len()).map(|[_, _, kind, _]| kind).unwrap_or_default(),
         is_noexec: statvfs(existing).is_ok_and(|stats| stats.f_flag.contains(StatVfsMountFlags::NOEXEC)),
         space: space.unwrap_or_default(),
+        tracking: nix::unistd::geteuid().is_root().then(|| TrackingMethod::for_path(existing)),
         writes: measure_fsync(existing).unwrap_or_else(|error| match error.kind() {
             ErrorKind::PermissionDenied if !nix::unistd::geteuid().is_root() => Writes::NeedsRoot,
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Writes::Full,

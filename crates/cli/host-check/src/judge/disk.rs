@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use apimachinery::size::format_bytes;
 use node_plan::node_pressure::Resource;
+use volumes::TrackingMethod;
 
 use super::or_ok;
 use crate::facts::{Disk, Facts, NEEDS_ROOT, Writes};
@@ -83,6 +84,26 @@ pub(super) fn judge(facts: &Facts, dir: &Path, disk: Option<&Disk>) -> Vec<Findi
         _ => Status::Skipped.of("fsync", format!("{path}: {NEEDS_ROOT}")),
     });
     findings
+}
+
+/// Reports how copies find the changes to the volumes in a directory, if it can have any.
+pub(super) fn change_tracking(facts: &Facts, dir: &Path, disk: &Disk) -> Option<Finding> {
+    let separate = facts.data_dir.join("volumes");
+    let default =
+        if facts.disks.iter().any(|(dir, _)| *dir == separate) { &separate } else { &facts.data_dir };
+    let has_volumes = dir == default || disk.exists && !dir.starts_with(&facts.data_dir);
+    let finding =
+        |status: Status, text: &str| status.of("change-tracking", format!("{}: {text}", dir.display()));
+    (facts.has_node && has_volumes && disk.missing_mount.is_none()).then(|| match &disk.tracking {
+        None => finding(Status::Skipped, NEEDS_ROOT),
+        Some(TrackingMethod::WriteTracking) => finding(Status::Ok, "write tracking"),
+        Some(TrackingMethod::Btrfs) => finding(Status::Ok, "btrfs extents"),
+        Some(TrackingMethod::FullScan(reason)) => finding(
+            Status::Info,
+            &format!("copies reread changed files while pods are frozen, because {reason}"),
+        )
+        .fix("keep large databases on ext4, XFS or btrfs with default options, and use a current kernel"),
+    })
 }
 
 fn fsync(dir: &Path, median: Duration, slowest: Duration) -> Finding {

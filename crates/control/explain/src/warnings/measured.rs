@@ -4,12 +4,14 @@ mod certificates;
 mod clocks;
 mod space;
 mod storage;
+mod tracking;
 
 use super::{AlertName, Evaluation, Inputs, key_of};
 
 /// Adds the warnings about volumes, disks, clocks and certificates.
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     storage::evaluate(inputs, found);
+    tracking::evaluate(inputs, found);
     let wrong_leader_clock = clocks::evaluate(inputs, found);
     for mut warning in certificates::warnings(inputs) {
         warning.covered_by = wrong_leader_clock.clone().or(warning.covered_by);
@@ -39,6 +41,9 @@ fn keep_unmeasured(inputs: &Inputs<'_>, found: &mut Evaluation) {
             }
             Some(AlertName::DiskFilling) => is_node && node.is_none_or(|node| node.is_partial),
             Some(AlertName::ClockWrong) => is_node && node.is_none_or(|node| node.clock.is_none()),
+            Some(name @ (AlertName::LongFreeze | AlertName::MissedWrite)) => {
+                tracking::is_unknown(inputs, alert, name)
+            }
             _ => false,
         };
         found.unchanged.extend(is_unknown.then(|| key_of(alert)));

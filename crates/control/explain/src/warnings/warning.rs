@@ -35,6 +35,8 @@ pub enum AlertName {
     StatefulSetDegraded,
     /// A pod of any other owner has failed, or cannot be created.
     WorkloadDegraded,
+    /// A scrub found a change to a volume that change tracking had not reported.
+    MissedWrite,
     /// The latest backup, scheduled snapshot, rehearsal, verification or prune failed.
     BackupFailed,
     /// The latest backup lacks volumes.
@@ -45,6 +47,8 @@ pub enum AlertName {
     StandbyStale,
     /// A copy that may have writes that its volume lacks is set aside.
     VolumeCopyKept,
+    /// Copies of a volume without change tracking freeze its pods for long.
+    LongFreeze,
     /// A Job failed.
     JobFailed,
     /// An object keeps waiting for a cause that no other alert reports.
@@ -65,7 +69,15 @@ impl AlertName {
 
     /// Returns whether the alert needs measurements, which only the leader has.
     pub fn is_measured(self) -> bool {
-        matches!(self, Self::CertificateExpiring | Self::ClockWrong | Self::DiskFilling | Self::VolumeFilling)
+        matches!(
+            self,
+            Self::CertificateExpiring
+                | Self::ClockWrong
+                | Self::DiskFilling
+                | Self::LongFreeze
+                | Self::MissedWrite
+                | Self::VolumeFilling
+        )
     }
 
     /// Returns the name shared by the alerts that are stages of one problem.
@@ -84,6 +96,8 @@ impl AlertName {
             Self::BackupFailed | Self::BackupPartial | Self::BackupOverdue => "backup",
             Self::StandbyStale => "standby",
             Self::VolumeCopyKept => "copy",
+            Self::LongFreeze => "freeze",
+            Self::MissedWrite => "scrub",
             Self::JobFailed => "job",
             Self::Stuck => "stuck",
             Self::CertificateExpiring => "certificate",

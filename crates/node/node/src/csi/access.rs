@@ -15,6 +15,8 @@ use crate::volume_plugin::Spec;
 
 /// The time for a volume to be attached and mounted. The leader waits twice as long for a reply.
 const MOUNT_TIMEOUT: Duration = Duration::from_mins(1);
+/// The time for a PV that was just created from a snapshot to reach this node's cache.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time for an interrupted backup to close its files.
 const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The prefix of the pod uid under which the node mounts a volume for itself. After a crash, such a mount is cleaned up
@@ -47,6 +49,16 @@ impl Readers {
     }
 }
 
+impl super::Csi {
+    /// Returns the directory or device at which a PV is published for a pod.
+    pub(crate) fn published_path(&self, name: &str) -> Option<PathBuf> {
+        let records = self.publisher.records(|record| record.volume.name == name);
+        let mut of_pods = records.iter().filter(|record| !record.volume.pod_uid.starts_with(OWN_PREFIX));
+        let record = of_pods.find_map(|record| self.publisher.published(&record.volume))?;
+        Some(self.publisher.dir().to_host(record.volume.target_path()))
+    }
+}
+
 /// Keeps a PV mounted until it is dropped.
 pub(crate) struct Access {
     host: Arc<Host>,
@@ -70,6 +82,10 @@ impl Access {
         interrupt: &CancellationToken,
     ) -> Result<Self, String> {
         let publisher = &host.csi.publisher;
+        let (deadline, mut backoff) = (Instant::now() + CACHE_TIMEOUT, BACKOFF);
+        while own_source(host, name).is_err() && Instant::now() < deadline {
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
         let wanted = own_source(host, name)?.volume;
         for record in publisher.records(|record| record.volume.name == name) {
             let volume = &record.volume;

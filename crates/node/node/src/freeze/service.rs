@@ -45,6 +45,14 @@ impl Node {
 
 /// Runs the steps before [`Step::Finish`].
 async fn run_steps(freezer: &mut Freezer, request: &Request, stream: &mut ServiceStream) -> Response {
+    if request.is_for_driver {
+        // Leave little to write during the freeze.
+        flush(freezer, stream).await?;
+    } else if let Some(forecast) = while_connected(stream, freezer.forecast()).await?
+        && let Some(message) = forecast.refusal(request.limit)
+    {
+        return Err((FreezeErrorKind::TooLong, message));
+    }
     while_connected(stream, freezer.lock_hooks()).await?;
     advance_to(stream, Step::Prepare).await?;
     // A cancelled command keeps running for a while, and could pause the application after `after-snapshot`.
@@ -53,6 +61,9 @@ async fn run_steps(freezer: &mut Freezer, request: &Request, stream: &mut Servic
     let interrupted = |message| (FreezeErrorKind::Interrupted, message);
     let frozen = async {
         while_connected(stream, freezer.freeze(&request.peers)).await?.map_err(interrupted)?;
+        if request.is_for_driver {
+            flush(freezer, stream).await?;
+        }
         advance_to(stream, Step::Thaw).await?;
         freezer.thaw().await.map_err(interrupted)
     };
@@ -65,6 +76,11 @@ async fn run_steps(freezer: &mut Freezer, request: &Request, stream: &mut Servic
         (FreezeErrorKind::Expired, message)
     })??;
     advance_to(stream, Step::Finish).await
+}
+
+async fn flush(freezer: &mut Freezer, stream: &mut ServiceStream) -> Response {
+    let flushed = while_connected(stream, freezer.flush()).await?;
+    flushed.map_err(|error| (FreezeErrorKind::Interrupted, format!("cannot flush a volume: {error}")))
 }
 
 /// Confirms the previous step, and waits until the leader requests the next.

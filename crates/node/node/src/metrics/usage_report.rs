@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use storage_plan::change_tracking::TrackingReport;
 use volumes::FsStats;
 
 use super::disk_cache::Reading;
@@ -53,6 +54,8 @@ pub struct ClaimReport {
     pub size: u64,
     /// The volume's own usage and limits, regardless of the disk that it shares.
     pub space: SpaceReport,
+    /// The state of its change tracking, if it has been copied recently.
+    pub tracking: Option<TrackingReport>,
 }
 
 /// The usage of the file system with the data directory or a `--volume-path`.
@@ -120,7 +123,8 @@ impl Node {
             if usage.is_directory {
                 (space.capacity, space.inodes) = (usage.claim.size, 0);
             }
-            report.claims.push(ClaimReport { uid: usage.claim.uid, size: usage.claim.size, space });
+            let tracking = crate::freeze::tracking_report(&self.host, &usage.claim.uid);
+            report.claims.push(ClaimReport { uid: usage.claim.uid, size: usage.claim.size, space, tracking });
         }
         report
     }

@@ -28,6 +28,8 @@ pub(super) struct Copies {
     running: HashMap<ObjectRef, CancellationToken>,
     /// The retry time and current backoff of each failed copy.
     failed: HashMap<ObjectRef, (Instant, Backoff)>,
+    /// Permanent failures. In place of a retry they are reported again, because events expire.
+    abandoned: HashMap<ObjectRef, Failure>,
     result_sender: mpsc::Sender<CopyResult>,
     results: mpsc::Receiver<CopyResult>,
 }
@@ -35,7 +37,13 @@ pub(super) struct Copies {
 impl Copies {
     pub(super) fn new() -> Self {
         let (result_sender, results) = mpsc::channel(MAX_CONCURRENT_COPIES);
-        Self { running: HashMap::new(), failed: HashMap::new(), result_sender, results }
+        Self {
+            running: HashMap::new(),
+            failed: HashMap::new(),
+            abandoned: HashMap::new(),
+            result_sender,
+            results,
+        }
     }
 
     /// Cancels copies that are no longer planned.
@@ -46,6 +54,7 @@ impl Copies {
         for (_, cancellation) in self.running.iter().filter(|(object, _)| !is_planned(object)) {
             cancellation.cancel();
         }
+        self.abandoned.retain(|object, _| is_planned(object));
         self.failed.retain(|object, _| is_planned(object));
     }
 
@@ -71,9 +80,12 @@ impl Copies {
         self.running.insert(object.clone(), cancellation.clone());
         let (host, result_sender) = (Arc::clone(host), self.result_sender.clone());
         let task = {
-            let host = Arc::clone(&host);
+            let (host, abandoned) = (Arc::clone(&host), self.abandoned.remove(&object));
             async move {
-                let copying = super::execute(&host, action, cancellation.clone(), leader);
+                let copying = async {
+                    abandoned.map_or(Ok(()), Err)?;
+                    super::execute(&host, action, cancellation.clone(), leader).await
+                };
                 tokio::pin!(copying);
                 let result = tokio::select! {
                     result = &mut copying => result,
@@ -93,6 +105,9 @@ impl Copies {
     pub(super) async fn next(&mut self) -> CopyResult {
         let Some((object, result)) = self.results.recv().await else { return std::future::pending().await };
         self.running.remove(&object);
+        if let Err(failure @ Failure { is_permanent: true, .. }) = &result {
+            self.abandoned.insert(object.clone(), failure.clone());
+        }
         if result.is_ok() {
             self.failed.remove(&object);
         } else {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use node_rpc::{receive, send};
 use planner::ObjectRef;
 use planner::objects::label;
+use storage_plan::copies::Version;
 use storage_plan::group::SNAPSHOT_LABEL;
 use tokio::sync::Notify;
 use tunnel::group_copy::Stage;
@@ -71,6 +72,13 @@ pub(super) struct GroupWriters {
 impl GroupWriters {
     pub(super) fn new(pods: PodWriters, stream: ServiceStream) -> Self {
         Self { pods, stream: RefCell::new(stream), is_seeded: Cell::new(false) }
+    }
+
+    /// Sends the version of the complete snapshot. Leaders of release 0.2 ignore it.
+    pub(super) fn report(self, version: &Version) {
+        let PodWriters { handle, cancellation, .. } = &self.pods;
+        let _ =
+            handle.block_on(cancellation.run_until_cancelled(send(&mut self.stream.into_inner(), version)));
     }
 
     /// Reports a stage and waits for the leader. A failure cancels the copy.

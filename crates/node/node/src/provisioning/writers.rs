@@ -30,6 +30,8 @@ impl Writers for PodWriters {
     fn freeze(&self) -> Result<(), String> {
         let freezer = &mut *lock(&self.freezer);
         let result = self.handle.block_on(self.cancellation.run_until_cancelled(async {
+            // This freeze has no limit, so the forecast serves only the alert.
+            freezer.forecast().await;
             freezer.lock_hooks().await;
             freezer.run_before_hooks().await?;
             freezer.freeze(&BTreeSet::new()).await

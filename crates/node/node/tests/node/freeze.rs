@@ -1,4 +1,4 @@
-//! Tests that the freeze barrier reports a freeze that did not hold.
+//! Tests that the freeze barrier reports a freeze that did not hold, or cannot finish.
 
 use std::io;
 use std::sync::Arc;
@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use node::Node;
+use serde_json::json;
 use tokio::sync::watch;
 use tunnel::freeze::{FreezeError, FreezeErrorKind, Frozen, Request, freeze};
 use tunnel::node_streams::NodeStreams;
 use tunnel::service::{NodeServices, ServiceStream};
 
 use crate::fixture::TestNode;
+use crate::test_disk::{Disk, shell};
 
 /// A cluster in which only node `n` is connected.
 struct Nodes {
@@ -95,5 +97,29 @@ fn unreachable_node_fails_the_freeze_only_if_it_has_a_volume() {
         tokio::time::timeout(Duration::from_secs(60), nodes.streams.closed())
             .await
             .expect("node n is released");
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn freeze_that_cannot_finish_is_refused_and_reported() {
+    let (disk, node) = (Disk::new("ext4", "data=journal"), TestNode::start());
+    node.bind_volume("data", &json!({"hostPath": {"path": disk.mount}}));
+    let spec = json!({"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}],
+        "containers": [{"name": "main", "image": "app", "command": ["run"],
+            "volumeMounts": [{"name": "data", "mountPath": "/data"}]}]});
+    node.create("db", &spec);
+    node.wait_ready("db");
+    // Freezing the file system empties its journal, which would keep the pages in the cache.
+    shell(&disk.mount, "head -c 64M /dev/zero > f; ln f link; fsfreeze -f .; fsfreeze -u .");
+    shell(&disk.mount, "dd if=f iflag=nocache count=0; touch f");
+    let (nodes, _throttle) = (Nodes::of(&node), disk.throttle("read", 2 << 20));
+    node.test.block_on(async {
+        let error = nodes.freeze(Duration::from_secs(5), None).await.err().expect("a refusal");
+        assert_eq!(error.kind, FreezeErrorKind::TooLong);
+        assert!(error.message.contains("reread 64Mi") && error.message.contains("data=journal"), "{error}");
+        let report = nodes.agent.usage_report().await.claims.remove(0).tracking.expect("a report");
+        assert_eq!(report.forecast.expect("a forecast").bytes, 64 << 20);
+        nodes.freeze(Duration::from_secs(3600), None).await.unwrap().thaw().await.unwrap();
     });
 }

@@ -11,5 +11,7 @@ mod pressure;
 mod restarts;
 mod setup;
 mod stops;
+#[path = "../../../../storage/fs-tree/src/test_disk.rs"]
+mod test_disk;
 mod tokens;
 mod volumes;

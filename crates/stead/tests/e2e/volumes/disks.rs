@@ -91,7 +91,7 @@ impl Cluster {
 
         // The default class fits on the idle node a, but the sources are on b.
         server.run("volume snapshot image --name before");
-        assert_eq!(machines.shell(1, "cat ssd/*/snapshot-*/data/row"), "precious\n");
+        assert_eq!(machines.shell(1, "grep -ao precious ssd/*/snapshot-*/blocks"), "precious\n");
         for (name, source) in [
             ("clone", "kind: PersistentVolumeClaim, name: directory"),
             ("restored", "apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: before"),

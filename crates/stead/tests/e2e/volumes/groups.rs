@@ -110,6 +110,7 @@ fn schedule_expires_old_snapshots(server: &Stead, ring: &Ring) {
         names.lines().next().map(str::to_owned).ok_or("no scheduled snapshot".to_owned())
     });
     server.wait(COMPLETED, &first);
+    assert_contains(&server.field(&first, ".metadata.annotations"), "lineage");
     let dirs = ring.snapshot_dirs(server, first.rsplit('/').next().expect("a name"));
     assert!(dirs.iter().all(|dir| dir.exists()), "{dirs:?}");
     server.run("volume schedule sts/ring --cron '@every 3s' --keep-last 1");

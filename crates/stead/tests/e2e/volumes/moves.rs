@@ -6,6 +6,7 @@ mod drain;
 mod ledger;
 mod power;
 mod releases;
+mod routes;
 mod servers;
 mod shutdown;
 mod standby;

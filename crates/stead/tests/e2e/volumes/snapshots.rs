@@ -112,7 +112,7 @@ fn snapshot_can_be_restored_deleted_and_undeleted() {
     // Deleting a snapshot moves its data to the trash, from where it can be undeleted.
     let handle = stead.field("vsc", ".items[0].status.snapshotHandle");
     let dir = stead.dir().join("volumes").join(&handle);
-    assert!(dir.join("data/row").exists());
+    assert!(!super::read_in_snapshot(&stead, &dir, "row").is_empty());
     let assert_listed = |state: &str| {
         let listing = stead.run("volume ls");
         let line = listing.lines().find(|line| line.starts_with(&handle)).unwrap_or_default();

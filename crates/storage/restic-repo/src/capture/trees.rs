@@ -3,15 +3,16 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use fs_tree::{DirEntry, FileKey, Listing};
+use fs_tree::scrub::Cursor;
+use fs_tree::{DirEntry, Listing};
 use serde::{Deserialize, Serialize};
 
-use super::{FileState, Pipeline};
+use super::{Files, Pipeline};
 use crate::attributes;
 use crate::error::Error;
 use crate::format::id::Id;
 use crate::format::pack;
-use crate::format::tree::{Kind, Node, TreeBuilder};
+use crate::format::tree::{Kind, Node, Tracking, TreeBuilder};
 
 /// A tree whose blobs have all been stored.
 #[derive(Debug, Serialize, Deserialize)]
@@ -32,29 +33,36 @@ pub(crate) struct Totals {
 /// Stores a tree blob for each directory. `files` must have every listed file.
 pub(super) fn store(
     listing: &Listing,
-    files: &HashMap<FileKey, Box<FileState>>,
+    files: &Files,
     device_id: u64,
+    cursor: Cursor,
     pipeline: &Pipeline<'_>,
 ) -> Result<Captured, Error> {
-    let mut totals = Totals::default();
+    let (mut totals, mut marks) = (Totals::default(), Vec::new());
     let mut to_node = |dir: &Path, entry: &DirEntry, subtrees: &mut HashMap<&Path, Id>| {
-        let path = || dir.join(&*entry.name);
+        let path = || dir.join(entry.name);
         let mut node = attributes::to_node(entry).map_err(|reason| Error::file("read", &path())(reason))?;
+        let mut mark = None;
         if node.kind == Kind::Dir {
             node.subtree = subtrees.remove(&*path());
             totals.dirs += 1;
         } else if node.kind == Kind::File {
-            let state = &files[&entry.key];
+            let state = match files.states.get(&entry.key) {
+                Some(state) => state,
+                None => &files.load_small(entry)?,
+            };
+            mark = state.mark;
             node.size = state.version.size;
-            node.content = Some(state.chunks.iter().map(|chunk| chunk.id).collect());
+            node.content = Some(state.content.ids());
             node.extended_attributes.clone_from(&state.xattrs);
-            // Without a ctime, the next backup reads the file again.
+            // Without a ctime or a mark, the next backup reads the file again.
             node.ctime = attributes::timestamp(state.version.ctime).filter(|_| state.is_settled);
             totals.files += 1;
             totals.bytes += node.size;
         }
-        if node.links > 1 || node.ctime.is_some() {
+        if node.links > 1 || node.ctime.is_some() || mark.is_some() {
             (node.inode, node.device_id) = (entry.key.inode, entry.key.device ^ device_id);
+            marks.extend(mark.map(|mark| ((node.device_id, node.inode), (mark.history, mark.sequence))));
         }
         Ok::<_, Error>(node)
     };
@@ -63,10 +71,12 @@ pub(super) fn store(
     for (dir, entries) in listing.dirs.iter().rev() {
         (pipeline.checkpoint)()?;
         let mut tree = TreeBuilder::new();
-        for entry in entries {
-            tree.push(&to_node(dir, entry, &mut subtrees)?);
+        for entry in entries.iter() {
+            tree.push(&to_node(dir, &entry, &mut subtrees)?);
         }
         subtrees.insert(dir, pipeline.blobs.put(pack::Kind::Tree, &tree.finish())?);
     }
-    Ok(Captured { node: to_node(Path::new(""), &listing.root, &mut subtrees)?, totals })
+    let mut node = to_node(Path::new(""), &listing.root(), &mut subtrees)?;
+    node.tracking = (!marks.is_empty()).then(|| Box::new(Tracking { marks, scrubbed_until: cursor.0 }));
+    Ok(Captured { node, totals })
 }

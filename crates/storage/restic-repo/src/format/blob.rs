@@ -3,15 +3,21 @@
 use std::cell::RefCell;
 use std::sync::LazyLock;
 
-use blocks::chunker::MIN_CHUNK_BYTES;
 use bytes::Bytes;
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::FormatError;
 use super::id::Id;
 
-/// The ID of the chunks into which every polynomial cuts a run of zeros.
-pub(crate) static ZERO_CHUNK: LazyLock<Id> = LazyLock::new(|| Id::digest(&vec![0; MIN_CHUNK_BYTES]));
+/// The limits for chunks of a fixed size, which is a power of two.
+pub(crate) const MIN_FIXED_BYTES: u64 = 64 << 10;
+pub(crate) const MAX_FIXED_BYTES: u64 = 1 << 20;
+
+/// The size and ID of each fixed chunk of zeros. Every polynomial cuts a run of zeros into one of them too.
+static ZERO_CHUNKS: LazyLock<Vec<(u64, Id)>> = LazyLock::new(|| {
+    let powers = MIN_FIXED_BYTES.ilog2()..=MAX_FIXED_BYTES.ilog2();
+    powers.map(|power| (1 << power, Id::digest(&vec![0; 1 << power]))).collect()
+});
 
 thread_local! {
     static COMPRESSOR: RefCell<Compressor<'static>> = RefCell::default();
@@ -20,7 +26,13 @@ thread_local! {
 
 /// Returns the ID of a blob.
 pub(crate) fn id(plain: &[u8]) -> Id {
-    if plain.len() == MIN_CHUNK_BYTES && blocks::is_zero(plain) { *ZERO_CHUNK } else { Id::digest(plain) }
+    let zeros = ZERO_CHUNKS.iter().find(|(size, _)| *size == plain.len() as u64 && blocks::is_zero(plain));
+    zeros.map_or_else(|| Id::digest(plain), |(_, id)| *id)
+}
+
+/// Returns the size of a blob that is known to have only zeros.
+pub(crate) fn zero_size(id: &Id) -> Option<u64> {
+    ZERO_CHUNKS.iter().find(|(_, zeros)| zeros == id).map(|(size, _)| *size)
 }
 
 /// A blob that may be compressed.

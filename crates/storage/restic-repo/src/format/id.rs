@@ -24,9 +24,11 @@ impl Id {
         Self(id)
     }
 
-    /// Returns the first bytes as a number.
-    pub(crate) fn prefix(&self) -> u64 {
-        self.0[..6].iter().fold(0, |number, byte| (number << 8) | u64::from(*byte))
+    /// Returns the first bytes of a path's hash as a number.
+    pub(crate) fn of_path(path: &std::path::Path) -> u64 {
+        Self::digest(path.as_os_str().as_encoded_bytes()).0[..6]
+            .iter()
+            .fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }
 

@@ -66,6 +66,18 @@ pub(crate) struct Node {
     /// The tree blob of a directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) subtree: Option<Id>,
+    /// Set on the root of a volume, so that new marks leave its directories unchanged. restic ignores it.
+    #[serde(default, rename = "stead_tracking", skip_serializing_if = "Option::is_none")]
+    pub(crate) tracking: Option<Box<Tracking>>,
+}
+
+/// The point from which the next backup of a volume continues.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Tracking {
+    /// The device ID and inode of each tracked file, and the history and sequence of its mark.
+    pub(crate) marks: Vec<((u64, u64), (u64, u64))>,
+    /// See [`fs_tree::scrub::Cursor`].
+    pub(crate) scrubbed_until: u64,
 }
 
 /// An extended attribute.
@@ -125,6 +137,7 @@ impl Node {
             extended_attributes: Vec::new(),
             content: None,
             subtree: None,
+            tracking: None,
         }
     }
 

@@ -1,11 +1,13 @@
 //! Decides which packs a prune keeps, rewrites and deletes.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
+use super::usage::Usage;
+use crate::blob_table::{Numbers, PackRef};
 use crate::format::id::Id;
-use crate::format::index::Pack;
-use crate::format::pack::{self, Blob};
-use crate::inventory::{BlobKey, Damage, key};
+use crate::format::pack;
+use crate::index::{BlobCopy, Index};
+use crate::scratch::ScratchError;
 
 /// The unused data that may remain, relative to the used data. This is restic's default too.
 const MAX_UNUSED_PERCENT: u64 = 5;
@@ -15,72 +17,85 @@ const MAX_UNUSED_PERCENT: u64 = 5;
 pub(super) struct Plan {
     /// The packs with no needed blob.
     pub(super) delete: HashSet<Id>,
-    /// The packs to replace, each with only the blobs to copy.
-    pub(super) rewrite: Vec<Pack>,
+    /// The packs to replace, each with the size of its replacement.
+    pub(super) rewrite: Vec<(PackRef, u64)>,
+    /// The copies of blobs that must survive.
+    pub(super) needed: Numbers,
     /// The packs with the surviving copy of a duplicate blob. They must be verified before another copy is deleted.
     pub(super) verify: HashSet<Id>,
     /// An estimate of the space that is freed.
     pub(super) bytes_freed: u64,
 }
 
-pub(super) fn plan(packs: &[&Pack], damage: &Damage, used: &HashSet<BlobKey>) -> Plan {
-    let used_blobs = |pack| damage.intact_blobs(pack).filter(|blob| used.contains(&key(blob)));
+pub(super) fn plan(index: &Index, usage: &Usage) -> Result<Plan, ScratchError> {
+    let (Index { table, damage, .. }, mut packs) = (index, Vec::new());
+    for pack in &index.packs {
+        packs.push((unused_permille(pack, pack::length(&usage.blobs.select(table, pack)?)), pack));
+    }
     // Of several copies, prefer the one in the fullest pack. This also reuses the work of an interrupted prune.
-    let mut packs = packs.to_vec();
-    packs.sort_by_cached_key(|pack| {
-        (unused_permille(pack, &used_blobs(*pack).copied().collect::<Vec<_>>()), pack.id)
-    });
+    packs.sort_unstable_by_key(|(unused, pack)| (*unused, pack.id));
 
-    let (mut plan, mut candidates, mut used_bytes) = (Plan::default(), Vec::new(), 0);
-    let mut owners: HashMap<(pack::Kind, &Id), &Id> = HashMap::new();
+    let mut plan = Plan { needed: Numbers::new(table), ..Plan::default() };
+    let (mut candidates, mut used_bytes) = (Vec::new(), 0);
     let mut relies_on: HashSet<(Id, Id)> = HashSet::new();
-    for pack in packs {
-        let mut needed = Vec::new();
-        for blob in used_blobs(pack) {
-            match *owners.entry((blob.kind, &blob.id)).or_insert(&pack.id) {
-                owner if *owner == pack.id => needed.push(*blob),
-                owner => _ = relies_on.insert((pack.id, *owner)),
+    for (_, pack) in packs {
+        let (mut needed, blobs) = (Vec::new(), pack.numbers.clone().zip(table.load(pack)?.blobs));
+        for (number, blob) in blobs.filter(|(number, _)| usage.blobs.contains(*number)) {
+            let is_owner = |copy: &BlobCopy| copy.pack != pack.id && plan.needed.contains(copy.number);
+            if usage.duplicates.contains(number)
+                && let Some(owner) = index.intact_copies(blob.kind, &blob.id)?.into_iter().find(is_owner)
+            {
+                relies_on.insert((pack.id, owner.pack));
+            } else {
+                plan.needed.insert(number);
+                needed.push(blob);
             }
         }
         if needed.is_empty() {
             plan.delete.insert(pack.id);
-            plan.bytes_freed += pack.length();
+            plan.bytes_freed += pack.length;
             continue;
         }
         used_bytes += pack::length(&needed);
-        if needed.len() < pack.blobs.len() || damage.0.contains_key(&pack.id) {
-            candidates.push((pack, needed));
+        if needed.len() < pack.numbers.len() || damage.0.contains_key(&pack.id) {
+            candidates.push((pack, pack::length(&needed)));
         }
     }
     let mut allowance = used_bytes * MAX_UNUSED_PERCENT / 100;
-    candidates.sort_by_cached_key(|(pack, needed)| unused_permille(pack, needed));
+    candidates.sort_by_key(|(pack, needed)| unused_permille(pack, *needed));
     for (pack, needed) in candidates {
-        let unused = pack.length() - pack::length(&needed);
+        let unused = pack.length - needed;
         if unused <= allowance && !damage.0.contains_key(&pack.id) {
             allowance -= unused;
         } else {
             plan.bytes_freed += unused;
-            plan.rewrite.push(Pack { id: pack.id, blobs: needed });
+            plan.rewrite.push((pack.clone(), needed));
         }
     }
     // The emptiest packs come first, because they free the most space on a full disk.
     plan.rewrite.reverse();
-    let removed: HashSet<&Id> = plan.rewrite.iter().map(|pack| &pack.id).chain(&plan.delete).collect();
+    let removed: HashSet<&Id> = plan.rewrite.iter().map(|(pack, _)| &pack.id).chain(&plan.delete).collect();
     plan.verify =
         relies_on.into_iter().filter(|(pack, _)| removed.contains(pack)).map(|(_, owner)| owner).collect();
-    plan
+    Ok(plan)
 }
 
-fn unused_permille(pack: &Pack, needed: &[Blob]) -> u64 {
-    1000 - pack::length(needed) * 1000 / pack.length()
+fn unused_permille(pack: &PackRef, needed: u64) -> u64 {
+    1000 - needed * 1000 / pack.length
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashMap;
+
     use proptest::collection::{hash_set, vec};
     use proptest::prelude::*;
 
     use super::*;
+    use crate::blob_table::BlobTable;
+    use crate::format::index::Pack;
+    use crate::format::pack::Blob;
+    use crate::inventory::{BlobKey, Damage, key};
 
     /// Two consecutive numbers have the same ID and different types.
     fn blob(number: u8) -> Blob {
@@ -106,11 +121,17 @@ mod tests {
             let (packs, damage) = (packs(contents), Damage::new(packs(damaged).iter()));
             let used: HashSet<_> = used.into_iter().map(|number| key(&blob(number))).collect();
             let before: Vec<&Pack> = packs.iter().collect();
-            let plan = plan(&before, &damage, &used);
-            let is_removed = |id| plan.delete.contains(&id) || plan.rewrite.iter().any(|pack| pack.id == id);
-            let after: Vec<&Pack> = packs.iter().filter(|pack| !is_removed(pack.id)).chain(&plan.rewrite).collect();
+            let table = BlobTable::new(&std::env::temp_dir());
+            let index = Index::new(&table, packs.iter().map(|pack| table.add(pack).unwrap()), damage);
+            let (mut usage, damage) = (Usage::new(&index), &index.damage);
+            used.iter().for_each(|(kind, id)| _ = usage.add(&index, *kind, id).unwrap());
+            let plan = plan(&index, &usage).unwrap();
+            let copy = |pack: &PackRef| Pack { id: pack.id, blobs: plan.needed.select(&table, pack).unwrap() };
+            let copies: Vec<Pack> = plan.rewrite.iter().map(|(pack, _)| copy(pack)).collect();
+            let is_removed = |id| plan.delete.contains(&id) || copies.iter().any(|pack| pack.id == id);
+            let after: Vec<&Pack> = packs.iter().filter(|pack| !is_removed(pack.id)).chain(&copies).collect();
             let available = |packs: &[&Pack]| -> HashMap<BlobKey, u64> {
-                let blobs = packs.iter().flat_map(|pack| damage.intact_blobs(pack));
+                let blobs = packs.iter().flat_map(|pack| pack.blobs.iter().filter(|b| !damage.contains(&pack.id, b)));
                 let blobs = blobs.filter(|blob| used.contains(&key(blob)));
                 blobs.map(|blob| (key(blob), pack::length(&[*blob]))).collect()
             };

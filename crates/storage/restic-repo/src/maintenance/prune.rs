@@ -8,12 +8,14 @@ use std::collections::HashSet;
 use super::plan::{self, Plan};
 use super::usage::{self, Roots};
 use super::{Observer, Progress, ciphertext, verify};
+use crate::blob_table::{Numbers, PackRef};
 use crate::error::Error;
 use crate::format::FormatError;
 use crate::format::id::Id;
 use crate::format::index::Pack;
 use crate::format::pack::{self, Blob};
-use crate::inventory::{self, Inventory, Listing, MAX_BLOBS_PER_FILE};
+use crate::index::Index;
+use crate::inventory::{self, Inventory, ListingRef, MAX_BLOBS_PER_FILE};
 use crate::lock::{Lock, Mode};
 use crate::packer::{MAX_BLOBS_PER_PACK, TARGET_PACK_BYTES};
 use crate::repository::{Backup, Repository};
@@ -57,7 +59,8 @@ impl Repository {
         let mut roots: Roots =
             self.snapshots()?.into_iter().map(|(id, snapshot)| (id, snapshot.tree)).collect();
         expired.iter().for_each(|backup| _ = roots.remove(&backup.snapshot));
-        let inventory = Inventory::repair(&self.files).map_err(self.map_error())?;
+        let inventory = Inventory::read(&self.files).and_then(|inventory| inventory.repair(&self.files));
+        let inventory = inventory.map_err(self.map_error())?;
         let (progress, result) = (Progress::new(observer), Pruned::default());
         let mut prune =
             Prune { files: &self.files, lock, inventory, progress, result, protected: HashSet::new() };
@@ -99,22 +102,22 @@ impl Prune<'_> {
         let before = inventory::pack_lengths(self.files)?;
         self.lock.check()?;
         self.files.storage.remove_partial_packs()?;
-        let indexed = self.indexed();
-        plan.delete.extend(before.keys().filter(|id| !indexed.contains(id)));
+        let (indexed, bytes_before) = (self.indexed(), before.values().sum::<u64>());
+        plan.delete.extend(before.into_keys().filter(move |id| !indexed.contains(id)));
         self.replace(&plan.delete, Vec::new())?;
 
-        self.progress.total += plan.rewrite.iter().map(Pack::length).sum::<u64>();
+        self.progress.total += plan.rewrite.iter().map(|(_, length)| length).sum::<u64>();
         let (mut remaining, mut batch_size) = (&*plan.rewrite, FIRST_BATCH);
         // While the bucket refuses deletions, rewriting would only add data.
         while !remaining.is_empty() && self.protected.is_empty() {
             let (batch, rest) = remaining.split_at(batch_size.min(remaining.len()));
-            let copies = self.copy(batch)?;
-            self.replace(&batch.iter().map(|pack| pack.id).collect(), copies)?;
+            let copies = self.copy(batch, &plan.needed)?;
+            self.replace(&batch.iter().map(|(pack, _)| pack.id).collect(), copies)?;
             (remaining, batch_size) = (rest, MAX_BATCH.min(batch_size * 2));
         }
         let after = inventory::pack_lengths(self.files)?;
-        self.result.bytes_freed = before.values().sum::<u64>().saturating_sub(after.values().sum());
-        for (id, file) in std::mem::take(&mut self.inventory.0) {
+        self.result.bytes_freed = bytes_before.saturating_sub(after.values().sum());
+        for (id, file) in std::mem::take(&mut self.inventory.listings) {
             let mut recorded = file.damaged.iter().map(|pack| &pack.id).chain(&file.retired);
             if file.packs.is_empty() && !recorded.any(|pack| after.contains_key(pack)) {
                 self.remove(Kind::Index, id)?;
@@ -127,30 +130,32 @@ impl Prune<'_> {
     fn plan(&mut self, roots: &Roots) -> Result<Option<Plan>, StorageError> {
         let mut verified = HashSet::new();
         loop {
-            let (mut packs, damage) = (self.inventory.packs().collect::<Vec<_>>(), self.inventory.damage());
-            let usage = usage::find(self.files, &packs, &damage, roots, &mut self.progress)?;
+            let index =
+                Index::new(&self.inventory.table, self.inventory.packs().cloned(), self.inventory.damage());
+            let usage = usage::find(self.files, &index, roots, &mut self.progress)?;
             if !usage.damaged.is_empty() {
                 self.result.damaged_backups = usage.damaged;
                 return Ok(None);
             }
-            let plan = plan::plan(&packs, &damage, &usage.blobs);
+            let plan = plan::plan(&index, &usage)?;
+            let mut packs = Vec::from_iter(&index.packs);
             packs.retain(|pack| plan.verify.contains(&pack.id) && verified.insert(pack.id));
-            let damaged = verify::find_damage(self.files, &packs, &mut self.progress)?;
+            let damaged = verify::find_damage(self.files, &index.table, &packs, &mut self.progress)?;
             if damaged.is_empty() {
                 return Ok(Some(plan));
             }
-            self.record(Listing { damaged, ..Listing::default() })?;
+            self.record(ListingRef { damaged, ..ListingRef::default() })?;
         }
     }
 
     /// Copies blobs into new packs, which are not indexed yet.
-    fn copy(&mut self, sources: &[Pack]) -> Result<Vec<Pack>, StorageError> {
+    fn copy(&mut self, sources: &[(PackRef, u64)], needed: &Numbers) -> Result<Vec<PackRef>, StorageError> {
         let mut copies = Vec::new();
         // restic keeps data and trees in separate packs.
         let mut open: [(Vec<Blob>, Vec<u8>); 2] = Default::default();
-        for source in sources {
+        for (source, length) in sources {
             let content = self.files.storage.read(Kind::Pack, &source.id)?;
-            for blob in &source.blobs {
+            for blob in &needed.select(&self.inventory.table, source)? {
                 let (blobs, bytes) = &mut open[blob.kind as usize];
                 let intact = ciphertext(&content, 0, blob)
                     .filter(|bytes| super::plaintext(&self.files.key, bytes, blob).is_some());
@@ -165,7 +170,7 @@ impl Prune<'_> {
                     copies.push(self.write_pack(std::mem::take(blobs), std::mem::take(bytes))?);
                 }
             }
-            self.progress.advance(source.length())?;
+            self.progress.advance(*length)?;
         }
         for (blobs, bytes) in open.into_iter().filter(|(blobs, _)| !blobs.is_empty()) {
             copies.push(self.write_pack(blobs, bytes)?);
@@ -173,15 +178,15 @@ impl Prune<'_> {
         Ok(copies)
     }
 
-    fn write_pack(&self, blobs: Vec<Blob>, mut bytes: Vec<u8>) -> Result<Pack, StorageError> {
+    fn write_pack(&self, blobs: Vec<Blob>, mut bytes: Vec<u8>) -> Result<PackRef, StorageError> {
         bytes.extend(pack::encode_trailer(&blobs, &self.files.key));
         let id = Id::digest(&bytes);
         self.files.storage.write(Kind::Pack, &id, bytes.into())?;
-        Ok(Pack { id, blobs })
+        Ok(self.inventory.table.add(&Pack { id, blobs })?)
     }
 
     /// Indexes the packs `new`, and deletes the packs `old`.
-    fn replace(&mut self, old: &HashSet<Id>, mut new: Vec<Pack>) -> Result<(), StorageError> {
+    fn replace(&mut self, old: &HashSet<Id>, mut new: Vec<PackRef>) -> Result<(), StorageError> {
         let outdated = self.take_outdated_files(old);
         let mut indexed = self.indexed();
         let listed = outdated.iter().flat_map(|(_, file)| &file.packs);
@@ -190,26 +195,23 @@ impl Prune<'_> {
         self.inventory.add(self.files, new)?;
         for (id, file) in outdated {
             if !self.remove(Kind::Index, id)? {
-                self.inventory.0.push((id, file));
+                self.inventory.listings.push((id, file));
             }
         }
         let retired: Vec<Id> = old.difference(&self.indexed()).copied().collect();
         if !retired.is_empty() {
-            self.record(Listing { retired: retired.clone(), ..Listing::default() })?;
+            self.record(ListingRef { retired: retired.clone(), ..ListingRef::default() })?;
         }
         retired.into_iter().try_for_each(|id| self.remove(Kind::Pack, id).map(drop))
     }
 
     /// Takes the index files that list an `old` pack, repeat another file's pack, or are due to be merged.
-    fn take_outdated_files(&mut self, old: &HashSet<Id>) -> Vec<(Id, Listing)> {
-        let is_small = |file: &Listing| {
-            (1..MAX_BLOBS_PER_FILE / 10)
-                .contains(&file.packs.iter().map(|pack| pack.blobs.len()).sum::<usize>())
-        };
-        let small_files = self.inventory.0.iter().filter(|(_, file)| is_small(file)).count();
+    fn take_outdated_files(&mut self, old: &HashSet<Id>) -> Vec<(Id, ListingRef)> {
+        let is_small = |file: &ListingRef| (1..MAX_BLOBS_PER_FILE / 10).contains(&file.blob_count());
+        let small_files = self.inventory.listings.iter().filter(|(_, file)| is_small(file)).count();
         let merges = small_files > MAX_SMALL_INDEX_FILES && self.protected.is_empty();
         let mut excluded = old.clone();
-        let is_outdated = |(_, file): &mut (Id, Listing)| {
+        let is_outdated = |(_, file): &mut (Id, ListingRef)| {
             let is_outdated =
                 merges && is_small(file) || file.packs.iter().any(|pack| excluded.contains(&pack.id));
             if !is_outdated {
@@ -217,17 +219,16 @@ impl Prune<'_> {
             }
             is_outdated
         };
-        self.inventory.0.extract_if(.., is_outdated).collect()
+        self.inventory.listings.extract_if(.., is_outdated).collect()
     }
 
     fn indexed(&self) -> HashSet<Id> {
         self.inventory.packs().map(|pack| pack.id).collect()
     }
 
-    fn record(&mut self, file: Listing) -> Result<(), StorageError> {
+    fn record(&mut self, file: ListingRef) -> Result<(), StorageError> {
         self.lock.check()?;
-        self.inventory.0.push((self.files.write(Kind::Index, &file)?, file));
-        Ok(())
+        self.inventory.write(self.files, file)
     }
 
     /// Removes a file if the lock is still held. Returns `false` if the bucket refuses.

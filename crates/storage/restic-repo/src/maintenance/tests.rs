@@ -90,7 +90,7 @@ fn stored_files(repository: &Repository) -> u64 {
 fn copies(repository: &Repository, letter: char) -> Vec<(Id, Blob)> {
     let id = Id::digest(&content(letter));
     let find = |pack: &Pack| Some((pack.id, *pack.blobs.iter().find(|blob| blob.id == id)?));
-    Inventory::read(&repository.files).unwrap().packs().filter_map(find).collect()
+    Inventory::read(&repository.files).unwrap().load_packs().iter().filter_map(find).collect()
 }
 
 fn flip_bit(repository: &Repository, (pack, blob): (Id, Blob)) {
@@ -186,7 +186,7 @@ fn file_with_the_bytes_of_a_directory_listing_survives_with_that_directory() {
     repository.store("node", "", [part("/file", Content::Bytes(listing.to_vec()))]).unwrap();
     keep_last(&repository, 2).unwrap();
     let inventory = Inventory::read(&repository.files).unwrap();
-    let blobs = inventory.packs().flat_map(|pack| &pack.blobs);
+    let blobs = inventory.load_packs().into_iter().flat_map(|pack| pack.blobs);
     assert_eq!(blobs.filter(|blob| blob.id == Id::digest(listing)).count(), 2);
     check_with_restic(&files);
 }
@@ -270,4 +270,17 @@ fn rotating_shares_cover_every_pack_once_in_three_weeks() {
             assert_eq!(due.count(), 1, "{pack} {runs:?}");
         }
     }
+}
+
+#[test]
+fn refreshed_inventory_has_only_the_current_blobs() {
+    let (_, repository) = history();
+    let cached = Inventory::read(&repository.files).unwrap();
+    keep_last(&repository, 1).unwrap();
+    store(&repository, "z");
+    let inventory = cached.refresh(&repository.files).unwrap();
+    let index = crate::index::Index::new(&inventory.table, inventory.packs().cloned(), inventory.damage());
+    let read = |letter| index.read_blob(&repository.files, pack::Kind::Data, &Id::digest(&content(letter)));
+    assert!("aehz".chars().all(|letter| read(letter).is_ok()));
+    assert!(index.find(pack::Kind::Data, &Id::digest(&content('b'))).unwrap().is_none());
 }

@@ -4,11 +4,13 @@ use jiff::Timestamp;
 
 use super::usage::{self, Roots};
 use super::{Observer, Progress, ciphertext, plaintext};
+use crate::blob_table::{BlobTable, PackRef};
 use crate::error::Error;
 use crate::format::id::Id;
 use crate::format::index::Pack;
-use crate::format::pack::{self, Blob};
-use crate::inventory::{self, Damage, Inventory, Listing, key};
+use crate::format::pack::Blob;
+use crate::index::Index;
+use crate::inventory::{self, Damage, Inventory, Listing};
 use crate::repository::{Backup, Repository};
 use crate::storage::{EncryptedFiles, Kind, StorageError};
 
@@ -87,32 +89,37 @@ impl Check<'_> {
         let files = self.files;
         let inventory = Inventory::read(files)?;
         let (lengths, known) = (inventory::pack_lengths(files)?, inventory.damage());
-        let (present, lost): (Vec<&Pack>, Vec<&Pack>) =
+        let (present, lost): (Vec<&PackRef>, Vec<&PackRef>) =
             inventory.packs().partition(|pack| inventory::is_present(pack, &lengths));
-        let mut usage = usage::find(files, &present, &known, &self.roots, progress)?;
-        let is_relevant =
-            |pack: &&Pack| self.is_whole || pack.blobs.iter().any(|blob| usage.blobs.contains(&key(blob)));
-        let is_due = |pack: &Pack| {
-            let has_trees = || pack.blobs.iter().any(|blob| blob.kind == pack::Kind::Tree);
-            self.share.includes(pack.id) || !usage.damaged.is_empty() && has_trees()
+        let mut index = Index::new(&inventory.table, present.iter().copied().cloned(), inventory.damage());
+        let mut usage = usage::find(files, &index, &self.roots, progress)?;
+        let is_relevant = |pack: &&PackRef| {
+            self.is_whole
+                || pack
+                    .numbers
+                    .clone()
+                    .any(|number| usage.blobs.contains(number) || usage.unreadable.contains(number))
         };
+        let is_due =
+            |pack: &PackRef| self.share.includes(pack.id) || !usage.damaged.is_empty() && pack.has_trees;
         // Packs that were damaged are always read, because they may have been repaired.
         let due = present
             .iter()
             .copied()
             .filter(|pack| known.0.contains_key(&pack.id) || is_relevant(pack) && is_due(pack));
-        let found = find_damage(files, &due.collect::<Vec<_>>(), progress)?;
+        let found = find_damage(files, &index.table, &due.collect::<Vec<_>>(), progress)?;
         let damage = Damage::new(found.iter());
 
         let damaged = present.iter().copied().filter(|pack| damage.0.contains_key(&pack.id)).chain(lost);
         let damaged_files =
             damaged.filter(is_relevant).map(|pack| Kind::Pack.path(&pack.id).to_string()).collect();
-        let bytes_stored = present.iter().copied().filter(is_relevant).map(Pack::length).sum();
+        let bytes_stored = present.iter().copied().filter(is_relevant).map(|pack| pack.length).sum();
         if damage != known {
             if self.is_writable {
                 replace_records(files, &inventory, found)?;
             }
-            usage = usage::find(files, &present, &damage, &self.roots, progress)?;
+            index.damage = damage;
+            usage = usage::find(files, &index, &self.roots, progress)?;
         }
         Ok(Verified {
             backups: self.roots.len(),
@@ -132,38 +139,43 @@ fn replace_records(
     if !damaged.is_empty() {
         files.write(Kind::Index, &Listing { damaged, ..Listing::default() })?;
     }
-    let mut records = inventory.0.iter().filter(|(_, file)| !file.damaged.is_empty());
+    let mut records = inventory.listings.iter().filter(|(_, file)| !file.damaged.is_empty());
     records.try_for_each(|(id, _)| files.storage.try_remove(Kind::Index, id).map(drop))
 }
 
 /// Reads packs, and returns the damaged ones with their unreadable blobs.
 pub(super) fn find_damage(
     files: &EncryptedFiles,
-    packs: &[&Pack],
+    table: &BlobTable,
+    packs: &[&PackRef],
     progress: &mut Progress<'_>,
 ) -> Result<Vec<Pack>, StorageError> {
-    progress.total += packs.iter().map(|pack| pack.length()).sum::<u64>();
+    progress.total += packs.iter().map(|pack| pack.length).sum::<u64>();
     let mut damaged = Vec::new();
     for batch in packs.chunks(CONCURRENT_PACKS) {
         let mut outcomes: Vec<_> = batch.iter().map(|_| Ok(None)).collect();
         std::thread::scope(|scope| {
             for (pack, outcome) in batch.iter().zip(&mut outcomes) {
-                scope.spawn(move || *outcome = check_pack(files, pack));
+                scope.spawn(move || *outcome = check_pack(files, table, pack));
             }
         });
         for (pack, outcome) in batch.iter().zip(outcomes) {
             damaged.extend(outcome?);
-            progress.advance(pack.length())?;
+            progress.advance(pack.length)?;
         }
     }
     Ok(damaged)
 }
 
-fn check_pack(files: &EncryptedFiles, pack: &Pack) -> Result<Option<Pack>, StorageError> {
+fn check_pack(
+    files: &EncryptedFiles,
+    table: &BlobTable,
+    pack: &PackRef,
+) -> Result<Option<Pack>, StorageError> {
     let bytes = files.storage.read(Kind::Pack, &pack.id)?;
     let is_damaged = |blob: &Blob| {
         ciphertext(&bytes, 0, blob).and_then(|bytes| plaintext(&files.key, bytes, blob)).is_none()
     };
-    let blobs: Vec<Blob> = pack.blobs.iter().copied().filter(is_damaged).collect();
+    let blobs: Vec<Blob> = table.load(pack)?.blobs.into_iter().filter(is_damaged).collect();
     Ok((!blobs.is_empty() || Id::digest(&bytes) != pack.id).then_some(Pack { id: pack.id, blobs }))
 }

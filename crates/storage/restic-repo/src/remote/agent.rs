@@ -1,14 +1,12 @@
 //! The node's side of the protocol.
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use blocks::chunker::Chunker;
-use bytes::Bytes;
-use fs_tree::Stage;
+use fs_tree::{FullScan, Root, Stage, Tracker, for_each};
 use serde_json::Value;
 
 use super::connection::Connection;
@@ -20,12 +18,17 @@ use crate::format::blob::{self, Encoded};
 use crate::format::id::Id;
 use crate::format::pack::Kind;
 use crate::locked;
+use crate::scratch::BlobSet;
 use crate::transfer::Progress;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_CONCURRENT_SOURCES: usize = 4;
 
 /// Writes a volume's data to a path, and leaves the given number of bytes free on its file system.
 pub type Fill<'a> = &'a dyn Fn(&Path, u64) -> Result<(), Error>;
+
+/// Like [`Fill`], with the file in which it records its progress.
+pub type Resume<'a> = &'a dyn Fn(&Path, u64, Option<&Path>) -> Result<(), Error>;
 
 /// A node's volumes and images. Errors are reported to the user as text.
 pub trait NodeStorage: Sync {
@@ -35,14 +38,22 @@ pub trait NodeStorage: Sync {
     fn list_images(&self) -> Result<ImportedImages, Error>;
     /// Returns the path of a source, and its record if it has one.
     fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error>;
+    /// Returns the tracker for a source at `path`.
+    fn tracker(&self, _source: &Source, _path: &Path) -> Arc<dyn Tracker> {
+        Arc::new(FullScan)
+    }
     /// Makes all completed writes visible at the source's path.
     fn flush(&self, source: &Source) -> Result<(), Error>;
     /// Returns the directory for changed blocks, and the number of bytes to leave free there.
     fn staging_dir(&self) -> Result<(PathBuf, u64), Error>;
-    /// Sleeps if the backup has used up its share of the CPUs. Never called while pods are frozen for this capture.
+    /// Sleeps if the backup has used up its share of the CPUs. Not called between the first pass and the thaw.
     fn throttle(&self);
     /// Creates a volume atomically, unless it exists. Returns its data path.
     fn create_volume(&self, spec: Value, fill: Fill<'_>) -> Result<PathBuf, Error>;
+    /// Like [`NodeStorage::create_volume`], but may continue an attempt with the same `content` that left its file.
+    fn resume_volume(&self, spec: Value, _content: &str, fill: Resume<'_>) -> Result<PathBuf, Error> {
+        self.create_volume(spec, &|to, headroom| fill(to, headroom, None))
+    }
 }
 
 /// Serves one operation. Failures are reported to the peer, if it is still there.
@@ -50,11 +61,16 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
     let reply = connection.receive_request().and_then(|(request, _)| match request {
         Request::ListVolumes => storage.list_volumes().map(Reply::Volumes),
         Request::ListImages => storage.list_images().map(Reply::Images),
-        Request::Capture { polynomial, sources } => {
-            Agent::new(connection, storage, polynomial)?.capture(&sources)
+        Request::Capture { polynomial, sources, has_layouts } => {
+            Agent::new(connection, storage, polynomial)?.capture(&sources, has_layouts)
         }
-        Request::Restore { spec } => with_progress(connection, |progress| {
-            storage.create_volume(spec, &|to, headroom| restore::receive(connection, to, headroom, progress))
+        Request::Restore { spec, content } => with_progress(connection, |progress| {
+            let fill: Resume<'_> =
+                &|to, headroom, file| restore::receive(connection, to, headroom, file, progress);
+            match content {
+                Some(content) => storage.resume_volume(spec, &content.to_string(), fill),
+                None => storage.create_volume(spec, &|to, headroom| fill(to, headroom, None)),
+            }
         })
         .map(Reply::Restored),
         _ => Err(Error::unexpected_message()),
@@ -94,13 +110,13 @@ struct Agent<'a> {
     chunker: Chunker,
     stage: Stage,
     /// The blobs that the peer has.
-    known: Mutex<HashSet<(Kind, Id)>>,
-    /// Held from a `Fetch` until its response.
-    fetching: Mutex<()>,
+    known: Mutex<BlobSet>,
+    scratch_dir: PathBuf,
 }
 
 /// A source that has not failed.
 struct OpenSource<'a> {
+    number: usize,
     source: &'a Source,
     device_id: u64,
     spec: Option<Value>,
@@ -117,37 +133,51 @@ impl<'a> Agent<'a> {
             storage,
             chunker,
             stage: Stage::new(&dir, headroom),
-            known: Mutex::default(),
-            fetching: Mutex::default(),
+            known: Mutex::new(BlobSet::new(&dir)),
+            scratch_dir: dir,
         })
     }
 
     /// Runs steps on request, and returns the reply to the last one.
-    fn capture(&self, sources: &[(Source, u64)]) -> Result<Reply, Error> {
-        let opened = sources.iter().map(|(source, device_id)| {
+    fn capture(&self, sources: &[(Source, u64)], has_layouts: bool) -> Result<Reply, Error> {
+        let opened = sources.iter().enumerate().map(|(number, (source, device_id))| {
             let (path, spec) = self.storage.locate(source)?;
-            Ok(OpenSource { source, device_id: *device_id, spec, capture: Some(Capture::open(&path)?) })
+            let root = Root::open(&path)?.with_tracker(self.storage.tracker(source, &path));
+            let capture = Some(Capture::new(root, &self.scratch_dir, has_layouts));
+            Ok(OpenSource { number, source, device_id: *device_id, spec, capture })
         });
         let mut sources: Vec<_> = opened.map(|open| open.map_err(|error: Error| error.to_string())).collect();
+        let mut is_first = true;
         loop {
             match self.connection.receive_request()?.0 {
                 Request::Parent { source, batch } => {
-                    locked(&self.known).extend(batch.blobs());
+                    batch
+                        .blobs()
+                        .try_for_each(|(kind, id)| locked(&self.known).insert(kind, &id).map(drop))?;
                     if let Some(Ok(OpenSource { capture: Some(capture), .. })) = sources.get_mut(source) {
-                        batch.files.into_iter().for_each(|file| capture.inherit(file));
+                        capture.inherit(batch)?;
                     }
                 }
                 Request::Step(step) => {
-                    let reply = with_progress(self.connection, |progress| {
-                        let outcomes = sources.iter_mut().map(|source| {
-                            let outcome =
-                                self.step(source.as_mut().map_err(|reason| reason.clone())?, step, progress);
-                            outcome
-                                .map_err(|error| error.to_string())
-                                .inspect_err(|reason| *source = Err(reason.clone()))
-                        });
-                        Reply::Stepped(outcomes.collect())
-                    });
+                    // The duration of each pass before the freeze determines the changes that the next one finds.
+                    let is_urgent = match step {
+                        Step::Live => !std::mem::take(&mut is_first),
+                        Step::Frozen { .. } => true,
+                        Step::Finish => false,
+                    };
+                    let threads = if is_urgent { MAX_CONCURRENT_SOURCES } else { 1 };
+                    let mut outcomes: Vec<_> = sources.iter().map(|_| Ok(Outcome::Postponed)).collect();
+                    with_progress(self.connection, |progress| {
+                        for_each(threads, sources.iter_mut().zip(&mut outcomes), |(source, outcome)| {
+                            let run = |open| {
+                                self.step(open, step, is_urgent, progress).map_err(|error| error.to_string())
+                            };
+                            let result = source.as_mut().map_err(|reason| reason.clone()).and_then(run);
+                            *outcome = result.inspect_err(|reason| *source = Err(reason.clone()));
+                            Ok::<_, Error>(())
+                        })
+                    })?;
+                    let reply = Reply::Stepped(outcomes);
                     if matches!(step, Step::Finish) {
                         return Ok(reply);
                     }
@@ -158,9 +188,15 @@ impl<'a> Agent<'a> {
         }
     }
 
-    fn step(&self, open: &mut OpenSource<'_>, step: Step, progress: &Progress) -> Result<Outcome, Error> {
+    fn step(
+        &self,
+        open: &mut OpenSource<'_>,
+        step: Step,
+        is_urgent: bool,
+        progress: &Progress,
+    ) -> Result<Outcome, Error> {
         let checkpoint = || {
-            if !matches!(step, Step::Frozen { .. }) {
+            if !is_urgent {
                 self.storage.throttle();
             }
             if self.connection.closed.is_cancelled() { Err(Error::Cancelled) } else { Ok(()) }
@@ -171,7 +207,13 @@ impl<'a> Agent<'a> {
         match step {
             Step::Live => {
                 self.storage.flush(open.source)?;
-                open.capture.insert(capture).copy_live(&pipeline, &self.stage).map(Outcome::Changed)
+                let source = open.number;
+                let on_stored =
+                    |file| self.connection.send(&Reply::Stored { source, file: Box::new(file) }, &[]);
+                open.capture
+                    .insert(capture)
+                    .copy_live(&pipeline, &self.stage, &on_stored)
+                    .map(Outcome::Changed)
             }
             Step::Frozen { may_postpone } => {
                 self.storage.flush(open.source)?;
@@ -190,22 +232,10 @@ impl<'a> Agent<'a> {
 impl BlobStore for Agent<'_> {
     fn put(&self, kind: Kind, plain: &[u8]) -> Result<Id, Error> {
         let id = blob::id(plain);
-        if locked(&self.known).insert((kind, id)) {
+        if locked(&self.known).insert(kind, &id)? {
             let Encoded { bytes, uncompressed_length } = Encoded::compress(plain).map_err(Error::node)?;
             self.connection.queue(&Reply::Blob { kind, id, uncompressed_length }, &bytes)?;
         }
         Ok(id)
-    }
-
-    fn get(&self, id: &Id) -> Result<Bytes, Error> {
-        let response = {
-            let _fetching = locked(&self.fetching);
-            self.connection.send(&Reply::Fetch(*id), &[])?;
-            self.connection.receive_request()?
-        };
-        let (Request::Blob { uncompressed_length }, bytes) = response else {
-            return Err(Error::unexpected_message());
-        };
-        Encoded { bytes, uncompressed_length }.decode(id).map_err(Error::node)
     }
 }

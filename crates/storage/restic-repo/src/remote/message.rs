@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::capture::Captured;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
-use crate::parent::ParentBatch;
+use crate::parent::{ParentBatch, ParentFile};
 use crate::restore::{Entry, Write};
 use crate::transfer::Progress;
 
@@ -45,6 +45,9 @@ pub(super) enum Request {
     Capture {
         polynomial: u64,
         sources: Vec<(Source, u64)>,
+        /// Whether the leader sends layouts and accepts `Stored`, unlike one of 0.2.0.
+        #[serde(default)]
+        has_layouts: bool,
     },
     Parent {
         source: usize,
@@ -59,6 +62,8 @@ pub(super) enum Request {
     /// Starts the restore of a new volume.
     Restore {
         spec: Value,
+        /// Identifies the content and the numbers of its chunks, if the leader accepts `Resumed`.
+        content: Option<Id>,
     },
     Create(Box<Entry>),
     /// The payload has the chunks.
@@ -90,7 +95,14 @@ pub(super) enum Reply {
         id: Id,
         uncompressed_length: Option<u32>,
     },
-    /// Requests a data blob.
+    /// The beginning of a large file has been sent.
+    Stored {
+        source: usize,
+        file: Box<ParentFile>,
+    },
+    /// An earlier attempt at the restore has written this many chunks.
+    Resumed(u64),
+    /// Requests a data blob. Only nodes of 0.2.0 send it.
     Fetch(Id),
     /// The result of a step for each source.
     Stepped(Vec<Result<Outcome, String>>),

@@ -1,6 +1,8 @@
 //! Both sides of the restore of a volume on a node.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use fs_tree::{for_each, threads};
@@ -29,27 +31,38 @@ impl Contents {
         progress: &Progress,
     ) -> Result<PathBuf, Error> {
         progress.add_total(self.size(from, &connection.closed)?);
-        connection.send(&Request::Restore { spec }, &[])?;
+        let content = self.content_id(from, &spec).parse().ok();
+        connection.send(&Request::Restore { spec, content }, &[])?;
+        // A node of 0.2.0 never reports this, so sending starts at once. Writing a chunk twice does no harm.
+        let resumed = AtomicU64::new(0);
+        let skip = |number, size| (number < resumed.load(Relaxed)).then(|| progress.add_done(size)).is_some();
         std::thread::scope(|scope| {
             let sending = scope.spawn(|| {
-                match self.restore_to(from, connection).and_then(|()| connection.send(&Request::Commit, &[]))
+                match self
+                    .restore_to(from, connection, &skip)
+                    .and_then(|()| connection.send(&Request::Commit, &[]))
                 {
                     // The replies have the reason, or show that the volume exists.
                     Err(Error::Node(_)) => Ok(()),
                     sent => sent.inspect_err(|_| connection.closed.cancel()),
                 }
             });
-            let restored = await_restored(connection, progress);
+            let restored = await_restored(connection, progress, &resumed);
             connection.closed.cancel();
             sending.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(restored)
         })
     }
 }
 
-fn await_restored(connection: &Connection, progress: &Progress) -> Result<PathBuf, Error> {
+fn await_restored(
+    connection: &Connection,
+    progress: &Progress,
+    resumed: &AtomicU64,
+) -> Result<PathBuf, Error> {
     loop {
         match connection.receive_reply()?.0 {
             Reply::Progress(reported) => progress.add(&reported),
+            Reply::Resumed(chunks) => resumed.store(chunks, Relaxed),
             Reply::Restored(path) => return Ok(path),
             _ => return Err(Error::unexpected_message()),
         }
@@ -71,9 +84,11 @@ pub(super) fn receive(
     connection: &Connection,
     to: &Path,
     headroom: u64,
+    progress_file: Option<&Path>,
     progress: &Progress,
 ) -> Result<(), Error> {
-    let extractor = Extractor::new(to, headroom, progress);
+    let extractor = Extractor::new(to, headroom, progress_file, progress);
+    extractor.resumed.map_or(Ok(()), |chunks| connection.send(&Reply::Resumed(chunks), &[]))?;
     let next_batch = || loop {
         match connection.receive_request()? {
             (Request::Create(entry), _) => extractor.create(*entry)?,
@@ -83,8 +98,8 @@ pub(super) fn receive(
         }
     };
     // One more thread than CPUs receives while the others work.
-    for_each(threads(MAX_THREADS) + 1, crate::until_error(next_batch), |batch| {
+    let written = for_each(threads(MAX_THREADS) + 1, crate::until_error(next_batch), |batch| {
         batch.and_then(|(writes, chunks)| extractor.write(writes, chunks))
-    })?;
-    extractor.finish()
+    });
+    extractor.finish(written)
 }

@@ -1,6 +1,5 @@
 //! The leader's side of a capture on one node.
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -15,6 +14,8 @@ use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
 use crate::format::tree::{self, Node};
+use crate::parent::ParentBatch;
+use crate::scratch::BlobSet;
 use crate::writer::Writer;
 
 /// A capture of several sources on one node. Call `copy_live` at least once, `copy_frozen` while the writers are
@@ -29,9 +30,10 @@ pub struct Session {
     is_trusted: bool,
     /// Nodes choose the paths of images, so the parent's blobs at those paths may be another node's.
     may_fetch: bool,
-    source_count: usize,
+    /// The path of each source in the backup.
+    paths: Vec<PathBuf>,
     /// The blobs that the node may read and refer to.
-    accessible: HashSet<(Kind, Id)>,
+    accessible: BlobSet,
 }
 
 /// The stored data of a source, which is not part of the backup yet.
@@ -72,21 +74,29 @@ impl Session {
         sources: &[(Source, PathBuf)],
     ) -> Result<Self, Error> {
         // restic restores files with the same device and inode as hard links, also across volumes.
-        let device_id = |path: &Path| Id::digest(path.as_os_str().as_encoded_bytes()).prefix();
+        let device_id = Id::of_path;
         let request = Request::Capture {
             polynomial: writer.repository.chunker.polynomial(),
+            has_layouts: true,
             sources: sources.iter().map(|(source, path)| (source.clone(), device_id(path))).collect(),
         };
         connection.send(&request, &[])?;
-        let mut accessible = HashSet::new();
+        let mut accessible = BlobSet::new(writer.packer.files.scratch_dir());
         for (source, (_, path)) in sources.iter().enumerate() {
-            writer.parents.walk(&writer.packer, path, device_id(path), |batch| {
-                accessible.extend(batch.blobs());
+            let mut send = |batch: ParentBatch| {
+                batch.blobs().try_for_each(|(kind, id)| accessible.insert(kind, &id).map(drop))?;
                 connection.queue(&Request::Parent { source, batch }, &[])
-            })?;
+            };
+            writer.parents.walk(&writer.packer, path, device_id(path), &mut send)?;
+            for file in writer.journal.read(path) {
+                let mut batch = ParentBatch::default();
+                batch.add_file(file, &writer.packer)?;
+                send(batch)?;
+            }
         }
+        let paths = sources.iter().map(|(_, path)| path.clone()).collect();
         let may_fetch = !sources.iter().any(|(source, _)| matches!(source, Source::Image(_)));
-        Ok(Self { writer, connection, is_trusted, may_fetch, source_count: sources.len(), accessible })
+        Ok(Self { writer, connection, is_trusted, may_fetch, paths, accessible })
     }
 
     /// Copies the changes while the writers run. Returns their size in bytes.
@@ -103,16 +113,18 @@ impl Session {
 
     /// Stores the staged changes. Returns the data of each source, or the reason why it could not be read.
     pub fn finish(&mut self) -> Result<Vec<Result<CapturedTree, String>>, Error> {
-        let results = self.step(Step::Finish)?.into_iter().map(|outcome| match outcome {
-            Ok(Outcome::Finished { tree, spec })
-                if matches!(tree.node.kind, tree::Kind::Dir | tree::Kind::File)
-                    && self.is_complete(&tree.node) =>
-            {
-                Ok(Ok(CapturedTree { tree, spec }))
-            }
-            Ok(_) => Err(invalid_tree()),
-            Err(reason) => Ok(Err(reason)),
-        });
+        let results =
+            self.step(Step::Finish)?.into_iter().zip(&self.paths).map(|(outcome, path)| match outcome {
+                Ok(Outcome::Finished { tree, spec })
+                    if matches!(tree.node.kind, tree::Kind::Dir | tree::Kind::File)
+                        && self.is_complete(&tree.node)? =>
+                {
+                    self.writer.journal.complete(path);
+                    Ok(Ok(CapturedTree { tree, spec }))
+                }
+                Ok(_) => Err(invalid_tree()),
+                Err(reason) => Ok(Err(reason)),
+            });
         results.collect()
     }
 
@@ -127,16 +139,22 @@ impl Session {
                         self.check(kind, &id, &blob)?;
                     }
                     self.writer.packer.add(kind, id, blob)?;
-                    self.accessible.insert((kind, id));
+                    self.accessible.insert(kind, &id)?;
                 }
-                (Reply::Fetch(id), _) if self.may_fetch && self.accessible.contains(&(Kind::Data, id)) => {
+                (Reply::Stored { source, file }, _) if source < self.paths.len() => {
+                    // This is no error otherwise, because another thread of the node may still be sending a chunk.
+                    if self.may_fetch && self.are_accessible(Kind::Data, &file.content)? {
+                        self.writer.journal.append(&self.paths[source], &file);
+                    }
+                }
+                (Reply::Fetch(id), _) if self.may_fetch && self.accessible.contains(Kind::Data, &id)? => {
                     let Encoded { bytes, uncompressed_length } = self.writer.packer.read(&id)?;
                     self.connection.send(&Request::Blob { uncompressed_length }, &bytes)?;
                 }
                 (Reply::Fetch(_), _) => {
                     return Err(Error::node("the node requested data that is not in its volumes"));
                 }
-                (Reply::Stepped(outcomes), _) if outcomes.len() == self.source_count => return Ok(outcomes),
+                (Reply::Stepped(outcomes), _) if outcomes.len() == self.paths.len() => return Ok(outcomes),
                 _ => return Err(Error::unexpected_message()),
             }
         }
@@ -151,9 +169,11 @@ impl Session {
         let plain = blob.decode(id).map_err(Error::node)?;
         if kind == Kind::Tree {
             let nodes = tree::read(&plain).map_err(Error::node)?;
-            if !(nodes.iter().map(Node::name).is_sorted_by(|a, b| a < b)
-                && nodes.iter().all(|node| self.is_complete(node)))
-            {
+            let mut is_valid = nodes.iter().map(Node::name).is_sorted_by(|a, b| a < b);
+            for node in &nodes {
+                is_valid &= self.is_complete(node)?;
+            }
+            if !is_valid {
                 return Err(invalid_tree());
             }
         }
@@ -161,11 +181,15 @@ impl Session {
     }
 
     /// Returns whether an entry has the references that its type needs, and only to accessible blobs.
-    fn is_complete(&self, node: &Node) -> bool {
-        node.subtree.is_some() == node.is_dir()
+    fn is_complete(&self, node: &Node) -> Result<bool, Error> {
+        Ok(node.subtree.is_some() == node.is_dir()
             && node.content.is_some() == (node.kind == tree::Kind::File)
-            && node.subtree.is_none_or(|id| self.accessible.contains(&(Kind::Tree, id)))
-            && node.content.iter().flatten().all(|id| self.accessible.contains(&(Kind::Data, *id)))
+            && self.are_accessible(Kind::Tree, node.subtree.as_slice())?
+            && self.are_accessible(Kind::Data, node.content.as_deref().unwrap_or_default())?)
+    }
+
+    fn are_accessible(&self, kind: Kind, ids: &[Id]) -> Result<bool, Error> {
+        ids.iter().try_fold(true, |all, id| Ok(all && self.accessible.contains(kind, id)?))
     }
 }
 

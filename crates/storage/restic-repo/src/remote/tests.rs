@@ -2,11 +2,14 @@
 
 mod changes;
 mod guards;
+mod resume;
+mod tracked;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use fs_tree::Root;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -19,6 +22,8 @@ use crate::{Backup, Error, Progress, Repository, RepositoryLocation, Transfer, W
 struct DirectoryNode {
     dir: PathBuf,
     headroom: u64,
+    tracker: Arc<dyn Tracker>,
+    resumes: bool,
 }
 
 impl NodeStorage for DirectoryNode {
@@ -45,6 +50,18 @@ impl NodeStorage for DirectoryNode {
 
     fn throttle(&self) {}
 
+    fn tracker(&self, _: &Source, _: &Path) -> Arc<dyn Tracker> {
+        Arc::clone(&self.tracker)
+    }
+
+    fn resume_volume(&self, spec: Value, _: &str, fill: Resume<'_>) -> Result<PathBuf, Error> {
+        if !self.resumes {
+            return self.create_volume(spec, &|to, headroom| fill(to, headroom, None));
+        }
+        let path = self.dir.join("resumed");
+        fill(&path, 0, Some(&self.dir.join("progress"))).map(|()| path)
+    }
+
     fn create_volume(&self, _: Value, fill: Fill<'_>) -> Result<PathBuf, Error> {
         let path = tempfile::tempdir_in(&self.dir).unwrap().keep();
         fill(&path, self.headroom).map(|()| path)
@@ -55,6 +72,8 @@ impl NodeStorage for DirectoryNode {
 struct Fixture {
     repository: Repository,
     headroom: u64,
+    tracker: Arc<dyn Tracker>,
+    resumes: bool,
     dir: PathBuf,
     runtime: Runtime,
     _temporary: TempDir,
@@ -84,8 +103,26 @@ impl Fixture {
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let location =
             RepositoryLocation::prepare(dir.join("repository").to_str().unwrap(), runtime.handle());
-        let repository = Repository::create(&location.unwrap(), "secret").unwrap();
-        Self { repository, headroom: 0, dir, runtime, _temporary: temporary }
+        let repository = Repository::create(&location.unwrap(), "secret").unwrap().with_local_dir(&dir);
+        Self {
+            repository,
+            headroom: 0,
+            tracker: Arc::new(FullScan),
+            resumes: false,
+            dir,
+            runtime,
+            _temporary: temporary,
+        }
+    }
+
+    fn tracked(mut self) -> Self {
+        self.tracker = Arc::new(write_tracking::Tracking::default()).tracker(&self.path("")).unwrap();
+        self
+    }
+
+    fn node(&self) -> DirectoryNode {
+        let (dir, tracker) = (self.dir.clone(), Arc::clone(&self.tracker));
+        DirectoryNode { dir, tracker, headroom: self.headroom, resumes: self.resumes }
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -104,7 +141,7 @@ impl Fixture {
 
     fn connect(&self) -> Connection {
         let [leader, node] = self.connection_pair();
-        let storage = DirectoryNode { dir: self.dir.clone(), headroom: self.headroom };
+        let storage = self.node();
         std::thread::spawn(move || serve(&node, &storage));
         leader
     }

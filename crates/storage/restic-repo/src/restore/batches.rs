@@ -3,21 +3,24 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use fs_tree::for_each;
 use tokio_util::sync::CancellationToken;
 
 use super::Contents;
 use super::extract::{Entry, RelativePath, Target, Write};
 use crate::error::Error;
-use crate::format::blob::ZERO_CHUNK;
+use crate::format::blob::zero_size;
 use crate::format::tree::{Kind, Node};
 use crate::format::{FormatError, pack};
 use crate::index::PackedBlob;
-use crate::storage::{self, StorageError};
+use crate::storage;
 use crate::tree_reader::TreeReader;
 
 /// The number of batches that are read concurrently.
 const READ_THREADS: usize = 5;
+/// The number of concurrent requests for a batch, whose chunks may come from many backups.
+const REQUESTS_PER_BATCH: usize = 4;
 /// The uncompressed size and the chunk count at which a batch is full.
 const BATCH_BYTES: u64 = 3 << 20;
 const MAX_BATCH_CHUNKS: usize = 512;
@@ -29,7 +32,10 @@ struct PlannedWrite {
     blob: PackedBlob,
     path: RelativePath,
     offset: u64,
+    number: u64,
     file: Option<Box<Node>>,
+    /// The decrypted blob, once it has been read.
+    bytes: Bytes,
 }
 
 /// Visits the entries below a path, each directory before its entries.
@@ -85,62 +91,75 @@ impl Contents {
     pub fn data_size(&self, from: &Path) -> Result<u64, Error> {
         let (mut walk, mut size) = (Walk::new(self, from)?, 0_u64);
         while let Some(mut entry) = walk.next_entry()? {
-            let writes = self
-                .plan_writes(&mut entry)
-                .map_err(|error| self.error_at(&entry.path.below(from))(error))?;
-            size = writes.iter().map(|write| write.blob.size()).fold(size, u64::saturating_add);
+            for chunk in self.take_chunks(&mut entry, from) {
+                size = size.saturating_add(chunk?.blob.size());
+            }
         }
         Ok(size)
     }
 
-    /// Passes everything below a path to `target`.
-    pub(crate) fn restore_to(&self, from: &Path, target: &dyn Target) -> Result<(), Error> {
-        let (mut walk, mut planned) = (Walk::new(self, from)?, Vec::<PlannedWrite>::new().into_iter());
+    /// Passes everything below a path to `target`, except the chunks whose number and size `skip` accepts.
+    pub(crate) fn restore_to(
+        &self,
+        from: &Path,
+        target: &dyn Target,
+        skip: &(dyn Fn(u64, u64) -> bool + Sync),
+    ) -> Result<(), Error> {
+        let (mut walk, mut planned, mut file, mut count) = (Walk::new(self, from)?, None, None, 0);
         let next_batch = || {
             let (mut batch, mut bytes) = (Vec::new(), 0);
             while bytes < BATCH_BYTES && batch.len() < MAX_BATCH_CHUNKS {
-                if let Some(write) = planned.next() {
-                    bytes += write.blob.size();
-                    batch.push(write);
+                let next: Option<Result<_, Error>> = planned.as_mut().and_then(Iterator::next);
+                if let Some(write) = next {
+                    let write = PlannedWrite { number: count, file: file.take(), ..write? };
+                    count += 1;
+                    if !skip(write.number, write.blob.size()) {
+                        bytes += write.blob.size();
+                        batch.push(write);
+                    }
                     continue;
                 }
                 let Some(mut entry) = walk.next_entry()? else { break };
-                let mut writes = self
-                    .plan_writes(&mut entry)
-                    .map_err(|error| self.error_at(&entry.path.below(from))(error))?;
-                match &mut writes[..] {
-                    // Small files are created with their batch, and so in parallel.
-                    [whole] if entry.hole_bytes == 0 && !entry.path.is_root() => {
-                        whole.file = Some(Box::new(entry.node));
-                    }
-                    _ => target.create(entry)?,
+                let is_one_chunk = has_data(&entry) && matches!(entry.node.content.as_deref(), Some([_]));
+                planned = Some(self.take_chunks(&mut entry, from));
+                // Small files are created with their batch, and so in parallel.
+                if is_one_chunk && entry.hole_bytes == 0 && !entry.path.is_root() {
+                    file = Some(Box::new(entry.node));
+                } else {
+                    target.create(entry)?;
                 }
-                planned = writes.into_iter();
             }
             Ok((!batch.is_empty()).then_some(batch))
         };
         for_each(READ_THREADS, crate::until_error(next_batch), |batch| self.copy_batch(batch?, from, target))
     }
 
-    /// Takes the chunks out of an entry and locates them.
-    fn plan_writes(&self, entry: &mut Entry) -> Result<Vec<PlannedWrite>, StorageError> {
-        let (content, mut writes, mut offset) = (entry.node.content.take(), Vec::new(), 0);
-        if !has_data(entry) {
-            return Ok(writes);
-        }
-        for id in content.iter().flatten() {
-            let blob = self.index.locate(pack::Kind::Data, id)?;
-            if *id == *ZERO_CHUNK {
-                entry.hole_bytes += blob.size();
-            } else {
-                writes.push(PlannedWrite { blob, path: entry.path.clone(), offset, file: None });
+    /// Takes the chunks out of an entry, and locates those that are not holes.
+    fn take_chunks<'a>(
+        &'a self,
+        entry: &mut Entry,
+        from: &'a Path,
+    ) -> impl Iterator<Item = Result<PlannedWrite, Error>> + use<'a> {
+        let content = entry.node.content.take().filter(|_| has_data(entry)).unwrap_or_default();
+        entry.hole_bytes = content.iter().filter_map(zero_size).sum();
+        let size = if has_data(entry) { entry.node.size } else { 0 };
+        let (path, mut content, mut end) = (entry.path.clone(), content.into_iter(), 0);
+        crate::until_error(move || {
+            let failed = |error| self.error_at(&path.below(from))(error);
+            for id in content.by_ref() {
+                let (blob, offset) = (self.index.locate(pack::Kind::Data, &id).map_err(failed)?, end);
+                end += blob.size();
+                if end <= size && zero_size(&id).is_none() {
+                    let (path, bytes) = (path.clone(), Bytes::new());
+                    return Ok(Some(PlannedWrite { blob, path, offset, number: 0, file: None, bytes }));
+                }
             }
-            offset += blob.size();
-        }
-        if offset != entry.node.size {
-            return Err(FormatError("a part of it is missing".to_owned()).into());
-        }
-        Ok(writes)
+            if end == size {
+                Ok(None)
+            } else {
+                Err(failed(FormatError("a part of it is missing".to_owned()).into()))
+            }
+        })
     }
 
     fn copy_batch(
@@ -150,11 +169,9 @@ impl Contents {
         target: &dyn Target,
     ) -> Result<(), Error> {
         batch.sort_by_key(|write| (write.blob.pack, write.blob.offset));
-        let mut writes = Vec::with_capacity(batch.len());
-        let mut chunks = Vec::with_capacity(batch.iter().map(|write| write.blob.length as usize).sum());
-        for run in batch
-            .chunk_by_mut(|a, b| a.blob.pack == b.blob.pack && b.blob.offset <= a.blob.end() + MAX_GAP_BYTES)
-        {
+        let runs = batch
+            .chunk_by_mut(|a, b| a.blob.pack == b.blob.pack && b.blob.offset <= a.blob.end() + MAX_GAP_BYTES);
+        for_each(REQUESTS_PER_BATCH, Vec::from_iter(runs).into_iter(), |run| {
             let (first, end) = (run[0].blob, run[run.len() - 1].blob.end());
             let bytes = self.files.storage.read_range(
                 storage::Kind::Pack,
@@ -163,21 +180,20 @@ impl Contents {
                 end - first.offset,
             );
             let bytes = bytes.map_err(self.error_at(&run[0].path.below(from)))?;
-            for PlannedWrite { blob, path, offset, file } in run {
-                let chunk = blob.decrypt(&self.files, &bytes, first.offset);
-                let chunk = chunk.map_err(|error| self.error_at(&path.below(from))(error))?;
-                chunks.extend_from_slice(&chunk.bytes);
-                writes.push(Write {
-                    path: path.clone(),
-                    offset: *offset,
-                    id: blob.id,
-                    length: chunk.bytes.len(),
-                    uncompressed_length: chunk.uncompressed_length,
-                    file: file.take().map(|node| *node),
-                });
+            for write in run {
+                let chunk = write.blob.decrypt(&self.files, &bytes, first.offset);
+                write.bytes = chunk.map_err(|error| self.error_at(&write.path.below(from))(error))?.bytes;
             }
-        }
-        target.write(writes, chunks.into())
+            Ok::<_, Error>(())
+        })?;
+        batch.sort_by_key(|write| write.number);
+        let mut chunks = Vec::with_capacity(batch.iter().map(|write| write.bytes.len()).sum());
+        let writes = batch.into_iter().map(|PlannedWrite { blob, path, offset, number, file, bytes }| {
+            chunks.extend_from_slice(&bytes);
+            let (PackedBlob { id, uncompressed_length, .. }, file) = (blob, file.map(|node| *node));
+            Write { path, offset, id, length: bytes.len(), uncompressed_length, file, number }
+        });
+        target.write(writes.collect(), chunks.into())
     }
 }
 

@@ -16,6 +16,7 @@ use rustix::fs::{Advice, fadvise, statvfs};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use super::checkpoint::Checkpoint;
 use crate::attributes::{to_kind, to_meta};
 use crate::error::Error;
 use crate::format::base64_bytes;
@@ -23,10 +24,11 @@ use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::tree::{Kind, Node};
 use crate::locked;
+use crate::scratch::{Log, field};
 use crate::transfer::Progress;
 
 /// A path relative to the root of a restore. It need not be UTF-8.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RelativePath(#[serde(with = "base64_bytes")] Vec<u8>);
 
 impl RelativePath {
@@ -67,6 +69,15 @@ pub(crate) struct Write {
     pub(super) uncompressed_length: Option<u32>,
     /// The attributes, if the chunk is a whole file that has no [`Entry`].
     pub(super) file: Option<Node>,
+    /// The chunk's position in the whole restore.
+    #[serde(default)]
+    pub(super) number: u64,
+}
+
+impl Write {
+    pub(crate) fn size(&self) -> u64 {
+        self.uncompressed_length.map_or(self.length as u64, u64::from)
+    }
 }
 
 /// The receiver of a restore.
@@ -85,24 +96,77 @@ pub(crate) struct Extractor<'a> {
     /// The number of bytes to leave free.
     headroom: u64,
     progress: &'a Progress,
-    /// The entries that still need their attributes or their link.
-    unfinished: Mutex<Vec<Entry>>,
+    /// The entries that still need their attributes or their link, each as JSON followed by its offset.
+    unfinished: Mutex<Log>,
+    checkpoint: Option<Checkpoint<'a>>,
+    /// The number of chunks to skip, if an earlier attempt has written some of the same entries.
+    pub(crate) resumed: Option<u64>,
 }
 
 impl<'a> Extractor<'a> {
-    pub(crate) fn new(root: &'a Path, headroom: u64, progress: &'a Progress) -> Self {
-        Self { root, tree: OnceLock::new(), headroom, progress, unfinished: Mutex::default() }
+    pub(crate) fn new(
+        root: &'a Path,
+        headroom: u64,
+        progress_file: Option<&'a Path>,
+        progress: &'a Progress,
+    ) -> Self {
+        let (checkpoint, resumed) = progress_file.map(|file| Checkpoint::open(file, root)).unzip();
+        let unfinished = Mutex::new(Log::new(root.parent().unwrap_or(root)));
+        Self {
+            root,
+            tree: OnceLock::new(),
+            headroom,
+            progress,
+            unfinished,
+            checkpoint,
+            resumed: resumed.flatten(),
+        }
+    }
+
+    /// Completes the restore if everything was `written`. The progress file remains only after an interruption.
+    pub(crate) fn finish(&self, written: Result<(), Error>) -> Result<(), Error> {
+        let result = written.and_then(|()| self.finish_entries());
+        if !matches!(result, Err(Error::Node(_) | Error::Cancelled | Error::Unavailable { .. })) {
+            self.checkpoint
+                .iter()
+                .try_for_each(Checkpoint::remove)
+                .map_err(Error::file("write", self.root))?;
+        }
+        result
     }
 
     /// Creates the hard links and sets the attributes. A directory comes after its entries, which change its times.
-    pub(crate) fn finish(self) -> Result<(), Error> {
-        locked(&self.unfinished).iter().rev().try_for_each(|entry| {
+    fn finish_entries(&self) -> Result<(), Error> {
+        let unfinished = locked(&self.unfinished);
+        let mut start = unfinished.size();
+        while let Some(end) = start.checked_sub(8) {
+            start = u64::from_ne_bytes(field(&unfinished.read(end..start)?, 0));
+            let entry: Entry = serde_json::from_slice(&unfinished.read(start..end)?).map_err(Error::node)?;
             let finished = self.tree().and_then(|tree| match &entry.link_to {
-                Some(first) => tree.create(&entry.path.0, &EntryKind::HardLink(first.0.clone())).map(drop),
+                Some(first) => {
+                    self.create_entry(&entry.path.0, &EntryKind::HardLink(first.0.clone())).map(drop)
+                }
                 None => set_metadata(&tree.handle(&entry.path.0)?, &to_meta(&entry.node)?),
             });
-            finished.map_err(Error::file("write", &entry.path.below(self.root)))
-        })
+            finished.map_err(Error::file("write", &entry.path.below(self.root)))?;
+        }
+        Ok(())
+    }
+
+    fn create_entry(&self, path: &[u8], kind: &EntryKind) -> io::Result<Option<File>> {
+        let tree = self.tree()?;
+        match tree.create(path, kind) {
+            Err(error) if self.resumed.is_some() && error.kind() == io::ErrorKind::AlreadyExists => {
+                match kind {
+                    EntryKind::Directory(_) if tree.handle(path)?.metadata()?.is_dir() => Ok(None),
+                    EntryKind::File(size) => {
+                        tree.open_file(path).and_then(|file| file.set_len(*size).map(|()| Some(file)))
+                    }
+                    _ => tree.remove(path).and_then(|()| tree.create(path, kind)),
+                }
+            }
+            created => created,
+        }
     }
 
     fn tree(&self) -> io::Result<&fs_tree::Target> {
@@ -127,8 +191,9 @@ impl<'a> Extractor<'a> {
     fn write_chunk(&self, write: &Write, bytes: &[u8]) -> io::Result<()> {
         let (tree, path) = (self.tree()?, &write.path.0);
         if let Some(node) = &write.file {
-            let file =
-                tree.create(path, &EntryKind::File(node.size))?.expect("a regular file is returned open");
+            let file = self
+                .create_entry(path, &EntryKind::File(node.size))?
+                .expect("a regular file is returned open");
             write_sparse(&file, bytes, 0, 0)?;
             return set_metadata(&file, &to_meta(node)?);
         }
@@ -146,11 +211,14 @@ impl Target for Extractor<'_> {
         let created = match entry.link_to {
             Some(_) => Ok(()),
             None if entry.path.is_root() => self.create_root(&entry.node),
-            None => self.tree().and_then(|tree| tree.create(&entry.path.0, &to_kind(&entry.node))).map(drop),
+            None => self.create_entry(&entry.path.0, &to_kind(&entry.node)).map(drop),
         };
         created.map_err(Error::file("create", &path))?;
         self.progress.add_done(entry.hole_bytes);
-        locked(&self.unfinished).push(entry);
+        let mut unfinished = locked(&self.unfinished);
+        let start = unfinished.size();
+        unfinished.push(&serde_json::to_vec(&entry).map_err(Error::node)?);
+        unfinished.push(&start.to_ne_bytes());
         Ok(())
     }
 
@@ -158,14 +226,25 @@ impl Target for Extractor<'_> {
         if statvfs(self.root).is_ok_and(|stat| stat.f_bavail * stat.f_frsize < self.headroom) {
             return Err(Error::file("write", self.root)(Errno::NOSPC.into()));
         }
-        for write in writes {
-            let path = write.path.below(self.root);
-            let bytes = chunks.split_to(write.length.min(chunks.len()));
-            let plain = Encoded { bytes, uncompressed_length: write.uncompressed_length }.decode(&write.id);
-            let plain = plain.map_err(io::Error::other).map_err(Error::file("restore", &path))?;
-            self.write_chunk(&write, &plain).map_err(Error::file("write", &path))?;
+        // Adjacent chunks are written together, because each write starts its own writeback.
+        for run in
+            writes.chunk_by(|a, b| a.path == b.path && a.offset.checked_add(a.size()) == Some(b.offset))
+        {
+            let (path, mut plain) = (run[0].path.below(self.root), Vec::new());
+            for write in run {
+                let bytes = chunks.split_to(write.length.min(chunks.len()));
+                let chunk =
+                    Encoded { bytes, uncompressed_length: write.uncompressed_length }.decode(&write.id);
+                plain.extend_from_slice(
+                    &chunk.map_err(io::Error::other).map_err(Error::file("restore", &path))?,
+                );
+            }
+            self.write_chunk(&run[0], &plain).map_err(Error::file("write", &path))?;
             self.progress.add_done(plain.len() as u64);
         }
-        Ok(())
+        let Some(checkpoint) = &self.checkpoint else { return Ok(()) };
+        checkpoint
+            .add(writes.iter().map(|write| (write.number, write.size())).collect())
+            .map_err(Error::file("sync", self.root))
     }
 }

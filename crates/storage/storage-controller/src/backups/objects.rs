@@ -103,6 +103,7 @@ impl Objects {
             self.rehearsal_namespaces.insert(object.name().to_owned());
         }
         let is_included = match kind {
+            _ if storage_plan::backup::csi::is_part_of_temporary_copy(kind, &object) => false,
             "Namespace" => self.includes(object.name(), scope),
             "PersistentVolume" => {
                 self.includes(object["spec"]["claimRef"]["namespace"].as_str().unwrap_or_default(), scope)

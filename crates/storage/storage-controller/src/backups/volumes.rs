@@ -1,6 +1,7 @@
 //! Captures the volumes of a backup group by group, and collects those that it lacks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use volumes::{Backing, VolumeSpec};
 
 use super::Job;
 use crate::data::{self, Member};
-use crate::layout::Catalog;
-use crate::{Error, Result, csi};
+use crate::layout::{Catalog, VOLUMES_PATH};
+use crate::{Error, Result, blocking, csi};
 
 /// The names of the volumes on each node, or the reason why the node is unavailable.
 type Inventory = BTreeMap<String, Result<Vec<String>>>;
@@ -113,6 +114,16 @@ impl Job {
         group: &[Source],
         captured: &mut Captured,
     ) -> Result<Option<String>> {
+        // A snapshot never changes, and its node might have to unpack it.
+        if let [source] = group
+            && source.is_snapshot()
+        {
+            let (writer, path) = (Arc::clone(writer), Path::new(VOLUMES_PATH).join(&source.volume));
+            if blocking(move || writer.reuse(&path)).await? {
+                captured.volumes += 1;
+                return Ok(None);
+            }
+        }
         let members = group.iter().map(|source| member(listed, source, previous)).collect();
         for source in group.iter().filter(|source| source.is_csi) {
             if is_unused(&self.cx.informers.world(), source) {
@@ -132,7 +143,7 @@ impl Job {
         let result = tokio::select! {
             biased;
             never = watch_restores => never,
-            result = data::capture_group(&self.cx, writer, members) => result,
+            result = csi::snapshots::capture_group(&self.cx, writer, members) => result,
         };
         for source in group.iter().filter(|source| source.is_csi && restored.is_none()) {
             csi::mount_on(&self.cx, &source.volume, None).await;

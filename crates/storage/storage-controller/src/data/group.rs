@@ -20,9 +20,10 @@ use crate::layout::{SPEC_FILE, VOLUMES_PATH};
 use crate::{Context, blocking, freeze};
 
 /// The maximum number of live passes before a freeze.
-const MAX_LIVE_PASSES: usize = 5;
+const MAX_LIVE_PASSES: usize = 8;
 /// The freeze follows a pass that found fewer changed bytes than this.
 const FINAL_PASS_BYTES: u64 = 16 << 20;
+const QUICK_PASS: Duration = Duration::from_millis(300);
 const MAX_FREEZES: usize = 3;
 
 /// A volume to capture.
@@ -34,7 +35,7 @@ pub(crate) struct Member {
     pub(crate) source: Source,
     /// The namespace and name of the PVC whose pods are frozen.
     pub(crate) claim: Option<(String, String)>,
-    /// The record to store if the node has none.
+    /// The record to store if the node has none. It has a time if the source is a snapshot, which needs no freeze.
     pub(crate) spec: VolumeSpec,
     /// The entry for the catalog, which the capture completes.
     pub(crate) entry: StoredVolume,
@@ -110,6 +111,7 @@ impl Member {
         if let Some(claim) = self.claim.clone() {
             (spec.namespace, spec.claim) = claim;
         }
+        let time = self.spec.time.unwrap_or(time);
         spec.time = Some(time);
         let entry = self.check(&tree, &spec, time);
         if entry.is_ok() {
@@ -215,7 +217,7 @@ impl Group {
         let mut reason = String::new();
         for attempt in 1..=MAX_FREEZES {
             self.copy_live().await?;
-            match self.copy_frozen(cx, members, attempt == 1).await? {
+            match self.copy_frozen(cx, members, attempt < MAX_FREEZES).await? {
                 Ok(true) => return Ok(()),
                 Ok(false) => reason = "a node did not stage its changes".to_owned(),
                 Err(error) => {
@@ -235,9 +237,13 @@ impl Group {
 
     /// Runs live passes until the changes are few or stop shrinking.
     async fn copy_live(&mut self) -> Result<(), Error> {
-        let mut previous = u64::MAX;
-        for _ in 0..MAX_LIVE_PASSES {
+        let (mut previous, started) = (u64::MAX, tokio::time::Instant::now());
+        for pass in 0..MAX_LIVE_PASSES {
             let changed = self.step(Session::copy_live).await?.into_values().max().unwrap_or(0);
+            // The first pass is throttled and waits for the repository, so many more changes may follow it.
+            if pass == 0 && started.elapsed() > QUICK_PASS {
+                continue;
+            }
             if changed < FINAL_PASS_BYTES || changed >= previous {
                 break;
             }
@@ -256,6 +262,7 @@ impl Group {
         let (mut namespace, mut claims) = ("", Vec::new());
         for member in members {
             if let Some(claim) = &member.claim
+                && member.spec.time.is_none()
                 && self.sessions.contains_key(&member.node)
             {
                 namespace = &claim.0;

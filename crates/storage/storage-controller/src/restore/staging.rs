@@ -65,7 +65,8 @@ impl Job {
         Ok(receive(&mut stream).await?)
     }
 
-    /// Fails while a recovery or a promotion may still switch a volume to another copy, which would revert this restore.
+    /// Fails while a recovery or a promotion may still switch a volume to another copy, which would revert this
+    /// restore.
     pub(super) fn check_is_recovered(&self, source: &Source) -> Result<()> {
         let (world, namespace) = (self.cx.informers.world(), &self.namespace);
         for claim in source.data.keys() {

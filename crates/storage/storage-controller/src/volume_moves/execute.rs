@@ -3,7 +3,6 @@
 mod handoff;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use client::{Executor, send_json};
 use http::Method;
@@ -21,11 +20,6 @@ use super::transfers::{Source, Transfers};
 use super::{images, milliseconds};
 use crate::driver::Execute;
 use crate::{Context, Error, Result};
-
-/// The number of passes before the pods are stopped, if each is much shorter than the last.
-const MAX_CATCH_UP_PASSES: usize = 5;
-/// A pass that takes less than this leaves few enough changes.
-const SHORT_PASS: Duration = Duration::from_secs(1);
 
 impl Execute for VolumeMove {
     type Cache = ();
@@ -111,7 +105,7 @@ impl Task<'_> {
             images::Error::Disconnected(..) => Error::Other(error.to_string()),
         })?;
         let transfers =
-            Transfers::open(self.cx, &self.sources(current)?, &current.status.target_node).await?;
+            Transfers::open(self.cx, current, &self.sources(current)?, &current.status.target_node).await?;
         self.cx.update_status(current, |status| status.message.clear()).await?;
         Ok(transfers)
     }
@@ -144,7 +138,7 @@ impl Task<'_> {
         let _permit = self.cx.moves.first_copies.acquire().await.expect("the semaphore is never closed");
         let start = Instant::now();
         let mut transfers = self.resume(current).await?;
-        transfers.precopy(self.cx, &self.reference).await?;
+        transfers.precopy(self.cx, current).await?;
         transfers.keep();
         self.cx
             .update_status(current, |status| status.copy_milliseconds = Some(milliseconds(start.elapsed())))
@@ -152,15 +146,8 @@ impl Task<'_> {
     }
 
     async fn catch_up(&self, current: &VolumeMove) -> Result<()> {
-        let (mut transfers, mut previous) = (self.resume(current).await?, Duration::MAX);
-        for _ in 0..MAX_CATCH_UP_PASSES {
-            let start = Instant::now();
-            transfers.precopy(self.cx, &self.reference).await?;
-            if start.elapsed() < SHORT_PASS || start.elapsed() > previous / 4 * 3 {
-                break;
-            }
-            previous = start.elapsed();
-        }
+        let mut transfers = self.resume(current).await?;
+        transfers.catch_up(self.cx, current).await?;
         let next = self.plan(&self.cx.informers.world());
         if let Some((Step::CatchUp(plan), _)) = next {
             self.write(&plan).await?;

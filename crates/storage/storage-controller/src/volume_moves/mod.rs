@@ -41,7 +41,7 @@ pub(crate) struct Shared {
     starting: Mutex<()>,
     first_copies: Semaphore,
     /// The idle transfers, by volume and target node. They know what the target has, which makes the next sync cheap.
-    transfers: Locks<(String, String), Option<transfers::Idle>>,
+    transfers: Locks<(String, String), Option<transfers::Transfer>>,
     /// Held while the copies of a volume are read and changed.
     placements: Locks<String, ()>,
     survey_needed: Arc<Notify>,

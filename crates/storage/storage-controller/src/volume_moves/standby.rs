@@ -6,42 +6,42 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use planner::objects::uid;
 use planner::world::object_ref;
-use planner::{ObjectRef, World};
-use serde_json::{Value, json};
+use planner::{ObjectRef, Plan, World};
 use storage_plan::group::freeze_limit;
+use storage_plan::operation::HasStatus;
 use storage_plan::placement::generation;
-use storage_plan::standby::schedule::{Attempt, Trigger};
-use storage_plan::standby::{StandbyCopy, sync_group};
-use storage_plan::volume_move::RejectedNode;
-use tokio::time::{Instant, timeout};
+use storage_plan::standby::schedule::{BLOCKED_DELAY, Trigger, next_sync, record_space, record_sync};
+use storage_plan::standby::{StandbyCopy, StandbyCopyStatus, sync_group};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tunnel::freeze::{Request, freeze};
 use volumes::VolumeSpec;
 
 use super::transfers::{Source, Transfers};
-use super::{images, milliseconds, nanoseconds};
+use super::{images, nanoseconds};
+use crate::driver::{Execute, drive};
 use crate::{Context, Error, ErrorContext, Result};
 
-/// The delays after a sync that failed or could not start.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// After this many freezes in which change tracking was in doubt, the next one reads the files.
+const MAX_POSTPONED_CAPTURES: u32 = 2;
 
-/// A failed capture does not match, because it has a context. Another target would not resolve it.
-fn is_target_full(error: &Error) -> bool {
-    matches!(error, Error::Transfer(volume_sync::Error::NoSpace(_)))
+/// Returns the message if the target lacks space. A failed capture does not match, because it has a context.
+fn lack_of_space(error: &Error) -> Option<String> {
+    matches!(error, Error::Transfer(volume_sync::Error::NoSpace(_))).then(|| error.to_string())
 }
 
 fn find<'w>(world: &'w World, copy: &ObjectRef) -> Option<&'w StandbyCopy> {
-    world.standby_copies.get(&copy.namespace, &copy.name).map(|copy| &**copy)
+    let found = world.standby_copies.get(&copy.namespace, &copy.name)?;
+    (uid(&found.metadata) == copy.uid).then_some(&**found)
 }
 
 /// One sync of a group.
 #[derive(PartialEq)]
-struct Job {
+pub(crate) struct Job {
     copies: Vec<ObjectRef>,
     sources: Vec<Source>,
     target: String,
@@ -74,30 +74,41 @@ impl Job {
     async fn run(
         &self,
         cx: &Context,
+        copy: &StandbyCopy,
         node: &str,
         is_new_group: bool,
         frozen: &mut Duration,
     ) -> Result<Option<Timestamp>> {
         let is_current = || Self::plan(&cx.informers.world(), &self.copies[0]).as_ref() == Some(self);
-        let mut transfers = Transfers::open(cx, &self.sources, node).await?;
+        let mut transfers = Transfers::open(cx, copy, &self.sources, node).await?;
         let mut time = cx.now();
         // The replicas of a new group need a common capture time even if they are idle.
-        let has_changed = !transfers.precopy(cx, &self.copies[0]).await? || is_new_group;
-        if has_changed && is_current() {
+        let has_changed = !transfers.catch_up(cx, copy).await? || is_new_group;
+        for attempt in (0..=MAX_POSTPONED_CAPTURES).filter(|_| has_changed) {
+            if !is_current() {
+                transfers.keep();
+                return Ok(None);
+            }
             let pods = match self.shutdown {
                 Some(_) => None,
                 None => Some(freeze(&*cx.nodes, self.freeze_request()?).await?),
             };
             time = cx.now();
-            let (start, captured) = (Instant::now(), transfers.capture().await);
+            let start = Instant::now();
+            let captured = if pods.is_some() && attempt < MAX_POSTPONED_CAPTURES {
+                transfers.try_capture().await
+            } else {
+                transfers.capture().await.map(|()| true)
+            };
             *frozen = pods.as_ref().map_or(Duration::ZERO, |_| start.elapsed());
-            captured.context("cannot capture the changes")?;
+            let is_captured = captured.context("cannot capture the changes")?;
             if let Some(pods) = pods {
                 *frozen = pods.thaw().await?;
             }
-        } else if has_changed {
-            transfers.keep();
-            return Ok(None);
+            if is_captured {
+                break;
+            }
+            transfers.catch_up(cx, copy).await?;
         }
         if has_changed {
             super::reverts::mark(cx, &self.sources, node, time).await?;
@@ -115,92 +126,85 @@ impl Job {
             namespace: self.copies[0].namespace.clone(),
             claims: self.copies.iter().map(|copy| copy.name.clone()).collect(),
             peers: BTreeSet::new(),
+            is_for_driver: false,
             limit: self.freeze_limit.clone().map_err(Error::Other)?,
         };
         Ok(BTreeMap::from([(self.sources[0].node.clone(), request)]))
     }
 
-    /// Returns `status.rejectedNodes` with the entry of `node` replaced or removed.
-    fn rejected_nodes(&self, cx: &Context, node: &str, error: Option<&Error>) -> Vec<RejectedNode> {
-        let world = cx.informers.world();
-        let known = find(&world, &self.copies[0]).into_iter().flat_map(|copy| &copy.status.rejected_nodes);
-        let time = Some(MicroTime(cx.now()));
-        let new =
-            error.map(|error| RejectedNode { name: node.to_owned(), message: format!("{error}"), time });
-        known.filter(|known| known.name != node).cloned().chain(new).collect()
-    }
-
     /// Syncs the copies and reports the result. Returns whether they are current. `last` is the last successful job.
-    async fn sync(&self, cx: &Context, last: Option<&Self>, frozen: &mut Duration) -> Result<bool> {
+    async fn sync(
+        &self,
+        cx: &Context,
+        copy: &StandbyCopy,
+        last: Option<&Self>,
+        frozen: &mut Duration,
+    ) -> Result<bool> {
         if self.shutdown.is_some() {
             // The node does not wait long for a sync that has an error.
-            self.report(cx, json!({"message": null})).await?;
+            self.report(cx, |status| status.message.clear()).await?;
         }
         let is_new = last.is_none_or(|last| last.copies != self.copies || last.shutdown != self.shutdown);
-        let result = self.run(cx, &self.target, is_new, frozen).await;
-        let full = result.as_ref().err().filter(|error| is_target_full(error));
-        let mut status = match &result {
-            Ok(None) => return Ok(false),
-            Ok(Some(time)) => {
-                json!({"syncTime": MicroTime(*time), "frozenMilliseconds": milliseconds(*frozen),
-                "finalSync": self.shutdown, "message": null, "progress": null})
-            }
-            Err(error) => {
-                // A disk may have come back with the volume that a promotion replaced.
-                if matches!(error, Error::Transfer(volume_sync::Error::LiveVolume { .. })) {
-                    cx.moves.survey_needed.notify_one();
-                }
-                json!({"message": format!("{error}"), "progress": null})
-            }
+        let Some(result) = self.run(cx, copy, &self.target, is_new, frozen).await.transpose() else {
+            return Ok(false);
         };
-        status["rejectedNodes"] =
-            json!(Some(self.rejected_nodes(cx, &self.target, full)).filter(|all| !all.is_empty()));
-        self.report(cx, status).await?;
+        // A disk may have come back with the volume that a promotion replaced.
+        if matches!(result, Err(Error::Transfer(volume_sync::Error::LiveVolume { .. }))) {
+            cx.moves.survey_needed.notify_one();
+        }
+        let (full, now) = (result.as_ref().err().and_then(lack_of_space), cx.now());
+        let summary = result.as_ref().map(|time| (*time, self.shutdown.clone())).map_err(Error::to_string);
+        self.report(cx, |status| {
+            record_sync(status, summary.clone(), *frozen);
+            record_space(status, &self.target, full.clone(), now);
+        })
+        .await?;
         // A copy that has never accepted this source's data may be the newer one.
         if result.is_ok() || full.is_some() || last.is_some_and(|last| last.sources == self.sources) {
-            relocation::sync(cx, self, frozen).await?;
+            relocation::sync(cx, copy, self, frozen).await?;
         }
-        Ok(result.is_ok())
+        result.map(|_| true)
     }
 
-    async fn report(&self, cx: &Context, status: Value) -> Result<()> {
+    async fn report(&self, cx: &Context, change: impl Fn(&mut StandbyCopyStatus)) -> Result<()> {
         for copy in &self.copies {
-            cx.patch_status(copy, status.clone()).await?;
+            let plan =
+                find(&cx.informers.world(), copy).context("a copy of the group was deleted")?.update(&change);
+            cx.executor.execute(&plan).await?;
         }
         Ok(())
     }
 }
 
-/// Syncs the copy's group, whenever this copy stands for it, until the task is cancelled.
-pub(crate) async fn run(cx: Arc<Context>, copy: Arc<StandbyCopy>, cancel: CancellationToken) -> Result<()> {
-    let reference = object_ref(&*copy);
-    tokio::select! {
-        biased;
-        () = cancel.cancelled() => Ok(()),
-        result = sync_forever(&cx, &reference) => result,
-        never = relocation::copy_forever(&cx, &reference) => never,
-        never = images::fetch_for_standby(&cx, &copy) => never,
+impl Execute for StandbyCopy {
+    /// The last successful job.
+    type Cache = Option<Job>;
+
+    async fn execute(
+        self: &Arc<Self>,
+        cx: &Arc<Context>,
+        _: &Trigger,
+        last: &mut Option<Job>,
+        _: &CancellationToken,
+    ) -> Result<Plan> {
+        let job = Job::plan(&cx.informers.world(), &object_ref(&**self));
+        let (start, mut frozen, mut delay) = (Instant::now(), Duration::ZERO, BLOCKED_DELAY);
+        if let Some(job) = job
+            && job.sync(cx, self, last.as_ref(), &mut frozen).await?
+        {
+            delay = job.interval.saturating_sub(start.elapsed());
+            *last = Some(job);
+        }
+        Ok(next_sync(delay, frozen))
     }
 }
 
-async fn sync_forever(cx: &Context, copy: &ObjectRef) -> Result<()> {
-    let (mut backoff, mut last) = (BACKOFF, None);
-    let current_trigger = |world: &World| Some(Trigger::of(world, find(world, copy)?));
-    loop {
-        let Some(trigger) = current_trigger(&cx.informers.world()) else { return Ok(()) };
-        let (job, start, mut frozen) =
-            (Job::plan(&cx.informers.world(), copy), Instant::now(), Duration::ZERO);
-        let mut attempt = Attempt::Failed(backoff.next_delay());
-        if let Some(job) = job
-            && job.sync(cx, last.as_ref(), &mut frozen).await?
-        {
-            attempt = Attempt::Synced { interval: job.interval, took: start.elapsed() };
-            last = Some(job);
-            backoff.reset();
-        }
-        let changed = cx.wait_for(|world| (current_trigger(world).as_ref() != Some(&trigger)).then_some(()));
-        if timeout(trigger.delay(attempt, frozen), changed).await.is_ok() {
-            backoff.reset();
-        }
+/// Drives the syncs of the copy's group, together with the slow work that must not delay them.
+pub(crate) async fn run(cx: Arc<Context>, copy: Arc<StandbyCopy>, cancel: CancellationToken) {
+    tokio::select! {
+        biased;
+        () = drive(Arc::clone(&cx), Arc::clone(&copy), cancel) => {}
+        never = relocation::copy_forever(&cx, &copy) => never,
+        never = images::fetch_for_standby(&cx, &copy) => never,
     }
 }

@@ -1,14 +1,17 @@
-//! Chooses the node through which a backup or restore accesses a CSI volume.
+//! Chooses the node through which a backup or restore accesses a CSI volume, and the snapshots that backups read.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use planner::csi::{external_class, is_registered, registration, source};
 use planner::node_restriction::is_worker;
-use planner::objects::{annotation, name, namespace};
+use planner::objects::{annotation, delete, is_terminating, name, namespace, uid};
 use planner::pods::{address, node_name};
-use planner::scheduler::untolerated;
+use planner::scheduler::{SELECTED_NODE, untolerated};
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::provisioner::is_on_node;
-use planner::{World, nodes};
+use planner::volume_binder::volume_of;
+use planner::{Action, World, nodes};
+use serde_json::{Value, json};
 
 /// The PV annotation that names the node with the staged and the replaced data of restores.
 pub const RESTORE_NODE: &str = "stead.dev/restore-node";
@@ -66,4 +69,81 @@ pub(crate) fn restore_node<'w>(
 /// Returns the driver that provisions the PVC, if any node has registered it.
 pub fn provisioning_driver<'w>(world: &'w World, claim: &PersistentVolumeClaim) -> Option<&'w str> {
     Some(external_class(world, claim)?.provisioner.as_str()).filter(|driver| is_registered(world, driver))
+}
+
+/// The PVC annotation that, if `false`, makes backups read the volume itself instead of a snapshot.
+const USE_SNAPSHOT: &str = "stead.dev/backup-from-snapshot";
+const TEMPORARY_PREFIX: &str = "stead-backup-";
+
+/// Returns whether a name is that of a [`TemporaryCopy`].
+pub fn is_temporary(name: &str) -> bool {
+    name.strip_prefix(TEMPORARY_PREFIX)
+        .is_some_and(|id| id.len() == 24 && id.bytes().all(|c| c.is_ascii_hexdigit()))
+}
+
+/// Returns whether an object belongs to a [`TemporaryCopy`], and must not be backed up.
+pub fn is_part_of_temporary_copy(kind: &str, object: &Value) -> bool {
+    let owner = match kind {
+        "PersistentVolumeClaim" | "VolumeSnapshot" => &object["metadata"],
+        "PersistentVolume" => &object["spec"]["claimRef"],
+        "VolumeSnapshotContent" => &object["spec"]["volumeSnapshotRef"],
+        _ => return false,
+    };
+    owner["name"].as_str().is_some_and(is_temporary)
+}
+
+/// Returns the deletions of the temporary copies whose name is selected.
+pub fn delete_temporary_copies(world: &World, is_selected: impl Fn(&str) -> bool) -> Vec<Action> {
+    let is_due = |meta| is_temporary(name(meta)) && is_selected(name(meta)) && !is_terminating(meta);
+    let claims = world.claims.iter().filter(|claim| is_due(&claim.metadata)).map(|claim| delete(&**claim));
+    let snapshots = world.snapshots.iter().filter(|snapshot| is_due(&snapshot.metadata));
+    claims.chain(snapshots.map(|snapshot| delete(&**snapshot))).collect()
+}
+
+/// A driver's snapshot of a volume, and the PVC through which a backup reads it.
+pub struct TemporaryCopy {
+    /// The name of both objects.
+    pub name: String,
+    /// The VolumeSnapshot to create.
+    pub snapshot: Value,
+    /// The PVC to create once the snapshot is ready.
+    pub claim: Value,
+}
+
+impl TemporaryCopy {
+    /// Plans the copy of a PVC for `node`, if its driver has snapshots and deleting the objects frees their storage.
+    pub fn plan(world: &World, claim: &PersistentVolumeClaim, node: &str, now: Timestamp) -> Option<Self> {
+        let (meta, volume) = (&claim.metadata, volume_of(world, claim)?);
+        let (driver, spec) = (&source(volume)?.driver, volume.spec.as_ref()?);
+        let storage_class = external_class(world, claim).filter(|class| {
+            class.provisioner == *driver && class.reclaim_policy.as_deref() != Some("Retain")
+        })?;
+        let classes = world.snapshot_classes.iter();
+        let class = classes
+            .filter(|class| class.driver == *driver && class.deletion_policy == "Delete")
+            .min_by_key(|class| {
+                annotation(&class.metadata, "snapshot.storage.kubernetes.io/is-default-class") != Some("true")
+            })?;
+        // Without a working snapshotter, each backup would freeze the pods in vain and leave another object.
+        let is_stuck = world.snapshots.in_namespace(namespace(meta)).any(|earlier| {
+            is_temporary(name(&earlier.metadata))
+                && earlier.spec.source.persistent_volume_claim_name == meta.name
+                && !planner::snapshot::is_ready(earlier)
+        });
+        if is_stuck || annotation(meta, USE_SNAPSHOT) == Some("false") {
+            return None;
+        }
+        let id = apimachinery::hash::fnv1a_32(uid(meta).bytes());
+        let copy = format!("{TEMPORARY_PREFIX}{:016x}{id:08x}", now.as_microsecond());
+        let snapshot = json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshot",
+            "metadata": {"name": copy, "namespace": meta.namespace},
+            "spec": {"volumeSnapshotClassName": class.metadata.name,
+                "source": {"persistentVolumeClaimName": meta.name}}});
+        let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": {"name": copy, "namespace": meta.namespace, "annotations": {SELECTED_NODE: node}},
+            "spec": {"storageClassName": storage_class.metadata.name, "accessModes": spec.access_modes,
+                "volumeMode": spec.volume_mode, "resources": {"requests": spec.capacity},
+                "dataSource": {"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": copy}}});
+        Some(Self { name: copy, snapshot, claim })
+    }
 }

@@ -1,6 +1,7 @@
 //! Creates and expires a schedule's GroupSnapshots. They never overlap, and missed times are made up for with one.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use apimachinery::schedule::Schedule;
 use apimachinery::time::human_age;
@@ -15,11 +16,11 @@ use planner::world::{Key, KindName, Object, World};
 use planner::{Action, Plan, Planner, SuggestedFix};
 use serde_json::json;
 
-use super::snapshot::{skip_trash, sources};
+use super::snapshot::{skip_trash, sources, versions};
 use super::{GroupSnapshot, SCHEDULE_LABEL, SnapshotSchedule, reasons};
 use crate::backup::stored::{StoredVolume, irreplaceable};
 use crate::backup::{API_VERSION, Phase, USER};
-use crate::copies::Version;
+use crate::copies::Lineage;
 use crate::group::GroupSnapshotExt;
 
 /// A last scheduled time further in the future than this was recorded with a wrong clock, and is ignored.
@@ -90,7 +91,7 @@ impl Planner for SnapshotSchedulePlanner {
         let kept = needed.fold(String::new(), |text, (group, _)| {
             let group = name(&group.metadata);
             format!(
-                "{text}; groupsnapshot/{group} is the last of a former volume, and stays until you delete it"
+                "{text}; groupsnapshot/{group} has writes that no later snapshot has, and stays until you delete it"
             )
         });
         Some(format!("runs next at {}{last}{kept}", cron.format_local(cron.next(now)?)))
@@ -152,17 +153,26 @@ fn start_due_snapshot(
     due
 }
 
-/// Returns the copies in a snapshot. Its objects have no lineage, and need none: a rollback or a promotion sets aside
-/// data that is newer than all earlier snapshots.
-fn copies(world: &World, group: &GroupSnapshot, time: Timestamp) -> Vec<StoredVolume> {
+/// Returns the copies in a snapshot. One without a recorded version gets it from the `lineages` of later snapshots.
+fn copies(
+    world: &World,
+    group: &GroupSnapshot,
+    time: Timestamp,
+    lineages: &mut BTreeMap<String, Lineage>,
+) -> Vec<StoredVolume> {
+    let mut versions = versions(group);
     let members =
         world.snapshots.owned_by(&group.metadata).filter(|member| !is_terminating(&member.metadata));
     let copies = members.filter_map(|member| {
         let claim = member.spec.source.persistent_volume_claim_name.as_deref()?;
         let claim = world.claims.get(namespace(&group.metadata), claim);
+        let volume = content_of(world, member)?.spec.source.volume_handle.clone()?;
+        let lineage = lineages.entry(volume.clone()).or_default();
+        let version = versions.remove(name(&member.metadata)).unwrap_or_else(|| lineage.as_of(time));
+        lineage.clone_from(&version.lineage);
         Some(StoredVolume {
-            volume: content_of(world, member)?.spec.source.volume_handle.clone()?,
-            version: Version { time, ..Version::default() },
+            volume,
+            version,
             is_ephemeral: claim.is_some_and(|claim| crate::restore::is_ephemeral_claim(claim)),
             ..StoredVolume::default()
         })
@@ -170,13 +180,14 @@ fn copies(world: &World, group: &GroupSnapshot, time: Timestamp) -> Vec<StoredVo
     copies.collect()
 }
 
-/// Returns the complete snapshots that the retention policy does not keep, and whether each is the newest of a volume.
+/// Returns the complete snapshots that the retention policy does not keep, and whether each has irreplaceable data.
 fn expired<'w>(world: &'w World, schedule: &'w SnapshotSchedule) -> Vec<(&'w GroupSnapshot, bool)> {
     let mut complete: Vec<_> =
         snapshots(world, schedule).filter_map(|group| Some((group.taken_at()?, group))).collect();
     complete.sort_by_key(|(time, _)| Reverse(*time));
+    let mut lineages = BTreeMap::new();
     let (times, volumes): (Vec<_>, Vec<_>) =
-        complete.iter().map(|(time, group)| (*time, copies(world, group, *time))).unzip();
+        complete.iter().map(|(time, group)| (*time, copies(world, group, *time, &mut lineages))).unzip();
     let series: Vec<_> =
         volumes.iter().map(Vec::as_slice).zip(schedule.spec.retention.keeps(&times)).collect();
     let needed = irreplaceable(&series);
@@ -220,12 +231,30 @@ mod tests {
 
     #[test]
     fn last_snapshot_of_a_recreated_pvc_does_not_expire() {
+        check_expiry(["old", "old", "new", "new"], None, &["2", "0"]);
+    }
+
+    #[test]
+    fn last_snapshot_of_data_that_was_rolled_back_does_not_expire() {
+        check_expiry(["same"; 4], Some(0), &["1", "0"]);
+        check_expiry(["same"; 4], Some(2), &["2", "1", "0"]);
+    }
+
+    /// The last snapshot may follow a rollback to an earlier one.
+    fn check_expiry(volumes: [&str; 4], rolled_back_to: Option<u8>, expected: &[&str]) {
         const SNAPSHOTS: &str = "snapshot.storage.k8s.io/v1";
         let mut world = World::default();
-        for (index, volume) in ["old", "old", "new", "new"].into_iter().enumerate() {
+        for (index, volume) in volumes.into_iter().enumerate() {
             let id = index.to_string();
-            let group = json!({"metadata": {"name": id, "namespace": "shop", "uid": id, "labels": {SCHEDULE_LABEL: "db"}},
+            let mut group = json!({"metadata": {"name": id, "namespace": "shop", "uid": id, "labels": {SCHEDULE_LABEL: "db"}},
                 "status": {"phase": "Completed", "snapshotTime": format!("2027-01-01T00:00:0{id}Z")}});
+            if let Some(from) = rolled_back_to.filter(|_| index == 3) {
+                let fork =
+                    json!({"from": format!("2027-01-01T00:00:0{from}Z"), "at": "2027-01-01T00:00:02.5Z"});
+                let versions =
+                    json!({"3-data": {"lineage": [fork], "time": group["status"]["snapshotTime"]}});
+                group["metadata"]["annotations"] = json!({"stead.dev/versions": versions.to_string()});
+            }
             world.apply((API_VERSION, "GroupSnapshot"), group).unwrap();
             let mut member = world.group_snapshots.get("shop", &id).unwrap().new_member("data", 1);
             member["metadata"]["uid"] = json!(format!("member-{id}"));
@@ -241,7 +270,9 @@ mod tests {
         expire(&world, &serde_json::from_value(schedule).unwrap(), &mut plan);
         assert_eq!(
             plan.actions,
-            ["2", "0"].map(|id| delete(&**world.group_snapshots.get("shop", id).unwrap()))
+            Vec::from_iter(
+                expected.iter().map(|id| delete(&**world.group_snapshots.get("shop", id).unwrap()))
+            )
         );
     }
 }

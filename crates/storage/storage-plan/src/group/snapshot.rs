@@ -14,13 +14,16 @@ use planner::snapshot::content_of;
 use planner::snapshot::group::owner;
 use planner::snapshot::types::VolumeSnapshot;
 use planner::volume_binder::{provisioner, volume_of};
-use planner::world::{Key, KindName, Object, World};
+use planner::world::{Key, KindName, Object, World, object_ref};
 use planner::{Action, Plan, Planner};
 use serde_json::{Value, json};
 
 use super::{GroupSnapshot, SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION, SNAPSHOT_LABEL, reasons};
 use crate::backup::{API_VERSION, Phase, USER};
+use crate::copies::Version;
 
+/// The annotation of a GroupSnapshot with the [`Version`] of each VolumeSnapshot, as JSON.
+const VERSIONS_ANNOTATION: &str = "stead.dev/versions";
 /// The number of GroupSnapshots of one namespace that are taken concurrently.
 const MAX_CONCURRENT: usize = 2;
 
@@ -65,6 +68,19 @@ pub(super) fn skip_trash(world: &World, snapshot: &VolumeSnapshot) -> Option<Act
     (label(meta, SNAPSHOT_LABEL).is_some() && annotation(meta, SKIP_TRASH_ANNOTATION).is_none()).then(|| {
         guarded_patch(content, json!({"metadata": {"annotations": {SKIP_TRASH_ANNOTATION: "true"}}}))
     })
+}
+
+/// Returns the write that records the versions that nodes have reported, by the name of the VolumeSnapshot.
+pub fn record_versions(group: &GroupSnapshot, versions: &BTreeMap<String, Version>) -> Action {
+    let patch = json!({"metadata": {"annotations": {VERSIONS_ANNOTATION: json!(versions).to_string()}}});
+    Action::Patch { target: object_ref(group), patch }
+}
+
+/// Returns the recorded versions. Release 0.2 has none.
+pub(super) fn versions(group: &GroupSnapshot) -> BTreeMap<String, Version> {
+    annotation(&group.metadata, VERSIONS_ANNOTATION)
+        .and_then(|text| serde_json::from_str(text).ok())
+        .unwrap_or_default()
 }
 
 /// The planner of GroupSnapshot objects. The `storage-controller` crate takes the snapshots.

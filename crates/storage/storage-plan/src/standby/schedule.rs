@@ -1,16 +1,30 @@
-//! Decides when the next sync of a copy is due.
+//! Decides when the next sync of a copy is due, and what its result changes in the status.
 
 use std::time::Duration;
 
-use planner::World;
+use backoff::Backoff;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use planner::{Plan, World};
 
 use super::shutdown::Source;
-use super::{Relocation, RelocationPhase, StandbyCopy, StandbyCopySpec};
+use super::{Relocation, RelocationPhase, StandbyCopy, StandbyCopySpec, StandbyCopyStatus};
+use crate::operation::{Failure, HasStatus, Next, Operation, milliseconds};
+use crate::volume_move::RejectedNode;
 
+/// The delays after a sync that failed.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// The delay after a sync that could not start. Its obstacles are too costly to evaluate at every change of the world.
+pub const BLOCKED_DELAY: Duration = Duration::from_secs(1);
 /// Between two syncs, the pods run for at least this many times the duration of the freeze.
 const MIN_RUN_PER_FREEZE: u32 = 10;
 /// The longest delay before a final sync is retried, because a machine is waiting for it.
 const FINAL_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The limit of passes before a capture, which a load that exceeds the bandwidth would otherwise delay forever.
+const MAX_PASSES: usize = 5;
+/// A pass that is shorter, or sends less, leaves few enough changes for a capture.
+const SHORT_PASS: Duration = Duration::from_millis(500);
+const SMALL_PASS_BYTES: u64 = 1 << 20;
 
 /// The state whose change makes a sync due at once. It is cheap to compute.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,20 +32,6 @@ pub struct Trigger {
     spec: StandbyCopySpec,
     shutdown: Option<String>,
     relocation: Option<Relocation>,
-}
-
-/// The end of an attempt to sync.
-#[derive(Clone, Copy, Debug)]
-pub enum Attempt {
-    /// The sync succeeded.
-    Synced {
-        /// The interval of the group.
-        interval: Duration,
-        /// The duration of the sync.
-        took: Duration,
-    },
-    /// The sync failed or could not start, and the backoff has reached this delay.
-    Failed(Duration),
 }
 
 impl Trigger {
@@ -43,14 +43,103 @@ impl Trigger {
             relocation: copy.status.relocation.clone().filter(|next| next.phase != RelocationPhase::Copying),
         }
     }
+}
 
-    /// Returns the time from the end of an attempt to the next one, unless the trigger changes.
-    pub fn delay(&self, attempt: Attempt, frozen: Duration) -> Duration {
-        let delay = match attempt {
-            Attempt::Synced { interval, took } => interval.saturating_sub(took),
-            Attempt::Failed(backoff) if self.shutdown.is_some() => backoff.min(FINAL_RETRY_DELAY),
-            Attempt::Failed(backoff) => backoff.min(Duration::from_secs(self.spec.interval_seconds.max(1))),
-        };
-        delay.max(frozen * MIN_RUN_PER_FREEZE)
+impl Operation for StandbyCopy {
+    type Step = Trigger;
+
+    fn has_work(&self) -> bool {
+        !self.spec.node_name.is_empty()
+    }
+
+    fn next_step(&self, world: &World, _now: Timestamp) -> Next<Trigger> {
+        Next::Run(Trigger::of(world, self))
+    }
+
+    fn after_failure(&self, world: &World, failure: &Failure, _now: Timestamp) -> Plan {
+        let limit = Source::of(world, self).shutdown_id().map_or(self.interval(), |_| FINAL_RETRY_DELAY);
+        let frozen = Duration::from_millis(self.status.frozen_milliseconds);
+        let actions = self.update(|status| status.message.clone_from(&failure.message)).actions;
+        Plan { actions, ..next_sync(BACKOFF.delay(failure.count).min(limit), frozen) }
+    }
+
+    fn ends_delay(&self, world: &World, step: &Trigger) -> bool {
+        Trigger::of(world, self) != *step
+    }
+}
+
+/// Returns the plan that waits for `delay`, or longer after a long freeze.
+pub fn next_sync(delay: Duration, frozen: Duration) -> Plan {
+    Plan { requeue_after: delay.max(frozen * MIN_RUN_PER_FREEZE).try_into().ok(), ..Plan::default() }
+}
+
+/// Returns whether another pass would shorten the capture of a sync or move, given the durations of the passes so far
+/// and the size of the last.
+pub fn needs_another_pass(passes: &[Duration], sent_bytes: u64) -> bool {
+    let converges = !matches!(passes, [.., previous, last] if *last > *previous / 4 * 3);
+    converges
+        && passes.len() < MAX_PASSES
+        && passes.last() >= Some(&SHORT_PASS)
+        && sent_bytes >= SMALL_PASS_BYTES
+}
+
+/// Records the end of a sync: its time and its shutdown, or the message of its error.
+pub fn record_sync(
+    status: &mut StandbyCopyStatus,
+    result: Result<(Timestamp, Option<String>), String>,
+    frozen: Duration,
+) {
+    (status.progress, status.frozen_milliseconds) = (None, milliseconds(frozen));
+    match result {
+        Ok((time, shutdown)) => {
+            (status.sync_time, status.final_sync) = (Some(MicroTime(time)), shutdown);
+            status.message.clear();
+        }
+        Err(message) => status.message = message,
+    }
+}
+
+/// Records that `node` lacks the space for the copy, or with `None` that it no longer does.
+pub fn record_space(status: &mut StandbyCopyStatus, node: &str, error: Option<String>, now: Timestamp) {
+    let entry =
+        error.map(|message| RejectedNode { name: node.to_owned(), message, time: Some(MicroTime(now)) });
+    status.rejected_nodes.retain(|known| known.name != node);
+    status.rejected_nodes.extend(entry);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::operation::Reason;
+    use crate::volume_move::tests::{Cluster, NOW};
+
+    #[test]
+    fn passes_end_under_any_constant_load() {
+        // The load is a share of the bandwidth, so each pass takes that share of the previous one's time.
+        for (load, sent_bytes, expected) in
+            [(0.001, 8 << 20, 2), (0.7, 8 << 20, 5), (2.0, 8 << 20, 2), (1.0, 100, 1)]
+        {
+            let mut passes = vec![Duration::from_secs(60)];
+            while needs_another_pass(&passes, sent_bytes) {
+                passes.push(passes[passes.len() - 1].mul_f64(load));
+            }
+            assert_eq!(passes.len(), expected, "{load}");
+        }
+    }
+
+    #[test]
+    fn failed_sync_is_retried_within_the_interval_unless_it_froze_the_pods_for_long() {
+        let (world, mut copy) = (Cluster::new(&["data"]).world(), StandbyCopy::default());
+        copy.spec.interval_seconds = 5;
+        for (count, frozen, expected) in [(0, 0, 250), (20, 250, 5000), (0, 2000, 20_000)] {
+            record_sync(&mut copy.status, Err(String::new()), Duration::from_millis(frozen));
+            let (message, duration, elapsed) = Default::default();
+            let plan = copy.after_failure(
+                &world,
+                &Failure { reason: Reason::Other, message, duration, elapsed, count },
+                NOW,
+            );
+            assert_eq!(plan.requeue_after.unwrap().as_millis(), expected);
+        }
     }
 }

@@ -185,6 +185,8 @@ fn try_plan(
     let captured = times.first().and_then(|time| Timestamp::from_nanosecond((*time).into()).ok());
     let reported = world.standby_copies.get(ns, claim).and_then(|copy| copy.sync_time());
     let sync_time = captured.max(reported).map(MicroTime);
-    let status = json!({"targetNode": target, "volumes": moved, "syncTime": sync_time, "awaitsPods": true});
-    Ok(enter(current, MovePhase::Stopping, status, now))
+    Ok(enter(current, MovePhase::Stopping, now, |status| {
+        (status.target_node, status.volumes) = (target.to_owned(), moved);
+        (status.sync_time, status.awaits_pods) = (sync_time, true);
+    }))
 }

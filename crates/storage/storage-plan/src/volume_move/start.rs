@@ -9,7 +9,6 @@ use planner::volume_binder::provisioner::{self, PROVISIONER};
 use planner::volume_binder::volume_of;
 use planner::world::object_ref;
 use planner::{World, nodes};
-use serde_json::json;
 
 use super::target::check_disks;
 use super::unit::BoundVolume;
@@ -43,7 +42,9 @@ pub(super) fn start(
     };
     let volumes = moved_volumes(world, current, unit, target);
     if volumes.is_empty() {
-        return Ok(Step::Write(enter(current, MovePhase::Completed, json!({"targetNode": target}), now)));
+        return Ok(Step::Write(enter(current, MovePhase::Completed, now, |status| {
+            target.clone_into(&mut status.target_node);
+        })));
     }
     let is_up = |node: &str| world.nodes.get("", node).is_some_and(|node| nodes::is_ready(node));
     if let Some(MovedVolume { claim, source_node, .. }) =
@@ -57,12 +58,9 @@ pub(super) fn start(
         .and_then(|volumes| check_disks(world, &volumes, node))
         .map_err(|problem| MoveError::Storage(target.to_owned(), problem))?;
     blockers::check_budgets(world, current, unit)?;
-    Ok(Step::Write(enter(
-        current,
-        MovePhase::Copying,
-        json!({"targetNode": target, "volumes": volumes}),
-        now,
-    )))
+    Ok(Step::Write(enter(current, MovePhase::Copying, now, |status| {
+        (status.target_node, status.volumes) = (target.to_owned(), volumes);
+    })))
 }
 
 /// Returns the PVC that the move names, or the reason why it cannot move.

@@ -4,18 +4,19 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use planner::fencing::is_lost;
-use planner::objects::{delete, is_terminating, name, namespace, status_patch};
+use planner::objects::{delete, is_terminating, name, namespace};
 use planner::pods::is_ready;
 use planner::stateful_set::{Ordinals, pod_name};
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::volume_of;
 use planner::world::object_ref;
 use planner::{EventType, ObjectRef, Plan, World, nodes};
-use serde_json::{Value, json};
 
 use super::{
-    MoveError, MovePhase, MoveWait, RejectedNode, Unit, VolumeMove, blockers, promotion, reasons, start,
+    MoveError, MovePhase, MoveWait, RejectedNode, Unit, VolumeMove, VolumeMoveStatus, blockers, promotion,
+    reasons, start,
 };
+use crate::operation::HasStatus;
 use crate::placement::{self, home};
 use crate::volume_move::VolumeMoveExt;
 
@@ -63,17 +64,23 @@ pub fn next_step(world: &World, current: &VolumeMove, now: Timestamp) -> Step {
     step.unwrap_or_else(|error| failed(&error))
 }
 
-/// Returns the write that enters a phase and sets the other fields in `status`.
-pub fn enter(current: &VolumeMove, phase: MovePhase, mut status: Value, now: Timestamp) -> Plan {
-    status["phase"] = json!(phase);
-    status["lastTransitionTime"] = json!(MicroTime(now));
-    status["message"] = status["message"].take();
-    Plan { actions: vec![status_patch(current, &status)], ..Plan::default() }
+/// Returns the write that enters a phase, clears the message and applies `change`.
+pub fn enter(
+    current: &VolumeMove,
+    phase: MovePhase,
+    now: Timestamp,
+    change: impl FnOnce(&mut VolumeMoveStatus),
+) -> Plan {
+    current.update(|status| {
+        (status.phase, status.last_transition_time) = (phase, Some(MicroTime(now)));
+        status.message.clear();
+        change(status);
+    })
 }
 
 /// Returns the writes that end a move with an error.
 pub fn fail(current: &VolumeMove, message: &str, now: Timestamp) -> Plan {
-    let mut plan = enter(current, MovePhase::Failed, json!({"message": message}), now);
+    let mut plan = enter(current, MovePhase::Failed, now, |status| message.clone_into(&mut status.message));
     plan.record(&object_ref(current), EventType::Warning, reasons::FAILED, message.to_owned());
     plan
 }
@@ -89,19 +96,20 @@ pub fn reject_target(current: &VolumeMove, message: &str, now: Timestamp) -> Pla
 }
 
 fn select_again(current: &VolumeMove, rejected: &[RejectedNode], now: Timestamp) -> Plan {
-    let status = json!({"rejectedNodes": rejected, "targetNode": null, "volumes": null, "progress": null,
-        "copyMilliseconds": null});
-    enter(current, MovePhase::Pending, status, now)
+    enter(current, MovePhase::Pending, now, |status| {
+        status.rejected_nodes = rejected.to_vec();
+        (status.target_node, status.volumes, status.progress, status.copy_milliseconds) = Default::default();
+    })
 }
 
 /// Returns the writes after a step has failed. Where possible, the pods run on the old copies until the next attempt.
 pub fn after_failure(world: &World, current: &VolumeMove, error: &str, now: Timestamp) -> Plan {
-    let status = json!({"message": format!("retrying after an error: {error}")});
+    let report = |status: &mut VolumeMoveStatus| status.message = format!("retrying after an error: {error}");
     let has_stopped_pods = matches!(current.status.phase, MovePhase::Stopping | MovePhase::Switching);
     if !has_stopped_pods || current.spec.promote || current.is_past_return(world) {
-        Plan { actions: vec![status_patch(current, &status)], ..Plan::default() }
+        current.update(report)
     } else if current.status.attempts < MAX_ATTEMPTS {
-        enter(current, MovePhase::Copying, status, now)
+        enter(current, MovePhase::Copying, now, report)
     } else {
         fail(
             current,
@@ -113,13 +121,14 @@ pub fn after_failure(world: &World, current: &VolumeMove, error: &str, now: Time
 
 /// Returns the next step from the first copy to the switch.
 fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) -> Result<Step, MoveError> {
-    let (status, enter) = (&current.status, |phase, status| enter(current, phase, status, now));
+    let status = &current.status;
+    let enter = |phase, change: &dyn Fn(&mut VolumeMoveStatus)| enter(current, phase, now, change);
     check_claims(world, current)?;
     if current.remaining(world).next().is_none() {
         let stopped =
             current.phase_start().filter(|_| status.phase == MovePhase::Switching && !current.spec.promote);
         let downtime = stopped.and_then(|since| u64::try_from(now.duration_since(since).as_millis()).ok());
-        return Ok(Step::Write(enter(MovePhase::Starting, json!({"downtimeMilliseconds": downtime}))));
+        return Ok(Step::Write(enter(MovePhase::Starting, &|new| new.downtime_milliseconds = downtime)));
     }
     if start::has_better_target(world, current, unit) {
         return Ok(Step::Write(select_again(current, &status.rejected_nodes, now)));
@@ -149,14 +158,12 @@ fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp)
         }
         start::check_unchanged(world, current, unit)?;
         let awaits_pods = status.awaits_pods || unit.pods.iter().any(|pod| is_ready(pod));
-        return Ok(Step::CatchUp(enter(MovePhase::Stopping, json!({"awaitsPods": awaits_pods}))));
+        return Ok(Step::CatchUp(enter(MovePhase::Stopping, &|new| new.awaits_pods = awaits_pods)));
     }
     Ok(match (status.phase, stop_pods(world, current)) {
-        (MovePhase::Copying, _) => Step::Write(enter(MovePhase::Stopping, json!({}))),
+        (MovePhase::Copying, _) => Step::Write(enter(MovePhase::Stopping, &|_| ())),
         (_, Some(step)) => step?,
-        (MovePhase::Stopping, None) => {
-            Step::Write(enter(MovePhase::Switching, json!({"attempts": status.attempts + 1})))
-        }
+        (MovePhase::Stopping, None) => Step::Write(enter(MovePhase::Switching, &|new| new.attempts += 1)),
         _ if current.spec.promote => Step::Promote,
         _ => Step::Switch,
     })
@@ -229,7 +236,7 @@ fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) 
     {
         return Step::Wait(object_ref(*claim), MoveWait::PodMissing);
     }
-    let mut plan = enter(current, MovePhase::Completed, json!({}), now);
+    let mut plan = enter(current, MovePhase::Completed, now, |_| ());
     for moved in &current.status.volumes {
         let Some((claim, _)) = unit.volumes.get(&*moved.claim) else { continue };
         let (claim, source) = (object_ref(*claim), &moved.source_node);

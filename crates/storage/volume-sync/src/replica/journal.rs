@@ -13,6 +13,7 @@ use move_agent::change::Decoder;
 use serde::{Deserialize, Serialize};
 use volumes::Replica;
 
+use super::origins;
 use super::writer::Writer;
 use crate::{Error, tree};
 
@@ -28,6 +29,8 @@ pub(crate) struct State {
     is_replaying: bool,
     /// The source's digest of the tree that the journal yields.
     digest: Hash,
+    /// The scrub's cursor.
+    pub(crate) scrubbed_until: u64,
 }
 
 pub(crate) struct Journal {
@@ -77,6 +80,16 @@ impl Journal {
         self.replay()
     }
 
+    /// Commits a journal that has only origins, and the scrub's cursor. The instant stays the same.
+    pub(crate) fn confirm(&mut self, digest: Hash, scrubbed_until: u64) -> Result<(), Error> {
+        let is_replaying = !self.passes()?.is_empty();
+        if is_replaying {
+            self.sync_dir()?;
+        }
+        self.save(State { is_replaying, digest, scrubbed_until, ..self.state })?;
+        self.replay()
+    }
+
     /// Applies the journal if it is committed.
     pub(crate) fn replay(&mut self) -> Result<(), Error> {
         if !self.state.is_replaying {
@@ -114,7 +127,7 @@ impl Journal {
 
     fn verify(&mut self, digest: Hash) -> Result<(), Error> {
         let listing = Root::open(&self.replica.data_path()?)?.scan(false)?;
-        if tree::digest(&tree::items(&listing))? == digest {
+        if tree::measure(&listing).is_ok_and(|tree| tree.digest == digest) {
             return Ok(());
         }
         self.invalidate("its names, sizes, owners or modes differ from the source's")
@@ -122,6 +135,7 @@ impl Journal {
 
     /// Marks the replica as incomplete, and fails.
     fn invalidate(&mut self, reason: &str) -> Result<(), Error> {
+        origins::remove(&self.replica.dir)?;
         self.save(State::default())?;
         Err(Error::Failed(format!(
             "the copy of volume {} failed verification: {reason}",
@@ -165,5 +179,6 @@ fn is_damage(error: &io::Error) -> bool {
 /// Removes the state and the journal from an activated replica. They have no effect there, so errors are ignored.
 pub(super) fn clean_up(volume_dir: &Path) {
     let _ = fs::remove_file(volume_dir.join(STATE_FILE));
+    let _ = origins::remove(volume_dir);
     let _ = fs::remove_dir_all(volume_dir.join(JOURNAL_DIR));
 }

@@ -4,16 +4,22 @@ use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
 
 use fs_tree::entry::{EntryKind, parent};
 use move_agent::change::Change;
 use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
 use volumes::Replica;
 
+use super::origins;
 use crate::Error;
+use crate::origin::Origin;
 
 /// With more changed entries than this, the whole file system is synced, which also waits for other volumes' writes.
 const MAX_SYNCED_ENTRIES: usize = 128;
+/// Origins are saved after this many files or bytes, which are compared again after a crash.
+const MAX_UNSAVED_ORIGINS: usize = 32 << 10;
+const MAX_UNSAVED_BYTES: usize = 512 << 20;
 
 pub(crate) struct Writer {
     /// The data directory, or the image of a block volume.
@@ -22,6 +28,11 @@ pub(crate) struct Writer {
     tree: Option<fs_tree::Writer>,
     /// The paths to sync, or `None` for the whole file system.
     changed: Option<BTreeSet<Vec<u8>>>,
+    dir: PathBuf,
+    is_in_file: bool,
+    /// The origins of data that is not durable yet.
+    origins: Vec<origins::Record>,
+    unsaved_bytes: usize,
 }
 
 impl Writer {
@@ -32,10 +43,21 @@ impl Writer {
             root,
             tree: (!is_device).then(|| fs_tree::Writer::open(&path)).transpose()?,
             changed: Some(BTreeSet::new()),
+            dir: replica.dir.clone(),
+            is_in_file: false,
+            origins: Vec::new(),
+            unsaved_bytes: 0,
         })
     }
 
     pub(crate) fn apply(&mut self, change: &Change) -> io::Result<()> {
+        match change {
+            Change::Note(path, origin) => return self.add_origin(path, &Origin::decode(&mut &origin[..])?),
+            Change::Block { data, .. } => self.unsaved_bytes += data.len(),
+            Change::Entry { entry, .. } => self.is_in_file = matches!(entry.kind, EntryKind::File(_)),
+            Change::EndOfFile => self.is_in_file = false,
+            _ => {}
+        }
         let Some(tree) = &mut self.tree else {
             if let Change::Block { offset, data, .. } = change {
                 self.root.write_all_at(data, *offset)?;
@@ -58,18 +80,41 @@ impl Writer {
         change.apply(tree)
     }
 
-    pub(crate) fn finish(self) -> Result<(), Error> {
-        self.tree.map_or(Ok(()), fs_tree::Writer::finish)?;
-        let Some(changed) = self.changed else { return Ok(syncfs(&self.root)?) };
+    fn add_origin(&mut self, path: &[u8], origin: &Origin) -> io::Result<()> {
+        let file = self.tree.as_ref().map(|tree| tree.target().handle(path)).transpose()?;
+        self.origins.push(origins::record(
+            &file.as_ref().unwrap_or(&self.root).metadata()?,
+            !self.is_in_file,
+            origin,
+        ));
+        if self.origins.len() >= MAX_UNSAVED_ORIGINS || self.unsaved_bytes >= MAX_UNSAVED_BYTES {
+            self.save()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn finish(mut self) -> Result<(), Error> {
+        self.tree.take().map_or(Ok(()), fs_tree::Writer::finish)?;
+        Ok(self.save()?)
+    }
+
+    /// Syncs the data so far, and then records its origins.
+    pub(crate) fn save(&mut self) -> io::Result<()> {
+        let records = std::mem::take(&mut self.origins);
+        self.unsaved_bytes = 0;
+        self.sync().and_then(|()| origins::append(&self.dir, &records))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        let Some(changed) = &self.changed else { return Ok(syncfs(&self.root)?) };
         let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-        for path in changed.into_iter().rev() {
+        for path in changed.iter().rev().map(Vec::as_slice) {
             // A later rename may have put a FIFO or a device at the path.
-            let handle =
-                openat2(&self.root, path.as_slice(), OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)?;
+            let handle = openat2(&self.root, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)?;
             if File::from(handle).metadata().map(|found| found.is_file() || found.is_dir())? {
                 fsync(openat2(&self.root, path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty(), resolve)?)?;
             }
         }
-        Ok(self.root.sync_all()?)
+        self.root.sync_all()
     }
 }

@@ -3,176 +3,232 @@
 //! A pass can be applied again after a partial application, because it removes only entries whose directories remain,
 //! and then writes each path at most once.
 
-use std::collections::{HashMap, HashSet};
-use std::mem::discriminant;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
 
 use fs_tree::entry::{EntryKind, parent};
-use fs_tree::{Fingerprints, Item, Root};
+use fs_tree::{Fingerprints, Item, Listing, OpenFile, Root, split};
 use move_agent::change::{write_remove, write_rename, write_truncate};
 
 use super::output::Output;
+use super::plan::{Plan, Read, total_bytes};
 use crate::Error;
-use crate::index::{Index, Indexed};
-use crate::tree;
+use crate::index::records::Sample;
+use crate::index::{Index, Indexed, hash_entry};
+use crate::origin::{Origin, file_id, stamp};
+use crate::tree::Measures;
+
+/// The number of missing files that are remembered as possibly renamed. Others are sent again.
+const MAX_RENAMES: usize = 100_000;
+/// The distance between the points at which the interrupted copy of a file can continue.
+const CHECKPOINT_BYTES: u64 = 16 << 20;
+const MAX_CHECKPOINTS: u64 = 4096;
 
 pub(super) struct Diff<'a, 'o> {
     pub(super) root: &'a Root,
+    pub(super) listing: &'a Listing,
+    pub(super) measures: Measures,
     pub(super) index: &'a mut Index,
     pub(super) output: &'a mut Output<'o>,
+    /// Sorted.
+    pub(super) samples: &'a [Sample],
     /// The number of this pass, from 2. The number before it belongs to its renames.
     pub(super) pass: u64,
-    pub(super) seed: u64,
-    pub(super) tree_bytes: u64,
+    /// Identifies the source's copy of the volume.
+    pub(super) tree: u64,
+    pub(super) is_live: bool,
 }
 
-pub(super) struct Summary {
-    pub(super) has_changes: bool,
-    /// Whether any file had to be read.
-    pub(super) has_read: bool,
-    /// Whether all of those had settled.
-    pub(super) has_settled: bool,
+/// The entries that free space in the replica.
+pub(super) struct Shrinkage {
+    has_removals: bool,
+    has_truncations: bool,
 }
 
 impl Diff<'_, '_> {
-    pub(super) fn run(mut self, items: &[Item<'_>]) -> Result<Summary, Error> {
-        self.rename_files(items)?;
-        self.output.begin_pass(tree::usage(items));
-        if self.root.is_dir() {
-            self.free_space(items)?;
-        }
-        let unread: Vec<_> = items.iter().filter(|item| self.must_read(item)).collect();
-        self.output.leader.start_progress(unread.iter().map(|item| item.data_bytes()).sum())?;
-        let settled = if self.output.is_capture() {
-            vec![false; unread.len()]
-        } else {
-            self.root.settle(&unread.iter().map(|item| item.listed).collect::<Vec<_>>())?
-        };
-        let mut files = unread.iter().zip(&settled).peekable();
-        for item in items {
-            if let Some((_, is_settled)) = files.next_if(|(file, _)| std::ptr::eq(**file, item)) {
-                self.compare_file(item, *is_settled)?;
-            } else if !item.is_file() {
-                self.compare_entry(item)?;
+    /// Marks the listed entries in the index, and follows renames.
+    pub(super) fn match_paths(&mut self) -> Result<Shrinkage, Error> {
+        let (mut matched, mut has_additions, mut has_truncations) = (0, false, false);
+        for item in self.listing.items() {
+            if let Some(known) = self.index.get(&item.path).filter(|known| known.has_type(&item.kind)) {
+                known.listed_in = self.pass;
+                has_truncations |= item.listed.entry.version.size < known.size;
+                matched += 1;
+            } else {
+                has_additions = true;
             }
         }
-        let has_changes = self.output.end_pass()?;
-        Ok(Summary { has_changes, has_read: !unread.is_empty(), has_settled: !settled.contains(&false) })
+        let has_removals = matched < self.index.len();
+        has_truncations |= has_removals && has_additions && self.rename_files()?;
+        Ok(Shrinkage { has_removals, has_truncations })
     }
 
-    /// Follows renamed files, such as the WAL segments that PostgreSQL recycles when it stops. Their content is still
-    /// compared. The renames are a separate pass, which can be repeated because no path appears twice.
-    fn rename_files(&mut self, items: &[Item<'_>]) -> Result<(), Error> {
-        let is_dir =
-            |path: &[u8]| self.index.get(path).is_some_and(|dir| matches!(dir.kind, EntryKind::Directory(_)));
-        let mut added: HashMap<_, _> = items
-            .iter()
-            .filter(|item| {
-                item.is_file()
-                    && !self.index.contains_key(&item.path)
-                    && parent(&item.path).is_some_and(is_dir)
-            })
-            .map(|item| (item.listed.entry.key, &item.path))
-            .collect();
-        if added.is_empty() {
-            return Ok(());
+    /// Follows renamed files, such as the WAL segments that PostgreSQL recycles, and returns whether any has shrunk.
+    /// The renames are a separate pass, which can be repeated because no path appears twice.
+    fn rename_files(&mut self) -> Result<bool, Error> {
+        let (mut missing, mut renames, mut has_truncations) = (HashMap::new(), Vec::new(), false);
+        self.index.retain(|path, known| {
+            if known.listed_in != self.pass && known.origin.file != 0 && missing.len() < MAX_RENAMES {
+                missing.insert(known.origin.file, path);
+            }
+            Ok::<_, Error>(true)
+        })?;
+        for item in self.listing.items().filter(Item::is_file) {
+            if let Some(from) = missing.remove(&file_id(item.listed.entry.key))
+                && self.index.get(&item.path).is_none()
+                && self.dir_of(&item.path).is_some()
+            {
+                renames.push((from, item.path, item.listed.entry.version.size));
+            }
         }
-        let listed: HashSet<&Vec<u8>> = items.iter().map(|item| &item.path).collect();
-        let missing = self.index.iter().filter(|(path, _)| !listed.contains(path));
-        let mut renames: Vec<_> =
-            missing.filter_map(|(from, known)| Some((added.remove(&known.key?)?, from.clone()))).collect();
-        renames.sort_unstable();
-        self.output.begin_pass(tree::usage(items));
-        for (to, from) in renames {
+        self.output.begin_pass(self.measures.usage);
+        for (from, to, size) in renames {
             let Some(mut known) = self.index.remove(&from) else { continue };
-            (known.settled, known.created_in) = (None, self.pass - 1);
-            self.index.insert(to.clone(), known);
-            for path in [&from, to] {
-                if let Some(dir) = parent(path).and_then(|dir| self.index.get_mut(dir)) {
-                    dir.meta = None;
+            (known.hash, known.origin.stamp, known.created_in, known.listed_in) =
+                (0, 0, self.pass - 1, self.pass);
+            has_truncations |= size < known.size;
+            self.index.insert(&to, known);
+            for path in [&from, &to] {
+                if let Some(dir) = self.dir_of(path) {
+                    dir.hash = 0;
                 }
             }
-            self.output.record(|out| write_rename(out, &from, to))?;
+            self.output.record(|out| write_rename(out, &from, &to))?;
         }
-        self.output.end_pass().map(drop)
+        self.output.end_pass().map(|()| has_truncations)
     }
 
-    fn must_read(&self, item: &Item<'_>) -> bool {
-        let version = Some((item.listed.entry.key, item.listed.entry.version));
-        item.is_file() && self.index.get(&item.path).is_none_or(|known| known.settled != version)
+    fn dir_of(&mut self, path: &[u8]) -> Option<&mut Indexed> {
+        self.index.get(parent(path)?).filter(|dir| dir.has_type(&EntryKind::Directory(Vec::new())))
     }
 
-    /// Writes the truncations and removals. They come first, so that a nearly full replica has space for the rest.
-    fn free_space(&mut self, items: &[Item<'_>]) -> Result<(), Error> {
-        for item in items {
-            let Some(known) = self.index.get_mut(&item.path) else { continue };
-            if discriminant(&known.kind) == discriminant(&item.kind) {
-                known.listed_in = self.pass;
-            }
-            if let (EntryKind::File(old), EntryKind::File(new)) = (&mut known.kind, &item.kind)
-                && *new < *old
-            {
-                (*old, known.meta, known.settled) = (known.blocks.truncate(*new), None, None);
-                self.output.record(|out| write_truncate(out, &item.path, *old))?;
+    /// Writes the pass. Truncations and removals come first, so that a nearly full replica has space for the rest.
+    pub(super) fn write(mut self, shrinkage: &Shrinkage, mut plan: Plan) -> Result<(), Error> {
+        self.output.leader.start_progress(plan.read_bytes)?;
+        self.output.begin_pass(self.measures.usage);
+        if self.root.is_dir() && shrinkage.has_truncations {
+            self.truncate_files()?;
+        }
+        if self.root.is_dir() && shrinkage.has_removals {
+            self.remove_entries()?;
+        }
+        let mut reads = plan.reads.into_iter();
+        for item in self.listing.items() {
+            match item.is_file().then(|| reads.next()).flatten() {
+                None => self.compare_entry(&item)?,
+                Some(Read::Nothing) => {}
+                Some(Read::Parts) => self.compare_file(&item, Read::Parts, plan.parts.pop_front())?,
+                Some(read) => self.compare_file(&item, read, None)?,
             }
         }
-        let removed = self.index.extract_if(|_, known| known.listed_in != self.pass);
-        let mut removed: Vec<_> = removed.map(|(path, _)| path).collect();
-        removed.sort_unstable();
-        for path in removed {
-            if let Some(dir) = parent(&path).and_then(|dir| self.index.get_mut(dir)) {
-                dir.meta = None;
+        self.output.end_pass()
+    }
+
+    fn truncate_files(&mut self) -> Result<(), Error> {
+        for item in self.listing.items().filter(Item::is_file) {
+            let size = item.listed.entry.version.size;
+            if let Some(known) = self.index.get(&item.path).filter(|known| size < known.size) {
+                known.blocks.truncate(size);
+                (known.size, known.hash, known.origin.copied) = (size, 0, known.origin.copied.min(size));
+                self.output.record(|out| write_truncate(out, &item.path, size))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn remove_entries(&mut self) -> Result<(), Error> {
+        let (mut dirs, mut removed_prefix) = (BTreeSet::new(), b"/".to_vec());
+        self.index.retain(|path, known| {
+            if known.listed_in != self.pass && !path.starts_with(&removed_prefix) {
                 self.output.record(|out| write_remove(out, &path))?;
+                dirs.extend(parent(&path).map(<[u8]>::to_vec));
+                removed_prefix = [&path[..], b"/"].concat();
+            }
+            Ok::<_, Error>(known.listed_in == self.pass)
+        })?;
+        for path in dirs {
+            if let Some(dir) = self.index.get(&path) {
+                dir.hash = 0;
             }
         }
         Ok(())
     }
 
     fn compare_entry(&mut self, item: &Item<'_>) -> Result<(), Error> {
-        let (entry, known) = (item.entry(), self.index.get(&item.path));
-        let mut is_current = known.is_some_and(|known| known.matches(&entry));
-        let mut created_in = self.pass;
+        let (entry, seed, mut created_in) = (item.entry(), self.index.seed, 0);
         if let EntryKind::HardLink(first) = &entry.kind {
             // The first name is missing if it disappeared after the scan.
             let Some(first) = self.index.get(first) else { return Ok(()) };
             created_in = first.created_in;
-            is_current &= known.is_some_and(|known| known.created_in == created_in);
         }
-        self.output.visit(&entry, false, !is_current)?;
+        let (hash, is_link) = (hash_entry(seed, &entry)?, matches!(entry.kind, EntryKind::HardLink(_)));
+        let known = self.index.get(&item.path);
+        let is_current =
+            known.is_some_and(|known| known.hash == hash && (!is_link || known.created_in == created_in));
         if !is_current {
-            let blocks = Fingerprints::new(self.seed, 0);
-            self.index.insert(entry.path, Indexed::new(entry.kind, Some(entry.meta), blocks, created_in));
+            let created_in = if is_link { created_in } else { self.pass };
+            self.index
+                .insert(&item.path, Indexed::new(&entry.kind, hash, Fingerprints::new(seed, 0), created_in));
         }
-        Ok(())
+        self.output.visit(entry, false, !is_current)
     }
 
-    fn compare_file(&mut self, item: &Item<'_>, is_settled: bool) -> Result<(), Error> {
-        let file = match self.root.open_file(item.listed) {
-            Err(fs_tree::Error::Replaced(_)) if !self.output.is_capture() => return Ok(()),
-            file => file?,
-        };
-        let (entry, listed) = (item.file_entry(&file)?, item.listed.entry);
-        let known = self.index.entry(item.path.clone()).or_insert_with(|| {
-            Indexed::new(EntryKind::File(0), None, Fingerprints::new(self.seed, self.tree_bytes), self.pass)
-        });
-        // A file that has grown a lot needs larger blocks, or its fingerprints would take too much memory.
-        if Fingerprints::new(self.seed, file.size).block_bytes() > 4 * known.blocks.block_bytes()
-            && self.root.is_dir()
-        {
-            *known = Indexed::new(
-                EntryKind::File(0),
-                None,
-                Fingerprints::new(self.seed, self.tree_bytes),
-                self.pass,
-            );
+    /// Returns `None` if a running writer has replaced the file.
+    pub(super) fn open(&self, item: &Item<'_>) -> Result<Option<OpenFile>, Error> {
+        match self.root.open_file(item.listed) {
+            Err(fs_tree::Error::Replaced(_)) if self.is_live => Ok(None),
+            file => Ok(Some(file?)),
         }
-        self.output.visit(&entry, known.created_in == self.pass, !known.matches(&entry))?;
+    }
+
+    fn compare_file(
+        &mut self,
+        item: &Item<'_>,
+        read: Read,
+        parts: Option<(Vec<Range<u64>>, Origin)>,
+    ) -> Result<(), Error> {
+        let Some(file) = self.open(item)? else { return Ok(()) };
+        let (entry, listed, seed) = (item.file_entry(&file)?, item.listed.entry, self.index.seed);
+        let (hash, no_blocks) =
+            (hash_entry(seed, &entry)?, Fingerprints::new(seed, self.measures.apparent_bytes));
+        let known = self.index.remove(&item.path);
+        let mut known =
+            known.unwrap_or_else(|| Indexed::new(&EntryKind::File(0), 0, no_blocks.clone(), self.pass));
+        // A file that has grown a lot needs larger blocks, or its fingerprints would take too much memory.
+        if Fingerprints::new(seed, file.size).block_bytes() > 4 * known.blocks.block_bytes() {
+            known.blocks = no_blocks;
+        }
+        let copied = if parts.is_some() { known.origin.copied.min(file.size) } else { 0 };
+        let (mut ranges, origin) = parts.unwrap_or_else(|| {
+            // The plan may be hours old, and a later mark leaves less for the next pass.
+            let changes = (read == Read::Tracked)
+                .then(|| self.root.tracker().changes(&file, listed.key, None, self.is_live));
+            let stamp = if read == Read::Settled { stamp(self.tree, &listed) } else { 0 };
+            let mark = changes.and_then(|changes| changes.mark);
+            (Vec::new(), Origin { file: file_id(listed.key), stamp, mark, copied: file.size })
+        });
+        let read_bytes = total_bytes(&ranges) + file.size - copied;
+        self.output.visit(entry, known.created_in == self.pass, known.hash != hash)?;
         // Space that is reserved beyond the end of a file can outweigh its holes.
-        let has_holes =
-            listed.allocated < file.size || self.root.is_dir() && file.next_extent(0) != (0..file.size);
-        self.output.write_file(&entry.path, &file, has_holes, &mut known.blocks)?;
-        (known.kind, known.meta) = (entry.kind, Some(entry.meta));
-        known.key = Some(listed.key);
-        known.settled = is_settled.then_some((listed.key, listed.version));
+        let has_holes = listed.allocated < file.size
+            || read_bytes > 0 && self.root.is_dir() && file.next_extent(0) != (0..file.size);
+        let mut checkpoint = Origin { copied, ..known.origin };
+        let step = (file.size / MAX_CHECKPOINTS).next_power_of_two().max(CHECKPOINT_BYTES);
+        let mut rest = split(copied..file.size, step).filter(|part| !part.is_empty());
+        // The image of a block volume must not share blocks, because its space is guaranteed.
+        let may_clone = read == Read::Unsettled && self.root.is_dir();
+        if !(may_clone && self.output.defer_blocks(&item.path, &file, has_holes, known.size)?) {
+            ranges.extend(rest.next());
+        }
+        while let Some(end) = ranges.last().map(|last| last.end) {
+            if file.size > CHECKPOINT_BYTES {
+                self.output.checkpoint(&item.path, &checkpoint)?;
+            }
+            self.output.write_blocks(&file, &ranges, has_holes, &mut known.blocks, known.size)?;
+            (checkpoint, ranges) = (Origin { copied: end, ..origin }, Vec::from_iter(rest.next()));
+        }
+        self.output.end_file(&item.path, &origin, origin != known.origin)?;
+        self.index.insert(&item.path, Indexed { size: file.size, hash, origin, ..known });
         Ok(())
     }
 }

@@ -1,26 +1,25 @@
 //! Packs the records of a pass into frames, for the leader or, during a capture, for a local spool.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Mutex;
 
 use apimachinery::size::format_bytes;
 use fs_tree::entry::{Entry, display_path, parent};
-use fs_tree::{Fingerprints, OpenFile, Stage, Staged, threads};
-use move_agent::change::{Format, write_end_of_file, write_entry};
+use fs_tree::{Fingerprints, OpenFile, Reflink, Stage, Staged, threads};
+use move_agent::change::{Format, write_end_of_file, write_entry, write_note};
 
+use super::plan::total_bytes;
 use crate::index::Index;
+use crate::origin::Origin;
 use crate::protocol::{FRAME_BYTES, MAX_FRAME_BYTES, Message, Usage};
 use crate::serve::Leader;
 use crate::{Error, lock};
 
 const MAX_LIVE_THREADS: usize = 4;
 const MAX_CAPTURE_THREADS: usize = 8;
-/// A smaller file is read by one thread.
+/// Less than this is read by one thread.
 const PARALLEL_FILE_BYTES: u64 = 2 << 20;
-/// A capture reflinks a file of this size, if the file system can, and reads it after the freeze.
-const REFLINK_FILE_BYTES: u64 = 32 << 20;
-/// Each reflink holds a descriptor.
-const MAX_REFLINKS: usize = 256;
 /// An entry with its path and link target must fit in a frame that is almost full.
 const MAX_XATTR_BYTES: usize = MAX_FRAME_BYTES - FRAME_BYTES - (16 << 10);
 
@@ -28,17 +27,18 @@ const MAX_XATTR_BYTES: usize = MAX_FRAME_BYTES - FRAME_BYTES - (16 << 10);
 pub(super) struct Spool {
     stage: Stage,
     parts: Vec<Part>,
-    reflinks: usize,
+    has_changes: bool,
 }
 
 enum Part {
     Message(Message),
     Records(Staged),
-    /// A file whose blocks have not been compared yet.
+    /// The content of a file, which the fingerprints in the index do not include yet.
     Reflink {
         path: Vec<u8>,
-        file: OpenFile,
+        clone: Reflink,
         has_holes: bool,
+        old_size: u64,
     },
 }
 
@@ -51,6 +51,10 @@ struct Visited {
 
 pub(super) struct Output<'a> {
     pub(super) leader: &'a Leader,
+    /// Whether there has been a record other than an origin.
+    pub(super) has_changes: bool,
+    /// Whether the target stores origins, and sends fingerprints on request.
+    has_origins: bool,
     format: Format,
     spool: Option<Spool>,
     frame: Vec<u8>,
@@ -61,33 +65,39 @@ pub(super) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(leader: &'a Leader, format: Format, stage: Option<Stage>) -> Self {
-        let spool = stage.map(|stage| Spool { stage, parts: Vec::new(), reflinks: 0 });
-        Self { leader, format, spool, frame: Vec::new(), begin: None, visited: Vec::new() }
-    }
-
-    pub(super) fn is_capture(&self) -> bool {
-        self.spool.is_some()
+    pub(super) fn new(leader: &'a Leader, format: Format, has_origins: bool, stage: Option<Stage>) -> Self {
+        let spool = stage.map(|stage| Spool { stage, parts: Vec::new(), has_changes: false });
+        Self {
+            leader,
+            has_changes: false,
+            has_origins,
+            format,
+            spool,
+            frame: Vec::new(),
+            begin: None,
+            visited: Vec::new(),
+        }
     }
 
     pub(super) fn into_spool(self) -> Option<Spool> {
-        self.spool
+        self.spool.map(|spool| Spool { has_changes: self.has_changes, ..spool })
     }
 
     pub(super) fn begin_pass(&mut self, usage: Usage) {
         self.begin = Some(Message::BeginPass(usage));
     }
 
-    /// Returns whether the pass had any records.
-    pub(super) fn end_pass(&mut self) -> Result<bool, Error> {
+    pub(super) fn end_pass(&mut self) -> Result<(), Error> {
         self.visited.clear();
-        if self.begin.take().is_some() {
-            return Ok(false);
-        }
-        self.message(Message::EndPass).map(|()| true)
+        if self.begin.take().is_some() { Ok(()) } else { self.message(Message::EndPass) }
     }
 
     pub(super) fn record(&mut self, write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Result<(), Error> {
+        self.has_changes = true;
+        self.push(write)
+    }
+
+    fn push(&mut self, write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> Result<(), Error> {
         if let Some(begin) = self.begin.take() {
             self.message(begin)?;
         }
@@ -96,7 +106,7 @@ impl<'a> Output<'a> {
     }
 
     /// Advances to an entry in traversal order. All of its ancestors must have been visited.
-    pub(super) fn visit(&mut self, entry: &Entry, is_new: bool, has_changed: bool) -> Result<(), Error> {
+    pub(super) fn visit(&mut self, entry: Entry, is_new: bool, has_changed: bool) -> Result<(), Error> {
         if entry.meta.xattr_bytes() > MAX_XATTR_BYTES {
             let [size, limit] =
                 [entry.meta.xattr_bytes(), MAX_XATTR_BYTES].map(|bytes| format_bytes(bytes as u64));
@@ -106,7 +116,7 @@ impl<'a> Output<'a> {
             )));
         }
         while self.visited.pop_if(|last| Some(last.entry.path.as_slice()) != parent(&entry.path)).is_some() {}
-        self.visited.push(Visited { entry: entry.clone(), is_new, is_written: false });
+        self.visited.push(Visited { entry, is_new, is_written: false });
         if has_changed { self.write_visited() } else { Ok(()) }
     }
 
@@ -120,43 +130,50 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    /// Writes the changed blocks of the file that was just visited, and completes it.
-    pub(super) fn write_file(
-        &mut self,
-        path: &[u8],
-        file: &OpenFile,
-        has_holes: bool,
-        blocks: &mut Fingerprints,
-    ) -> Result<(), Error> {
-        // The image of a block volume must not share blocks, because its space is guaranteed.
-        let wants_reflink = file.size >= REFLINK_FILE_BYTES && !path.is_empty();
-        let spool = self.spool.as_ref().filter(|spool| wants_reflink && spool.reflinks < MAX_REFLINKS);
-        if let Some(file) = spool.and_then(|spool| spool.stage.reflink(file)) {
-            self.write_visited()?;
-            self.flush()?;
-            let spool = self.spool.as_mut().expect("only a capture creates reflinks");
-            spool.parts.push(Part::Reflink { path: path.to_vec(), file, has_holes });
-            spool.reflinks += 1;
-        } else {
-            self.write_blocks(file, has_holes, blocks)?;
-        }
-        if self.visited.pop().is_some_and(|file| file.is_written) {
-            self.record(write_end_of_file)
+    /// Writes an origin that stays valid while the rest of the visited file is written.
+    pub(super) fn checkpoint(&mut self, path: &[u8], origin: &Origin) -> Result<(), Error> {
+        if self.visited.last().is_some_and(|file| file.is_written) {
+            self.write_origin(path, origin)
         } else {
             Ok(())
         }
     }
 
-    fn write_blocks(
+    /// Completes the visited file.
+    pub(super) fn end_file(
+        &mut self,
+        path: &[u8],
+        origin: &Origin,
+        is_new_origin: bool,
+    ) -> Result<(), Error> {
+        let is_written = self.visited.pop().is_some_and(|file| file.is_written);
+        if is_written {
+            self.record(write_end_of_file)?;
+        }
+        if is_written || is_new_origin { self.write_origin(path, origin) } else { Ok(()) }
+    }
+
+    fn write_origin(&mut self, path: &[u8], origin: &Origin) -> Result<(), Error> {
+        let mut note = Vec::new();
+        origin.encode(&mut note);
+        if self.has_origins { self.push(|out| write_note(out, path, &note)) } else { Ok(()) }
+    }
+
+    /// Writes the changes within ranges of the visited file.
+    pub(super) fn write_blocks(
         &mut self,
         file: &OpenFile,
+        ranges: &[Range<u64>],
         has_holes: bool,
         blocks: &mut Fingerprints,
+        old_size: u64,
     ) -> Result<(), Error> {
-        let limit = if self.is_capture() { MAX_CAPTURE_THREADS } else { MAX_LIVE_THREADS };
-        let threads = if file.size < PARALLEL_FILE_BYTES { 1 } else { threads(limit) };
+        let limit = if self.spool.is_some() { MAX_CAPTURE_THREADS } else { MAX_LIVE_THREADS };
+        let threads = if total_bytes(ranges) < PARALLEL_FILE_BYTES { 1 } else { threads(limit) };
+        // Reading part of a block forgets its fingerprint, which an older target cannot send again.
+        let unit = if self.has_origins { 1 } else { blocks.block_bytes() as u64 };
         let (leader, format, output) = (self.leader, self.format, Mutex::new(self));
-        blocks.update(file, 0, threads, |segment| {
+        blocks.update_pages(file, &fs_tree::align(ranges, unit, file.size), old_size, threads, |segment| {
             if !segment.changed.is_empty() {
                 let mut records =
                     Vec::with_capacity(segment.changed.iter().map(|(_, run)| run.len() + 256).sum());
@@ -171,15 +188,35 @@ impl<'a> Output<'a> {
         })
     }
 
+    /// Leaves the content of the visited file to be read after a capture. Returns `false` if it cannot be cloned.
+    pub(super) fn defer_blocks(
+        &mut self,
+        path: &[u8],
+        file: &OpenFile,
+        has_holes: bool,
+        old_size: u64,
+    ) -> Result<bool, Error> {
+        let Some(clone) = self.spool.as_ref().and_then(|spool| spool.stage.reflink(file)) else {
+            return Ok(false);
+        };
+        self.write_visited()?;
+        self.flush()?;
+        let spool = self.spool.as_mut().expect("only a capture creates reflinks");
+        spool.parts.push(Part::Reflink { path: path.to_vec(), clone, has_holes, old_size });
+        Ok(true)
+    }
+
     /// Writes the passes of an earlier capture.
     pub(super) fn drain(&mut self, spool: Spool, index: &mut Index) -> Result<(), Error> {
+        self.has_changes |= spool.has_changes;
         for part in spool.parts {
             match part {
                 Part::Message(message) => self.message(message)?,
                 Part::Records(staged) => self.append(spool.stage.get(&staged)?)?,
-                Part::Reflink { path, file, has_holes } => {
-                    let known = index.get_mut(&path).ok_or_else(Error::unexpected_message)?;
-                    self.write_blocks(&file, has_holes, &mut known.blocks)?;
+                Part::Reflink { path, clone, has_holes, old_size } => {
+                    let blocks = &mut index.get(&path).expect("no pass precedes the spool").blocks;
+                    let whole = 0..clone.file.size;
+                    self.write_blocks(&clone.file, &[whole], has_holes, blocks, old_size)?;
                 }
             }
         }
@@ -187,7 +224,7 @@ impl<'a> Output<'a> {
     }
 
     fn append(&mut self, records: Vec<u8>) -> Result<(), Error> {
-        self.record(|frame| {
+        self.push(|frame| {
             if frame.is_empty() {
                 *frame = records;
             } else {

@@ -10,7 +10,9 @@ use rustix::fs::statvfs;
 use volumes::{Backing, Replica, VolumeSpec};
 
 use crate::Error;
+use crate::origin::Origin;
 use crate::protocol::Usage;
+use crate::replica::origins::RECORD_BYTES;
 use crate::tree::{MAX_TREE_BYTES, PAGE_BYTES};
 
 /// The number of bytes written between checks of the free space.
@@ -99,6 +101,7 @@ pub(super) fn check_record(spec: &VolumeSpec, data: &Path, change: &Change) -> R
             let entry = Entry { path: to.clone(), meta: Meta::default(), kind: EntryKind::File(0) };
             check_record(spec, data, &Change::Entry { entry, is_new: false })
         }
+        Change::Note(_, origin) => Ok(Origin::decode(&mut &origin[..]).map(|_| RECORD_BYTES as u64)?),
         _ => Ok(0),
     }
 }

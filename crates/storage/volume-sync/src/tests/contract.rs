@@ -16,7 +16,7 @@ use fixture::{assert_same, set_xattr, shell};
 use uses::{USES, Use};
 
 /// Returns nodes whose source is a directory on a new file system. Copies go to ext4 images of 16Mi.
-fn nodes_on(file_system: &str) -> Nodes {
+pub(super) fn nodes_on(file_system: &str) -> Nodes {
     let mut nodes = Nodes::with(&directory(), image(Some(FsType::Ext4)));
     let mount = match file_system {
         "tmpfs" => "mount -t tmpfs -o size=320M tmpfs disk".to_owned(),
@@ -28,7 +28,7 @@ fn nodes_on(file_system: &str) -> Nodes {
     nodes
 }
 
-fn for_each_use(file_systems: &[&str], test: impl Fn(Use, &Nodes)) {
+pub(super) fn for_each_use(file_systems: &[&str], test: impl Fn(Use, &Nodes)) {
     for file_system in file_systems {
         for (name, copy) in USES {
             println!("{name} on {file_system}");
@@ -97,6 +97,10 @@ fn oversized_attribute_is_copied_or_named() {
                 let expected = "share: its extended attributes do not fit in the target's file system \
                                 (\"security.NTACL\" has 20000 bytes): remove";
                 assert!(error.to_string().contains(expected), "{error}");
+                assert!(
+                    !matches!(error.downcast_ref(), Some(volumes::VolumeError::Io { .. })),
+                    "it would be retried"
+                );
                 assert!(
                     !matches!(error.downcast_ref(), Some(restic_repo::Error::Node(_))),
                     "it would be retried"

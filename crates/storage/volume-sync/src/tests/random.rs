@@ -2,17 +2,18 @@
 
 use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::{PermissionsExt, lchown, symlink};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt, lchown, symlink};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use move_agent::change::Decoder;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use rustix::fs::{FallocateFlags, XattrFlags, fallocate, lremovexattr, lsetxattr};
+use rustix::fs::{FallocateFlags, OFlags, XattrFlags, copy_file_range, fallocate, lremovexattr, lsetxattr};
 use volumes::{FsType, Volumes};
 
-use super::harness::{MIB, NAME, Nodes, describe, sync, write};
+use super::contract::{for_each_use, nodes_on};
+use super::harness::{MIB, NAME, Nodes, describe, directory, sync, write};
 use crate::replica::writer::Writer;
 use crate::tree::FORMAT;
 
@@ -36,6 +37,63 @@ fn mutate(root: &Path, rng: &mut StdRng) -> io::Result<()> {
             .or_else(|_| lsetxattr(&path, "user.a", b"1", XattrFlags::empty()))?),
         _ => write(&path, offset, length, rng.random_range(0..2)),
     }
+}
+
+/// Makes one change to a file that is large enough to be tracked, or to another entry.
+fn mutate_tracked(root: &Path, rng: &mut StdRng) -> io::Result<()> {
+    let [path, other] = [(); 2].map(|()| root.join(["c", "x", "y", "z"][rng.random_range(0..4)]));
+    let (mut offset, length) = (rng.random_range(0..200_u64) * 4096, rng.random_range(1..24_u64) * 4096);
+    let open =
+        |flags: OFlags| File::options().write(true).custom_flags(flags.bits().cast_signed()).open(&path);
+    let modes = [
+        FallocateFlags::empty(),
+        FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
+        FallocateFlags::ZERO_RANGE,
+        FallocateFlags::COLLAPSE_RANGE,
+        FallocateFlags::INSERT_RANGE,
+    ];
+    match rng.random_range(0..24) {
+        mode @ 0..5 => Ok(fallocate(open(OFlags::empty())?, modes[mode], offset, length)?),
+        5 => open(OFlags::empty())?.set_len(offset + rng.random_range(0..length)),
+        6 => open(OFlags::empty())?.sync_data(),
+        7 => fs::rename(other, &path),
+        // XFS shares the blocks.
+        8 => Ok(copy_file_range(
+            File::open(other)?,
+            None,
+            open(OFlags::empty())?,
+            Some(&mut offset),
+            length as usize,
+        )
+        .map(drop)?),
+        9..12 => {
+            let buffer = vec![rng.random::<u8>(); length as usize + 4096];
+            open(OFlags::DIRECT)?
+                .write_all_at(&buffer[buffer.as_ptr().align_offset(4096)..][..length as usize], offset)
+        }
+        12..16 => mutate(root, rng),
+        _ => write(&path, offset + rng.random_range(0..4096), rng.random_range(0..length), rng.random()),
+    }
+}
+
+fn mutate_often(root: &Path, seed: u64, count: usize) {
+    let mut rng = StdRng::seed_from_u64(seed);
+    (0..count).for_each(|_| drop(mutate_tracked(root, &mut rng)));
+}
+
+fn seeds(default: u64) -> std::ops::Range<u64> {
+    0..std::env::var("STEAD_SEEDS").map_or(default, |seeds| seeds.parse().unwrap())
+}
+
+fn assert_same_bytes(copy: &Path, source: &Path) {
+    let expected = describe(source);
+    for name in expected.keys().filter(|name| source.join(name).is_file()) {
+        assert!(
+            fs::read(copy.join(name)).unwrap() == fs::read(source.join(name)).unwrap(),
+            "{name:?} differs"
+        );
+    }
+    assert_eq!(describe(copy), expected);
 }
 
 /// Leaves a prepared replica as a kill does after the commit point and `steps` records.
@@ -71,7 +129,7 @@ fn nodes() -> Nodes {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn replica_always_holds_the_last_committed_instant() {
-    for seed in 0..std::env::var("STEAD_SEEDS").map_or(2, |seeds| seeds.parse().unwrap()) {
+    for seed in seeds(2) {
         let (nodes, mut rng) = (nodes(), StdRng::seed_from_u64(seed));
         let (mut session, mut expected) = (nodes.synced().await, describe(&nodes.source));
         for round in 2..80 {
@@ -127,5 +185,44 @@ async fn precopy_tolerates_a_concurrent_writer() {
         assert!(passes.iter().all(Result::is_ok), "{passes:?}");
         sync(&mut session, round.into()).await.unwrap();
         assert_eq!(describe(&nodes.copy()), describe(&nodes.source));
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn each_tracked_sync_equals_its_source() {
+    for (file_system, seed) in seeds(1).flat_map(|seed| [("ext4 -b 4096", seed), ("xfs", seed)]) {
+        let (mut nodes, mut rng) = (nodes_on(file_system), StdRng::seed_from_u64(seed));
+        nodes.spec = directory();
+        let mut session = nodes.session().await;
+        for round in 0..30 {
+            println!("{file_system}, seed {seed}, round {round}");
+            mutate_often(&nodes.source, rng.random(), 8);
+            if rng.random_ratio(1, 4) {
+                let (root, seed) = (nodes.source.clone(), rng.random());
+                let writer = std::thread::spawn(move || mutate_often(&root, seed, 30));
+                session.precopy().await.unwrap();
+                writer.join().unwrap();
+            }
+            if rng.random_ratio(1, 4) {
+                session = nodes.session().await;
+            }
+            sync(&mut session, round).await.unwrap();
+            assert_same_bytes(&nodes.copy(), &nodes.source);
+        }
+        assert_eq!(nodes.a.tracking_status(&nodes.source).method, volumes::TrackingMethod::WriteTracking);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_every_use_copies_random_changes_to_tracked_files() {
+    for seed in seeds(2) {
+        println!("seed {seed}");
+        for_each_use(&["ext4 -b 4096", "xfs"], |copy, nodes| {
+            mutate_often(&nodes.source, seed, 60);
+            let copied = copy(nodes, &|| mutate_often(&nodes.source, !seed, 25));
+            assert_same_bytes(&copied.unwrap(), &nodes.source);
+        });
     }
 }

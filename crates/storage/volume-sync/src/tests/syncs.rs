@@ -59,8 +59,9 @@ async fn idle_volume_is_not_read_and_can_be_unmounted() {
 
     let mut session = nodes.session().await;
     assert_eq!(session.precopy().await, unchanged);
-    nodes.write("table", MIB, 8);
-    assert!((8192..9000).contains(&session.precopy().await.unwrap().sent_bytes));
+    nodes.write("table", MIB + 4096, 8);
+    let sent = session.precopy().await.unwrap().sent_bytes;
+    assert!((8192..9000).contains(&sent), "{sent}");
     assert_eq!(session.precopy().await, Ok(Pass { sent_bytes: 0, is_unchanged: false }));
     assert!(session.prepare(3).await.is_err(), "a live copy is not an instant");
     let copy = nodes.copy();
@@ -71,7 +72,7 @@ async fn idle_volume_is_not_read_and_can_be_unmounted() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn writes_after_the_capture_are_not_committed() {
-    // XFS has reflinks. On ext4, the changes exceed the stage's memory.
+    // The changes exceed the stage's memory.
     for fs_type in [FsType::Xfs, FsType::Ext4] {
         let mut nodes = Nodes::new();
         nodes.a = Volumes::open(&nodes.disk(fs_type, 320 * MIB)).unwrap();

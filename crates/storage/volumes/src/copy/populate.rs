@@ -1,12 +1,10 @@
 //! Creates a volume from data that the caller writes, such as a backup.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::STAGING_DIR;
+use super::Staging;
 use crate::error::VolumeError;
-use crate::files::{ensure_data_dir, ensure_dir};
+use crate::files::ensure_data_dir;
 use crate::image::IMAGE;
 use crate::persistent::Volumes;
 use crate::record::{self, Backing, VolumeSpec};
@@ -29,24 +27,9 @@ impl Volumes {
             return Ok(disk.open_copy(spec)?);
         }
         disk.check_total(spec)?;
-        ensure_dir(&disk.dir.join(STAGING_DIR), 0o700)?;
-        // Each attempt has its own directory, because an abandoned one may still be writing.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let name = format!("{:.200}_{}", spec.name, now.as_nanos());
-        let staging = disk.dir.join(STAGING_DIR).join(&name);
-        ensure_dir(&staging, 0o700)?;
-        let staging_fd = File::open(&staging).map_err(VolumeError::io("open", &staging))?;
-        // The lock tells `remove_unfinished_copies` that the directory is in use.
-        staging_fd.lock().map_err(VolumeError::io("lock", &staging))?;
-        let create = || -> Result<(), E> {
-            fill(&disk.create_empty(&staging, spec)?)?;
-            Ok(disk.finish(spec, &staging, &staging_fd, &dir)?)
-        };
-        create().inspect_err(|_| {
-            if let Err(error) = disk.remove_copy(&name) {
-                tracing::warn!(%error, "cannot remove the partial volume {} yet", spec.name);
-            }
-        })?;
+        let staging = Staging::new(&disk, &spec.name)?;
+        fill(&disk.create_empty(&staging.dir, spec)?)?;
+        disk.finish(spec, &staging.dir, &staging.fd, &dir)?;
         Ok(disk.open_copy(spec)?)
     }
 
@@ -67,6 +50,7 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::copy::STAGING_DIR;
     use crate::files::entries;
     use crate::persistent::tests::{open, spec};
 

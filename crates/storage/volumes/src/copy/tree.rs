@@ -1,90 +1,105 @@
-//! Copies a directory tree in rounds: the first ones while containers write to it, the last while they are frozen. Each
-//! round copies only the changes since the previous one, so the last is short.
+//! Copies a directory tree or an image in rounds: the first ones while containers write to it, the last while they are
+//! frozen. Each round copies only the changes since the previous one, so the last is short.
 
 use std::collections::{HashMap, HashSet};
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::Path;
 
 use fs_tree::entry::{Entry, EntryKind, path_error, split_time};
-use fs_tree::{FileKey, Item, Root, Version, Writer};
+use fs_tree::{Item, Mark, Version, Writer};
 
 use super::contents::FileCopier;
+use super::round::Round;
 
-/// The state of a path in the copy.
-#[derive(PartialEq)]
-enum Copied {
-    /// A regular file, with the version for which its content is proven to be current.
-    File(FileKey, Option<Version>),
-    Other(Box<Entry>),
-}
+/// The state of a file whose version proves nothing.
+const UNSETTLED: u64 = 0;
 
-/// An incremental copy of a directory tree.
+/// An incremental copy. It knows entries by keyed hashes, which take little memory.
 pub(crate) struct TreeCopy<'a> {
-    from: Root,
     to: &'a Path,
     copier: FileCopier<'a>,
-    copied: HashMap<Vec<u8>, Copied>,
+    hasher: RandomState,
+    /// The identity and state of each copied entry, sorted.
+    copied: Vec<(u64, u64)>,
+    /// The marks of tracked files, by identity.
+    marks: HashMap<u64, Mark>,
 }
 
 impl<'a> TreeCopy<'a> {
-    /// Both directories must exist. The first round empties `to`.
-    pub(crate) fn new(from: &Path, to: &'a Path, copier: FileCopier<'a>) -> io::Result<Self> {
-        Ok(Self { from: Root::open(from)?, to, copier, copied: HashMap::new() })
+    /// `to` is a zeroed image, or a directory, which the first round empties.
+    pub(crate) fn new(to: &'a Path, copier: FileCopier<'a>) -> Self {
+        Self { to, copier, hasher: RandomState::new(), copied: Vec::new(), marks: HashMap::new() }
     }
 
-    /// Copies the changes since the last round. Returns the number of bytes written.
-    pub(crate) fn round(&mut self, is_live: bool) -> io::Result<u64> {
-        let (listing, previous) = (self.from.scan(is_live)?, std::mem::take(&mut self.copied));
-        let current = |item: &Item<'_>| Copied::File(item.listed.entry.key, Some(item.listed.entry.version));
-        let must_read = |item: &Item<'_>| item.is_file() && previous.get(&item.path) != Some(&current(item));
-        let mut settled = HashSet::new();
-        if is_live {
-            let files: Vec<_> = listing.items().filter(must_read).map(|item| item.listed).collect();
-            let results = files.iter().zip(self.from.settle(&files)?);
-            settled.extend(results.filter_map(|(file, is_settled)| is_settled.then_some(file.entry.key)));
+    /// Returns the identity and the state of an entry, and the state of its copy.
+    fn look_up(&self, item: &Item<'_>) -> (u64, u64, Option<u64>) {
+        let identity = self.hasher.hash_one((&item.path, item.is_file().then_some(item.listed.entry.key)));
+        let Version { size, mtime, ctime } = item.listed.entry.version;
+        let state = match item.kind {
+            EntryKind::File(_) => self.hasher.hash_one((size, mtime, ctime)),
+            _ => self.hasher.hash_one(format!("{:?}", item.entry())),
+        };
+        let known = self.copied.binary_search_by_key(&identity, |entry| entry.0);
+        (identity, state, known.ok().map(|index| self.copied[index].1))
+    }
+
+    /// Copies the changes since the last round, and returns their size.
+    pub(crate) fn round(&mut self, round: &Round<'_>) -> io::Result<u64> {
+        let result = self.copy_changes(round);
+        if result.is_err() {
+            // The target is between two states, so a further round starts again.
+            self.copied.retain(|_| !round.root.is_dir());
+            self.marks.clear();
         }
-        let mut writer = Writer::open(self.to)?;
-        for item in listing.items() {
-            let (known, key) = (previous.get(&item.path), item.listed.entry.key);
-            let state = match &item.kind {
-                EntryKind::File(_) if known == Some(&current(&item)) => current(&item),
+        result.map(|()| self.copier.take_changed_bytes())
+    }
+
+    fn copy_changes(&mut self, round: &Round<'_>) -> io::Result<()> {
+        let listing = round.root.scan(round.is_live)?;
+        let settled = round.settle(&listing, |item| {
+            let (identity, state, known) = self.look_up(item);
+            Ok(known != Some(state) && !self.marks.contains_key(&identity))
+        })?;
+        let (mut writer, mut copied, mut vanished) = (Writer::open(self.to)?, Vec::new(), HashSet::new());
+        for (item, is_settled) in listing.items().zip(settled) {
+            let (identity, mut state, known) = self.look_up(&item);
+            let (is_current, since) = (known == Some(state), known.and(self.marks.remove(&identity)));
+            match &item.kind {
+                EntryKind::File(_) if is_current && since.is_none() => {}
                 EntryKind::File(_) => {
-                    let file = match self.from.open_file(item.listed) {
-                        Err(fs_tree::Error::Replaced(_)) if is_live => continue,
-                        file => file?,
+                    let Some(file) = round.open(&item)? else {
+                        vanished.insert(item.path);
+                        continue;
                     };
-                    let is_new = !matches!(known, Some(Copied::File(old, _)) if *old == key);
-                    writer.put(&with_atime(item.file_entry(&file)?, &item), is_new)?;
-                    self.copier
-                        .copy(&file, &writer.file()?.1, is_new)
-                        .map_err(path_error("write", &item.path))?;
-                    writer.end_file()?;
-                    Copied::File(key, settled.contains(&key).then_some(item.listed.entry.version))
+                    let changes = round.changes(&file, item.listed.entry.key, since, is_current)?;
+                    let mut copy = |to: &File| self.copier.copy(&file, to, &changes, known.is_none());
+                    if !round.root.is_dir() {
+                        copy(&File::options().read(true).write(true).open(self.to)?)?;
+                    } else if !is_current || changes.ranges != Some(Vec::new()) {
+                        writer.put(&with_atime(item.file_entry(&file)?, &item), known.is_none())?;
+                        copy(&writer.file()?.1).map_err(path_error("write", &item.path))?;
+                        writer.end_file()?;
+                    }
+                    self.marks.extend(changes.mark.map(|mark| (identity, mark)));
+                    state = if is_current || is_settled { state } else { UNSETTLED };
                 }
-                // The first name disappeared after the scan.
-                EntryKind::HardLink(first) if !self.copied.contains_key(first) => continue,
-                _ => copy_entry(&mut writer, &item, known)?,
-            };
-            self.copied.insert(item.path, state);
+                EntryKind::HardLink(first) if vanished.contains(first) => continue,
+                EntryKind::Symlink(_) | EntryKind::Special(..) if is_current => {}
+                _ => writer.put(&with_atime(item.entry(), &item), false)?,
+            }
+            if matches!(item.kind, EntryKind::Directory(_)) {
+                let kept = if known.is_some() { item.names() } else { Vec::new() };
+                let pruned = writer.target().retain(&item.path, |name| kept.binary_search(name).is_ok());
+                pruned.map_err(path_error("write", &item.path))?;
+            }
+            copied.push((identity, state));
         }
-        writer.finish()?;
-        Ok(self.copier.take_written())
+        copied.sort_unstable();
+        self.copied = copied;
+        writer.finish()
     }
-}
-
-/// Copies an entry that has no data.
-fn copy_entry(writer: &mut Writer, item: &Item<'_>, known: Option<&Copied>) -> io::Result<Copied> {
-    let (state, is_dir) =
-        (Copied::Other(Box::new(item.entry())), matches!(item.kind, EntryKind::Directory(_)));
-    if is_dir || matches!(item.kind, EntryKind::HardLink(_)) || known != Some(&state) {
-        writer.put(&with_atime(item.entry(), item), false)?;
-    }
-    if is_dir {
-        let kept = if known.is_some() { item.names() } else { Vec::new() };
-        let pruned = writer.target().retain(&item.path, |name| kept.binary_search(name).is_ok());
-        pruned.map_err(path_error("write", &item.path))?;
-    }
-    Ok(state)
 }
 
 fn with_atime(mut entry: Entry, item: &Item<'_>) -> Entry {

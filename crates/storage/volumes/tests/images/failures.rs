@@ -250,7 +250,7 @@ fn truncate_mounted_image(image: &Path) {
     let _ = fs::write(mount.join("more"), vec![7; 6 << 20]);
 }
 
-/// Reports no writers, and truncates the image once all data has been copied.
+/// Reports no writers, and truncates the image in a staging directory once all data has been copied.
 struct TruncateAfterCopy(PathBuf);
 
 impl volumes::Writers for TruncateAfterCopy {
@@ -263,7 +263,7 @@ impl volumes::Writers for TruncateAfterCopy {
     }
 
     fn thaw(&self) -> Result<(), String> {
-        truncate_mounted_image(&self.0);
+        truncate_mounted_image(&self.0.read_dir().unwrap().next().unwrap().unwrap().path().join("image"));
         Ok(())
     }
 }
@@ -274,7 +274,7 @@ fn copy_fails_if_image_sync_fails() {
     with_disk(|disk| {
         let data = disk.volumes.provision(&directory_volume("pvc-1")).unwrap();
         fs::write(data.join("rows"), vec![7; 16 << 20]).unwrap();
-        let writers = TruncateAfterCopy(disk.dir.join(".copying/pvc-2/image"));
+        let writers = TruncateAfterCopy(disk.dir.join(".copying"));
         let failure = disk.volumes.copy(&ext4("pvc-2", 32), "pvc-1", &writers).unwrap_err();
         assert!(matches!(failure, VolumeError::Io { action: "sync", .. }), "{failure}");
         assert_eq!(disk.volumes.list().unwrap().len(), 1);

@@ -179,7 +179,10 @@ impl NodeStorage for Agent {
     fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error> {
         let Source::Volume(name) = source else { unreachable!("stead provisions all simulated volumes") };
         let spec = self.volumes.describe(name).ok().map(|spec| json!(spec));
-        Ok((self.volumes.data_path(name).map_err(Error::node)?, spec))
+        let export = self.volumes.export(name).map_err(Error::node)?;
+        let path = export.path.clone();
+        self.exports.lock().expect("no panic").push(export);
+        Ok((path, spec))
     }
 
     fn flush(&self, _source: &Source) -> Result<(), Error> {

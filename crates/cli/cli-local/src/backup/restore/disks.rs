@@ -36,8 +36,9 @@ pub(super) fn restore_volumes<'s>(
         let spec = adapt(&volumes, spec.clone())?;
         let from =
             Path::new(VOLUMES_PATH).join(&spec.name).join(if spec.is_device() { "image" } else { "data" });
-        let path = volumes.populate(&spec, |to| -> Result<()> {
-            contents.restore(&from, to)?;
+        let content = contents.content_id(&from, &serde_json::json!(spec));
+        let path = volumes.populate_resumable(&spec, &content, |to, progress| -> Result<()> {
+            contents.resume(&from, to, progress)?;
             Ok(())
         })?;
         let is_its_volume =

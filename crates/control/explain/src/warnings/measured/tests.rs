@@ -1,9 +1,11 @@
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::alert::Alert;
 use planner::{Key, KindName, World};
 use serde_json::{Value, json};
+use storage_plan::change_tracking::{Forecast, TrackingReport};
 
 use super::*;
 use crate::growth::next_size;
@@ -208,6 +210,45 @@ fn overdue_serving_certificate_refers_to_its_service() {
         let not_after = NOW + SignedDuration::from_hours(24 * days);
         let certificate = Certificate { subject: "tls".into(), not_before: Timestamp::UNIX_EPOCH, not_after };
         cluster.measured.secrets.insert(Key::new("shop", "tls"), Some(certificate));
+        cluster.check(expected.as_slice());
+    }
+}
+
+#[test]
+fn long_freeze_is_reported_before_it_reaches_the_limit() {
+    let mut cluster = Cluster::new(None);
+    for (seconds, limit, expected) in [
+        (5, None, None),
+        (6, None, Some("will fail at the freeze limit of 600 s")),
+        (4, None, Some("about 4 s to reread 900Mi, because it is on ZFS")),
+        (3, None, None),
+        (21, Some("20"), Some("exceed the freeze limit of 20 s")),
+        (21, Some("63"), None),
+    ] {
+        let annotations = limit.map(|limit| json!({"stead.dev/max-freeze-seconds": limit}));
+        let pod = json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations},
+            "spec": {"containers": [], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
+        cluster.add(("v1", "Pod"), pod);
+        let forecast = Forecast {
+            duration: Duration::from_secs(seconds),
+            bytes: 900 * MI,
+            reason: "it is on ZFS".into(),
+        };
+        cluster.volume().tracking = Some(TrackingReport { forecast: Some(forecast), missed_write: None });
+        cluster.check(expected.as_slice());
+    }
+}
+
+#[test]
+fn missed_write_outlasts_a_restart_of_its_node_for_a_day() {
+    let mut cluster = Cluster::new(None);
+    cluster.volume().tracking = Some(TrackingReport { forecast: None, missed_write: Some("16384".into()) });
+    cluster.check(&[r#"untracked change to the file "16384" of pvc/data"#]);
+    for (hours, tracking, expected) in
+        [(1, None, Some("16384")), (2, Some(TrackingReport::default()), Some("16384")), (25, None, None)]
+    {
+        cluster.firing[0].metadata.creation_timestamp = Some(Time(NOW - SignedDuration::from_hours(hours)));
+        cluster.volume().tracking = tracking;
         cluster.check(expected.as_slice());
     }
 }

@@ -88,7 +88,13 @@ fn a_backup_names_only_a_restore_in_its_scope() {
     cluster.put("Restore", "private/payroll", json!({"status": {"phase": "Staging"}}));
     let messages = ["default", "private", "kube-system"].map(|ns| {
         cluster.put("PersistentVolumeClaim", &format!("{ns}/data"), json!({"metadata": meta}));
-        cluster.put("Backup", &format!("{ns}/b"), json!({"spec": {"allNamespaces": ns == "kube-system"}}));
+        cluster.put(
+            "Backup",
+            &format!("{ns}/b"),
+            json!({"spec": {"allNamespaces": ns == "kube-system"}, "status": {"reason": "Queued"}}),
+        );
+        let why = crate::explain(&cluster.world, &[], &Value::Null, "Backup", ns, "b", at(0)).to_string();
+        assert_eq!(why.contains("restore/payroll"), ns != "default", "{why}");
         cluster.world.backups.get(ns, "b").unwrap().restore_wait_message(&cluster.world).unwrap()
     });
     let named = "waiting for restore/payroll in namespace private";

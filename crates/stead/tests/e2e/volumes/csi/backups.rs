@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{NAME, Storage, wait_for_bound_volume, wait_until_detached};
+use super::{NAME, Storage, wait_for_bound_volume, wait_for_event, wait_until_detached};
 use crate::backups::OffsiteStorage;
 use crate::harness::{Hosts, IDLE_SCRIPT, Stead, until};
 
@@ -106,4 +106,49 @@ fn volumes_on_a_worker_are_backed_up_and_restored() {
     recovered.run("scale sts/db --replicas=2");
     assert_rows(&recovered, "old");
     assert_eq!(recovered.field("pv", ".items[*].spec.csi"), "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn backup_reads_the_drivers_snapshots_and_deletes_them() {
+    let (storage, offsite) = (Storage::new(), OffsiteStorage::new());
+    let mut stead = Stead::start("csi-snapshots", &["busybox"]);
+    storage.install(&stead, "Bidirectional");
+    stead.apply(&stateful_set().to_string());
+    stead.apply(&format!(
+        "{{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshotClass, metadata: {{name: csi}}, \
+         driver: {NAME}, deletionPolicy: Delete}}"
+    ));
+    let write =
+        |stead: &Stead, row| in_both_pods(stead, &format!("echo {row} $HOSTNAME | tee /data/row > /dev/raw"));
+    let copies = |stead: &Stead| -> Vec<String> {
+        let names = stead.run("get pvc,vs -o name");
+        names.lines().filter(|name| name.contains("/stead-backup-")).map(str::to_owned).collect()
+    };
+    write(&stead, "first");
+    storage
+        .with_fault("fail-CreateSnapshot", || drop(stead.run(&offsite.backup_command("create", "--init"))));
+    wait_for_event(&stead, "pvc/data-db-0", "BackupSnapshotFailed", "injected failure");
+    until("the failed snapshots are deleted", || copies(&stead).is_empty());
+
+    write(&stead, "old");
+    storage.with_fault("skip-CreateVolume", || {
+        stead.apply(
+            "{apiVersion: stead.dev/v1, kind: Backup, metadata: {name: b, namespace: kube-system}, \
+             spec: {allNamespaces: true}}",
+        );
+        until("all snapshots have a PVC", || copies(&stead).len() == 8);
+        let abandoned = copies(&stead);
+        stead.kill();
+        stead.up();
+        until("the next attempt replaces the copies", || {
+            let copies = copies(&stead);
+            copies.len() == 8 && !copies.iter().any(|copy| abandoned.contains(copy))
+        });
+        write(&stead, "new");
+    });
+    stead.wait("jsonpath={.status.phase}=Completed", "backup/b -n kube-system");
+    until("the copies are deleted", || copies(&stead).is_empty());
+    stead.run(&format!("{RESTORE} --keep-objects"));
+    assert_rows(&stead, "old");
 }

@@ -1,6 +1,7 @@
-//! The test driver's provisioner and attacher. Each pod serves its own node.
+//! The test driver's provisioner, attacher and snapshotter. Each pod serves its own node.
 
 use std::fs::{self, File};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -13,6 +14,7 @@ use super::driver::{NAME, log, node, staged_marker, storage};
 use crate::harness::throttle;
 
 const ATTACHMENTS: &str = "/apis/storage.k8s.io/v1/volumeattachments";
+const CONTENTS: &str = "/apis/snapshot.storage.k8s.io/v1/volumesnapshotcontents";
 const SYNC_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) async fn run() {
@@ -32,9 +34,13 @@ async fn sync(client: &Client) -> Result<()> {
         if annotation("storage-provisioner") == NAME
             && *annotation("selected-node") == node()
             && claim["spec"]["volumeName"].is_null()
+            && !storage("skip-CreateVolume").exists()
         {
             provision(client, &claim).await?;
         }
+    }
+    for content in list(client, CONTENTS).await?.iter().filter(|content| content["spec"]["driver"] == NAME) {
+        take_or_delete_snapshot(client, content).await?;
     }
     for attachment in list(client, ATTACHMENTS).await? {
         if attachment["spec"]["nodeName"] == node() && !storage("skip-Attach").exists() {
@@ -55,7 +61,9 @@ fn text(value: &Value) -> &str {
 async fn provision(client: &Client, claim: &Value) -> Result<()> {
     let (meta, spec) = (&claim["metadata"], &claim["spec"]);
     let name = format!("pvc-{}", text(&meta["uid"]));
-    if spec["volumeMode"] == "Block" {
+    if let Some(snapshot) = spec["dataSource"]["name"].as_str().filter(|_| !storage(&name).exists()) {
+        copy(snapshot, &name)?;
+    } else if spec["volumeMode"] == "Block" {
         File::options().create(true).append(true).open(storage(&name))?.set_len(1 << 20)?;
     } else {
         fs::create_dir_all(storage(&name))?;
@@ -89,6 +97,29 @@ async fn attach_or_detach(client: &Client, attachment: &Value) -> Result<()> {
         log("Attach", volume, json!({}));
         let status = json!({"status": {"attached": true, "attachmentMetadata": {"node": node()}}});
         send_json(client, Method::PATCH, &format!("{path}/status"), &status).await?;
+    }
+    Ok(())
+}
+
+fn copy(from: &str, to: &str) -> Result<()> {
+    anyhow::ensure!(Command::new("cp").arg("-aT").args([storage(from), storage(to)]).status()?.success());
+    Ok(())
+}
+
+async fn take_or_delete_snapshot(client: &Client, content: &Value) -> Result<()> {
+    let (name, volume) =
+        (text(&content["metadata"]["name"]), text(&content["spec"]["source"]["volumeHandle"]));
+    let path = format!("{CONTENTS}/{name}");
+    if content["metadata"]["deletionTimestamp"].is_string() {
+        send_json(client, Method::PATCH, &path, &json!({"metadata": {"finalizers": null}})).await?;
+    } else if content["status"]["readyToUse"].is_null() {
+        let status = if storage("fail-CreateSnapshot").exists() {
+            json!({"readyToUse": false, "error": {"message": "injected failure"}})
+        } else {
+            copy(volume, text(&content["spec"]["volumeSnapshotRef"]["name"]))?;
+            json!({"readyToUse": true, "snapshotHandle": name, "creationTime": 1, "restoreSize": 1 << 20})
+        };
+        send_json(client, Method::PATCH, &format!("{path}/status"), &json!({"status": status})).await?;
     }
     Ok(())
 }

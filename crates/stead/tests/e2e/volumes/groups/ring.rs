@@ -118,7 +118,7 @@ impl Ring {
 
     /// Asserts that a GroupSnapshot is consistent, and returns its counters.
     pub(super) fn check_snapshot(&self, stead: &Stead, snapshot: &str) -> [u64; 3] {
-        let read = |dir: PathBuf| parse(&fs::read_to_string(dir.join("data/counter")).expect("a counter"));
+        let read = |dir: PathBuf| parse(&crate::volumes::read_in_snapshot(stead, &dir, "counter"));
         consistent(self.snapshot_dirs(stead, snapshot).map(read))
     }
 

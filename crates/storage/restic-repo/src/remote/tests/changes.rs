@@ -48,7 +48,7 @@ fn corrupt_trees_of_the_parent_are_replaced() {
     // Each round leaves one more corrupt copy that a reader could choose.
     for _ in 0..4 {
         let inventory = Inventory::read(files).unwrap();
-        for pack in inventory.packs().filter(|pack| pack.blobs[0].kind == pack::Kind::Tree) {
+        for pack in inventory.load_packs().iter().filter(|pack| pack.blobs[0].kind == pack::Kind::Tree) {
             let path = fixture.dir.join("repository").join(Kind::Pack.path(&pack.id).as_ref());
             let mut bytes = std::fs::read(&path).unwrap();
             pack.blobs.iter().for_each(|blob| bytes[blob.offset as usize..][..16].fill(1));
@@ -126,27 +126,43 @@ fn modify(fixture: &Fixture, random: &mut StdRng) {
 #[test]
 #[ignore = "needs root"]
 fn backup_has_the_state_of_the_last_freeze() {
-    let fixture = Fixture::new("ext4");
-    for seed in 0..8 {
+    check_random_operations(&Fixture::new("ext4"), 0..8);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn tracked_backup_has_the_state_of_the_last_freeze() {
+    check_random_operations(&Fixture::new("ext4").tracked(), 0..6);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_tracked_backups_are_exact_for_many_seeds() {
+    check_random_operations(&Fixture::new("ext4").tracked(), 6..26);
+    check_random_operations(&Fixture::new("xfs").tracked(), 26..46);
+}
+
+fn check_random_operations(fixture: &Fixture, seeds: std::ops::Range<u64>) {
+    for seed in seeds {
         let random = &mut StdRng::seed_from_u64(seed);
         // The first pass races with the writer.
         let mut run = std::thread::scope(|scope| {
             let first_pass = scope.spawn(|| fixture.begin());
             while seed % 4 == 1 && !first_pass.is_finished() {
-                modify(&fixture, random);
+                modify(fixture, random);
             }
             first_pass.join().unwrap()
         });
         for _ in 0..seed % 3 {
-            modify(&fixture, random);
+            modify(fixture, random);
             run = run.freeze();
-            modify(&fixture, random);
+            modify(fixture, random);
             run.session.copy_live().unwrap();
         }
-        modify(&fixture, random);
+        modify(fixture, random);
         shell(&fixture.dir, "rm -rf expected; cp -a volume expected");
         let run = run.freeze();
-        modify(&fixture, random);
+        modify(fixture, random);
         fixture.assert_restores(&run.commit().0, "expected");
     }
     fixture.check_with_restic();
@@ -174,4 +190,18 @@ fn large_changes_are_staged_on_disk_or_reflinked() {
         shell(&fixture.dir, "cp -a volume expected; : > volume/table; : > volume/idle");
         fixture.assert_restores(&run.commit().0, "expected");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn path_is_reused_from_a_parent_only_while_it_is_complete() {
+    let fixture = Fixture::new("tmpfs");
+    fixture.create("table", &noise(1 << 20));
+    let parents = [fixture.back_up().0];
+    let begin = || fixture.repository.begin(&parents, Transfer::default()).unwrap();
+    let writer = begin();
+    assert!(writer.reuse("/data".as_ref()).unwrap() && !writer.reuse("/other".as_ref()).unwrap());
+    fixture.assert_restores(&writer.commit("node", "", Vec::new()).unwrap(), "volume");
+    shell(&fixture.dir, "find repository/data -type f -size +1000k -delete");
+    assert!(!begin().reuse("/data".as_ref()).unwrap());
 }

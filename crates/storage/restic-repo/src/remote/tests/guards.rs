@@ -92,7 +92,11 @@ fn full_disk_fails_only_large_changes_and_restores() {
     assert!(matches!(&error, Error::Node(reason) if reason.contains("No space")), "{error}");
 
     fixture.headroom = 0;
-    shell(&fixture.dir, "for pack in $(find repository/data -size +1M); do printf damage 1<> $pack; done");
+    // The first chunk of a pack may be one that the freeze has replaced.
+    shell(
+        &fixture.dir,
+        "for pack in $(find repository/data -size +2M); do head -c 1M /dev/zero 1<> $pack; done",
+    );
     let error = fixture.restore(&backup).unwrap_err();
     assert!(matches!(&error, Error::Damaged { path, .. } if path.ends_with("table")), "{error}");
 }
@@ -132,4 +136,35 @@ fn bandwidth_limit_delays_uploads_until_cancelled() {
     let mut run = fixture.begin_with(fixture.connect(), limited(1));
     run.writer.transfer().cancel.cancel();
     assert!(matches!(run.session.copy_live(), Err(Error::Cancelled)));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn catching_up_does_not_wait_for_the_bandwidth_limit() {
+    let fixture = Fixture::new("tmpfs");
+    let mut run =
+        fixture.begin_with(fixture.connect(), Transfer { bytes_per_second: Some(1), ..Transfer::default() });
+    run.session.copy_live().unwrap();
+    fixture.create("file", &noise(1 << 20));
+    assert_eq!(run.session.copy_live().unwrap(), 1 << 20);
+    run.freeze();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn node_gains_no_access_through_an_interrupted_backup() {
+    let fixture = Fixture::new("tmpfs");
+    let key = crate::Part { path: "/pki".into(), content: Content::Bytes(b"key".to_vec()) };
+    fixture.repository.store("node", "", [Ok(key)]).unwrap();
+    let file = serde_json::json!({"key": {"device": 0, "inode": 1}, "version": {"size": 3, "mtime": 0, "ctime": 0},
+        "xattrs": [], "content": [Id::digest(b"key")], "layout": {"path": 0, "lengths": [], "is_settled": true}});
+    for _ in 0..2 {
+        let [leader, node] = fixture.connection_pair();
+        let mut run = fixture.begin_with(leader, Transfer::default());
+        let stored = Reply::Stored { source: 0, file: serde_json::from_value(file.clone()).unwrap() };
+        for reply in [stored, Reply::Fetch(Id::digest(b"key")), Reply::Stepped(Vec::new())] {
+            node.send(&reply, &[]).unwrap();
+        }
+        assert!(run.session.copy_live().unwrap_err().to_string().contains("not in its volumes"));
+    }
 }

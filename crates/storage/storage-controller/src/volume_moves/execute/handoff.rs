@@ -2,11 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use futures::FutureExt;
+use futures::future::{join, join_all, try_join_all};
 use planner::fencing::is_lost;
 use planner::objects::name;
 use storage_plan::placement::protocol::Command;
 use storage_plan::placement::{DiskStep, Obstacle, Placement};
-use storage_plan::volume_move::{MovePhase, Step, VolumeMove, promotion};
+use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveExt, promotion};
+use tokio_util::sync::CancellationToken;
 
 use super::Task;
 use crate::volume_moves::nanoseconds;
@@ -35,44 +38,55 @@ impl Task<'_> {
     pub(super) async fn switch(&self, current: &VolumeMove) -> Result<()> {
         let (sources, target) = (self.sources(current)?, &*current.status.target_node);
         // A transfer fails to open if an earlier attempt has activated its replica, which the repair then discovers.
-        let transfers = Transfers::open(self.cx, &sources, target).await;
+        let transfers = Transfers::open(self.cx, current, &sources, target).await;
         let mut sessions = self.open_placements(&sources, target).await?;
         if self.sources(current)? != sources {
             return Ok(());
         }
         let mut transfers = transfers?;
-        for (source, session) in sources.iter().zip(&mut sessions) {
-            session.run(&source.node, Command::Lock).await?;
-        }
+        run_all(&mut sessions, sources.iter().map(|source| (&*source.node, Command::Lock)).collect()).await?;
         crate::volume_moves::reverts::check(self.cx, &sessions, target)?;
         if current.status.attempts > 1 {
             // A capture is faster, but the source may lack the space to stage the changes.
-            transfers.precopy(self.cx, &self.reference).await?;
+            transfers.precopy(self.cx, current).await?;
         }
         let now = self.cx.now();
         transfers.capture().await?;
         transfers.commit(nanoseconds(now)).await?;
         transfers.close();
-        for session in &mut sessions {
-            // Read the replica's new state.
-            session.run(target, Command::Execute(Vec::new())).await?;
-        }
+        // Read the replicas' new state.
+        run_all(&mut sessions, vec![(target, Command::Execute(Vec::new())); sources.len()]).await?;
         if !matches!(self.plan(&self.cx.informers.world()), Some((Step::Switch, _))) {
             return Ok(());
         }
-        for (source, session) in sources.iter().zip(&mut sessions) {
-            let handoff = {
-                let world = self.cx.informers.world();
-                let volume = world.volumes.get("", &session.volume).context("the PV was deleted")?;
-                Placement::handoff(&world, volume, &session.copies, (target, nanoseconds(now)), now)
-            };
-            session.run(&source.node, Command::Execute(vec![DiskStep::Record(handoff)])).await?;
+        let mut records = Vec::new();
+        for (source, session) in sources.iter().zip(&sessions) {
+            let world = self.cx.informers.world();
+            let volume = world.volumes.get("", &session.volume).context("the PV was deleted")?;
+            let handoff =
+                Placement::handoff(&world, volume, &session.copies, (target, nanoseconds(now)), now);
+            records.push((&*source.node, Command::Execute(vec![DiskStep::Record(handoff)])));
         }
-        repair_all(&mut sessions).await?;
+        run_all(&mut sessions, records).await?;
+        let ended = CancellationToken::new();
+        let repairing = repair_all(&mut sessions).inspect(|_| ended.cancel());
+        let (repaired, released) = join(repairing, self.release_pods(&ended)).await;
+        repaired.and(released)?;
         if !self.sources(current)?.is_empty() {
             return Err(Error::Other(format!("node {target} did not activate its copy")));
         }
         Ok(())
+    }
+
+    /// Enters the next phase as soon as all PVs point at the target, while the old copies are still being retired.
+    async fn release_pods(&self, cancel: &CancellationToken) -> Result<()> {
+        let next = self.cx.wait_for(|world| {
+            self.plan(world).filter(|(_, current)| current.remaining(world).next().is_none())
+        });
+        match cancel.run_until_cancelled(next).await {
+            Some((Step::Write(plan), _)) => self.write(&plan).await,
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn promote(&self, current: &VolumeMove) -> Result<()> {
@@ -83,8 +97,8 @@ impl Task<'_> {
                 unit.volumes.values().map(|(_, pv)| name(&pv.metadata).to_owned()).collect();
             let nodes =
                 world.nodes.iter().map(|node| name(&node.metadata)).filter(|node| !is_lost(&world, node));
-            let target =
-                promotion::target(&world, current, &unit).map_err(|error| Error::Rejected(error.to_string()))?;
+            let target = promotion::target(&world, current, &unit)
+                .map_err(|error| Error::Rejected(error.to_string()))?;
             (volumes, target.to_owned(), nodes.map(str::to_owned).collect::<BTreeSet<_>>())
         };
         let mut sessions = Vec::new();
@@ -110,10 +124,21 @@ impl Task<'_> {
     }
 }
 
+/// Runs one command for each volume, concurrently.
+async fn run_all(sessions: &mut [Session<'_>], commands: Vec<(&str, Command)>) -> Result<()> {
+    let calls: Vec<_> = sessions
+        .iter_mut()
+        .zip(commands)
+        .map(|(session, (node, command))| session.run(node, command))
+        .collect();
+    try_join_all(calls).await?;
+    Ok(())
+}
+
 /// Repairs all volumes, even if that fails for some. Returns an obstacle that a promotion could remove.
 async fn repair_all(sessions: &mut [Session<'_>]) -> Result<Option<Obstacle>> {
     let mut lost = None;
-    for result in futures::future::join_all(sessions.iter_mut().map(Session::repair)).await {
+    for result in join_all(sessions.iter_mut().map(Session::repair)).await {
         match result? {
             Some(obstacle) if !matches!(obstacle, Obstacle::CopyLost(_)) => {
                 return Err(Error::Other(obstacle.to_string()));

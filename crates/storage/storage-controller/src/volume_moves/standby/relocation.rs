@@ -2,25 +2,29 @@
 
 use std::time::Duration;
 
+use apimachinery::patch::merge;
 use planner::objects::guarded_status_patch;
+use planner::world::object_ref;
 use planner::{EventType, ObjectRef, World};
 use serde_json::json;
-use storage_plan::standby::{Relocation, RelocationPhase, sync_group};
+use storage_plan::operation::HasStatus;
+use storage_plan::standby::schedule::{BACKOFF, record_space};
+use storage_plan::standby::{Relocation, RelocationPhase, StandbyCopy, StandbyCopyStatus, sync_group};
 use tokio::time::sleep;
 
-use super::{BACKOFF, Job, Transfers, find, is_target_full};
+use super::{Job, Transfers, find, lack_of_space};
 use crate::{Context, Error, Result};
 
 /// Makes the first copy of each relocation, without delaying the syncs of the current copy.
-pub(super) async fn copy_forever(cx: &Context, copy: &ObjectRef) -> ! {
-    let next_node = |world: &World| Some(find(world, copy)?.status.relocation.as_ref()?.node_name.clone());
+pub(super) async fn copy_forever(cx: &Context, copy: &StandbyCopy) -> ! {
+    let next_node = |world: &World| Some(copy.latest(world)?.status.relocation.as_ref()?.node_name.clone());
     loop {
         let node = cx.wait_for(next_node).await;
         let copying = async {
             let mut backoff = BACKOFF;
             loop {
                 if let Err(error) = first_copy(cx, copy).await {
-                    tracing::debug!(copy.name, "cannot record a relocation: {error}");
+                    tracing::debug!(copy.name = copy.metadata.name, "cannot record a relocation: {error}");
                 }
                 sleep(backoff.next_delay()).await;
             }
@@ -35,11 +39,11 @@ pub(super) async fn copy_forever(cx: &Context, copy: &ObjectRef) -> ! {
     }
 }
 
-async fn first_copy(cx: &Context, copy: &ObjectRef) -> Result<()> {
-    let job = Job::plan(&cx.informers.world(), copy);
+async fn first_copy(cx: &Context, copy: &StandbyCopy) -> Result<()> {
+    let job = Job::plan(&cx.informers.world(), &object_ref(copy));
     let Some((job, next)) = job.zip(in_phase(cx, copy, RelocationPhase::Copying)) else { return Ok(()) };
     let copied = async {
-        let mut transfers = Transfers::open(cx, &job.sources, &next.node_name).await?;
+        let mut transfers = Transfers::open(cx, copy, &job.sources, &next.node_name).await?;
         transfers.precopy(cx, copy).await?;
         transfers.keep();
         Ok::<_, Error>(())
@@ -51,9 +55,9 @@ async fn first_copy(cx: &Context, copy: &ObjectRef) -> Result<()> {
 }
 
 /// Completes the second copy if its first pass has ended. No sync of the current copy may run meanwhile.
-pub(super) async fn sync(cx: &Context, job: &Job, frozen: &mut Duration) -> Result<()> {
-    let Some(next) = in_phase(cx, &job.copies[0], RelocationPhase::Copied) else { return Ok(()) };
-    match job.run(cx, &next.node_name, true, frozen).await {
+pub(super) async fn sync(cx: &Context, copy: &StandbyCopy, job: &Job, frozen: &mut Duration) -> Result<()> {
+    let Some(next) = in_phase(cx, copy, RelocationPhase::Copied) else { return Ok(()) };
+    match job.run(cx, copy, &next.node_name, true, frozen).await {
         // The planner marks the other members, so that a crash cannot separate them.
         Ok(Some(_)) => advance(cx, &job.copies[..1], &next, RelocationPhase::Synced).await,
         Ok(None) => Ok(()),
@@ -61,9 +65,9 @@ pub(super) async fn sync(cx: &Context, job: &Job, frozen: &mut Duration) -> Resu
     }
 }
 
-fn in_phase(cx: &Context, copy: &ObjectRef, phase: RelocationPhase) -> Option<Relocation> {
+fn in_phase(cx: &Context, copy: &StandbyCopy, phase: RelocationPhase) -> Option<Relocation> {
     let world = cx.informers.world();
-    sync_group(&world, find(&world, copy)?)?.relocation.filter(|next| next.phase == phase)
+    sync_group(&world, copy.latest(&world)?)?.relocation.filter(|next| next.phase == phase)
 }
 
 /// Enters a phase, unless the relocation was cancelled. The first copy goes last, because its change triggers a sync.
@@ -77,7 +81,9 @@ async fn advance(
         let action = find(&cx.informers.world(), copy)
             .filter(|copy| copy.status.relocation.as_ref() == Some(from))
             .map(|copy| {
-                guarded_status_patch(copy, &json!({"relocation": {"phase": phase}, "progress": null}))
+                let relocation = Some(Relocation { phase, ..from.clone() });
+                let new = StandbyCopyStatus { relocation, progress: None, ..copy.status.clone() };
+                guarded_status_patch(copy, &merge::diff(&json!(copy.status), &json!(new)))
             });
         if let Some(action) = action {
             cx.moves.executor.execute_action(&action).await?;
@@ -89,6 +95,9 @@ async fn advance(
 async fn report_failure(cx: &Context, job: &Job, node: &str, error: &Error) -> Result<()> {
     let message = format!("cannot relocate the copy to node {node}: {error}");
     cx.event(&job.copies[0], EventType::Warning, "RelocationFailed", &message);
-    let rejected = job.rejected_nodes(cx, node, Some(error).filter(|error| is_target_full(error)));
-    job.report(cx, json!({"rejectedNodes": rejected, "progress": null})).await
+    job.report(cx, |status| {
+        status.progress = None;
+        record_space(status, node, lack_of_space(error), cx.now());
+    })
+    .await
 }

@@ -77,7 +77,7 @@ pub(super) fn assert_same(copy: &Path, source: &Path) {
     for (path, properties) in &expected {
         assert_eq!(&copied[path], properties, "{path:?}");
         if source.join(path).symlink_metadata().unwrap().is_file() {
-            assert!(extents(&copy.join(path)) == extents(&source.join(path)), "{path:?} has other holes");
+            assert_eq!(extents(&copy.join(path)), extents(&source.join(path)), "{path:?} has other holes");
         }
     }
 }

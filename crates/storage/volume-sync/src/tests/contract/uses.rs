@@ -44,11 +44,12 @@ impl Writers for LastWrites<'_> {
 
 fn snapshot(nodes: &Nodes, write: &dyn Fn()) -> Copied {
     let snapshot = Some(SnapshotSource { volume: NAME.into(), taken_at: 0 });
-    Ok(nodes.a.copy(
-        &VolumeSpec { name: "copy".into(), snapshot, ..directory() },
+    nodes.a.copy(
+        &VolumeSpec { name: "snapshot".into(), snapshot, ..directory() },
         NAME,
         &LastWrites(write),
-    )?)
+    )?;
+    Ok(nodes.a.copy(&VolumeSpec { name: "copy".into(), ..directory() }, "snapshot", &volumes::NoWriters)?)
 }
 
 fn clone(nodes: &Nodes, write: &dyn Fn()) -> Copied {

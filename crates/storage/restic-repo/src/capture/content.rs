@@ -1,0 +1,252 @@
+//! Keeps the chunks of one file up to date. A changed chunk is always read whole from the file, once, because its other
+//! bytes could otherwise only come from the repository.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{LazyLock, Mutex};
+
+use fs_tree::{OpenFile, Stage, Staged, for_each, threads};
+
+use super::pass::{MAX_THREADS, Pass};
+use super::{LARGE_FILE_BYTES, Pipeline};
+use crate::error::Error;
+use crate::format::blob;
+use crate::format::id::Id;
+use crate::format::pack::Kind;
+use crate::locked;
+use crate::storage::NO_ID;
+
+/// The fingerprint of a chunk that this backup has not read whole.
+const UNKNOWN: u64 = 0;
+/// A chunk with this many staged parts is staged again as one.
+const MAX_PARTS: usize = 8;
+
+/// Sorted, disjoint ranges of a file.
+pub(super) type Ranges = [Range<u64>];
+
+/// By the offset of a chunk, its whole content and then the later writes to it, each with its offset in the chunk.
+type StagedChunks = Mutex<BTreeMap<u64, Vec<(usize, Staged)>>>;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Chunk {
+    /// [`NO_ID`] while the chunk is staged.
+    pub(super) id: Id,
+    start: u64,
+    end: u64,
+    /// Compares much faster than the ID.
+    fingerprint: u64,
+}
+
+impl Chunk {
+    pub(super) fn length(&self) -> u64 {
+        self.end - self.start
+    }
+
+    /// Returns the parts of `ranges` within the chunk.
+    fn overlaps(self, ranges: &Ranges) -> impl Iterator<Item = Range<u64>> {
+        let ranges = ranges[ranges.partition_point(|range| range.end <= self.start)..].iter();
+        ranges
+            .take_while(move |range| range.start < self.end)
+            .map(move |range| range.start.max(self.start)..range.end.min(self.end))
+    }
+
+    /// Returns whether the chunk overlaps one of `ranges`, where `None` is the whole file.
+    fn is_in(&self, ranges: Option<&Ranges>) -> bool {
+        ranges.is_none_or(|ranges| self.overlaps(ranges).next().is_some())
+    }
+}
+
+fn fingerprint(bytes: &[u8]) -> u64 {
+    static SEED: LazyLock<u64> = LazyLock::new(rand::random);
+    blocks::hash::fingerprint(*SEED, bytes).max(UNKNOWN + 1)
+}
+
+/// The beginning of a file, or all of it.
+#[derive(Default)]
+pub(super) struct Content {
+    pub(super) chunks: Vec<Chunk>,
+    staged: StagedChunks,
+}
+
+/// An open file in a pass.
+pub(super) struct Reader<'a> {
+    pub(super) pass: &'a Pass<'a>,
+    pub(super) file: &'a OpenFile,
+    pub(super) threads: usize,
+}
+
+impl Content {
+    pub(super) fn new(ids: Vec<Id>, lengths: impl Iterator<Item = u64>) -> Self {
+        let mut end = 0;
+        let chunks = ids.into_iter().zip(lengths).map(|(id, length)| {
+            end += length;
+            Chunk { id, start: end - length, end, fingerprint: UNKNOWN }
+        });
+        Self { chunks: chunks.collect(), staged: Mutex::default() }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.chunks.last().map_or(0, |chunk| chunk.end)
+    }
+
+    pub(super) fn ids(&self) -> Vec<Id> {
+        self.chunks.iter().map(|chunk| chunk.id).collect()
+    }
+
+    pub(super) fn is_stored(&self) -> bool {
+        locked(&self.staged).is_empty()
+    }
+
+    /// Drops the chunks beyond a new size, and a short last one that can grow.
+    pub(super) fn resize(&mut self, size: u64, min_length: u64) {
+        self.chunks.truncate(self.chunks.partition_point(|chunk| chunk.end <= size));
+        self.chunks.pop_if(|last| last.end < size && last.length() < min_length);
+        locked(&self.staged).split_off(&self.size());
+    }
+
+    /// Returns the size of the chunks that [`Content::update`] visits.
+    pub(super) fn visited_bytes(&self, written: Option<&Ranges>, due: &Ranges) -> u64 {
+        self.chunks
+            .iter()
+            .filter(|chunk| chunk.is_in(written) || chunk.is_in(Some(due)))
+            .map(Chunk::length)
+            .sum()
+    }
+
+    /// Returns the part of [`Content::visited_bytes`] that another live pass would take out of a freeze.
+    pub(super) fn avoidable_bytes(&self, written: Option<&Ranges>, is_tracked: bool) -> u64 {
+        let is_avoidable = |chunk: &&Chunk| match written {
+            Some(_) => chunk.is_in(written) && chunk.id != NO_ID,
+            None => is_tracked || chunk.fingerprint == UNKNOWN,
+        };
+        self.chunks.iter().filter(is_avoidable).map(Chunk::length).sum()
+    }
+
+    /// Reads the chunks that were `written` or are `due` for a scrub. Returns those that differed without a write.
+    pub(super) fn update(
+        &mut self,
+        reader: &Reader<'_>,
+        written: Option<&Ranges>,
+        due: &Ranges,
+    ) -> Result<Vec<Range<u64>>, Error> {
+        let (split, unexplained, pass) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()), reader.pass);
+        let visited = self.chunks.iter_mut().filter(|chunk| chunk.is_in(written) || chunk.is_in(Some(due)));
+        for_each(reader.threads, visited, |chunk| {
+            (pass.pipeline.checkpoint)()?;
+            pass.pipeline.progress.add_done(chunk.length());
+            if reader.patch(chunk, written, &self.staged)? {
+                return Ok(());
+            }
+            let (old, bytes) = (*chunk, reader.read(chunk.start..chunk.end)?);
+            let splits = reader.file.size >= LARGE_FILE_BYTES && old.length() > pass.fixed_bytes;
+            chunk.fingerprint = fingerprint(&bytes);
+            let is_same = match old.fingerprint {
+                // Storing the chunk computes the same hash, and finds a duplicate.
+                UNKNOWN if written.is_some() && old.is_in(written) && !splits => false,
+                UNKNOWN => old.id == blob::id(&bytes),
+                known => known == chunk.fingerprint,
+            };
+            if is_same {
+                return Ok(());
+            }
+            locked(&unexplained).extend((!old.is_in(written)).then_some(old.start..old.end));
+            let mut start = old.start;
+            while start < old.end {
+                let end = if splits {
+                    old.end.min((start + 1).next_multiple_of(pass.fixed_bytes))
+                } else {
+                    old.end
+                };
+                let piece = &bytes[(start - old.start) as usize..(end - old.start) as usize];
+                *chunk = reader.keep(start, piece, &self.staged)?;
+                locked(&split).extend((end < old.end).then_some(*chunk));
+                start = end;
+            }
+            Ok::<_, Error>(())
+        })?;
+        self.chunks.append(&mut locked(&split));
+        self.chunks.sort_unstable_by_key(|chunk| chunk.start);
+        Ok(std::mem::take(&mut *locked(&unexplained)))
+    }
+
+    /// Appends the file's content up to `end`.
+    pub(super) fn extend(
+        &mut self,
+        reader: &Reader<'_>,
+        end: u64,
+        fixed_bytes: Option<u64>,
+    ) -> Result<(), Error> {
+        let (pipeline, count) = (&reader.pass.pipeline, self.chunks.len());
+        let pieces =
+            pipeline.cut(self.size()..end, fixed_bytes, |buffer, at| Ok(reader.file.read_at(buffer, at)?));
+        let chunks = Mutex::new(&mut self.chunks);
+        for_each(reader.threads.min(threads(MAX_THREADS)), pieces, |piece| {
+            (pipeline.checkpoint)()?;
+            let chunk = piece.and_then(|(start, bytes)| reader.keep(start, &bytes, &self.staged))?;
+            pipeline.progress.add_done(chunk.length());
+            locked(&chunks).push(chunk);
+            Ok::<_, Error>(())
+        })?;
+        self.chunks[count..].sort_unstable_by_key(|chunk| chunk.start);
+        self.chunks.shrink_to_fit();
+        Ok(())
+    }
+
+    pub(super) fn store_staged(&mut self, pipeline: &Pipeline<'_>, stage: &Stage) -> Result<(), Error> {
+        let staged = std::mem::take(&mut *locked(&self.staged));
+        let chunks: Vec<_> = self.chunks.iter_mut().filter(|chunk| chunk.id == NO_ID).collect();
+        pipeline.progress.add_total(chunks.iter().map(|chunk| chunk.length()).sum());
+        for_each(threads(MAX_THREADS), chunks.into_iter(), |chunk| {
+            (pipeline.checkpoint)()?;
+            let mut bytes = vec![0; chunk.length() as usize];
+            for (offset, part) in &staged[&chunk.start] {
+                let part = stage.get(part)?;
+                bytes[*offset..][..part.len()].copy_from_slice(&part);
+            }
+            chunk.id = pipeline.blobs.put(Kind::Data, &bytes)?;
+            pipeline.progress.add_done(chunk.length());
+            Ok(())
+        })
+    }
+}
+
+impl Reader<'_> {
+    fn read(&self, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.file.read_at(&mut bytes, range.start)?;
+        Ok(bytes)
+    }
+
+    /// Stages only the written parts of a chunk that is staged. Returns `false` if the chunk must be read whole.
+    fn patch(
+        &self,
+        chunk: &mut Chunk,
+        written: Option<&Ranges>,
+        staged: &StagedChunks,
+    ) -> Result<bool, Error> {
+        let has_few_parts = locked(staged).get(&chunk.start).is_some_and(|parts| parts.len() < MAX_PARTS);
+        let Some(written) = written.filter(|_| has_few_parts) else { return Ok(false) };
+        let Some(stage) = self.pass.usable_stage() else { return Ok(false) };
+        for range in chunk.overlaps(written) {
+            self.pass.count_changed(range.end - range.start);
+            let part = ((range.start - chunk.start) as usize, stage.put(&self.read(range)?)?);
+            locked(staged).entry(chunk.start).or_default().push(part);
+        }
+        chunk.fingerprint = UNKNOWN;
+        Ok(true)
+    }
+
+    /// Stages or stores a chunk.
+    fn keep(&self, start: u64, bytes: &[u8], staged: &StagedChunks) -> Result<Chunk, Error> {
+        self.pass.count_changed(bytes.len() as u64);
+        let previous = locked(staged).remove(&start).and_then(|parts| Some(parts.into_iter().next()?.1));
+        let id = if let Some(stage) = self.pass.usable_stage() {
+            let whole = stage.replace(previous, bytes)?;
+            locked(staged).insert(start, vec![(0, whole)]);
+            NO_ID
+        } else {
+            self.pass.pipeline.blobs.put(Kind::Data, bytes)?
+        };
+        Ok(Chunk { id, start, end: start + bytes.len() as u64, fingerprint: fingerprint(bytes) })
+    }
+}

@@ -1,0 +1,325 @@
+//! One pass over a listing: finds the parts of each file that may have changed, and reads them.
+
+use std::collections::HashSet;
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use fs_tree::entry::split_time;
+use fs_tree::scrub::{self, Scrub};
+use fs_tree::{Changes, ListedFile, Listing, OpenFile, Root, Stage, Time, for_each, threads};
+use jiff::Timestamp;
+use rustix::fs::{Advice, fadvise};
+
+use super::content::{Content, Reader};
+use super::files::{FileState, Files};
+use super::{LARGE_FILE_BYTES, OnStored, Pipeline};
+use crate::attributes;
+use crate::error::Error;
+use crate::format::blob::{MAX_FIXED_BYTES, MIN_FIXED_BYTES};
+
+/// Each thread holds up to two chunks, so their number bounds the memory.
+pub(super) const MAX_THREADS: usize = 4;
+/// All threads share a file of which this much is read. Others get a single thread.
+const SHARED_BYTES: u64 = 4 << 20;
+const MAX_BATCH_FILES: usize = 16_384;
+/// A large file whose size is a multiple of this presumably consists of pages that are overwritten in place.
+const PAGE_BYTES: u64 = 4096;
+/// Fixed chunks are enlarged to keep their number below this. Every backup stores the IDs of a changed directory again.
+const MAX_FIXED_CHUNKS: u64 = 1 << 18;
+/// A freeze is postponed if another live pass would save it more reading than this.
+const MAX_AVOIDABLE_BYTES: u64 = 32 << 20;
+/// Each chunk takes memory, and a container can create a sparse file of almost any size.
+const MAX_NEW_BYTES: u64 = 16 << 40;
+/// Reading this many small files again is faster than waiting for them to settle, if they have just been written.
+const MAX_UNSETTLED_FILES: usize = 64;
+const JUST_WRITTEN: Time = 1_000_000_000;
+/// The stored part of a file is reported up to this many times, and after at least this much new content.
+const MAX_REPORTS: u64 = 8;
+const MIN_REPORTED_BYTES: u64 = 4 << 20;
+
+#[derive(Clone, Copy)]
+pub(super) enum Mode<'a> {
+    First(Scrub, OnStored<'a>),
+    CatchUp(&'a Stage),
+    Frozen {
+        stage: &'a Stage,
+        may_postpone: bool,
+    },
+    /// The tree has no writers.
+    Unused,
+}
+
+impl<'a> Mode<'a> {
+    pub(super) fn stage(self) -> Option<&'a Stage> {
+        if let Self::CatchUp(stage) | Self::Frozen { stage, .. } = self { Some(stage) } else { None }
+    }
+
+    fn is_first(self) -> bool {
+        matches!(self, Self::First(..))
+    }
+
+    fn is_live(self) -> bool {
+        matches!(self, Self::First(..) | Self::CatchUp(_))
+    }
+}
+
+pub(super) struct Pass<'a> {
+    root: &'a Root,
+    mode: Mode<'a>,
+    pub(super) pipeline: Pipeline<'a>,
+    /// The size of the chunks of files that are overwritten in place.
+    pub(super) fixed_bytes: u64,
+    has_layouts: bool,
+    changed_bytes: AtomicU64,
+    avoidable_bytes: AtomicU64,
+    new_bytes: AtomicU64,
+}
+
+/// A file to read. Its state keeps the old mark until that has succeeded.
+struct Job<'l> {
+    listed: ListedFile<'l>,
+    state: Box<FileState>,
+    changes: Changes,
+    /// The ranges to scrub.
+    due: Vec<Range<u64>>,
+    /// The number of bytes to read.
+    bytes: u64,
+}
+
+impl<'l> Job<'l> {
+    fn new(listed: ListedFile<'l>, state: Box<FileState>) -> Self {
+        Self { listed, state, changes: Changes::default(), due: Vec::new(), bytes: 0 }
+    }
+
+    fn is_large(&self) -> bool {
+        self.listed.entry.version.size >= LARGE_FILE_BYTES
+    }
+}
+
+impl<'a> Pass<'a> {
+    pub(super) fn new(
+        root: &'a Root,
+        listing: &Listing,
+        mode: Mode<'a>,
+        pipeline: Pipeline<'a>,
+        has_layouts: bool,
+    ) -> Self {
+        let mut seen = HashSet::new();
+        let large = listing
+            .files()
+            .filter(|file| file.entry.version.size >= LARGE_FILE_BYTES && seen.insert(file.entry.key));
+        let total = large.map(|file| file.entry.version.size).fold(0, u64::saturating_add);
+        let fixed_bytes =
+            (total / MAX_FIXED_CHUNKS).next_power_of_two().clamp(MIN_FIXED_BYTES, MAX_FIXED_BYTES);
+        Self {
+            root,
+            mode,
+            pipeline,
+            fixed_bytes,
+            has_layouts,
+            changed_bytes: 0.into(),
+            avoidable_bytes: 0.into(),
+            new_bytes: 0.into(),
+        }
+    }
+
+    /// Returns the stage, unless chunks must be stored at once. A live pass leaves space for the freeze.
+    pub(super) fn usable_stage(&self) -> Option<&Stage> {
+        self.mode.stage().filter(|stage| !self.mode.is_live() || !stage.is_half_full())
+    }
+
+    pub(super) fn count_changed(&self, bytes: u64) {
+        self.changed_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    /// Returns the number of changed bytes, or `None` if the pass was postponed.
+    pub(super) fn run(&self, listing: &Listing, files: &mut Files) -> Result<Option<u64>, Error> {
+        let mut remaining = listing.files();
+        loop {
+            let (mut jobs, mut taken) = (Vec::new(), HashSet::new());
+            while jobs.len() < MAX_BATCH_FILES
+                && let Some(listed) = remaining.next()
+            {
+                let entry = &listed.entry;
+                if !files.is_current(entry, self.mode.is_first())? && taken.insert(entry.key) {
+                    let state = files.states.remove(&entry.key).filter(|state| !state.is_opaque);
+                    let state = state.unwrap_or_else(|| FileState::new(entry.version));
+                    jobs.push(Job::new(listed, state));
+                }
+            }
+            if jobs.is_empty() {
+                return Ok(Some(self.changed_bytes.load(Relaxed)));
+            }
+            let is_done = self.run_batch(&mut jobs)?;
+            jobs.into_iter().try_for_each(|job| files.insert(job.listed.entry.key, job.state))?;
+            if !is_done {
+                return Ok(None);
+            }
+        }
+    }
+
+    fn run_batch(&self, jobs: &mut [Job<'_>]) -> Result<bool, Error> {
+        // Queries and random reads mostly wait for the disk, so they use more threads than there may be CPUs.
+        for_each(MAX_THREADS, jobs.iter_mut(), |job| self.query(job).and_then(|()| self.plan(job)))?;
+        if self.mode.is_live() {
+            self.settle(jobs)?;
+        } else if matches!(self.mode, Mode::Frozen { may_postpone: true, .. })
+            && self.avoidable_bytes.load(Relaxed) > MAX_AVOIDABLE_BYTES
+        {
+            return Ok(false);
+        }
+        let (mut shared, single): (Vec<_>, Vec<_>) =
+            jobs.iter_mut().partition(|job| job.bytes >= SHARED_BYTES);
+        for_each(threads(MAX_THREADS), single.into_iter(), |job| self.read(job, 1))?;
+        // The files that are being written come last, so that fewer of their chunks change before the freeze.
+        shared.sort_by_key(|job| job.state.version.ctime);
+        shared.into_iter().try_for_each(|job| self.read(job, MAX_THREADS)).map(|()| true)
+    }
+
+    /// Opens a file and updates its extended attributes. Returns `None` if a running writer has removed it.
+    fn open(&self, job: &mut Job<'_>) -> Result<Option<OpenFile>, Error> {
+        (self.pipeline.checkpoint)()?;
+        let file = match self.root.open_file(job.listed) {
+            Err(fs_tree::Error::Replaced(_)) if self.mode.is_live() => {
+                job.state.is_settled = false;
+                return Ok(None);
+            }
+            file => file?,
+        };
+        job.state.xattrs =
+            attributes::from_xattrs(&file.xattrs()?).map_err(Error::file("read", &file.path))?;
+        Ok(Some(file))
+    }
+
+    fn query(&self, job: &mut Job<'_>) -> Result<(), Error> {
+        let (key, version) = (job.listed.entry.key, job.listed.entry.version);
+        let is_unchanged = std::mem::take(&mut job.state.is_settled) && job.state.version == version;
+        (job.state.version, job.state.clone) = (version, None);
+        if job.is_large()
+            && let Some(file) = self.open(job)?
+        {
+            job.changes = self.root.tracker().changes(&file, key, job.state.mark, self.mode.is_live());
+            // The new mark does not cover a write between the listing and the query.
+            if is_unchanged
+                && file
+                    .file
+                    .metadata()
+                    .is_ok_and(|now| (now.ctime(), now.ctime_nsec()) == split_time(version.ctime))
+            {
+                (job.changes.ranges, job.state.is_settled) = (Some(Vec::new()), job.changes.mark.is_none());
+            }
+            if let (Mode::First(scrub, _), Some(_)) = (self.mode, job.state.mark) {
+                job.due = scrub.due(key, version.size);
+            }
+            // The image of a block volume must not share blocks, because its space is guaranteed.
+            if let Mode::Frozen { stage, .. } = self.mode
+                && job.changes == Changes::default()
+                && self.root.is_dir()
+            {
+                job.state.clone = stage.reflink(&file).map(Box::new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the size of a file's new chunks, unless their content defines them.
+    fn fixed_bytes_for(&self, size: u64) -> Option<u64> {
+        (self.has_layouts && size >= LARGE_FILE_BYTES && size.is_multiple_of(PAGE_BYTES))
+            .then_some(self.fixed_bytes)
+    }
+
+    /// Drops the chunks that cannot be updated, and counts the bytes to read.
+    fn plan(&self, job: &mut Job<'_>) -> Result<(), Error> {
+        if job.state.clone.is_some() {
+            return Ok(());
+        }
+        let (size, written, content) =
+            (job.state.version.size, job.changes.ranges.as_deref(), &mut job.state.content);
+        if size != content.size() {
+            content.resize(size, self.fixed_bytes);
+            // The data of a rewritten file may have shifted.
+            let is_rewritten = self.mode.is_first()
+                && self.fixed_bytes_for(size).is_none()
+                && content.visited_bytes(written, &[]) == content.size();
+            if is_rewritten || size < LARGE_FILE_BYTES {
+                *content = Content::default();
+            }
+        }
+        let (growth, is_tracked) = (size - content.size(), job.state.mark.or(job.changes.mark).is_some());
+        if self.new_bytes.fetch_add(growth, Relaxed).saturating_add(growth) > MAX_NEW_BYTES {
+            return Err(Error::Source("its new data exceeds the limit of 16Ti, counting holes".to_owned()));
+        }
+        job.bytes = growth + content.visited_bytes(written, &job.due);
+        self.pipeline.progress.add_total(job.bytes);
+        self.avoidable_bytes.fetch_add(growth + content.avoidable_bytes(written, is_tracked), Relaxed);
+        Ok(())
+    }
+
+    /// Settles the files that are not tracked.
+    fn settle(&self, jobs: &mut [Job<'_>]) -> Result<(), Error> {
+        let has_tracking = jobs.iter().any(|job| job.changes.mark.is_some());
+        let mut jobs: Vec<_> = jobs.iter_mut().filter(|job| job.changes == Changes::default()).collect();
+        let now = Timestamp::now().as_nanosecond();
+        let is_busy = |job: &Job<'_>| !job.is_large() && now - job.state.version.ctime < JUST_WRITTEN;
+        if has_tracking && jobs.iter().filter(|job| is_busy(job)).count() <= MAX_UNSETTLED_FILES {
+            jobs.retain(|job| !is_busy(job));
+        }
+        let settled = self.root.settle(&jobs.iter().map(|job| job.listed).collect::<Vec<_>>())?;
+        jobs.into_iter().zip(settled).for_each(|(job, is_settled)| job.state.is_settled = is_settled);
+        Ok(())
+    }
+
+    fn read(&self, job: &mut Job<'_>, threads: usize) -> Result<(), Error> {
+        if job.bytes == 0 && job.is_large() {
+            job.state.mark = job.changes.mark;
+            return Ok(());
+        }
+        let Some(file) = &self.open(job)? else {
+            self.pipeline.progress.add_done(job.bytes);
+            return Ok(());
+        };
+        self.read_from(file, job, threads)
+    }
+
+    /// Reads the clone that a freeze has made of a file.
+    pub(super) fn read_clone(
+        &self,
+        listed: ListedFile<'_>,
+        mut state: Box<FileState>,
+    ) -> Result<Box<FileState>, Error> {
+        let Some(clone) = state.clone.take() else { return Ok(state) };
+        let mut job = Job::new(listed, state);
+        self.plan(&mut job)?;
+        self.read_from(&clone.file, &mut job, MAX_THREADS).map(|()| job.state)
+    }
+
+    fn read_from(&self, file: &OpenFile, job: &mut Job<'_>, threads: usize) -> Result<(), Error> {
+        let (reader, state, written) =
+            (Reader { pass: self, file, threads }, &mut job.state, job.changes.ranges.as_deref());
+        // Readahead would multiply the cost of scattered chunks.
+        let advise = |advice| _ = written.map(|_| fadvise(&file.file, 0, None, advice));
+        advise(Advice::Random);
+        let unexplained = state.content.update(&reader, written, &job.due)?;
+        advise(Advice::Normal);
+        if let Some(since) = std::mem::replace(&mut state.mark, job.changes.mark) {
+            scrub::confirm(self.root.tracker(), file, job.listed.entry.key, since, &unexplained);
+        }
+        let fixed_bytes = self.fixed_bytes_for(file.size);
+        let step = fixed_bytes.map_or(file.size, |bytes| (file.size / MAX_REPORTS).next_multiple_of(bytes));
+        while let start = state.content.size()
+            && start < file.size
+        {
+            let end = file.size.min((start + 1).next_multiple_of(step.max(MIN_REPORTED_BYTES)));
+            state.content.extend(&reader, end, fixed_bytes)?;
+            if let Mode::First(_, on_stored) = self.mode
+                && self.has_layouts
+                && job.bytes >= MIN_REPORTED_BYTES
+            {
+                on_stored(state.to_parent(job.listed))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,70 @@
+//! The nodes' reports on change tracking, and the limits for freezes of volumes without it.
+
+use std::fmt;
+use std::time::Duration;
+
+use apimachinery::size::format_bytes;
+use planner::World;
+use planner::objects::annotation;
+use serde::{Deserialize, Serialize};
+
+use crate::group::{MAX_FREEZE_ANNOTATION, freeze_limit, groups};
+
+/// The time for which a forecast is valid. It spans a weekly schedule.
+pub const FORECAST_TTL: Duration = Duration::from_hours(8 * 24);
+/// The time for which a missed write is reported.
+pub const MISSED_WRITE_TTL: Duration = Duration::from_hours(24);
+/// The advice for a volume without change tracking.
+pub const REMEDY: &str = "move the data to a disk for which `stead check` reports change tracking";
+/// The longest freeze without a warning, unless the pods have chosen a limit.
+const TOLERATED_FREEZE: Duration = Duration::from_secs(5);
+
+/// The state of a volume at its last freeze.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct TrackingReport {
+    /// Set for the first untracked volume of its group on the node, and covers all of them.
+    pub forecast: Option<Forecast>,
+    /// The name of a file in which a scrub has found an unreported change.
+    pub missed_write: Option<String>,
+}
+
+/// The predicted freeze of volumes without change tracking.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forecast {
+    /// The time to read `bytes`.
+    pub duration: Duration,
+    /// The size of the files that are read during the freeze.
+    pub bytes: u64,
+    /// The reason why changes are not tracked.
+    pub reason: String,
+}
+
+impl fmt::Display for Forecast {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (seconds, size) = (self.duration.as_millis().div_ceil(1000), format_bytes(self.bytes));
+        write!(f, "the pods must be frozen for about {seconds} s to reread {size}, because {}", self.reason)
+    }
+}
+
+impl Forecast {
+    /// Returns the message that refuses a freeze, if it cannot finish within `limit`.
+    pub fn refusal(&self, limit: Duration) -> Option<String> {
+        (self.duration > limit).then(|| {
+            format!(
+                "{self}, but their limit is {} s: {REMEDY}, or raise the limit with the pod annotation \
+                 {MAX_FREEZE_ANNOTATION}",
+                limit.as_secs()
+            )
+        })
+    }
+}
+
+/// Returns the durations above which a freeze of a PVC's group is reported and refused, if it has pods.
+pub fn thresholds(world: &World, namespace: &str, claim: &str) -> Option<(Duration, Duration)> {
+    let group = groups(world, namespace).into_iter().find(|group| group.claims.contains(claim))?;
+    let pods: Vec<_> = group.pods.iter().filter_map(|pod| Some(&**world.pods.get(namespace, pod)?)).collect();
+    let limit = freeze_limit(&pods).ok().filter(|_| !pods.is_empty())?;
+    let is_chosen = pods.iter().any(|pod| annotation(&pod.metadata, MAX_FREEZE_ANNOTATION).is_some());
+    Some((if is_chosen { limit / 2 } else { TOLERATED_FREEZE }, limit))
+}

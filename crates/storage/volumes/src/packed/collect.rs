@@ -1,0 +1,61 @@
+//! Frees the blocks that no map refers to any more.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use super::map::Map;
+use super::pool::{self, Pool};
+use super::runs::{BLOCK, BlockSet};
+use super::{BASE_MAP, MAP, fd_path};
+use crate::Volumes;
+use crate::copy::STAGING_DIR;
+
+impl Volumes {
+    /// Frees the blocks of removed copies on this disk. Pools that are in use are left for the next call.
+    pub(crate) fn free_unused_blocks(&self) {
+        let parents = [self.dir.clone(), self.trash_dir(), self.dir.join(STAGING_DIR)];
+        let mut pools = BTreeMap::<_, Vec<_>>::new();
+        for dir in parents.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()) {
+            if let Some(id) = pool::id(&dir) {
+                pools.entry(id).or_default().push(dir);
+            }
+        }
+        for dirs in pools.values() {
+            if let Err(error) = collect(dirs, &parents) {
+                tracing::warn!(%error, "cannot free the blocks that deleted snapshots shared with {}", dirs[0].display());
+            }
+        }
+    }
+}
+
+fn collect(dirs: &[PathBuf], parents: &[PathBuf]) -> io::Result<()> {
+    let Some(pool) = Pool::open_to_collect(&dirs[0])? else { return Ok(()) };
+    let stat = pool.file.metadata()?;
+    let (mut holders, mut pages) = (HashSet::new(), HashSet::new());
+    // The descriptor follows a directory that is renamed meanwhile.
+    for dir in dirs.iter().flat_map(File::open).filter(|dir| pool::id(&fd_path(dir)) == Some(pool.id)) {
+        holders.insert(dir.metadata()?.ino());
+        for name in [MAP, BASE_MAP] {
+            match Map::read(&fd_path(&dir).join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Err(_) if name == MAP => dir.sync_all()?,
+                map => pages.extend(map.unwrap_or_default().pages),
+            }
+        }
+    }
+    if holders.len() as u64 != stat.nlink() {
+        return Err(io::Error::other("a snapshot has been moved or linked elsewhere, and may need them"));
+    }
+    // A removed map must not return after a power failure.
+    parents.iter().flat_map(File::open).try_for_each(|parent| parent.sync_all())?;
+    pool.file.sync_all()?;
+    let mut unused = BlockSet::default();
+    unused.set(1..stat.len().div_ceil(BLOCK), true);
+    pages.iter().try_for_each(|page| page.keep(&pool, &mut unused))?;
+    pool.free(&unused)?;
+    pool.set_clean(stat.nlink());
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! The stored form of a directory entry.
+
+use std::ffi::CString;
+use std::io;
+
+use fs_tree::entry::{Entry, EntryKind, Meta, split_time};
+use fs_tree::{DirEntry, Mark};
+use prost::{Message, Oneof};
+
+use super::damaged;
+
+/// An entry of the tree. The image of a block volume is a file with an empty path.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Node {
+    #[prost(bytes, tag = "1")]
+    pub(super) path: Vec<u8>,
+    /// `None` for a directory.
+    #[prost(oneof = "Kind", tags = "2, 3, 4, 5")]
+    pub(super) kind: Option<Kind>,
+    #[prost(uint64, tag = "6")]
+    device: u64,
+    /// The mode, the owner and the group.
+    #[prost(uint32, repeated, tag = "7")]
+    permissions: Vec<u32>,
+    /// The seconds and nanoseconds of the modification, then of the access.
+    #[prost(int64, repeated, tag = "8")]
+    times: Vec<i64>,
+    /// Pairs of a name and a value.
+    #[prost(bytes, repeated, tag = "9")]
+    xattrs: Vec<Vec<u8>>,
+    /// The content of a file.
+    #[prost(uint64, repeated, tag = "10")]
+    pub(super) runs: Vec<u64>,
+    /// The [`key`] of the source file.
+    #[prost(bytes, tag = "11")]
+    pub(super) key: Vec<u8>,
+    /// The source's ctime, if the content is current for as long as its version stays the same.
+    #[prost(int64, optional, tag = "12")]
+    pub(super) settled_at: Option<i64>,
+    #[prost(uint64, repeated, tag = "13")]
+    mark: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Oneof)]
+pub(super) enum Kind {
+    #[prost(uint64, tag = "2")]
+    File(u64),
+    #[prost(bytes, tag = "3")]
+    Symlink(Vec<u8>),
+    #[prost(bytes, tag = "4")]
+    HardLink(Vec<u8>),
+    #[prost(uint32, tag = "5")]
+    Special(u32),
+}
+
+/// Returns a name for a file that survives renames, and differs from all paths.
+pub(super) fn key(listed: &DirEntry<'_>) -> Vec<u8> {
+    format!("/{:x}/{:x}", listed.key.device, listed.key.inode).into_bytes()
+}
+
+impl Node {
+    pub(super) fn new(Entry { path, meta, kind }: Entry, listed: &DirEntry<'_>, mark: Option<Mark>) -> Self {
+        let (kind, device) = match kind {
+            EntryKind::Directory(_) => (None, 0),
+            EntryKind::File(size) => (Some(Kind::File(size)), 0),
+            EntryKind::Symlink(target) => (Some(Kind::Symlink(target)), 0),
+            EntryKind::HardLink(first) => (Some(Kind::HardLink(first)), 0),
+            EntryKind::Special(kind, device) => (Some(Kind::Special(kind)), device),
+        };
+        let accessed = split_time(listed.atime);
+        Self {
+            key: if matches!(kind, Some(Kind::File(_))) { key(listed) } else { Vec::new() },
+            path,
+            kind,
+            device,
+            permissions: vec![meta.mode, meta.user, meta.group],
+            times: vec![meta.modified.0, meta.modified.1, accessed.0, accessed.1],
+            xattrs: meta
+                .attributes
+                .into_iter()
+                .flat_map(|(name, value)| [name.into_bytes(), value])
+                .collect(),
+            mark: mark.map_or_else(Vec::new, |mark| vec![mark.history, mark.sequence]),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn entry(&self) -> io::Result<Entry> {
+        let (&[mode, user, group], times @ [_, _, _, _]) = (&self.permissions[..], &self.times[..]) else {
+            return Err(damaged());
+        };
+        let attributes =
+            self.xattrs.chunks_exact(2).map(|pair| Ok((CString::new(&*pair[0])?, pair[1].clone())));
+        let (modified, accessed) = ((times[0], times[1]), Some((times[2], times[3])));
+        let meta = Meta {
+            mode,
+            user,
+            group,
+            modified,
+            accessed,
+            attributes: attributes.collect::<io::Result<_>>()?,
+        };
+        let kind = match self.kind.clone() {
+            None => EntryKind::Directory(Vec::new()),
+            Some(Kind::File(size)) => EntryKind::File(size),
+            Some(Kind::Symlink(target)) => EntryKind::Symlink(target),
+            Some(Kind::HardLink(first)) => EntryKind::HardLink(first),
+            Some(Kind::Special(kind)) => EntryKind::Special(kind, self.device),
+        };
+        Ok(Entry { path: self.path.clone(), meta, kind })
+    }
+
+    /// Returns the size of a regular file.
+    pub(super) fn size(&self) -> Option<u64> {
+        if let Some(Kind::File(size)) = self.kind { Some(size) } else { None }
+    }
+
+    pub(super) fn mark(&self) -> Option<Mark> {
+        self.mark.first_chunk().map(|&[history, sequence]| Mark { history, sequence })
+    }
+
+    /// Returns whether the version of the source file proves that it has not changed.
+    pub(super) fn is_current(&self, listed: &DirEntry<'_>) -> bool {
+        self.settled_at.map(Into::into) == Some(listed.version.ctime)
+            && self.size() == Some(listed.version.size)
+            && self.times.starts_with(&<[i64; 2]>::from(split_time(listed.version.mtime)))
+    }
+}

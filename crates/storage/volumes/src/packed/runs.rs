@@ -1,0 +1,92 @@
+//! The places of a file's blocks in a pool, as pairs of a block count and the address of the first block.
+
+use std::ops::Range;
+
+/// The size of a block.
+pub(super) const BLOCK: u64 = 4096;
+/// The address of blocks that have only zeros, and are not stored.
+pub(super) const HOLE: u64 = 0;
+
+fn advance(address: u64, count: u64) -> u64 {
+    if address == HOLE { HOLE } else { address + count }
+}
+
+/// Appends blocks to a file.
+pub(super) fn push(runs: &mut Vec<u64>, count: u64, address: u64) {
+    match runs.last_chunk_mut() {
+        _ if count == 0 => {}
+        Some([length, first]) if advance(*first, *length) == address => *length += count,
+        _ => runs.extend([count, address]),
+    }
+}
+
+/// Returns the addresses that a file uses.
+pub(super) fn stored(runs: &[u64]) -> impl Iterator<Item = Range<u64>> {
+    runs.chunks_exact(2).filter(|run| run[1] != HOLE).map(|run| run[1]..run[1] + run[0])
+}
+
+/// Looks up blocks in ascending order. A hole follows the end of the file.
+pub(super) struct Cursor<'r> {
+    runs: &'r [u64],
+    start: u64,
+}
+
+impl<'r> Cursor<'r> {
+    pub(super) fn new(runs: &'r [u64]) -> Self {
+        Self { runs, start: 0 }
+    }
+
+    /// Returns the count and the address of the first run within `blocks`.
+    pub(super) fn first(&mut self, blocks: Range<u64>) -> (u64, u64) {
+        while let [count, address, rest @ ..] = self.runs {
+            let end = self.start + count;
+            if blocks.start < end {
+                return (end.min(blocks.end) - blocks.start, advance(*address, blocks.start - self.start));
+            }
+            (self.runs, self.start) = (rest, end);
+        }
+        (blocks.end - blocks.start, HOLE)
+    }
+
+    /// Appends `blocks` to another file.
+    pub(super) fn share(&mut self, mut blocks: Range<u64>, runs: &mut Vec<u64>) {
+        while !blocks.is_empty() {
+            let (count, address) = self.first(blocks.clone());
+            push(runs, count, address);
+            blocks.start += count;
+        }
+    }
+}
+
+/// A set of addresses.
+#[derive(Default)]
+pub(super) struct BlockSet(Vec<u64>);
+
+impl BlockSet {
+    pub(super) fn set(&mut self, mut blocks: Range<u64>, is_member: bool) {
+        self.0.resize(self.0.len().max(blocks.end.div_ceil(64) as usize), 0);
+        while !blocks.is_empty() {
+            let count = (blocks.end - blocks.start).min(64 - blocks.start % 64);
+            let (word, mask) =
+                (&mut self.0[blocks.start as usize / 64], u64::MAX >> (64 - count) << (blocks.start % 64));
+            *word = if is_member { *word | mask } else { *word & !mask };
+            blocks.start += count;
+        }
+    }
+
+    pub(super) fn ranges(&self) -> impl Iterator<Item = Range<u64>> {
+        let words = self.0.iter().zip(0_u64..).filter(|(word, _)| **word != 0);
+        let mut blocks = words
+            .flat_map(|(word, index)| {
+                (0..64).filter(move |bit| (word >> bit) & 1 == 1).map(move |bit: u64| index * 64 + bit)
+            })
+            .peekable();
+        std::iter::from_fn(move || {
+            let mut range = blocks.next().map(|first| first..first + 1)?;
+            while blocks.next_if_eq(&range.end).is_some() {
+                range.end += 1;
+            }
+            Some(range)
+        })
+    }
+}

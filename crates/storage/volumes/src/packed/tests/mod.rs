@@ -1,0 +1,237 @@
+mod disk;
+mod random;
+
+use std::cell::{Cell, RefCell};
+use std::os::unix::fs::{FileExt, MetadataExt};
+
+use fs_tree::OpenFile;
+
+use super::*;
+use crate::ReplaceStep;
+use disk::{DIRECTORY, Disk, KINDS, Kind, MIB, PAGE, Pods, contents, shell};
+
+const TABLE_BYTES: u64 = 36 * MIB;
+const CHANGED_BYTES: u64 = 64 * PAGE;
+const STAGED: &str = "live.replaced-1";
+
+fn counter(file: &str, name: &str) -> u64 {
+    let text = fs::read_to_string(Path::new("/proc/thread-self").join(file)).unwrap();
+    text.split_whitespace().skip_while(|word| *word != name).nth(1).unwrap().parse().unwrap()
+}
+
+/// Returns the bytes that `work` reads and writes.
+fn measure<T>(work: impl FnOnce() -> Result<T, VolumeError>) -> [u64; 2] {
+    let before = ["rchar:", "wchar:"].map(|name| (name, counter("io", name)));
+    work().unwrap();
+    before.map(|(name, before)| counter("io", name) - before)
+}
+
+fn with_table(file_system: &str, kind: Kind) -> Disk {
+    let disk = Disk::new(file_system, kind, 56);
+    disk.table().write_all_at(&vec![1; TABLE_BYTES as usize], 0).unwrap();
+    disk
+}
+
+fn update_pages(disk: &Disk, byte: u8) {
+    let table = disk.table();
+    (0..CHANGED_BYTES / PAGE)
+        .for_each(|page| table.write_all_at(&[byte; PAGE as usize], page * 67 * PAGE).unwrap());
+}
+
+/// Copies the volume, and returns the bytes that were read in each freeze.
+fn frozen_reads(disk: &Disk, spec: &VolumeSpec, last_write: &dyn Fn()) -> Vec<u64> {
+    let counts = RefCell::new(Vec::new());
+    let pods = |is_freezing: bool| {
+        is_freezing.then(last_write);
+        counts.borrow_mut().push(counter("io", "rchar:"));
+    };
+    disk.volumes.copy(spec, "live", &Pods(&pods)).unwrap();
+    assert_eq!(disk.contents(&spec.name), disk.contents("live"));
+    counts.take().chunks(2).map(|pair| pair[1] - pair[0]).collect()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn snapshots_and_rollbacks_cost_what_changed() {
+    for kind in KINDS {
+        let mut disk = with_table("ext4", kind);
+        let assert_small = |what: &str, bytes: &[u64]| {
+            println!("{kind:?}, {what}: {bytes:?}");
+            assert!(bytes.iter().all(|bytes| *bytes < 3 * CHANGED_BYTES));
+        };
+        assert_small(
+            "first freeze",
+            &frozen_reads(&disk, &disk.snapshot_spec("first"), &|| update_pages(&disk, 2)),
+        );
+        let (first, free) = (disk.contents("live"), disk.free_bytes());
+        update_pages(&disk, 3);
+        assert_small("second", &measure(|| disk.snapshot("second", &|_| ())));
+        assert_small("space", &[free - disk.free_bytes()]);
+        disk.reboot();
+        update_pages(&disk, 4);
+        let free = disk.free_bytes();
+        assert_small("freeze after a reboot", &frozen_reads(&disk, &disk.snapshot_spec("third"), &|| ()));
+        assert_small("space after a reboot", &[free - disk.free_bytes()]);
+        let (third, free) = (disk.contents("live"), disk.free_bytes());
+        disk.step("second", ReplaceStep::Purge).unwrap();
+        assert!(disk.free_bytes() >= free + CHANGED_BYTES);
+        assert_small("staging", &measure(|| disk.step(STAGED, ReplaceStep::StageSnapshot("first".into()))));
+        assert_small("rollback", &measure(|| disk.commit(STAGED, "rollback")));
+        assert_eq!(disk.contents("live"), first);
+        ["first", "third"].into_iter().for_each(|name| disk.step(name, ReplaceStep::Purge).unwrap());
+        disk.step(STAGED, ReplaceStep::StageTrashed).unwrap();
+        assert_small("undo", &measure(|| disk.commit(STAGED, "undo")));
+        assert_eq!(disk.contents("live"), third);
+        disk.empty_trash();
+        assert!(disk.free_bytes() >= free + TABLE_BYTES);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn freeze_copies_only_the_last_writes_and_is_repeated_if_tracking_is_lost() {
+    for (file_system, is_clone) in [("ext4", false), ("ext4", true), ("xfs", false)] {
+        let (disk, is_lost) = (with_table(file_system, DIRECTORY), Cell::new(false));
+        let mut spec = disk.snapshot_spec("copy");
+        spec.snapshot.take_if(|_| is_clone);
+        let reads = frozen_reads(&disk, &spec, &|| {
+            update_pages(&disk, 2 + u8::from(is_lost.get()));
+            if !is_lost.replace(true) {
+                let table = OpenFile { file: disk.table(), path: "table".into(), size: TABLE_BYTES };
+                let tracker = disk.volumes.tracker(&disk.data());
+                tracker.report_missed_write(&table, 0);
+                // The restart reads the kernel's types, which must not count as data.
+                tracker.changes(&table, fs_tree::FileKey { device: 0, inode: 0 }, None, true);
+            }
+        });
+        // A reflink would read nothing.
+        assert!(
+            matches!(reads[..], [..CHANGED_BYTES, last] if (CHANGED_BYTES..3 * CHANGED_BYTES).contains(&last)),
+            "{file_system}: {reads:?}"
+        );
+    }
+}
+
+fn with_snapshot() -> (Disk, PathBuf) {
+    let disk = Disk::new("ext4", DIRECTORY, 1);
+    disk.table().write_all_at(&vec![1; MIB as usize], 0).unwrap();
+    let dir = disk.snapshot("first", &|_| ()).unwrap();
+    (disk, dir)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn scrub_repairs_and_reports_a_difference() {
+    let (disk, dir) = with_snapshot();
+    Pool::open(&dir, true).unwrap().file.write_all_at(b"stale", MIB / 2).unwrap();
+    assert_ne!(disk.contents("first"), disk.contents("live"));
+    let mut map = Map::read(&dir.join(MAP)).unwrap();
+    map.scrubbed_at -= fs_tree::scrub::PERIOD_SECONDS;
+    map.write(&dir.join(MAP)).unwrap();
+    disk.snapshot("second", &|_| ()).unwrap();
+    assert_eq!(disk.contents("second"), disk.contents("live"));
+    assert!(disk.volumes.tracking_status(&disk.data()).missed_write.is_some());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn blocks_stay_while_a_map_is_elsewhere_damaged_or_being_read() {
+    let (disk, dir) = with_snapshot();
+    assert!(!has_plain_data(&dir), "older releases must find no data");
+    let (first, out) = (disk.contents("live"), disk.dir.path().join("out"));
+    disk.table().write_all_at(&vec![2; MIB as usize], 0).unwrap();
+    let second = disk.snapshot("second", &|_| ()).unwrap();
+    for (hide, undo) in [("mv first ..", "mv ../first ."), ("echo >> first/map", "truncate -s -1 first/map")]
+    {
+        disk.snapshot("third", &|_| ()).unwrap();
+        shell(&disk.volumes.dir, hide);
+        extract(&dir, &out).unwrap_err();
+        disk.step("third", ReplaceStep::Purge).unwrap();
+        shell(&disk.volumes.dir, undo);
+        assert_eq!(disk.contents("first"), first);
+    }
+    let reader = Packed::open(&dir).unwrap();
+    disk.step("first", ReplaceStep::Purge).unwrap();
+    fs::create_dir(&out).unwrap();
+    reader.unpack(&out, &Limits::new(0, &NoWriters)).unwrap();
+    extract(&second, &out).unwrap_err();
+    assert_eq!(contents(&out), first);
+    drop(reader);
+    disk.empty_trash();
+    disk.table().write_all_at(&vec![3; MIB as usize], 0).unwrap();
+    disk.snapshot("third", &|_| ()).unwrap();
+    assert!(second.join(POOL).metadata().unwrap().size() < 3 * MIB, "the holes are used again");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn rollback_that_is_killed_while_patching_loses_neither_state() {
+    for is_resumed in [false, true] {
+        let (disk, _) = with_snapshot();
+        disk.table().write_all_at(b"newest", 0).unwrap();
+        let (old, new) = (disk.contents("first"), disk.contents("live"));
+        disk.step(STAGED, ReplaceStep::StageSnapshot("first".into())).unwrap();
+        shell(&disk.volumes.dir, &format!("cp -al {STAGED} ../saved"));
+        disk.volumes.unpack_staged("live", STAGED).unwrap();
+        shell(&disk.volumes.dir, &format!("test ! -e live/data; mv {STAGED} .copying; mv ../saved {STAGED}"));
+        disk.volumes.remove_unfinished_copies().unwrap();
+        assert!(disk.volumes.has_data("live"));
+        if is_resumed { disk.commit(STAGED, "1") } else { disk.step(STAGED, ReplaceStep::Purge) }.unwrap();
+        assert_eq!(
+            contents(&disk.volumes.provision(&disk.spec).unwrap()),
+            if is_resumed { old } else { new }
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn plain_snapshot_of_an_older_release_is_rolled_back_to() {
+    let (disk, _) = with_snapshot();
+    shell(&disk.volumes.dir, "rm first/map first/blocks; cp -a live/data first");
+    let old = disk.contents("live");
+    disk.table().write_all_at(b"newest", 0).unwrap();
+    disk.snapshot("second", &|_| ()).unwrap();
+    disk.step(STAGED, ReplaceStep::StageSnapshot("first".into())).unwrap();
+    disk.commit(STAGED, "1").unwrap();
+    assert_eq!(disk.contents("live"), old);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn schedule_is_skipped_before_it_fills_the_disk() {
+    for file_system in ["ext4", "xfs"] {
+        let disk = with_table(file_system, DIRECTORY);
+        let reserve = disk.volumes.space().unwrap().total / 10;
+        shell(
+            disk.dir.path(),
+            &format!("fallocate -l {} mount/ballast", disk.free_bytes() - reserve - TABLE_BYTES * 3 / 2),
+        );
+        let take = |name| disk.volumes.copy_on_schedule(&disk.snapshot_spec(name), "live", &NoWriters);
+        take("first").unwrap();
+        disk.table().write_all_at(&vec![2; TABLE_BYTES as usize], 0).unwrap();
+        let (free, error) = (disk.free_bytes(), take("second").unwrap_err());
+        assert!(matches!(error, VolumeError::SnapshotSkipped { .. }), "{error}");
+        assert!(disk.free_bytes() + MIB > free.max(reserve), "{file_system}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_million_files_need_little_memory_and_share_their_map() {
+    let mut disk = Disk::new("ext4", DIRECTORY, 1);
+    shell(
+        disk.dir.path(),
+        "umount mount; mkfs.ext4 -qF -b 2048 -N 1010000 image 1G; mount -o loop image mount",
+    );
+    disk.volumes = Volumes::open(&disk.dir.path().join("mount/volumes")).unwrap();
+    let data = disk.volumes.provision(&disk.spec).unwrap();
+    for dir in (0..1000).map(|number| data.join(format!("directory-{number}"))) {
+        fs::create_dir(&dir).unwrap();
+        (0..1000).for_each(|number| drop(File::create(dir.join(format!("file-{number}"))).unwrap()));
+    }
+    let [_, written] = measure(|| disk.snapshot("first", &|_| ()));
+    let kibibytes = counter("status", "VmHWM:");
+    println!("{written} bytes written, {kibibytes}Ki of memory");
+    assert!(kibibytes < 150 << 10 && written < 100 * MIB);
+}
