@@ -52,8 +52,12 @@ pub fn wait_for_direct_writes(file: &File) -> io::Result<()> {
         // A write to an empty file changes the size when it completes.
         _ if metadata.len() == 0 || !sys::may_have_writers(file) => Ok(()),
         EXT4 => {
+            // A file system that forbids the request fails here, before the cost of a self-test or a scratch file.
+            move_no_extent(file, None)?;
             static PASSED: OnceLock<bool> = OnceLock::new();
             if PASSED.get().is_none() {
+                // Recent kernels reject `bigalloc` only with a donor. A failed self-test would repeat for every file.
+                wait_on_ext4(file)?;
                 let _ = PASSED.set(self_test(file, wait_on_ext4)?);
             }
             match PASSED.get() {
@@ -70,8 +74,14 @@ fn wait_on_ext4(file: &File) -> io::Result<()> {
     let donor = scratch_file(file)?;
     // Recent kernels reject an empty donor before they wait.
     donor.set_len(4096)?;
-    let writable = open(fd_path(file), OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
-    match sys::move_invalid_extent(&writable.into(), &donor) {
+    move_no_extent(file, Some(&donor))
+}
+
+/// Without a donor, the kernel rejects the request before it waits.
+fn move_no_extent(file: &File, donor: Option<&File>) -> io::Result<()> {
+    let flags = OFlags::RDWR | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let writable = File::from(open(fd_path(file), flags, Mode::empty())?);
+    match sys::move_invalid_extent(&writable, donor.unwrap_or(&writable)) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         result => result,
     }

@@ -67,3 +67,17 @@ fn file_with_a_writer_does_not_settle_where_no_call_waits() {
     let listing = root.scan(true).unwrap();
     assert_eq!(root.settle(&Vec::from_iter(listing.files())).unwrap(), [true, false]);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn file_system_that_rejects_the_call_gets_no_self_test() {
+    let disk = Disk::new("ext4 -O bigalloc", "rw");
+    shell(&disk.mount, "echo 1 > open");
+    let written = || {
+        let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<usize>().ok()).unwrap()
+    };
+    let (file, before) = (open_direct(&disk.mount.join("open")), written());
+    assert!(wait_for_direct_writes(&file).is_err());
+    assert!(written() - before < SELF_TEST_BYTES);
+}
