@@ -34,7 +34,7 @@ pub struct MissedWrite {
     pub time: SystemTime,
 }
 
-/// The write tracking of one instance. It ends with the process, unless it is told to [`persist`](Self::persist).
+/// The write tracking of one instance. It ends with the process, unless [`persist`](Self::persist) is called.
 #[derive(Debug, Default)]
 pub struct Tracking {
     dirs: OnceLock<Dirs>,

@@ -40,7 +40,7 @@ struct Update<'u> {
     file: &'u OpenFile,
     old: Cursor<'u>,
     new: Vec<u64>,
-    /// The ranges that have been stored anew, if they are needed.
+    /// The ranges that have been stored again, if they are needed.
     differing: Option<Vec<Range<u64>>>,
 }
 
