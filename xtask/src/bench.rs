@@ -6,9 +6,9 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, RSYNC, WIREFILTER};
+use crate::setup::{self, FIO, MKFS_EXT4, MKFS_XFS, MMDEBSTRAP, RSYNC, VALGRIND, WIREFILTER};
 use crate::shell::Runner;
-use crate::{cargo, images, root, shipped, target_dir};
+use crate::{cargo, host, images, root, shipped, target_dir};
 
 /// The command line of `cargo xtask bench`.
 #[derive(Clone, Debug, clap::Args)]
@@ -36,6 +36,17 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     let restic = ("restic", "restic", "backups are compared with its own");
     bench.env("PATH", setup::path_with(&[etcd, restic], &target_dir().join("tools"))?);
     runner.run(bench.args(&args.flags))
+}
+
+/// Counts the instructions of the build that `cargo install` produces, and fails if they exceed their limits.
+pub(crate) fn count_instructions() -> Result<()> {
+    setup::ensure_to_build(&[MMDEBSTRAP, VALGRIND])?;
+    let runner = Runner::new()?;
+    runner.run(cargo().args(["build", "--release", "--locked", "--package", "stead"]))?;
+    images::ensure(&["busybox:latest"], &target_dir().join("images"))?;
+    let mut bench = bench_command(&runner)?;
+    bench.args(["--instructions", "--stead"]).arg(target_dir().join("release/stead"));
+    runner.run(&mut host::as_root(&bench))
 }
 
 /// Builds the benchmark and returns the command that runs it.

@@ -98,6 +98,8 @@ enum Command {
     Ui(ui::Args),
     /// Benchmark stead against its targets and against upstream Kubernetes
     Bench(bench::Args),
+    /// Count the instructions of a create, a patch and a pod's life, and check their limits
+    Instructions,
     /// Record the profile for profile-guided optimisation
     #[command(alias = "profile")]
     Pgo,
@@ -139,6 +141,7 @@ fn main() -> ExitCode {
         Command::Bpf { write } => bpf::run(write),
         Command::Ui(args) => ui::run(&args),
         Command::Bench(args) => bench::run(&args),
+        Command::Instructions => bench::count_instructions(),
         Command::Pgo => pgo::run(),
         Command::Simulate(args) => simulate::run(&args),
         Command::Fuzz(args) => fuzz::run(&args),

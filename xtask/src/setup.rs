@@ -113,6 +113,13 @@ pub(crate) const SHELLCHECK: Requirement = Requirement {
 pub(crate) const FIO: Requirement =
     Requirement { program: "fio", packages: &["fio"], purpose: "the bench measures disks with it" };
 
+/// Counts instructions.
+pub(crate) const VALGRIND: Requirement = Requirement {
+    program: "valgrind",
+    packages: &["valgrind"],
+    purpose: "the benchmark counts instructions with it",
+};
+
 /// The baseline for volume moves.
 pub(crate) const RSYNC: Requirement = Requirement {
     program: "rsync",

@@ -215,6 +215,7 @@ fn nightly(session: &Session, report: &mut Report<'_>) {
     let unprivileged = session.unprivileged();
     report.step_unless(unprivileged, "container image", || try_packages(session, "podman"));
     report.step_unless(unprivileged, "upgrade", || runner.run(xtask().arg("upgrade")));
+    report.step_unless(unprivileged, "instructions", || runner.run(xtask().arg("instructions")));
     report.step_unless(unprivileged, "soak", || runner.run(xtask().args(["soak", "--minutes=20"])));
     report.step_unless(unprivileged, "arm64", || {
         runner.run(xtask().arg("package"))?;

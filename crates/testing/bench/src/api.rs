@@ -28,35 +28,25 @@ pub(crate) async fn measure(
     (label, goals): (&str, Goals),
     report: &mut Report,
 ) -> Result<()> {
-    let [create, get, patched] = goals;
+    let [create_goal, get_goal, patch_goal] = goals;
     let maps: Api<ConfigMap> = Api::namespaced(client.clone(), "default");
     for run in 1..=runs {
         eprintln!("{label}, {run} of {runs}");
         let mut times = Vec::with_capacity(OBJECT_COUNT);
         for i in 0..OBJECT_COUNT {
-            let object = json!({
-                "metadata": {"name": name(i), "labels": {"bench": "1"}},
-                "data": {"k": "v".repeat(200)},
-            });
-            let object = serde_json::from_value(object)?;
-            let start = Instant::now();
-            maps.create(&PostParams::default(), &object).await?;
-            times.push(start.elapsed().as_secs_f64());
+            times.push(create(&maps, i).await?);
         }
-        record_percentiles(report, &format!("{label} create"), Some(create), &mut times);
+        record_percentiles(report, &format!("{label} create"), Some(create_goal), &mut times);
         for i in 0..OBJECT_COUNT {
             let start = Instant::now();
             maps.get(&name(i)).await?;
             times.push(start.elapsed().as_secs_f64());
         }
-        record_percentiles(report, &format!("{label} get"), Some(get), &mut times);
+        record_percentiles(report, &format!("{label} get"), Some(get_goal), &mut times);
         for i in 0..OBJECT_COUNT {
-            let patch = Patch::Merge(json!({"data": {"i": i.to_string()}}));
-            let start = Instant::now();
-            maps.patch(&name(i), &PatchParams::default(), &patch).await?;
-            times.push(start.elapsed().as_secs_f64());
+            times.push(patch(&maps, i).await?);
         }
-        record_percentiles(report, &format!("{label} patch"), Some(patched), &mut times);
+        record_percentiles(report, &format!("{label} patch"), Some(patch_goal), &mut times);
         for _ in 0..LIST_COUNT {
             let start = Instant::now();
             maps.list(&ListParams::default().labels("bench=1")).await?;
@@ -71,6 +61,25 @@ pub(crate) async fn measure(
         record_percentiles(report, &format!("{label} delete"), None, &mut times);
     }
     Ok(())
+}
+
+/// Creates a ConfigMap, and returns the seconds that the request took.
+pub(crate) async fn create(maps: &Api<ConfigMap>, i: usize) -> Result<f64> {
+    let object = serde_json::from_value(json!({
+        "metadata": {"name": name(i), "labels": {"bench": "1"}},
+        "data": {"k": "v".repeat(200)},
+    }))?;
+    let start = Instant::now();
+    maps.create(&PostParams::default(), &object).await?;
+    Ok(start.elapsed().as_secs_f64())
+}
+
+/// Adds a key to a ConfigMap, and returns the seconds that the request took.
+pub(crate) async fn patch(maps: &Api<ConfigMap>, i: usize) -> Result<f64> {
+    let patch = Patch::Merge(json!({"data": {"i": i.to_string()}}));
+    let start = Instant::now();
+    maps.patch(&name(i), &PatchParams::default(), &patch).await?;
+    Ok(start.elapsed().as_secs_f64())
 }
 
 fn name(i: usize) -> String {

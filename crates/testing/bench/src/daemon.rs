@@ -13,7 +13,7 @@ use test_hosts::Host;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// The timeout for stead to report that it is ready.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The paths of the binary under test (a private copy), the image and the work directory.
 pub(crate) struct BenchPaths {
@@ -63,6 +63,8 @@ pub(crate) struct Daemon {
     process: Option<tokio::process::Child>,
     /// The simulated host to run on, or `None` for the local one.
     host: Option<Arc<Host>>,
+    /// The command that runs the daemon, such as a profiler; may be empty.
+    wrapper: Vec<String>,
     ended: bool,
 }
 
@@ -76,7 +78,15 @@ impl Daemon {
     pub(crate) fn prepare_on(paths: &BenchPaths, name: &str, host: Option<Arc<Host>>) -> Result<Self> {
         let dir = paths.work.join(format!("{name}-{}", std::process::id()));
         let log = paths.work.join(format!("{name}.log"));
-        let daemon = Self { stead: paths.stead.clone(), dir, log, process: None, host, ended: false };
+        let daemon = Self {
+            stead: paths.stead.clone(),
+            dir,
+            log,
+            process: None,
+            host,
+            wrapper: Vec::new(),
+            ended: false,
+        };
         let imported = daemon.command(&["image", "import"]).arg(&paths.busybox).output();
         let imported = imported.with_context(|| format!("cannot run {}", paths.stead.display()))?;
         ensure!(
@@ -88,6 +98,11 @@ impl Daemon {
         // Flush the import's dirty pages, so that their writeback is not measured.
         nix::unistd::sync();
         Ok(daemon)
+    }
+
+    /// Makes later starts run stead as the argument of another command.
+    pub(crate) fn run_under(&mut self, wrapper: &[&str]) {
+        self.wrapper = wrapper.iter().copied().map(str::to_owned).collect();
     }
 
     /// Starts stead with a node and returns the time until it is ready.
@@ -106,7 +121,7 @@ impl Daemon {
     /// Runs stead with the given arguments and returns the time until it is ready.
     pub(crate) async fn launch(&mut self, args: &[&str], env: &[(&str, &str)]) -> Result<Duration> {
         let log = File::create(&self.log).with_context(|| format!("cannot write {}", self.log.display()))?;
-        let mut command = tokio::process::Command::from(self.command(args));
+        let mut command = tokio::process::Command::from(self.command_under(&self.wrapper, args));
         command.envs(env.iter().copied());
         // Use a separate process group, so that Ctrl-C reaches only the benchmark, which then stops stead cleanly.
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).process_group(0);
@@ -137,8 +152,7 @@ impl Daemon {
 
     /// Returns the client configuration for this instance.
     pub(crate) async fn config(&self) -> Result<Config> {
-        let kubeconfig = Kubeconfig::read_from(self.dir.join("kubeconfig"))?;
-        Ok(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)
+        read_kubeconfig(&self.dir.join("kubeconfig")).await
     }
 
     /// Returns the PID of the stead process.
@@ -185,11 +199,16 @@ impl Daemon {
     }
 
     fn command(&self, args: &[&str]) -> Command {
+        self.command_under(&[], args)
+    }
+
+    fn command_under(&self, wrapper: &[String], args: &[&str]) -> Command {
+        let words: Vec<&Path> = wrapper.iter().map(Path::new).chain([self.stead.as_path()]).collect();
         let mut command = match &self.host {
-            Some(host) => host.command(&self.stead),
-            None => Command::new(&self.stead),
+            Some(host) => host.command(words[0]),
+            None => Command::new(words[0]),
         };
-        command.arg("--data-dir").arg(&self.dir).args(args);
+        command.args(&words[1..]).arg("--data-dir").arg(&self.dir).args(args);
         command
     }
 }
@@ -200,6 +219,11 @@ impl Drop for Daemon {
             eprintln!("bench: {} is left behind: {error:#}", self.dir.display());
         }
     }
+}
+
+/// Returns the client configuration of a kubeconfig's current context.
+pub(crate) async fn read_kubeconfig(path: &Path) -> Result<Config> {
+    Ok(Config::from_custom_kubeconfig(Kubeconfig::read_from(path)?, &KubeConfigOptions::default()).await?)
 }
 
 /// Returns pod and service CIDRs in the upper half of 10.0.0.0/8, derived from the PID to avoid other instances on the

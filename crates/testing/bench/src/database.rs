@@ -93,7 +93,7 @@ fn deploy(daemon: &Daemon) -> Result<[Setup; 5]> {
         setup("in a pod without seccomp", "unconfined", LOOPBACK.to_owned(), Goal::NONE),
         setup("with seccomp", "directory", LOOPBACK.to_owned(), Goal::NONE),
         setup("across the bridge", "client", pod_ip, Goal::NONE),
-        setup("through a ClusterIP", "client", cluster_ip("directory")?, Goal::target(0.95)),
+        setup("through a ClusterIP", "client", cluster_ip("directory")?, Goal::target(0.90)),
         setup("with an image volume", "client", cluster_ip("image")?, Goal::target(0.90)),
     ])
 }

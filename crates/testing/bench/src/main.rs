@@ -1,18 +1,20 @@
 //! Black-box benchmarks of stead from a client's point of view.
 //!
 //! The tool starts its own stead instances, drives them over HTTPS with kube-rs, and prints medians next to their
-//! goals. It uses one client and times from the request to the watch event that reports completion. It is not a test:
-//! it fails only if stead does.
+//! goals. It uses one client and times from the request to the watch event that reports completion. No time makes it
+//! fail; only instruction counts have limits.
 //!
 //! **Only user-visible behavior is measured**, and each result's name states what it includes.
 
 mod api;
 mod backup;
+mod comparison;
 mod daemon;
 mod database;
 mod disk;
 mod fake_nodes;
 mod idle;
+mod instructions;
 mod jobs;
 mod large;
 mod large_cluster;
@@ -86,6 +88,13 @@ struct Args {
     /// Print a latency breakdown for one pod instead
     #[arg(long)]
     trace: bool,
+    /// Compare requests and StatefulSets by turns with another stead binary, or with the cluster of a kubeconfig, which
+    /// needs the busybox image; repeatable
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["only", "quick", "trace"])]
+    against: Vec<PathBuf>,
+    /// Count instructions with Valgrind instead, and fail if they exceed their limits
+    #[arg(long, conflicts_with_all = ["only", "quick", "trace", "against"])]
+    instructions: bool,
 }
 
 /// A group of benchmarks that can run on its own.
@@ -172,52 +181,67 @@ async fn run(args: &Args) -> Result<()> {
     if args.trace {
         return trace::run(&paths).await;
     }
-    let mut report = Report::default();
-    if args.is_selected(Part::Start) {
-        cold_starts(&paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Idle) {
-        idle::measure_fresh(&paths, &mut report).await?;
-    }
-    if args.is_selected(Part::Scrape) {
-        scrape::measure(&paths, args.runs, &mut report).await?;
-    }
-    if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.is_selected(part)) {
-        warm_benchmarks(&paths, args, &mut report).await?;
-    }
-    if args.is_selected(Part::Node) {
-        disk::measure(&paths, &mut report).await?;
-        snapshots::measure(&paths, &mut report).await?;
-        node::measure(&paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Jobs) {
-        jobs::measure(&paths, args.jobs, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Scale) {
-        scale::measure(&paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Crowd) {
-        large_cluster::measure(&paths, &mut report).await?;
-    }
-    if args.is_selected(Part::Machines) {
-        multi_node::measure(&paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Backup) {
-        backup::measure(&paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?;
-    }
-    if args.is_selected(Part::Move) {
-        moves::measure(&paths, &args.images, args.backup.pgbench_scale, args.runs.min(3), &mut report)
-            .await?;
-    }
-    if args.is_selected(Part::Large) {
-        large::measure(&paths, &args.images, &args.large, args.runs.min(3), &mut report).await?;
-    }
-    if args.is_selected(Part::Database) {
-        database::measure(&paths, &args.images, args.runs, &mut report).await?;
-    }
+    let report = if args.instructions {
+        instructions::measure(&paths).await?
+    } else if args.against.is_empty() {
+        measure_parts(&paths, args).await?
+    } else {
+        comparison::measure(paths, &args.against, &args.images, args.runs).await?
+    };
     let text = if args.json { report.json()? + "\n" } else { report.table() };
     print!("{text}");
+    if args.instructions {
+        report
+            .check_limits()
+            .with_context(|| format!("see Callgrind's profiles in {}", args.work.display()))?;
+    }
     Ok(())
+}
+
+async fn measure_parts(paths: &daemon::BenchPaths, args: &Args) -> Result<Report> {
+    let mut report = Report::default();
+    if args.is_selected(Part::Start) {
+        cold_starts(paths, args.runs, &mut report).await?;
+    }
+    if args.is_selected(Part::Idle) {
+        idle::measure_fresh(paths, &mut report).await?;
+    }
+    if args.is_selected(Part::Scrape) {
+        scrape::measure(paths, args.runs, &mut report).await?;
+    }
+    if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.is_selected(part)) {
+        warm_benchmarks(paths, args, &mut report).await?;
+    }
+    if args.is_selected(Part::Node) {
+        disk::measure(paths, &mut report).await?;
+        snapshots::measure(paths, &mut report).await?;
+        node::measure(paths, args.runs, &mut report).await?;
+    }
+    if args.is_selected(Part::Jobs) {
+        jobs::measure(paths, args.jobs, args.runs, &mut report).await?;
+    }
+    if args.is_selected(Part::Scale) {
+        scale::measure(paths, args.runs, &mut report).await?;
+    }
+    if args.is_selected(Part::Crowd) {
+        large_cluster::measure(paths, &mut report).await?;
+    }
+    if args.is_selected(Part::Machines) {
+        multi_node::measure(paths, args.runs, &mut report).await?;
+    }
+    if args.is_selected(Part::Backup) {
+        backup::measure(paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?;
+    }
+    if args.is_selected(Part::Move) {
+        moves::measure(paths, &args.images, args.backup.pgbench_scale, args.runs.min(3), &mut report).await?;
+    }
+    if args.is_selected(Part::Large) {
+        large::measure(paths, &args.images, &args.large, args.runs.min(3), &mut report).await?;
+    }
+    if args.is_selected(Part::Database) {
+        database::measure(paths, &args.images, args.runs, &mut report).await?;
+    }
+    Ok(report)
 }
 
 /// Runs the benchmarks that share one long-lived instance.

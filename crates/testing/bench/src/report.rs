@@ -1,6 +1,6 @@
 //! Benchmark results and their goals.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde_json::json;
 
 /// The unit of a measurement.
@@ -14,6 +14,7 @@ pub(crate) enum Unit {
     Ratio,
     Gigabits,
     MegabytesPerSecond,
+    Thousands,
 }
 
 impl Unit {
@@ -27,6 +28,7 @@ impl Unit {
             Self::Ratio => "×",
             Self::Gigabits => "Gbit/s",
             Self::MegabytesPerSecond => "MB/s",
+            Self::Thousands => "k",
         }
     }
 }
@@ -92,6 +94,32 @@ impl Report {
     /// Adds a sample to a row.
     pub(crate) fn add(&mut self, row: RowId, value: f64) {
         self.rows[row.0].values.push(value);
+    }
+
+    /// Appends a peer's rows, each with the ratio of its median to that of this report.
+    pub(crate) fn add_peer(&mut self, name: &str, peer: Self) {
+        for row in peer.rows {
+            let own = self.rows.iter().find(|own| own.label == row.label).and_then(Row::summary);
+            let ratio = own.zip(row.summary()).map(|([_, own, _], [_, other, _])| other / own);
+            let (label, goal) = (format!("{name}: {}", row.label), Goal::NONE);
+            let ratio = Row {
+                label: format!("{label}, ratio"),
+                unit: Unit::Ratio,
+                goal,
+                values: Vec::from_iter(ratio),
+            };
+            self.rows.extend([Row { label, goal, ..row }, ratio]);
+        }
+    }
+
+    /// Fails if a median is above its goal.
+    pub(crate) fn check_limits(&self) -> Result<()> {
+        for row @ Row { label, unit, .. } in &self.rows {
+            let (Some([_, median, _]), Some(limit)) = (row.summary(), row.goal.0) else { continue };
+            let unit = unit.name();
+            ensure!(median <= limit, "{label}: {median:.0} {unit} is above the limit of {limit} {unit}");
+        }
+        Ok(())
     }
 
     /// Formats the report as a human-readable table.
@@ -178,6 +206,28 @@ mod tests {
             lines.collect::<Vec<_>>()
         };
         assert_eq!(squeezed(&report.table()), squeezed(expected));
+    }
+
+    fn report_of(values: &[f64]) -> Report {
+        let mut report = Report::default();
+        let row = report.row("create", Unit::Thousands, Goal::target(4.0));
+        values.iter().for_each(|value| report.add(row, *value));
+        report
+    }
+
+    #[test]
+    fn peer_is_compared_by_medians() {
+        let mut report = report_of(&[1.0, 2.0, 90.0]);
+        report.add_peer("old", report_of(&[6.0, 7.0, 5.0]));
+        let ratio = report.rows.last().unwrap();
+        assert_eq!((&*ratio.label, &*ratio.values), ("old: create, ratio", &[3.0][..]));
+    }
+
+    #[test]
+    fn count_above_its_limit_is_an_error() {
+        assert!(report_of(&[4.0]).check_limits().is_ok());
+        let error = report_of(&[5.0]).check_limits().unwrap_err();
+        assert_eq!(error.to_string(), "create: 5 k is above the limit of 4 k");
     }
 
     #[test]

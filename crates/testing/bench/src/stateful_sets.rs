@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use futures::{StreamExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
+use k8s_openapi::api::core::v1::{Namespace, Pod, Service, ServiceAccount};
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PostParams, WatchEvent, WatchParams};
 use kube::{Api, Client, ResourceExt};
 use serde::de::DeserializeOwned;
@@ -40,6 +40,16 @@ impl StatefulSetRun {
         if namespace != "default" {
             let object = serde_json::from_value(json!({"metadata": {"name": namespace}}))?;
             namespaces.create(&PostParams::default(), &object).await?;
+            // Kubernetes rejects pods until a controller has created their ServiceAccount.
+            let accounts: Api<ServiceAccount> = Api::namespaced(client.clone(), namespace);
+            let list = accounts.list(&ListParams::default()).await?;
+            if list.items.is_empty() {
+                let version = list.metadata.resource_version.unwrap_or_default();
+                watch_until(&accounts, version, "a ServiceAccount", |event| {
+                    matches!(event, WatchEvent::Added(_))
+                })
+                .await?;
+            }
         }
         if let Some(service) = &workload.service {
             let services: Api<Service> = Api::namespaced(client.clone(), namespace);
@@ -75,6 +85,19 @@ impl StatefulSetRun {
                     && status.updated_replicas == Some(self.replicas)
                     && status.ready_replicas == Some(self.replicas)
                     && status.current_revision == status.update_revision
+            })
+        })
+        .await?;
+        Ok(start.elapsed())
+    }
+
+    /// Returns the time until the status reports no replicas.
+    pub(crate) async fn scale_to_zero(&self) -> Result<Duration> {
+        let start = Instant::now();
+        self.patch(&json!({"spec": {"replicas": 0}})).await?;
+        self.wait("no replicas", |set| {
+            set.status.as_ref().is_some_and(|status| {
+                status.observed_generation == set.metadata.generation && status.replicas == 0
             })
         })
         .await?;
