@@ -45,7 +45,7 @@ impl Explainer<'_> {
 impl Explainer<'_> {
     /// Returns a cause if the first pod that the plan creates for `owner` refers to a missing Secret or ConfigMap.
     fn planned_pod_missing_references(&self, owner: &str, plan: &Plan) -> Option<Cause> {
-        let pod = Pod::read(planned_pod(plan)?.clone().into()).ok()?;
+        let pod = Pod::read(planned_pod(plan)?.into()).ok()?;
         let missing = references::missing(self.world, &pod);
         let pod_name = pod.metadata.name.map_or_else(|| "a pod".to_owned(), |name| format!("pod/{name}"));
         (!missing.is_empty()).then(|| {

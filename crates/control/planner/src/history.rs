@@ -61,7 +61,7 @@ fn raw_template(revision: &ControllerRevision) -> Option<&Value> {
 /// The pod template that a revision holds.
 pub fn revision_template(revision: &ControllerRevision) -> PodTemplateSpec {
     // An unparsable template becomes the empty one, which never equals a real template.
-    raw_template(revision).and_then(|t| PodTemplateSpec::read(t.clone().into()).ok()).unwrap_or_default()
+    raw_template(revision).and_then(|t| PodTemplateSpec::read(t.into()).ok()).unwrap_or_default()
 }
 
 /// Builds a revision of the owner's template with an unused name (`newRevision`). The label `hash_label` is set to the

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use codec::Codec;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::pod_actions::is_terminal;
 use planner::{Change, Key, Object, World};
@@ -314,5 +315,5 @@ fn pod_from_sandbox(host: &Host, sandbox: &SandboxStatus) -> Pod {
         "metadata": {"name": config.name, "namespace": config.namespace, "uid": config.id},
         "spec": {"nodeName": host.config.name, "hostNetwork": config.host_network, "containers": []},
     });
-    serde_json::from_value(pod).unwrap_or_default()
+    Pod::read(pod.into()).unwrap_or_default()
 }

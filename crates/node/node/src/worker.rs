@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use backoff::Backoff;
+use codec::Codec;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -349,7 +350,8 @@ impl Worker {
             return Ok(());
         }
         let meta = json!({"uid": self.handle.uid, "resourceVersion": pod.metadata.resource_version});
-        let patch = json!({"metadata": meta, "status": status});
+        let mut patch = json!({"metadata": meta});
+        patch["status"] = status.write().map_err(|error| error.to_string())?;
         match self.host.executor.patch_status(&object_ref(pod), &patch).await {
             Ok(()) => Ok(()),
             Err(error) if error.is_stale() => Err(StepError::Stale),

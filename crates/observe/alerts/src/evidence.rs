@@ -7,13 +7,13 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use client::{collection_in, send_json};
+use codec::Codec;
 use explain::warnings::{Evaluator, Evidence};
 use http::Method;
 use k8s_openapi::api::core::v1::Event;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use planner::world::strip_group;
 use planner::{KindName, World};
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -64,7 +64,7 @@ async fn read_events(cx: &Context) -> Option<Vec<Event>> {
     let mut events = Vec::new();
     for reason in reasons {
         let query = format!("&fieldSelector=involvedObject.kind%3DPod,reason%3D{reason}");
-        events.extend(list(cx, "/api/v1/events", &query, |event| Event::deserialize(event).ok()).await?);
+        events.extend(list(cx, "/api/v1/events", &query, |event| Event::read(event.into()).ok()).await?);
     }
     Some(events)
 }

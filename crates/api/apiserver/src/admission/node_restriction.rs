@@ -115,7 +115,7 @@ async fn driver_requests_audience(
     pod: &Value,
     audience: &str,
 ) -> Result<bool, Status> {
-    let Ok(Object::Pod(pod)) = Object::read(("v1", "Pod"), pod.clone()) else { return Ok(false) };
+    let Ok(Object::Pod(pod)) = Object::read(("v1", "Pod"), pod) else { return Ok(false) };
     let world = load_related(chain, &|world| node_restriction::audience_lookups(&pod, world)).await?;
     Ok(node_restriction::driver_requests_audience(&pod, &world, audience))
 }

@@ -21,7 +21,7 @@ const GENERATION: (&str, &str) = ("deprecated.daemonset.template.generation", "p
 pub fn violations(world: &World, key: &Key, plan: &Plan, now: Timestamp) -> Vec<String> {
     let created = plan.actions.iter().filter_map(|action| match action {
         Action::Create(object) if object["kind"] == "Pod" => {
-            Some(Pod::read(object.clone().into()).unwrap_or_default())
+            Some(Pod::read(object.into()).unwrap_or_default())
         }
         _ => None,
     });

@@ -1,6 +1,7 @@
 //! Ephemeral containers, which join a running pod for debugging, run once, and do not otherwise affect it (`kubectl
 //! debug`; KEP-277).
 
+use codec::Codec;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, EphemeralContainer, Pod};
 
@@ -25,9 +26,9 @@ fn ephemeral_specs(pod: &Pod) -> &[EphemeralContainer] {
 
 /// Converts through JSON: the types differ only in `targetContainerName`.
 fn as_container(ephemeral: &EphemeralContainer) -> Option<Container> {
-    let mut value = serde_json::to_value(ephemeral).ok()?;
+    let mut value = ephemeral.write().ok()?;
     value.as_object_mut()?.remove("targetContainerName");
-    serde_json::from_value(value).ok()
+    Container::read(value.into()).ok()
 }
 
 /// Returns whether the ephemeral container has yet to run. It never reruns, even after a lost sandbox.

@@ -15,6 +15,7 @@ pub const SHARE_WITH_STANDBY: &str = "stead.dev/share-with-standby";
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Prefetch {
     /// The pod, as if it were bound to that node.
+    #[serde(with = "codec")]
     pub pod: Pod,
     /// The pod's image pull Secrets, which the node cannot read yet.
     pub secrets: Vec<Secret>,

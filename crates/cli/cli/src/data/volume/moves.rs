@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use apimachinery::time::human_age;
+use codec::Codec;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use planner::stateful_set::ordinal_of_claim;
@@ -127,7 +128,7 @@ pub async fn promote(cluster: &Cluster, args: &PromoteArgs) -> Result<()> {
     );
     let sets = get(cluster, "apis/apps/v1", "statefulsets").await?.unwrap_or_default();
     for set in sets["items"].as_array().into_iter().flatten() {
-        let set = StatefulSet::deserialize(set)?;
+        let set = StatefulSet::read(set.into())?;
         if let Some(warning) = ordinal_of_claim(&set, claim).and(replication_warning(&set)) {
             writeln!(cluster.console.err, "Warning: {warning}");
         }

@@ -2,6 +2,7 @@
 
 use apimachinery::annotations::REPLICATION;
 use apimachinery::meta::ObjectExt;
+use codec::Codec;
 use serde_json::Value;
 use templates::{Existing, Manifest, Request};
 
@@ -46,7 +47,7 @@ pub(super) async fn warn_about_majority(session: &Session, manifest: &Manifest) 
     let Ok(nodes) = session.api.get(&session.resource("nodes").await?.collection(None)).await else {
         return Ok(());
     };
-    let nodes = items(nodes).into_iter().filter_map(|node| serde_json::from_value(node).ok());
+    let nodes = items(nodes).into_iter().filter_map(|node| Codec::read(node.into()).ok());
     if nodes.filter(|node| !planner::nodes::is_witness(node)).count() == 2 {
         session.eprintln(format!(
             "Warning: {} needs a majority of its own members, so with two nodes the loss of one can stop it, even \

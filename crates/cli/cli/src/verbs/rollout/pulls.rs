@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
+use codec::Codec;
 use k8s_openapi::api::core::v1::Event;
-use serde::Deserialize;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -53,7 +53,8 @@ async fn current_pulls(
         let url = session.resource("events").await?.collection(Some(namespace));
         let list =
             session.api.get(&url.with("fieldSelector", format!("involvedObject.uid={}", pod.uid()))).await?;
-        let events = Vec::<Event>::deserialize(&list["items"]).unwrap_or_default();
+        let items = list["items"].as_array().into_iter().flatten();
+        let events: Vec<_> = items.filter_map(|event| Event::read(event.into()).ok()).collect();
         for event in events.iter().filter(|event| explain::is_current_pull(event, &events)) {
             let message = event.message.as_deref().unwrap_or_default().replace(char::is_control, " ");
             lines.insert(format!("pod/{}: {message}", pod.name()));

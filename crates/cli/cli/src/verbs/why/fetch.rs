@@ -2,6 +2,7 @@
 
 use apimachinery::interner::intern;
 use apimachinery::meta::ObjectExt;
+use codec::Codec;
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Event;
 use planner::World;
@@ -238,7 +239,7 @@ async fn events(session: &Session, namespace: Option<&str>, of_cluster: bool) ->
         urls.push(resource.collection(Some(CLUSTER_EVENTS_NAMESPACE)));
     }
     let lists = try_join_all(urls.iter().map(|url| api.get(url))).await?;
-    let events = lists.into_iter().flat_map(items).map(serde_json::from_value);
+    let events = lists.into_iter().flat_map(items).map(|event| Event::read(event.into()));
     events
         .collect::<Result<_, _>>()
         .map_err(|e| Error::plain(format!("cannot read the server's events: {e}")))

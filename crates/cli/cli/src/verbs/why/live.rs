@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
+use codec::Codec;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use k8s_openapi::api::core::v1::Event;
@@ -200,7 +201,7 @@ impl<'a> View<'a> {
     }
 
     fn apply_events(&mut self, update: WatchUpdate) {
-        let read = |event| serde_json::from_value::<Event>(event).ok();
+        let read = |event: Value| Event::read(event.into()).ok();
         match update {
             WatchUpdate::List(list) => self.events = items(list).into_iter().filter_map(read).collect(),
             WatchUpdate::Change(change, event) => {
