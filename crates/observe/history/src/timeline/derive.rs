@@ -265,9 +265,10 @@ fn event(write: &Write, base: &Entry) -> Option<Entry> {
     let is_warning = event["type"] == "Warning";
     let is_routine = ROUTINE_EVENTS.contains(&text(&event["reason"]))
         || text(&event["message"]).starts_with("Stopping container");
-    let step = event_steps(event)
-        .pop()
-        .filter(|step| (is_warning || !is_routine) && step.rank != Rank::Condition)?;
+    if is_routine && !is_warning {
+        return None;
+    }
+    let step = event_steps(event).pop().filter(|step| step.rank != Rank::Condition)?;
     let is_repetition = event_steps(&write.old).pop().is_some_and(|last| {
         let is_soon = last.count.ilog2() == step.count.ilog2()
             && last.time.second() / 3600 == step.time.second() / 3600;

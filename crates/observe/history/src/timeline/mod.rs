@@ -3,6 +3,7 @@
 //! Entries describe the difference between an object before and after a write, so a restart repeats none. Steps that
 //! current objects also show use the wording of `explain::timeline`, which lets clients merge the two.
 
+mod decode;
 mod derive;
 mod entry;
 mod fields;

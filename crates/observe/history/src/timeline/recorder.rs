@@ -11,9 +11,11 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::NodeServices;
 
+use super::decode;
 use super::derive::{self, Write};
 use super::entry::{Category, Entry, StoredEntry};
 use super::output::Run;
@@ -26,6 +28,8 @@ use crate::{History, Record, Stream, blocking};
 const MAX_BATCH: usize = 64;
 /// The time for which writes accumulate, so that recording them does not compete with the start of a pod.
 const BATCH_DELAY: Duration = Duration::from_millis(200);
+/// The minimum time between batches, so that a client's consecutive writes do not each wake several threads.
+const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// The maximum number of exits that wait for their output. Further ones are recorded without it.
 const MAX_FETCHES: usize = 64;
 /// The maximum size of the entries that wait for the disk, in bytes.
@@ -108,7 +112,7 @@ impl Recorder {
     pub async fn run(mut self, stop: CancellationToken) {
         stop.run_until_cancelled(self.informers.synced()).await;
         self.load_relations();
-        let mut is_behind = false;
+        let (mut is_behind, mut next_batch) = (false, Instant::now());
         loop {
             self.report_losses();
             self.append().await;
@@ -125,8 +129,12 @@ impl Recorder {
                 () = tokio::time::sleep(RETRY_INTERVAL), if self.is_failing || self.lost > 0 => {}
             }
             if !is_behind && !batch.is_empty() {
+                if next_batch > Instant::now() {
+                    tokio::time::sleep_until(next_batch).await;
+                }
                 stop.run_until_cancelled(tokio::time::timeout(BATCH_DELAY, self.queue.urgent.notified()))
                     .await;
+                next_batch = Instant::now() + MIN_BATCH_INTERVAL;
                 let room = MAX_BATCH - batch.len();
                 batch.extend(std::iter::from_fn(|| self.messages.try_recv().ok()).take(room));
             }
@@ -157,8 +165,7 @@ impl Recorder {
 
     fn record(&mut self, write: ObservedWrite, stop: &CancellationToken) {
         let ObservedWrite { kind, user, time, old, new } = write;
-        let decoded =
-            [old, new].map(|bytes| bytes.map_or(Ok(Value::Null), |bytes| serde_json::from_slice(&bytes)));
+        let decoded = [old, new].map(|bytes| bytes.map_or(Ok(Value::Null), |bytes| decode::object(&bytes)));
         let [Ok(old), Ok(new)] = decoded else { return };
         let write = Write { kind, user, time, old, new };
         // A panic over one object must not end the recording of all others.
