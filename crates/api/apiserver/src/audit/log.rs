@@ -19,6 +19,8 @@ pub use self::file::Rotation;
 const MAX_QUEUED_BYTES: usize = 16 << 20;
 /// The hourly size of rate-limited events.
 const RATE_LIMIT_BYTES: usize = 256 << 10;
+/// The pause when the queue is empty. Requests that end meanwhile need not wake the thread.
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// The file is synced after this time without events.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The maximum wait for the disk at shutdown.
@@ -148,7 +150,12 @@ fn write_events(destination: Destination, receiver: &mpsc::Receiver<Message>, co
         Destination::File(path, rotation) => Some(LogFile::new(path, rotation)),
     };
     while let Ok(first) = receiver.recv() {
-        let burst = std::iter::from_fn(|| receiver.recv_timeout(SYNC_DELAY).ok());
+        let burst = std::iter::from_fn(|| {
+            receiver.try_recv().ok().or_else(|| {
+                std::thread::sleep(BATCH_DELAY);
+                receiver.recv_timeout(SYNC_DELAY).ok()
+            })
+        });
         for message in std::iter::once(first).chain(burst) {
             match message {
                 Message::Flush(done) => _ = done.send(()),
