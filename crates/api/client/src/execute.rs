@@ -413,12 +413,14 @@ impl Executor {
     }
 }
 
-/// Returns whether two adjacent actions may run concurrently: creates of one kind, or bindings in an independent plan.
-/// Deletions stay sequential, as an ordered StatefulSet guarantees.
+/// Returns whether two adjacent actions may run concurrently.
 fn can_run_concurrently(plan: &Plan, one: &Action, next: &Action) -> bool {
     match (one, next) {
         (Action::Create(one), Action::Create(next)) => one["kind"] == next["kind"],
         (Action::Bind { .. }, Action::Bind { .. }) => plan.independent,
+        (Action::Delete { target: one, .. }, Action::Delete { target: next, .. }) => {
+            plan.concurrent_deletions && one.kind == next.kind
+        }
         _ => false,
     }
 }

@@ -36,8 +36,8 @@ pub enum EventType {
     Warning,
 }
 
-/// An API write. A plan's actions run in order; only consecutive creates of one kind, and the bindings of an
-/// independent plan, may run concurrently.
+/// An API write. A plan's actions run in order; only consecutive creates of one kind, the bindings of an
+/// independent plan, and [`Plan::concurrent_deletions`] may run concurrently.
 ///
 /// Every action on an existing object carries its UID or resourceVersion, so that the API rejects a plan computed from
 /// a stale snapshot.
@@ -160,6 +160,8 @@ pub struct Plan {
     pub actions: Vec<Action>,
     /// Whether the actions do not depend on each other: a failure of one does not stop the rest.
     pub independent: bool,
+    /// Whether consecutive deletions of one kind may run concurrently.
+    pub concurrent_deletions: bool,
     /// Plan again after this long at the latest, even if nothing changes.
     pub requeue_after: Option<SignedDuration>,
     /// The dependencies that currently block progress.

@@ -154,6 +154,26 @@ async fn creates_run_concurrently_after_first_succeeds() {
     assert_eq!(barrier.0.load(Ordering::Relaxed), 3);
 }
 
+#[tokio::test(start_paused = true)]
+async fn deletions_overlap_only_if_the_plan_allows_it() {
+    for (concurrent_deletions, expected) in [(false, 1), (true, 3)] {
+        let received = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&received);
+        let service = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            std::future::pending::<Result<http::Response<kube::client::Body>, Infallible>>()
+        });
+        let client = kube::Client::new(service, "default");
+        let recorder = Recorder::new(client.clone(), "test-controller", "here", clock());
+        let executor = Executor::new(client.clone(), Informers::new(client, clock()), recorder);
+        let actions = vec![Action::Delete { target: set(), resource_version: None, grace_period: None }; 3];
+        let plan = Plan { actions, independent: true, concurrent_deletions, ..Plan::default() };
+        // The paused clock advances only when no task can proceed.
+        tokio::time::timeout(std::time::Duration::from_secs(1), executor.execute(&plan)).await.unwrap_err();
+        assert_eq!(received.load(Ordering::Relaxed), expected);
+    }
+}
+
 #[tokio::test]
 async fn independent_actions_continue_after_failure() {
     let api = refusing(409, "AlreadyExists");

@@ -215,6 +215,8 @@ fn plan_set(
     // rest.
     plan.independent =
         !revisions.is_new && (!view.is_ordered() || storage::claim_templates(snapshot.set).is_empty());
+    // As upstream, a Parallel set scales down in no particular order.
+    plan.concurrent_deletions = !view.is_ordered() && view.condemned.len() > 1;
     plan
 }
 
