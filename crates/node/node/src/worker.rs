@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use codec::Codec;
+use futures::future::join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -115,6 +116,8 @@ struct State {
     reported_waiting: bool,
     /// The `startTime` of the first plan.
     start_time: Option<Option<Time>>,
+    /// The time at which the worker started.
+    created_at: Instant,
 }
 
 impl Default for State {
@@ -144,6 +147,7 @@ impl Default for State {
             admission: None,
             reported_waiting: false,
             start_time: None,
+            created_at: Instant::now(),
         }
     }
 }
@@ -237,6 +241,16 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<
     }
 }
 
+/// Returns whether two adjacent actions of a plan may run concurrently.
+fn can_overlap(one: &PodAction, next: &PodAction, has_run: bool) -> bool {
+    match (one, next) {
+        // Once a pod has run, its sandbox shows that its volumes were checked.
+        (PodAction::PrepareVolumes, PodAction::RunSandbox) => !has_run,
+        (PodAction::RemoveSandbox, PodAction::TeardownVolumes) => true,
+        _ => false,
+    }
+}
+
 fn footprint(snapshot: &Snapshot<'_>) -> Footprint {
     if snapshot.volumes != Volumes::Absent || snapshot.records.iter().any(Record::is_alive) {
         Footprint::Alive
@@ -270,6 +284,9 @@ impl Worker {
         self.fetch_references().await;
         self.refresh_volumes().await;
         let pod = self.handle.pod();
+        if let Some(delay) = self.first_status_delay(&pod) {
+            return Ok(Step::Wait(Some(delay)));
+        }
         self.shorten_kills(&pod);
         self.start_probers(&pod);
         let snapshot = self.snapshot(&pod);
@@ -359,13 +376,16 @@ impl Worker {
         }
     }
 
-    /// Executes actions in order. Returns whether the pod is finished.
+    /// Executes actions in order, except those that [`can_overlap`]. Returns whether the pod is finished.
     async fn execute_actions(self: &Arc<Self>, actions: &[PodAction]) -> Result<bool, String> {
-        for action in actions {
-            if *action == PodAction::Finish {
+        let has_run = self.handle.has_run();
+        for group in actions.chunk_by(|one, next| can_overlap(one, next, has_run)) {
+            if group == [PodAction::Finish] {
                 return self.finish().await;
             }
-            self.execute_action(action).await?;
+            // A failure must not cancel the other action.
+            let results = join_all(group.iter().map(|action| self.execute_action(action))).await;
+            results.into_iter().collect::<Result<(), _>>()?;
         }
         if !actions.is_empty() {
             // Sync again immediately, because no other event may report these changes.

@@ -293,8 +293,11 @@ impl Inner {
         // A cleanup that failed on a full disk is retried, and must not write exit records during the removal.
         let mut cleaned_up = sandbox.cleaned_up.lock().await;
         let deletions = Arc::clone(&self.deletions);
+        let has_stopped = *cleaned_up;
         blocking(move || {
-            cleanup::kill_processes(&tree, &record)?;
+            if !has_stopped {
+                cleanup::kill_processes(&tree, &record)?;
+            }
             cleanup::remove_sandbox_state(&tree, &deletions, &dir, &record)
         })
         .await?;

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use node_plan::pod_actions::{PodAction, PodPlan, Record};
 
 use super::{Handle, StepError, Worker};
-use crate::host::Host;
+use crate::host::{Host, lock};
 
 /// The time that the setup may take before the first status is written.
 const STATUS_DELAY: Duration = Duration::from_secs(1);
@@ -35,6 +35,14 @@ impl Worker {
             tracing::warn!(pod = %worker.handle.key.name, "{error}");
         }
         worker.handle.mark_synced();
+    }
+
+    /// Returns how much longer a new pod waits for its predecessor before it writes a status.
+    /// The wait is usually so short that the status would be outdated immediately.
+    pub(super) fn first_status_delay(&self, pod: &Pod) -> Option<Duration> {
+        let is_new = pod.status.as_ref().is_none_or(|status| status.start_time.is_none());
+        let is_waiting = is_new && self.handle.has_predecessor() && !self.is_terminating(pod);
+        STATUS_DELAY.checked_sub(lock(&self.state).created_at.elapsed()).filter(|_| is_waiting)
     }
 
     /// Sets up a pod's volumes and sandbox. The intermediate status would be outdated immediately, so it is written
