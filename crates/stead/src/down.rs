@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use cli::console::format_error;
 use cli::outln;
 use cluster::join::Membership;
 use cluster::state::{self, Removal};
@@ -63,7 +64,7 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     state::stop_orphaned_etcd(&instance);
     runtime.block_on(stop_pods(&instance, if is_graceful { Order::Graceful } else { Order::Concurrent }))?;
     if is_member && let Err(error) = runtime.block_on(notify_server(&instance, down.purge)) {
-        eprintln!("stead: {error:#}: if this node will not return, run `stead node remove` on the server");
+        eprintln!("stead: {}", describe_notify_error(&error, !down.purge && shares_state(&instance)));
     }
     let dir = instance.dir.display();
     if !down.purge {
@@ -140,6 +141,18 @@ async fn notify_server(instance: &Instance, is_permanent: bool) -> Result<()> {
         Err(_) if membership.removed.is_cancelled() => Ok(()),
         result => result,
     }
+}
+
+/// Describes a failure of [`notify_server`]. A stopped member that `keeps_state` may itself complete the quorum, so the
+/// other server's advice for a lost quorum does not apply.
+fn describe_notify_error(error: &anyhow::Error, keeps_state: bool) -> String {
+    if keeps_state
+        && matches!(error.downcast_ref::<kube::Error>(), Some(kube::Error::Api(status)) if status.code == 503)
+    {
+        return "the API is unavailable without this node, so its pods are not replaced while it is down"
+            .to_owned();
+    }
+    format!("{}: if this node will not return, run `stead node remove` on the server", format_error(error))
 }
 
 /// Describes the files that a purge left in the data directory, and their purpose.
@@ -228,6 +241,21 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn orderly_shutdown_of_a_voter_advises_no_recovery() {
+        let mut status = kube::core::Status::failure("quorum is lost", "ServiceUnavailable");
+        status.code = 503;
+        let error = anyhow::Error::new(kube::Error::Api(status.boxed())).context("cannot notify b");
+        assert_eq!(
+            describe_notify_error(&error, true),
+            "the API is unavailable without this node, so its pods are not replaced while it is down"
+        );
+        assert_eq!(
+            describe_notify_error(&error, false),
+            "cannot notify b: quorum is lost: if this node will not return, run `stead node remove` on the server"
+        );
+    }
 
     #[test]
     fn purge_lists_and_explains_remaining_files() {
