@@ -40,7 +40,7 @@ enum CertificateCommand {
 
 #[derive(Clone, Debug, clap::Args)]
 struct Rotate {
-    /// Also replace the cluster CA and its key, which revokes all copied kubeconfigs
+    /// Also replace the cluster CA and its key, which revokes all client certificates
     #[arg(long)]
     ca: bool,
     /// Do not ask for confirmation
@@ -148,7 +148,7 @@ fn describe(progress: &Progress) -> String {
 }
 
 fn confirm() -> Result<()> {
-    let effect = "a new CA revokes every copied kubeconfig and every certificate issued to a user";
+    let effect = "a new CA revokes every copy of the admin kubeconfig and every certificate issued to a user";
     if !std::io::stdin().is_terminal() {
         bail!("{effect}: confirm with --yes");
     }
