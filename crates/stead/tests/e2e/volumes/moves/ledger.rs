@@ -134,6 +134,12 @@ impl Ledger {
         self.assert_rows(stead, 0, node, |row| row.node != lost_node || row.uptime < synced);
     }
 
+    /// The same after the restore of a backup, which has the rows that were acknowledged before `time`.
+    #[track_caller]
+    pub(super) fn assert_restored(&self, stead: &Stead, node: &str, time: Timestamp) {
+        self.assert_promoted(stead, node, node, &time.to_string());
+    }
+
     #[track_caller]
     fn assert_rows(&self, stead: &Stead, ordinal: u32, node: &str, is_required: impl Fn(&Row) -> bool) {
         let (pod, before) = (format!("{}-{ordinal}", self.name), self.rows(ordinal).len());

@@ -2,6 +2,8 @@
 //!
 //! `cargo xtask upgrade` runs this with an older release. Otherwise the nodes only restart.
 
+mod servers;
+
 use std::path::PathBuf;
 
 use super::ledger::Ledger;
@@ -12,9 +14,15 @@ use crate::harness::Hosts;
 /// Overwrites a block of a large file, and prints the file's checksum.
 const CHANGE: &str = "dd if=/dev/urandom of=/data/large bs=8k seek=$((RANDOM % 500)) count=1 conv=notrunc && md5sum /data/large";
 
-fn upgrade_in_order(order: [&str; 3]) {
+/// Returns the binaries to upgrade from and to.
+fn older_and_newer() -> (PathBuf, PathBuf) {
     let newer = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
     let older = std::env::var_os("STEAD_TEST_OLDER").map_or_else(|| newer.clone(), PathBuf::from);
+    (older, newer)
+}
+
+fn upgrade_in_order(order: [&str; 3]) {
+    let (older, newer) = older_and_newer();
     let (hosts, dir) = (Hosts::new(3), tempfile::tempdir().expect("a directory"));
     let installations = [0, 1, 2].map(|number| hosts.share(number));
     installations.iter().for_each(|host| host.install(&older));
