@@ -9,14 +9,22 @@ use anyhow::{Context, Result};
 use crate::shell::{self, Runner};
 use crate::test::prerequisites::Scope;
 use crate::test::session::Session;
-use crate::{cargo, root, target_dir};
+use crate::{cargo, root, target_dir, xtask};
 
 /// The upgrade test. The end-to-end suite runs it with the same release on both sides.
 const TEST: &str =
     "upgrades::machines::machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on";
-/// The tests of standby copies, moves and backups, and the first release that has them all.
-const STORAGE_TESTS: &str = "volumes::moves::releases::";
-const STORAGE_COMMIT: &str = "bfba4343356a474326f35d068899d9ddccbbd5c4";
+/// All other tests that read [`OLDER`]. They need at least [`RELEASE_0_2`].
+const TESTS_SINCE_0_2: [&str; 4] = [
+    "images::remote::nightly_worker_of_the_previous_release_copies_an_import",
+    "ipv6::ranges::nightly_older_nodes_join_a_dual_stack_cluster",
+    "ipv6::ranges::nightly_ranges_survive_a_downgrade",
+    "volumes::moves::releases::",
+];
+/// The images that those tests need besides the default tier's.
+const EXTRA_IMAGES: [&str; 2] = ["curl", "timescaledb-ha"];
+/// The commit of release 0.2.0.
+const RELEASE_0_2: &str = "bfba4343356a474326f35d068899d9ddccbbd5c4";
 /// The environment variable with the older binary's path.
 const OLDER: &str = "STEAD_TEST_OLDER";
 /// The first commit that supports mixed-version clusters.
@@ -30,21 +38,25 @@ pub(crate) struct Args {
     from: String,
 }
 
-/// Builds the older release beside this one, and runs the test with both.
+/// Builds the older release beside this one, and runs the tests with both.
 ///
 /// # Errors
 ///
 /// When a write fails, a pod is touched, or the releases are incompatible.
 pub(crate) fn run(args: &Args) -> Result<()> {
+    session_with(&args.from)?.run_long_tests(Scope::Default, &[TEST], &["--no-capture"])?;
+    let is_recent = git().args(["merge-base", "--is-ancestor", RELEASE_0_2, &args.from]).status()?.success();
+    // A session cannot be reused, because a run removes its directory.
+    let session = session_with(if is_recent { args.from.as_str() } else { RELEASE_0_2 })?;
+    session.runner.run(xtask().arg("images").args(EXTRA_IMAGES))?;
+    session.run_long_tests(Scope::Default, &TESTS_SINCE_0_2, &["--no-capture"])
+}
+
+/// Returns a session whose tests use `commit` as the older release.
+fn session_with(commit: &str) -> Result<Session> {
     let mut session = Session::with_containers()?;
-    session.set_variable(OLDER, build(&session.runner, &args.from, &target_dir())?);
-    session.run_long_tests(Scope::Default, &[TEST], &["--no-capture"])?;
-    let has_storage =
-        git().args(["merge-base", "--is-ancestor", STORAGE_COMMIT, &args.from]).status()?.success();
-    if !has_storage {
-        session.set_variable(OLDER, build(&session.runner, STORAGE_COMMIT, &target_dir())?);
-    }
-    session.run_long_tests(Scope::Default, &[STORAGE_TESTS], &["--no-capture"])
+    session.set_variable(OLDER, build(&session.runner, commit, &target_dir())?);
+    Ok(session)
 }
 
 /// Builds and caches the binary of a commit.
