@@ -229,7 +229,9 @@ pub(super) async fn has_other_servers(instance: &Instance, config: &StoreConfig)
     let Backend::Etcd(endpoints) = &config.location.backend else { return Ok(true) };
     let candidate = Candidate { name: String::new(), address: String::new() };
     let election = Election::new(&options(instance, config, endpoints.clone())?, candidate)?;
-    Ok(election.admitted().await?.len() > 1)
+    // A server that was removed while it was off is not admitted, and neither is a survivor that has become standalone.
+    let name = instance.node_name()?;
+    Ok(!matches!(election.admitted().await?.as_slice(), [only] if Some(&only.name) == name.as_ref()))
 }
 
 #[cfg(test)]

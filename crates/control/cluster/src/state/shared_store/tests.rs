@@ -8,7 +8,8 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::state::flags::StoreLocation;
-use crate::state::{StoreJoinInfo, accept};
+use crate::state::managed_etcd::{self, ManagedEtcd};
+use crate::state::{StoreJoinInfo, accept, remove_external};
 
 /// A timeout longer than any operation in these tests.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -79,6 +80,33 @@ async fn wait_for_members(shared: &SharedStore, expected: &str) {
         // Poll as well, because a member's start is not announced.
         let _ = timeout(Duration::from_millis(100), changes.changed()).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn only_the_last_server_purges_an_external_etcd() {
+    let [external, a, removed] = ["etcd", "a", "b"].map(|name| Server::new(name, "127.0.0.1"));
+    let _etcd = ManagedEtcd::start(&external.instance(), None).unwrap();
+    let endpoints = vec![managed_etcd::endpoint(&external.instance())];
+    let state = StoreConfig::new(StoreLocation {
+        backend: Backend::Etcd(endpoints.clone()),
+        ..StoreLocation::default()
+    });
+    let options = options(&a.instance(), &state, endpoints).unwrap();
+    drop(Etcd::open(&options).await.unwrap());
+    let record = StoreRecord { state, shared: Some(EtcdMembership::default()), ..StoreRecord::default() };
+    for server in [&a, &removed] {
+        record.write(&server.instance()).unwrap();
+        server.instance().save_node_name(&server.candidate.name).unwrap();
+    }
+
+    remove_external(&removed.instance()).await.unwrap();
+    assert!(Etcd::exists(&options).await.unwrap(), "a standalone survivor keeps the state");
+    Election::new(&options, a.candidate.clone()).unwrap().admit(&a.candidate).await.unwrap();
+    remove_external(&removed.instance()).await.unwrap();
+    assert!(Etcd::exists(&options).await.unwrap(), "the only admitted server keeps the state");
+    remove_external(&a.instance()).await.unwrap();
+    assert!(!Etcd::exists(&options).await.unwrap());
 }
 
 #[tokio::test(flavor = "multi_thread")]
