@@ -165,7 +165,8 @@ fn spec_changes(write: &Write, base: &Entry) -> Vec<Entry> {
     let (old, new, kind) = (&write.old, &write.new, built_in(write.kind));
     let is_workload = matches!(kind, "StatefulSet" | "Deployment" | "DaemonSet");
     let is_resize = kind == "PersistentVolumeClaim" && old["spec"]["resources"] != new["spec"]["resources"];
-    if old.is_null() || (is_component(&write.user) && !is_workload && !is_resize) {
+    let is_unchanged = is_workload && old["spec"] == new["spec"];
+    if old.is_null() || is_unchanged || (is_component(&write.user) && !is_workload && !is_resize) {
         return Vec::new();
     }
     let mut entries = Vec::new();
@@ -238,6 +239,9 @@ fn steps(write: &Write, base: &Entry) -> Vec<Entry> {
 /// Returns the steps of an object after its creation. Container runs that `latest` no longer lists are omitted, because
 /// a later run in the same second has identical steps.
 fn status_steps(object: &Value, latest: &Value) -> Vec<Step> {
+    if object["status"].is_null() && !object.is_terminating() {
+        return Vec::new();
+    }
     let mut status = object["status"].clone();
     for field in ["initContainerStatuses", "containerStatuses"] {
         for container in status.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten() {

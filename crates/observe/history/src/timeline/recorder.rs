@@ -8,14 +8,13 @@ use apiserver::ApiServer;
 use apiserver::history::{HistoryResource, ObservedWrite};
 use client::Informers;
 use jiff::Timestamp;
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::NodeServices;
 
-use super::decode;
+use super::decode::Decoder;
 use super::derive::{self, Write};
 use super::entry::{Category, Entry, StoredEntry};
 use super::output::Run;
@@ -139,11 +138,12 @@ impl Recorder {
                 batch.extend(std::iter::from_fn(|| self.messages.try_recv().ok()).take(room));
             }
             is_behind = !self.messages.is_empty();
+            let mut decoder = Decoder::default();
             for message in batch {
                 // Controllers and the node react to a write first.
                 tokio::task::yield_now().await;
                 match message {
-                    Message::Write(write, _permit) => self.record(write, &stop),
+                    Message::Write(write, _permit) => self.record(write, &mut decoder, &stop),
                     Message::Flush(reader) => self.readers.push(reader),
                 }
             }
@@ -163,10 +163,9 @@ impl Recorder {
         self.relations = Relations::from_objects(objects);
     }
 
-    fn record(&mut self, write: ObservedWrite, stop: &CancellationToken) {
-        let ObservedWrite { kind, user, time, old, new } = write;
-        let decoded = [old, new].map(|bytes| bytes.map_or(Ok(Value::Null), |bytes| decode::object(&bytes)));
-        let [Ok(old), Ok(new)] = decoded else { return };
+    fn record(&mut self, write: ObservedWrite, decoder: &mut Decoder, stop: &CancellationToken) {
+        let ObservedWrite { kind, user, time, old, new: new_json } = write;
+        let [Ok(old), Ok(new)] = [&old, &new_json].map(|json| decoder.decode(json.as_ref())) else { return };
         let write = Write { kind, user, time, old, new };
         // A panic over one object must not end the recording of all others.
         let entries = catch_unwind(AssertUnwindSafe(|| derive::entries(&write, &mut self.relations)));
@@ -186,6 +185,7 @@ impl Recorder {
                 stored
             });
         }
+        decoder.keep(new_json, write.new);
     }
 
     /// Records a gap in the timeline, once the overload or the disk failure has ended.
