@@ -11,6 +11,7 @@ mod restart;
 mod risk_reports;
 mod selinux;
 mod servers;
+mod signals;
 mod standalone;
 mod volume_copies;
 mod witness;
@@ -36,9 +37,9 @@ use datadir::{Instance, data_disk, log_rotation};
 use network::Network;
 use nix::sys::stat::{Mode, umask};
 use rustix::thread::disable_transparent_huge_pages;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
+use self::signals::ShutdownSignals;
 use crate::notify;
 
 /// The time that blocking work may continue after everything else has stopped.
@@ -320,9 +321,10 @@ async fn serve(
         let effective = reloaded.as_ref().unwrap_or(effective);
         let components = Components { is_for_shutdown: up.for_shutdown, ..Components::default() };
         let outcome = tokio::select! {
+            biased;
+            () = signals.first() => Ok(ExitAction::Exit),
             outcome = run_components(up, effective, instance, &components, join_config) => outcome,
             pause = control.serve(|| components.snapshot_source()) => Ok(ExitAction::Pause(pause)),
-            () = signals.recv() => Ok(ExitAction::Exit),
             () = components.pods_stopped.cancelled() => Ok(ExitAction::Exit),
         };
         if matches!(outcome, Ok(ExitAction::Exit)) {
@@ -331,7 +333,7 @@ async fn serve(
         }
         let closed = tokio::select! {
             closed = components.shutdown() => closed,
-            () = signals.recv() => Err(anyhow!("received a second signal: graceful shutdown was aborted")),
+            () = signals.second() => Err(anyhow!("received a second signal: graceful shutdown was aborted")),
         };
         // After a failed start, tear down the network unless pods use it.
         if let (Err(_), false, Some(network)) = (&outcome, instance.has_sandboxes(), components.network.get())
@@ -350,7 +352,7 @@ async fn serve(
                 join_config = None;
                 tokio::select! {
                     () = pause.wait() => {}
-                    () = signals.recv() => return Ok(()),
+                    () = signals.first() => return Ok(()),
                 }
                 reloaded = Some(EffectiveSettings::resolve(&up.settings.raw, &instance.dir, &[])?);
             }
@@ -459,26 +461,6 @@ impl Components {
             shared_store.stop().await;
         }
         closed
-    }
-}
-
-/// The signals that stop stead.
-struct ShutdownSignals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl ShutdownSignals {
-    fn listen() -> Result<Self> {
-        let listen = |kind| signal(kind).context("cannot listen to signals");
-        Ok(Self { terminate: listen(SignalKind::terminate())?, interrupt: listen(SignalKind::interrupt())? })
-    }
-
-    async fn recv(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
     }
 }
 
