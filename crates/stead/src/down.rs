@@ -6,12 +6,13 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use cli::console::format_error;
 use cli::outln;
 use cluster::join::Membership;
-use cluster::state;
+use cluster::state::{self, Removal};
 use datadir::Instance;
 use network::Network;
 use node::shutdown::Order;
@@ -24,6 +25,9 @@ use crate::{shutdown, stop};
 
 /// The timeout for connecting to another server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum wait for a removal to complete, which covers a change of leader.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Flags of `stead down`.
 #[derive(Clone, Debug, clap::Args)]
@@ -42,16 +46,9 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     if down.purge && !down.yes && !confirm_purge(&instance)? {
         bail!("nothing was removed");
     }
-    if down.purge && other_servers_reachable(&instance)? {
-        let name = instance.node_name()?.unwrap_or_default();
-        let role = if instance.is_witness() { "the witness" } else { "one of several servers" };
-        bail!(
-            "this node is {role} and holds part of the cluster state: remove it first, with \
-             `{} {name}`",
-            instance.command("node remove")
-        );
-    }
-    let is_member = instance.has_joined() || instance.is_ha_server();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let is_removed = down.purge && runtime.block_on(check_removal(&instance))?;
+    let is_member = !is_removed && (instance.has_joined() || instance.is_ha_server());
     // A purge deletes the data that an ordered shutdown protects, except for the data of peers on other nodes.
     let is_graceful = !down.purge || is_member && instance.lock_holder().is_some();
     // A volume needs its final sync even if its pod stopped before.
@@ -65,17 +62,17 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     stop::terminate(&instance)?;
     let _lock = instance.lock()?;
     state::stop_orphaned_etcd(&instance);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(stop_pods(&instance, if is_graceful { Order::Graceful } else { Order::Concurrent }))?;
     if is_member && let Err(error) = runtime.block_on(notify_server(&instance, down.purge)) {
-        eprintln!("stead: {error:#}: if this node will not return, run `stead node remove` on the server");
+        eprintln!("stead: {}", describe_notify_error(&error, !down.purge && shares_state(&instance)));
     }
     let dir = instance.dir.display();
     if !down.purge {
         outln!("stead is down; state and volumes stay in {dir}");
         return Ok(());
     }
-    if let Err(error) = runtime.block_on(state::remove_external(&instance)) {
+    // After a removal, the state in an external etcd belongs to the remaining servers.
+    if !is_removed && let Err(error) = runtime.block_on(state::remove_external(&instance)) {
         eprintln!("stead: cannot delete the state in etcd, so it remains there: {error:#}");
     }
     let others = instance.purge()?;
@@ -87,16 +84,49 @@ pub(crate) fn run(down: &Down, data_dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether another server of the cluster accepts connections.
-fn other_servers_reachable(instance: &Instance) -> Result<bool> {
-    if !instance.is_ha_server() && !cluster::witness::is_enrolled(instance) {
+/// Returns whether this is a server or witness that was removed, and waits for a removal in progress. Fails if another
+/// server accepts connections and may need this node's copy of the state.
+async fn check_removal(instance: &Instance) -> Result<bool> {
+    if !shares_state(instance) {
         return Ok(false);
     }
-    let addresses = instance.servers()?;
+    let others = other_servers(instance)?;
+    if !others.iter().any(|addr| TcpStream::connect_timeout(addr, CONNECT_TIMEOUT).is_ok()) {
+        return Ok(false);
+    }
+    let (started, mut progress) = (Instant::now(), None);
+    while progress != Some(Removal::NotStarted) && started.elapsed() < REMOVAL_TIMEOUT {
+        progress = progress.max(Removal::query(instance, &others).await);
+        // A running daemon deletes its copy once the others no longer need it.
+        if progress == Some(Removal::Complete) || !(instance.has_state() || shares_state(instance)) {
+            return Ok(true);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    if progress == Some(Removal::Pending) {
+        bail!(
+            "this node was removed, but the others may still need its etcd: start it with `{}` unless it is \
+             running, and try again when it has exited",
+            instance.command("up")
+        );
+    }
+    let name = instance.node_name()?.unwrap_or_default();
+    let role = if instance.is_witness() { "the witness" } else { "one of several servers" };
+    bail!(
+        "this node is {role} and holds part of the cluster state: remove it first, with `{} {name}`",
+        instance.command("node remove")
+    )
+}
+
+fn shares_state(instance: &Instance) -> bool {
+    instance.is_ha_server() || cluster::witness::is_enrolled(instance)
+}
+
+/// Returns the addresses of the cluster's servers on other hosts.
+fn other_servers(instance: &Instance) -> Result<Vec<SocketAddr>> {
     // Only local addresses can be bound.
     let is_remote = |addr: &SocketAddr| TcpListener::bind((addr.ip(), 0)).is_err();
-    let mut others = addresses.iter().filter_map(|address| address.parse().ok()).filter(is_remote);
-    Ok(others.any(|addr| TcpStream::connect_timeout(&addr, CONNECT_TIMEOUT).is_ok()))
+    Ok(instance.servers()?.iter().filter_map(|address| address.parse().ok()).filter(is_remote).collect())
 }
 
 /// Notifies the server that this node no longer runs pods, or that it is leaving permanently.
@@ -111,6 +141,18 @@ async fn notify_server(instance: &Instance, is_permanent: bool) -> Result<()> {
         Err(_) if membership.removed.is_cancelled() => Ok(()),
         result => result,
     }
+}
+
+/// Describes a failure of [`notify_server`]. A stopped member that `keeps_state` may itself complete the quorum, so the
+/// other server's advice for a lost quorum does not apply.
+fn describe_notify_error(error: &anyhow::Error, keeps_state: bool) -> String {
+    if keeps_state
+        && matches!(error.downcast_ref::<kube::Error>(), Some(kube::Error::Api(status)) if status.code == 503)
+    {
+        return "the API is unavailable without this node, so its pods are not replaced while it is down"
+            .to_owned();
+    }
+    format!("{}: if this node will not return, run `stead node remove` on the server", format_error(error))
 }
 
 /// Describes the files that a purge left in the data directory, and their purpose.
@@ -199,6 +241,21 @@ async fn stop_pods(instance: &Instance, order: Order) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn orderly_shutdown_of_a_voter_advises_no_recovery() {
+        let mut status = kube::core::Status::failure("quorum is lost", "ServiceUnavailable");
+        status.code = 503;
+        let error = anyhow::Error::new(kube::Error::Api(status.boxed())).context("cannot notify b");
+        assert_eq!(
+            describe_notify_error(&error, true),
+            "the API is unavailable without this node, so its pods are not replaced while it is down"
+        );
+        assert_eq!(
+            describe_notify_error(&error, false),
+            "cannot notify b: quorum is lost: if this node will not return, run `stead node remove` on the server"
+        );
+    }
 
     #[test]
     fn purge_lists_and_explains_remaining_files() {

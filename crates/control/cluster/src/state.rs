@@ -18,6 +18,7 @@ mod outage;
 mod quorum;
 mod record;
 pub mod recovery;
+mod removal;
 mod shared_store;
 mod show;
 mod tracker;
@@ -45,6 +46,7 @@ pub use self::member::PORTS as ETCD_PORTS;
 pub use self::migration::MOVE;
 pub use self::outage::Outage;
 use self::record::{StoreConfig, StoreRecord};
+pub use self::removal::Removal;
 pub use self::shared_store::SharedStore;
 pub use self::tracker::{MigrationTarget, StoreTracker};
 

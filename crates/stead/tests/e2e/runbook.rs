@@ -38,6 +38,13 @@ impl Node {
         self.0.up();
     }
 
+    /// Purges the node, and leaves an empty data directory for the harness to clean up.
+    fn purge(&self) {
+        self.run("down --purge --yes");
+        assert!(!self.dir().join("etcd").exists());
+        datadir::Instance::open(self.dir()).expect("a data directory");
+    }
+
     /// Gives the volume of the StatefulSet `db` a standby copy.
     fn protect_db(&self) {
         let class = self.field("pvc/data-db-0", ".spec.storageClassName");

@@ -115,7 +115,9 @@ fn removed_first_server_takes_no_setting_along_and_blocks_nothing() {
     a.wait("jsonpath={.status.readyToUse}=true", "volumesnapshot/old");
     let saved = b.run("store snapshot");
 
+    a.expect_refusal("down --purge --yes", "remove it first");
     b.run("node remove a");
+    a.purge();
     a.0.wait_for_exit();
     b.expect_starts("db", 3);
     assert_eq!(links("node/b"), "routes");

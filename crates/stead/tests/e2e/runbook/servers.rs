@@ -126,6 +126,7 @@ fn servers_change_their_addresses_and_are_lost_one_by_one() {
     c.crash();
     assert_eq!(status(a)["members"][2], voter("c", false), "the failure is reported immediately");
     run_section("One server is lost", &[a]);
+    hosts[2].set_link_up(true);
 
     // Of two servers, one is a learner, which can also be reset.
     let learner = poll(|| {
@@ -135,6 +136,8 @@ fn servers_change_their_addresses_and_are_lost_one_by_one() {
         };
         (0..2).find(is_learner).ok_or_else(|| status.to_string())
     });
+    // It was removed while it was off.
+    c.purge();
     let (survivor, lost) = ([a, b][learner], [b, a][learner]);
     survivor.write("last");
     let data = survivor.dir().join("etcd/member/snap/db");
