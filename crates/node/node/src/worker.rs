@@ -284,13 +284,13 @@ impl Worker {
         self.fetch_references().await;
         self.refresh_volumes().await;
         let pod = self.handle.pod();
-        if let Some(delay) = self.first_status_delay(&pod) {
-            return Ok(Step::Wait(Some(delay)));
-        }
         self.shorten_kills(&pod);
         self.start_probers(&pod);
         let snapshot = self.snapshot(&pod);
         self.handle.set_footprint(footprint(&snapshot));
+        if let Some(delay) = self.first_status_delay(&pod) {
+            return Ok(Step::Wait(Some(delay)));
+        }
         let mut plan = match self.admit(&pod) {
             Verdict::Admitted => plan(&snapshot, now()),
             Verdict::Rejected(rejection) => plan_rejection(&snapshot, &rejection, now()),
