@@ -12,7 +12,6 @@ use registry::Kind;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::objects::codec;
 use crate::objects::shallow::ShallowObject;
 
 /// The maximum number of objects in [`AttributeCache`].
@@ -60,11 +59,7 @@ impl Attributes {
             let ShallowObject(object) = serde_json::from_slice(bytes).map_err(invalid_json)?;
             return Ok(Self::from_object(kind, &object));
         }
-        let metadata = match codec::skip_to_metadata(bytes) {
-            Some(rest) => ShallowMeta::deserialize(&mut serde_json::Deserializer::from_slice(rest)),
-            None => serde_json::from_slice(bytes).map(|MetadataOnly { metadata }| metadata),
-        };
-        let metadata = metadata.map_err(invalid_json)?;
+        let MetadataOnly { metadata } = serde_json::from_slice(bytes).map_err(invalid_json)?;
         let (name, namespace) = (metadata.name.into_owned(), metadata.namespace.into_owned());
         Ok(Self { name, namespace, labels: metadata.labels, fields: None })
     }

@@ -32,15 +32,6 @@ pub(crate) fn prefix_for_version(api_version: &str, kind: &Kind) -> String {
     format!(r#"{{"apiVersion":"{api_version}","kind":"{}","metadata":{{"#, kind.kind)
 }
 
-/// Returns a stored object from the value of its `metadata` on, or `None` if it lacks the prefix.
-pub(crate) fn skip_to_metadata(mut bytes: &[u8]) -> Option<&[u8]> {
-    for key in [r#"{"apiVersion":""#, r#"","kind":""#] {
-        let value = bytes.strip_prefix(key.as_bytes())?;
-        bytes = &value[value.iter().position(|byte| *byte == b'"')?..];
-    }
-    bytes.strip_prefix(br#"","metadata":"#)
-}
-
 /// Encodes an object for storage.
 pub(crate) fn encode(kind: &Kind, object: &Value) -> Bytes {
     // A custom resource's storage version may differ from the requested version.
@@ -129,16 +120,5 @@ mod tests {
             r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"resourceVersion":"7","name":"x"},"data":{"a":"b"}}"#
         );
         assert_eq!(decode(&stored).expect("JSON").resource_version(), "7");
-    }
-
-    #[test]
-    fn metadata_is_found_only_after_the_prefix() {
-        let stored =
-            encode(registry::by_name("pod").unwrap(), &serde_json::json!({"metadata": {"name": "a"}}));
-        assert_eq!(skip_to_metadata(&stored), Some(&br#"{"name":"a"}}"#[..]));
-        assert_eq!(
-            skip_to_metadata(br#"{"apiVersion":"v1","data":{"a":"b","kind":"c","metadata":{}}}"#),
-            None
-        );
     }
 }
