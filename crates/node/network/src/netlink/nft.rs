@@ -1,10 +1,15 @@
 //! nf_tables: tables, chains, rules and elements as messages (include/uapi/linux/netfilter/nf_tables.h).
 
+mod foreign;
+mod rule;
+
 use apimachinery::cidr::Family;
 use rustix::io::Errno;
 
+pub(crate) use self::foreign::{ForeignChain, NotificationFilter, foreign_chains};
+use self::rule::comment_data;
+pub(crate) use self::rule::{Rule, truncate_comment};
 use super::message::{NLM_F_APPEND, NLM_F_CREATE};
-use super::socket::Notification;
 use super::{Attributes, Message, NetlinkError, Socket};
 
 const NFNL_SUBSYS_NFTABLES: u16 = 10;
@@ -83,8 +88,8 @@ const ELEMENTS_PER_MESSAGE: usize = 400;
 /// The name prefix of every stead instance's tables. Instances do not modify each other's tables.
 const STEAD_TABLE_PREFIX: &str = "stead-";
 
+use super::nft_expr::NFT_JUMP;
 pub(crate) use super::nft_expr::{Expressions, Verdict};
-use super::nft_expr::{NFT_JUMP, NFTA_EXPR_DATA, NFTA_EXPR_NAME};
 
 /// The netfilter hook of a base chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -395,76 +400,6 @@ impl Table {
     }
 }
 
-/// The relevant fields of an existing rule.
-#[derive(Clone, Debug)]
-pub(crate) struct Rule {
-    pub(crate) handle: u64,
-    chain: String,
-    pub(crate) comment: String,
-    /// Whether the rule unconditionally drops or rejects.
-    pub(crate) denies_all: bool,
-    /// The expressions in the kernel's encoding.
-    expressions: Vec<u8>,
-}
-
-impl Rule {
-    fn parse(rule: Attributes<'_>) -> Option<Rule> {
-        let expressions = rule.nested(NFTA_RULE_EXPRESSIONS);
-        let parts: Vec<ExpressionKind> =
-            expressions.map(|(_, item)| ExpressionKind::classify(Attributes(item))).collect();
-        Some(Rule {
-            handle: rule.be64(NFTA_RULE_HANDLE)?,
-            chain: rule.string(NFTA_RULE_CHAIN)?,
-            comment: rule.find(NFTA_RULE_USERDATA).and_then(parse_comment).unwrap_or_default(),
-            denies_all: !parts.contains(&ExpressionKind::Other) && parts.contains(&ExpressionKind::Deny),
-            expressions: rule.find(NFTA_RULE_EXPRESSIONS)?.to_vec(),
-        })
-    }
-
-    /// Returns whether the rule matches on this input or output interface.
-    pub(crate) fn matches_interface(&self, interface: &str) -> bool {
-        self.expressions
-            .windows(interface.len() + 1)
-            .any(|part| part.strip_suffix(&[0]).is_some_and(|name| name == interface.as_bytes()))
-    }
-}
-
-impl Rule {
-    /// Returns whether the rule matches on this destination port.
-    pub(crate) fn matches_port(&self, port: u16) -> bool {
-        // An attribute with two bytes.
-        let value = [6_u16.to_ne_bytes(), NFTA_DATA_VALUE.to_ne_bytes(), port.to_be_bytes()].concat();
-        // Older versions of iptables-nft use the port range of `struct xt_tcp` or `struct xt_udp` instead.
-        let range = [u16::MAX, port, port].map(u16::to_ne_bytes).concat();
-        self.expressions.windows(value.len()).any(|part| part == value || part == range)
-    }
-}
-
-/// An expression of a rule.
-#[derive(PartialEq, Eq)]
-enum ExpressionKind {
-    /// Drops or rejects.
-    Deny,
-    /// Counts or logs.
-    CounterOrLog,
-    Other,
-}
-
-impl ExpressionKind {
-    fn classify(expression: Attributes<'_>) -> ExpressionKind {
-        let data = expression.nested(NFTA_EXPR_DATA);
-        // The verdict is attribute 2 of `immediate`. The name of an iptables `target` is attribute 1.
-        let verdict = || data.nested(2).nested(NFTA_DATA_VERDICT).be32(NFTA_VERDICT_CODE);
-        match expression.string(NFTA_EXPR_NAME).as_deref() {
-            Some("reject") => ExpressionKind::Deny,
-            Some("immediate") if verdict() == Some(NF_DROP) => ExpressionKind::Deny,
-            Some("target") if data.string(1).as_deref() == Some("REJECT") => ExpressionKind::Deny,
-            Some("counter" | "log") => ExpressionKind::CounterOrLog,
-            _ => ExpressionKind::Other,
-        }
-    }
-}
-
 impl Element {
     fn encode(&self, message: Message) -> Message {
         let message = message.nest(NFTA_SET_ELEM_KEY, |key| key.attr(NFTA_DATA_VALUE, &self.key));
@@ -497,23 +432,6 @@ impl Element {
     }
 }
 
-/// Another program's base chain on the input or forward hook.
-#[derive(Clone, Debug)]
-pub(crate) struct ForeignChain {
-    pub(crate) table: Table,
-    pub(crate) name: String,
-    pub(crate) hook: Hook,
-    /// Whether the chain's policy is drop, as with Docker and ufw.
-    has_drop_policy: bool,
-}
-
-impl ForeignChain {
-    /// Returns whether the chain denies by default, through its policy or through a catch-all rule like firewalld's.
-    pub(crate) fn is_default_deny(&self, socket: &mut Socket) -> Result<bool, NetlinkError> {
-        Ok(self.has_drop_policy || self.table.rules(socket, &self.name)?.iter().any(|rule| rule.denies_all))
-    }
-}
-
 /// Sets a base chain's policy to drop.
 #[cfg(test)]
 pub(crate) fn set_policy_drop(chain: Message) -> Message {
@@ -524,27 +442,6 @@ pub(crate) fn set_policy_drop(chain: Message) -> Message {
 #[cfg(test)]
 pub(crate) fn set_owner(table: Message) -> Message {
     table.be32(NFTA_TABLE_FLAGS, NFT_TABLE_F_OWNER)
-}
-
-/// Lists other programs' chains that filter incoming or forwarded IP traffic.
-pub(crate) fn foreign_chains(socket: &mut Socket) -> Result<Vec<ForeignChain>, NetlinkError> {
-    let request = message(NFT_MSG_GETCHAIN, 0, NFPROTO_UNSPEC);
-    let bodies = socket.dump("cannot list nf_tables chains", &request)?;
-    let parse = |body: &Vec<u8>| {
-        let family = *body.first()?;
-        let chain = Attributes(body.get(4..)?);
-        let hook_number = chain.nested(NFTA_CHAIN_HOOK).be32(NFTA_HOOK_HOOKNUM)?;
-        let hook = [Hook::Input, Hook::Forward].into_iter().find(|hook| *hook as u32 == hook_number)?;
-        let table = Table { family, name: chain.string(NFTA_CHAIN_TABLE)? };
-        let handles_ip = matches!(family, NFPROTO_IPV4 | NFPROTO_IPV6 | NFPROTO_INET);
-        (handles_ip && !table.name.starts_with(STEAD_TABLE_PREFIX)).then_some(ForeignChain {
-            table,
-            name: chain.string(NFTA_CHAIN_NAME)?,
-            hook,
-            has_drop_policy: chain.be32(NFTA_CHAIN_POLICY) == Some(NF_DROP),
-        })
-    };
-    Ok(bodies.iter().filter_map(parse).collect())
 }
 
 /// Applies the messages in one atomic transaction.
@@ -564,63 +461,4 @@ fn message(kind: u16, flags: u16, family: u8) -> Message {
 fn header(family: u8, resource: u16) -> [u8; 4] {
     let [high, low] = resource.to_be_bytes();
     [family, 0, high, low]
-}
-
-/// The longest comment that the `nft` tool takes (`NFTNL_UDATA_COMMENT_MAXLEN`).
-const MAX_COMMENT_LEN: usize = 128;
-
-/// Truncates `text` to the maximum comment length.
-pub(crate) fn truncate_comment(text: &str) -> &str {
-    &text[..text.floor_char_boundary(MAX_COMMENT_LEN)]
-}
-
-/// Parses the comment in a rule's user data: type, length, text and a NUL.
-fn parse_comment(data: &[u8]) -> Option<String> {
-    let (&[UDATA_RULE_COMMENT, len], text) = data.split_first_chunk()? else { return None };
-    let text = text.get(..usize::from(len).checked_sub(1)?)?;
-    Some(String::from_utf8_lossy(text).into_owned())
-}
-
-fn comment_data(comment: &str) -> Vec<u8> {
-    let len = u8::try_from(comment.len() + 1).expect("comments are short");
-    let mut data = vec![UDATA_RULE_COMMENT, len];
-    data.extend_from_slice(comment.as_bytes());
-    data.push(0);
-    data
-}
-
-/// Filters nf_tables change notifications for those that affect the given tables.
-pub(crate) struct NotificationFilter {
-    tables: [String; 2],
-    own_ports: [u32; 2],
-}
-
-impl NotificationFilter {
-    /// Creates a filter for `tables` that ignores changes from the sockets with `own_ports`.
-    pub(crate) fn new(tables: [String; 2], own_ports: [u32; 2]) -> NotificationFilter {
-        NotificationFilter { tables, own_ports }
-    }
-
-    /// Reads the next datagram and returns whether it reports a relevant external change: to one of the tables, or to
-    /// another program's chains and rules, which may drop forwarded traffic.
-    pub(crate) fn read(&self, socket: &mut Socket) -> Result<bool, Errno> {
-        let mut is_relevant = false;
-        socket.read_notifications(|notification| {
-            is_relevant |= !self.own_ports.contains(&notification.port) && self.is_relevant(&notification);
-        })?;
-        Ok(is_relevant)
-    }
-
-    fn is_relevant(&self, notification: &Notification<'_>) -> bool {
-        if notification.kind >> 8 != NFNL_SUBSYS_NFTABLES {
-            return false;
-        }
-        // Every message about something inside a table begins with the table's name.
-        let table = notification.body.get(4..).and_then(|body| Attributes(body).string(NFTA_TABLE_NAME));
-        let is_chain_change =
-            matches!(notification.kind & 0xff, NFT_MSG_NEWCHAIN | NFT_MSG_DELRULE | NFT_MSG_NEWRULE);
-        table.is_some_and(|table| {
-            self.tables.contains(&table) || (is_chain_change && !table.starts_with(STEAD_TABLE_PREFIX))
-        })
-    }
 }
