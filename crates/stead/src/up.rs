@@ -396,7 +396,7 @@ async fn run_components(
         volumes::tear_down(&instance.witness().dir)?;
     }
     let result = if instance.is_ha_server() {
-        outage::run_server(up, effective, instance, components).await
+        outage::run_server(up, effective, instance, components, join_config).await
     } else if instance.is_witness() || join_config.is_some_and(|join| join.as_witness) {
         Box::pin(witness::run(effective, instance, components, (join_config, up.in_background))).await
     } else if join_config.is_some() || instance.has_joined() {

@@ -7,11 +7,13 @@ use anyhow::Result;
 use apiserver::pki::Pki;
 use cli::console::{warn, warn_user};
 use cluster::advertise;
+use cluster::join::JoinConfig;
 use cluster::listener::ConnectionRouter;
 use cluster::settings::EffectiveSettings;
 use cluster::state::recovery::{self, Standing};
-use cluster::state::{Outage, SharedStore};
+use cluster::state::{Outage, Removal, SharedStore};
 use datadir::Instance;
+use tokio::net::lookup_host;
 use tokio::sync::watch;
 
 use super::{Components, ExitAction, Up, detach, servers};
@@ -19,12 +21,13 @@ use super::{Components, ExitAction, Up, detach, servers};
 /// The time that `--detach` waits for the other servers to start.
 pub(super) const DETACH_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Runs a server for as long as no other server has a newer state.
+/// Runs a server for as long as no other server has a newer state, and the one in `join_config` has not removed it.
 pub(super) async fn run_server(
     up: &Up,
     effective: &EffectiveSettings,
     instance: &Instance,
     components: &Components,
+    join_config: Option<&JoinConfig>,
 ) -> Result<ExitAction> {
     let address = advertise::advertise_among(instance, effective.settings.listen, &instance.servers()?)?;
     let standing =
@@ -35,7 +38,16 @@ pub(super) async fn run_server(
     tokio::select! {
         outcome = Box::pin(servers::run(up, effective, instance, components)) => outcome,
         superseded = recovery::wait_until_superseded(instance, address) => superseded.map(|()| ExitAction::Restart),
+        true = is_removed(instance, join_config) => Ok(ExitAction::Removed { at_start: true }),
     }
+}
+
+/// Returns whether the server in `join_config` confirms that this one was removed. The local etcd cannot learn that
+/// from a last server, which has closed its etcd ports.
+async fn is_removed(instance: &Instance, join_config: Option<&JoinConfig>) -> bool {
+    let Some(join_config) = join_config else { return false };
+    let servers: Vec<_> = lookup_host(join_config.host()).await.into_iter().flatten().collect();
+    Removal::query(instance, &servers).await == Some(Removal::Complete)
 }
 
 /// Starts reporting the loss of quorum to clients, in the log, and to the `--detach` parent.

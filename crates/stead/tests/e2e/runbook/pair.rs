@@ -128,3 +128,21 @@ fn removed_first_server_takes_no_setting_along_and_blocks_nothing() {
     b.run("delete volumesnapshot old");
     assert_eq!(b.run("get volumesnapshotcontents -o name"), "");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn server_that_was_removed_while_it_was_off_joins_again() {
+    let hosts = Hosts::new(2);
+    let [a, mut b] = start_pair(&hosts);
+    kill_daemon_and_pods(&mut b.0);
+    a.run("node off b --yes");
+    a.run("node remove b");
+    until("the first server is standalone", || !a.dir().join("node-kubeconfig").exists());
+    a.write("alone");
+
+    let line = a.wait_for_output("node token", "stead join");
+    let join = line.lines().next().expect("a line").trim_start_matches("stead ");
+    b.run(&format!("{join} --control-plane --detach"));
+    a.wait_for_output("store show", "2 of 2 are healthy");
+    b.version("alone");
+}
