@@ -77,13 +77,15 @@ pub(crate) fn run(join: &Join, data_dir: &Path) -> Result<()> {
     up::run(&up, config.as_ref(), data_dir)
 }
 
-/// Switches a joined node to the given server, and stops a daemon that still tries the previous addresses.
+/// Switches a joined node to the given server, and stops a daemon that still tries the previous addresses or CA.
 fn prepare_rejoin(instance: &datadir::Instance, config: &JoinConfig) -> Result<()> {
     if instance.lock_holder().is_none() {
         cluster::addresses::remove_rules(instance)?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if !runtime.block_on(cluster::join::is_rejoin(instance, config)) {
+    if !runtime.block_on(cluster::join::needs_new_credentials(instance, config))?
+        && !runtime.block_on(cluster::join::is_rejoin(instance, config))
+    {
         return Ok(());
     }
     if let Some(pid) = crate::stop::terminate(instance)? {

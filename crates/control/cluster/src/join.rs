@@ -24,6 +24,6 @@ pub use self::connector::{
 pub use self::join_config::JoinConfig;
 pub use self::membership::Membership;
 pub(crate) use self::relocated::kubeconfig_address;
-pub use self::relocated::{is_rejoin, switch_server};
+pub use self::relocated::{is_rejoin, needs_new_credentials, switch_server};
 pub use self::server::{ServerJoinRequest, ServerJoinResponse, become_server, enrol};
 pub(crate) use self::server::{post_with_token, rejoin_as_server};

@@ -29,7 +29,12 @@ pub(super) async fn run(
 ) -> Result<ExitAction> {
     let settings = &effective.settings;
     let name = datadir::node_name(settings.node_name.as_deref(), instance)?;
-    let existing = if instance.has_joined() { Some(Membership::open(instance).await?) } else { None };
+    let is_obsolete = match join_config {
+        Some(join_config) => join::needs_new_credentials(instance, join_config).await?,
+        None => false,
+    };
+    let existing =
+        if instance.has_joined() && !is_obsolete { Some(Membership::open(instance).await?) } else { None };
     let checked = match &existing {
         Some(membership) => membership.check().await.map(|()| true),
         None => Ok(false),

@@ -1,7 +1,7 @@
 //! Verifies that the server's CA certificate matches the hash in the join token. Nothing but the TLS handshake is sent
 //! before that.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
@@ -25,6 +25,19 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Fails if the server is unreachable, has a different CA, or the clocks are years apart.
 pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'static>> {
+    let ca = fetch_chain(invitation).await?.into_iter().find(|ca| hash(ca) == invitation.ca_hash);
+    ca.context("the server presented no certificate")
+}
+
+/// Returns whether the server is the one that issued the token, and has none of the `trusted` CAs. A rotation keeps
+/// earlier CAs in the chain, so this means another cluster, or one that has lost its CA's key.
+pub(super) async fn has_none_of(invitation: &JoinConfig, trusted: &[CertificateDer<'_>]) -> bool {
+    !trusted.iter().any(|ca| hash(ca) == invitation.ca_hash)
+        && fetch_chain(invitation).await.is_ok_and(|chain| !trusted.iter().any(|ca| chain.contains(ca)))
+}
+
+/// Returns the certificates that the server presents, if the pinned CA has signed the first.
+async fn fetch_chain(invitation: &JoinConfig) -> Result<Vec<CertificateDer<'static>>> {
     let server = &invitation.server;
     let connect_error = |cause: &dyn std::fmt::Display| {
         anyhow!(
@@ -39,25 +52,20 @@ pub(super) async fn fetch_ca(invitation: &JoinConfig) -> Result<CertificateDer<'
     let stream =
         connecting.map_err(|_| connect_error(&"timed out"))?.map_err(|error| connect_error(&error))?;
     let provider = Arc::new(ring::default_provider());
-    let pinned = Arc::new(PinnedCa {
-        hash: invitation.ca_hash.clone(),
-        provider: Arc::clone(&provider),
-        verified_ca: Mutex::default(),
-    });
-    let config = tls::client_builder(provider, Arc::clone(&pinned) as _)?.with_no_client_auth();
+    let pinned = Arc::new(PinnedCa { hash: invitation.ca_hash.clone(), provider: Arc::clone(&provider) });
+    let config = tls::client_builder(provider, pinned)?.with_no_client_auth();
     let name = ServerName::try_from(server.host().0.to_owned())
         .with_context(|| format!("{server} is not a valid server address"))?;
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
     let result =
         tokio::time::timeout(CONNECT_TIMEOUT, handshake).await.map_err(|_| connect_error(&"timed out"))?;
-    result.map_err(|error| {
+    let stream = result.map_err(|error| {
         let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
         cause
             .and_then(|cause| describe_tls_error(server, cause))
             .map_or_else(|| connect_error(&error), |cause| anyhow!(cause))
     })?;
-    let ca = pinned.verified_ca.lock().unwrap_or_else(PoisonError::into_inner).take();
-    ca.context("the server presented no certificate")
+    Ok(stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec())
 }
 
 /// Explains why the server's certificate was rejected.
@@ -88,7 +96,6 @@ fn describe_tls_error(server: &Address, error: &Error) -> Option<String> {
 struct PinnedCa {
     hash: String,
     provider: Arc<CryptoProvider>,
-    verified_ca: Mutex<Option<CertificateDer<'static>>>,
 }
 
 impl TrustPolicy for PinnedCa {
@@ -107,7 +114,6 @@ impl TrustPolicy for PinnedCa {
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&self.provider));
         let verifier = verifier.build().map_err(|error| Error::General(error.to_string()))?;
         verifier.verify_server_cert(end_entity, intermediates, server_name, &[], now)?;
-        *self.verified_ca.lock().unwrap_or_else(PoisonError::into_inner) = Some(ca.clone().into_owned());
         Ok(())
     }
 }

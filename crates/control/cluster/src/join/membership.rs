@@ -223,7 +223,7 @@ impl Membership {
     }
 }
 
-fn read(path: &std::path::Path) -> Result<Kubeconfig> {
+pub(super) fn read(path: &std::path::Path) -> Result<Kubeconfig> {
     Kubeconfig::read_from(path).with_context(|| format!("cannot read {}", path.display()))
 }
 

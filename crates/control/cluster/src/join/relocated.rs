@@ -1,14 +1,17 @@
-//! Points a joined node at a new address of its cluster.
+//! Handles a join on a node that has already joined: its cluster may have a new address or a new CA.
 
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use datadir::{Instance, files};
 use http::Request;
-use kube::config::Kubeconfig;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 
-use super::{JoinConfig, Servers, reloading_client};
+use super::{JoinConfig, Servers, ca_discovery, membership, reloading_client};
 use crate::addresses;
 use crate::state::recovery;
 
@@ -18,13 +21,40 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the `host:port` of the server in a kubeconfig.
 pub(crate) fn kubeconfig_address(path: &Path) -> Result<String> {
-    let config = Kubeconfig::read_from(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let config = membership::read(path)?;
     let url = config.clusters.first().and_then(|named| named.cluster.as_ref()?.server.clone());
     Ok(url.unwrap_or_default().trim_start_matches("https://").trim_end_matches('/').to_owned())
 }
 
 fn address(config: &JoinConfig) -> String {
     config.server.0.authority().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Returns whether this is a worker whose server has a new CA, so that it needs new credentials.
+///
+/// # Errors
+///
+/// Fails if `config` names a server of another cluster than this node's.
+pub async fn needs_new_credentials(instance: &Instance, config: &JoinConfig) -> Result<bool> {
+    let is_member = instance.has_joined() || instance.is_ha_server();
+    if !is_member || !ca_discovery::has_none_of(config, &trusted_cas(&instance.kubeconfig())?).await {
+        return Ok(false);
+    }
+    let is_worker = instance.has_joined() && !instance.is_witness();
+    ensure!(
+        is_worker && instance.servers()?.contains(&address(config)),
+        "{} belongs to another cluster than {}: join with another --data-dir, or {}",
+        instance.dir.display(),
+        config.server,
+        instance.purge_advice()
+    );
+    Ok(true)
+}
+
+fn trusted_cas(kubeconfig: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let clusters = membership::read(kubeconfig)?.clusters.into_iter().filter_map(|named| named.cluster);
+    let encoded: String = clusters.take(1).filter_map(|cluster| cluster.certificate_authority_data).collect();
+    Ok(CertificateDer::pem_slice_iter(&BASE64_STANDARD.decode(encoded)?).collect::<Result<_, _>>()?)
 }
 
 /// Returns whether this node has already joined, and `config` names a server of the same cluster that it must switch

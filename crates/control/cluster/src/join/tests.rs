@@ -96,6 +96,25 @@ async fn node_joins_renews_certificate_and_is_rejected_after_removal() {
 }
 
 #[tokio::test]
+async fn token_of_another_cluster_is_rejected_unless_it_replaces_the_nodes_server() {
+    let (own, other) = (Server::start().await, Server::start().await);
+    let (own_token, other_token) =
+        (own.create_token("abcdef", 60).await, other.create_token("abcdef", 60).await);
+    let (_dir, instance) = new_instance();
+    assert!(!needs_new_credentials(&instance, &other_token).await.expect("not a member yet"));
+    bootstrap_node(&own_token, "b", &instance).await.expect("joined");
+    assert!(!needs_new_credentials(&instance, &own_token).await.expect("its own cluster"));
+    let error =
+        needs_new_credentials(&instance, &other_token).await.expect_err("another cluster").to_string();
+    assert!(error.contains(&format!("belongs to another cluster than {}", other.address)), "{error}");
+
+    instance.save_servers(&[other.address.trim_start_matches("https://").to_owned()]).expect("saved");
+    assert!(needs_new_credentials(&instance, &other_token).await.expect("a new CA at a known address"));
+    let unproven = other.join_config("abcdef", &"ab".repeat(32));
+    assert!(!needs_new_credentials(&instance, &unproven).await.expect("the server did not issue the token"));
+}
+
+#[tokio::test]
 async fn join_failures_have_specific_messages() {
     let server = Server::start().await;
     let config = server.create_token("abcdef", 60).await;

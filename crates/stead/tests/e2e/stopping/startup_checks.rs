@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::mount::{UnmountFlags, mount_bind, unmount};
 
-use crate::harness::{Disk, Stead};
+use crate::harness::{Disk, Hosts, Stead};
 
 #[test]
 #[ignore = "needs root"]
@@ -26,6 +26,25 @@ fn lost_keys_are_regenerated_only_on_request() {
     let warning = String::from_utf8_lossy(&started.stderr);
     assert!(warning.contains("regenerating pki/ca.key: every copied kubeconfig"), "{warning}");
     stead.run("get configmap kept");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn worker_joins_again_after_the_ca_was_regenerated() {
+    let hosts = Hosts::new(2);
+    let mut server = hosts.up(0, &[], &["--links=routes"]);
+    let mut worker = hosts.join(1, &server.run("node token --worker"), &[], &[]);
+    server.stop();
+    fs::remove_file(server.dir().join("pki/ca.key")).expect("removed");
+    server.run("up --detach --regenerate-missing-keys");
+
+    let line = server.run("node token --worker");
+    let join = format!("{} --detach", line.trim().trim_start_matches("stead "));
+    assert!(worker.expect_failure(&join).contains("node b already exists"));
+    worker.wait_for_exit();
+    server.run("delete node b");
+    worker.run(&join);
+    server.wait("condition=Ready", "node/b");
 }
 
 #[test]
