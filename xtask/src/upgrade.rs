@@ -27,14 +27,12 @@ const EXTRA_IMAGES: [&str; 2] = ["curl", "timescaledb-ha"];
 const RELEASE_0_2: &str = "bfba4343356a474326f35d068899d9ddccbbd5c4";
 /// The environment variable with the older binary's path.
 const OLDER: &str = "STEAD_TEST_OLDER";
-/// The first commit that supports mixed-version clusters.
-const OLDEST_COMPATIBLE_COMMIT: &str = "7254a90f00fad2b90a36f67f0211d1ad2e4a3ec3";
 
 /// The command line of `cargo xtask upgrade`.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Args {
-    /// The commit or tag to upgrade from
-    #[arg(long, value_name = "COMMIT", default_value = OLDEST_COMPATIBLE_COMMIT)]
+    /// The commit or tag to upgrade from, by default release 0.2.0; mixed clusters need at least 7254a90f
+    #[arg(long, value_name = "COMMIT", default_value = RELEASE_0_2)]
     from: String,
 }
 
