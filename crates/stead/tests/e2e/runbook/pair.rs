@@ -135,7 +135,7 @@ fn server_that_was_removed_while_it_was_off_joins_again() {
     let hosts = Hosts::new(2);
     let [a, mut b] = start_pair(&hosts);
     kill_daemon_and_pods(&mut b.0);
-    a.run("node off b --yes");
+    a.run("node off b");
     a.run("node remove b");
     until("the first server is standalone", || !a.dir().join("node-kubeconfig").exists());
     a.write("alone");
