@@ -11,7 +11,7 @@ use http::Request;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::{JoinConfig, Servers, ca_discovery, membership, reloading_client};
+use super::{JoinConfig, Membership, Servers, ca_discovery, membership, reloading_client};
 use crate::addresses;
 use crate::state::recovery;
 
@@ -34,21 +34,26 @@ fn address(config: &JoinConfig) -> String {
 ///
 /// # Errors
 ///
-/// Fails if `config` names a server of another cluster than this node's.
+/// Fails if `config` names a server of another cluster, and this node's own cluster has not revoked its access.
 pub async fn needs_new_credentials(instance: &Instance, config: &JoinConfig) -> Result<bool> {
     let is_member = instance.has_joined() || instance.is_ha_server();
     if !is_member || !ca_discovery::has_none_of(config, &trusted_cas(&instance.kubeconfig())?).await {
         return Ok(false);
     }
     let is_worker = instance.has_joined() && !instance.is_witness();
+    if is_worker && instance.servers()?.contains(&address(config)) {
+        return Ok(true);
+    }
+    let verified = tokio::time::timeout(TIMEOUT, Membership::open(instance).await?.verify()).await;
+    // The start detects the removal too, and then uses the token.
     ensure!(
-        is_worker && instance.servers()?.contains(&address(config)),
+        matches!(verified, Ok(Err(kube::Error::Api(status))) if status.code == 401),
         "{} belongs to another cluster than {}: join with another --data-dir, or {}",
         instance.dir.display(),
         config.server,
         instance.purge_advice()
     );
-    Ok(true)
+    Ok(false)
 }
 
 fn trusted_cas(kubeconfig: &Path) -> Result<Vec<CertificateDer<'static>>> {

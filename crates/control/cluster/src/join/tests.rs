@@ -107,6 +107,8 @@ async fn token_of_another_cluster_is_rejected_unless_it_replaces_the_nodes_serve
     let error =
         needs_new_credentials(&instance, &other_token).await.expect_err("another cluster").to_string();
     assert!(error.contains(&format!("belongs to another cluster than {}", other.address)), "{error}");
+    own.send(Method::DELETE, "/api/v1/nodes/b", &json!({})).await;
+    needs_new_credentials(&instance, &other_token).await.expect("a removed node may join any cluster");
 
     instance.save_servers(&[other.address.trim_start_matches("https://").to_owned()]).expect("saved");
     assert!(needs_new_credentials(&instance, &other_token).await.expect("a new CA at a known address"));
