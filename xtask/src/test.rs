@@ -32,10 +32,10 @@ pub(crate) struct Args {
     /// Run only the tests of the full tier whose crate or name contains one of these, and no lints
     #[arg(value_name = "FILTER")]
     filters: Vec<String>,
-    /// Add all other end-to-end tests, the web UI, the manual and the packages
+    /// Add the other end-to-end tests except the slowest, the web UI, the manual and the packages
     #[arg(long, group = "tier")]
     full: bool,
-    /// Like --full, plus the whole fault matrix, upgrades, fuzzing, soak, arm64, macOS, minimum Rust and advisories
+    /// Like --full, plus the slowest tests, upgrades, fuzzing, soak, arm64, macOS, minimum Rust and advisories
     #[arg(long, group = "tier")]
     nightly: bool,
     /// Omit the default tier, because it has run already
