@@ -30,6 +30,16 @@ pub(crate) fn install(package: &str, prefix: &Path) -> Result<()> {
     shell::run(create(prefix).arg(package))
 }
 
+/// Returns the path of a program in `target/tools/NAME`, and installs its package there if it is missing.
+pub(crate) fn ensure_program(name: &str, package: &str, program: &str) -> Result<PathBuf> {
+    let prefix = target_dir().join("tools").join(name);
+    let path = prefix.join("bin").join(program);
+    if !path.exists() {
+        install(package, &prefix)?;
+    }
+    Ok(path)
+}
+
 /// Installs relocatable packages into `target/tools/NAME`, unless it exists, and returns its `bin` directory. Their
 /// dependencies are left out, so they use the host's C compiler and libraries.
 pub(crate) fn ensure_standalone(name: &str, packages: &[String]) -> Result<PathBuf> {

@@ -54,9 +54,6 @@ fn zig_dir() -> Result<PathBuf> {
     if let Some(program) = shell::on_path("zig") {
         return Ok(program.with_file_name(""));
     }
-    let prefix = target_dir().join("tools/zig");
-    if !prefix.join("bin/zig").exists() {
-        conda_forge::install(ZIG, &prefix).context("cannot install zig: install it, or micromamba")?;
-    }
-    Ok(prefix.join("bin"))
+    let program = conda_forge::ensure_program("zig", ZIG, "zig");
+    Ok(program.context("cannot install zig: install it, or micromamba")?.with_file_name(""))
 }

@@ -13,7 +13,7 @@ use flate2::write::GzEncoder;
 use crate::setup::{self, MMDEBSTRAP};
 use crate::shell::{self, Runner};
 use crate::shipped::Compiler;
-use crate::{bench, images, target_dir};
+use crate::{bench, images, target_dir, toolchain};
 
 /// The benchmark parts to profile: the control plane, sequential requests, real containers and periodic tasks.
 const WORKLOADS: &str = "api,scale,start,idle,scrape,sets,jobs";
@@ -23,7 +23,7 @@ pub(crate) fn run() -> Result<()> {
     setup::require_root("cargo xtask pgo")?;
     setup::ensure_to_build(&[MMDEBSTRAP])?;
     let (runner, compiler) = (Runner::new()?, Compiler::installed()?);
-    let tool = setup::ensure_profdata(&compiler.target.triple())?;
+    let tool = toolchain::llvm_profdata()?;
     images::ensure(&["busybox:latest"], &target_dir().join("images"))?;
 
     let profile = compiler.profile_path();

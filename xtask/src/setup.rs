@@ -278,18 +278,6 @@ pub(crate) fn ensure_components() -> Result<()> {
     Ok(())
 }
 
-/// Installs `llvm-profdata`, which must match the compiler's LLVM version, and returns its path.
-pub(crate) fn ensure_profdata(host: &str) -> Result<PathBuf> {
-    let sysroot = shell::output(Command::new("rustc").args(["--print", "sysroot"]))?;
-    let tool = Path::new(sysroot.trim()).join("lib/rustlib").join(host).join("bin/llvm-profdata");
-    if !tool.is_file() {
-        println!("rustup component add llvm-tools (profiles are made with it)");
-        shell::run(Command::new("rustup").args(["component", "add", "llvm-tools"]))
-            .context("llvm-profdata is missing: install Rust's component llvm-tools")?;
-    }
-    Ok(tool)
-}
-
 /// Whether apt has lists of packages at all: images of Debian come without.
 fn has_package_lists() -> bool {
     let lists = fs::read_dir("/var/lib/apt/lists").into_iter().flatten().flatten();

@@ -1,4 +1,4 @@
-//! Installs additional Rust toolchains, from conda-forge or with rustup.
+//! Installs additional Rust toolchains and their tools, from conda-forge or with rustup.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -51,6 +51,25 @@ pub(crate) fn rustc_for(triple: &str) -> Result<PathBuf> {
     }
     rustup(&["target", "add", triple]).with_context(|| format!("cannot install Rust's target {triple}"))?;
     Ok(rustc)
+}
+
+/// Returns an `llvm-profdata` for the active compiler, and installs it if necessary.
+pub(crate) fn llvm_profdata() -> Result<PathBuf> {
+    let rustc = |flag: &str| shell::output(Command::new(active_rustc()).arg(flag));
+    let bundled = Path::new(rustc("--print=target-libdir")?.trim()).with_file_name("bin/llvm-profdata");
+    if bundled.is_file() {
+        return Ok(bundled);
+    }
+    if conda_forge::is_available() {
+        // The format of raw profiles changes between major versions of LLVM.
+        let versions = rustc("-vV")?;
+        let major = versions.lines().find_map(|line| line.strip_prefix("LLVM version: ")?.split('.').next());
+        let major = major.context("rustc did not print its LLVM version")?;
+        let (name, package) = (format!("llvm-{major}"), format!("llvm-tools={major}"));
+        return conda_forge::ensure_program(&name, &package, "llvm-profdata");
+    }
+    rustup(&["component", "add", "llvm-tools"]).context("cannot install Rust's component llvm-tools")?;
+    Ok(bundled)
 }
 
 fn rustup(args: &[&str]) -> Result<()> {
