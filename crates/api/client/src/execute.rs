@@ -312,7 +312,11 @@ impl Executor {
         let built_in = GC_KINDS.iter().filter(|kind| kind.is_namespaced).map(|kind| kind.name);
         let custom = custom.iter().map(|(version, kind)| (version.as_str(), kind.as_str()));
         for (version, kind) in built_in.chain(custom) {
-            self.expect_none(&target, version, kind, &target.name).await?;
+            match self.expect_none(&target, version, kind, &target.name).await {
+                // The CRD has been deleted since the first request, and its objects with it.
+                Err(ExecuteError::UnknownKind { .. }) => {}
+                result => result?,
+            }
         }
         Ok(())
     }

@@ -235,6 +235,32 @@ async fn non_empty_namespace_is_not_finalized() {
 }
 
 #[tokio::test]
+async fn namespace_is_finalized_if_a_custom_kind_disappears_meanwhile() {
+    let definition = |kind: &str, revision: &str| {
+        raw(&json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": "sets.db.example.com", "uid": revision, "resourceVersion": revision},
+            "spec": {"group": "db.example.com", "scope": "Namespaced",
+                "names": {"plural": "sets", "kind": kind},
+                "versions": [{"name": "v1", "served": true, "storage": true}]},
+        }))
+    };
+    let informers = Informers::new(Fake::new(|_| (200, Value::Null)).client, clock());
+    informers.observe(&definition("Old", "1"));
+    let cache = Arc::clone(&informers);
+    let api = Fake::new(move |_| {
+        cache.observe(&definition("New", "2"));
+        (200, list(5, &[]))
+    });
+    let recorder = Recorder::new(api.client.clone(), "test-controller", "here", clock());
+    let executor = Executor::new(api.client.clone(), Arc::clone(&informers), recorder);
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
+    executor.execute_action(&Action::Finalize(namespace)).await.unwrap();
+    let kinds: Vec<_> = informers.world().definitions.iter().map(|crd| crd.spec.names.kind.clone()).collect();
+    assert_eq!(kinds, ["New"]);
+}
+
+#[tokio::test]
 async fn a_kind_that_is_not_served_is_named() {
     let api = Fake::new(|_| (200, Value::Null));
     let target = ObjectRef { kind: "Gadget".into(), ..set() };
