@@ -5,6 +5,7 @@ mod servers;
 mod snapshots;
 mod takeover;
 mod witness;
+mod workers;
 
 use std::ops::Deref;
 
