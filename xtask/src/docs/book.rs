@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -14,18 +13,20 @@ use anyhow::{Context, Result};
 use super::{SUMMARY, markdown};
 use crate::{conda_forge, root, shell, target_dir};
 
+const PROGRAM: &str = "mdbook";
 const CONDA_PACKAGE: &str = "mdbook=0.5";
-const CONDA_PREFIX: &str = "tools/mdbook";
 
 /// Returns the reason why the book cannot be built on this machine, if there is one.
 pub(crate) fn skip_reason() -> Option<&'static str> {
     let can_install = conda_forge::is_available();
-    (find_mdbook().is_none() && !can_install).then_some("mdbook is not installed (cargo install mdbook)")
+    (shell::on_path(PROGRAM).is_none() && !can_install)
+        .then_some("mdbook is not installed (cargo install mdbook)")
 }
 
 /// Builds the book in `target/book/html`, installing mdBook if necessary.
 pub(crate) fn build() -> Result<()> {
-    let mdbook = find_mdbook().map_or_else(install_mdbook, Ok)?;
+    let install = || conda_forge::ensure_program(PROGRAM, CONDA_PACKAGE, PROGRAM);
+    let mdbook = shell::on_path(PROGRAM).map_or_else(install, Ok)?;
     let dir = target_dir().join("book");
     if dir.exists() {
         fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))?;
@@ -39,16 +40,6 @@ pub(crate) fn build() -> Result<()> {
     }
     fs::copy(root().join("docs/book.toml"), dir.join("book.toml")).context("cannot copy docs/book.toml")?;
     shell::run(Command::new(mdbook).arg("build").arg(dir))
-}
-
-fn find_mdbook() -> Option<PathBuf> {
-    let installed = target_dir().join(CONDA_PREFIX).join("bin/mdbook");
-    shell::on_path("mdbook").or(installed.is_file().then_some(installed))
-}
-
-fn install_mdbook() -> Result<PathBuf> {
-    conda_forge::install(CONDA_PACKAGE, &target_dir().join(CONDA_PREFIX))?;
-    find_mdbook().context("the conda-forge package contains no mdbook")
 }
 
 /// Returns every file that is reachable from the table of contents, keyed by its path in the book.
