@@ -76,7 +76,7 @@ impl Contents {
 
     /// Identifies the restore of `from` to the volume `spec`.
     pub fn content_id(&self, from: &Path, spec: &serde_json::Value) -> String {
-        Id::digest_all(&[&self.tree.0, from.as_os_str().as_encoded_bytes(), spec.to_string().as_bytes()])
+        Id::digest_all(&[&self.tree.0[..], from.as_os_str().as_encoded_bytes(), spec.to_string().as_bytes()])
             .to_string()
     }
 
