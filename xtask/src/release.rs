@@ -29,6 +29,9 @@ pub(crate) struct Args {
 /// Runs the steps of a release, the cheapest first. Publishes nothing.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask release")?;
+    if let Some(profile) = &args.profile {
+        ensure!(profile.is_file(), "--profile {} is not a file: correct or omit it", profile.display());
+    }
     let changes = shell::output(Command::new("git").args(["status", "--porcelain"]).current_dir(root()))?;
     check_sources(&changes, &fs::read_to_string(root().join("CHANGELOG.md"))?)?;
     let (runner, xtask) = (Runner::new()?, std::env::current_exe()?);
