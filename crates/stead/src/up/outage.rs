@@ -69,11 +69,15 @@ async fn notify_parent(mut outages: watch::Receiver<Option<Outage>>) {
     let Ok(Some(outage)) = outages.wait_for(Option::is_some).await.map(|outage| outage.clone()) else {
         return;
     };
-    if !outage.has_new_address {
+    if !outage.needs_action {
         warn(&outage.message);
-        if tokio::time::timeout(DETACH_TIMEOUT, outages.wait_for(Option::is_none)).await.is_ok() {
+        let settled = outages.wait_for(|latest| latest.as_ref().is_none_or(|outage| outage.needs_action));
+        // The channel closes when the server's components restart.
+        if let Ok(Err(_)) = tokio::time::timeout(DETACH_TIMEOUT, settled).await {
             return;
         }
     }
-    cli::outln!("{}{}", detach::NOT_READY_PREFIX, outage.message);
+    if let Some(latest) = &*outages.borrow() {
+        cli::outln!("{}{}", detach::NOT_READY_PREFIX, latest.message);
+    }
 }

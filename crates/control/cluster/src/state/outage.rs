@@ -8,10 +8,10 @@ use store::{Etcd, EtcdOptions, OpenEtcdError};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::SharedStore;
 use super::record::{KnownMember, StoreRecord};
 use super::recovery::peers;
 use super::shared_store::StoreConnection;
+use super::{Removal, SharedStore};
 
 /// The time without a successful read after which quorum counts as lost. It covers an election and a hung member.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
@@ -22,8 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 pub struct Outage {
     /// The cause and the commands that repair it.
     pub message: String,
-    /// Whether this server's address differs from the one that the others know.
-    pub has_new_address: bool,
+    /// Whether starting the other servers may not be enough, because this one has a new address or was removed.
+    pub needs_action: bool,
 }
 
 /// Returns whether etcd serves a linearizable read.
@@ -39,8 +39,17 @@ impl SharedStore {
     pub async fn monitor_quorum(&self, outage: &watch::Sender<Option<Outage>>) {
         loop {
             let (connection, moved) = self.tracker().watch_active();
+            let is_down = outage.borrow().is_some();
             let latest = tokio::select! {
                 () = moved => continue,
+                Some(removed) = confirm_removal(&connection), if is_down => {
+                    tracing::error!("{}", removed.message);
+                    outage.send_replace(Some(removed));
+                    while !has_quorum(&connection.options).await {
+                        sleep(CHECK_INTERVAL).await;
+                    }
+                    None
+                }
                 is_available = has_quorum(&connection.options) => {
                     if is_available { awaited_peers(&connection) } else { Some(diagnose(&connection)) }
                 }
@@ -58,9 +67,25 @@ impl SharedStore {
     }
 }
 
+/// Asks the other servers whether this one was removed. Its etcd cannot learn that from a last server, which has closed
+/// its etcd ports.
+async fn confirm_removal(StoreConnection { instance, candidate, .. }: &StoreConnection) -> Option<Outage> {
+    let others = instance.servers().ok()?.into_iter().filter(|address| *address != candidate.address);
+    let others: Vec<_> = others.filter_map(|address| address.parse().ok()).collect();
+    (Removal::query(instance, &others).await? == Removal::Complete).then(|| Outage {
+        message: format!(
+            "server {} was removed from the cluster: run `{}` and join again with a new token, or {}",
+            candidate.name,
+            instance.command("stop"),
+            instance.purge_advice()
+        ),
+        needs_action: true,
+    })
+}
+
 fn awaited_peers(StoreConnection { instance, candidate, .. }: &StoreConnection) -> Option<Outage> {
     let message = peers::explain(instance, &candidate.name, &peers::awaited(instance)?);
-    Some(Outage { message, has_new_address: false })
+    Some(Outage { message, needs_action: false })
 }
 
 fn diagnose(connection: &StoreConnection) -> Outage {
@@ -72,7 +97,7 @@ fn diagnose(connection: &StoreConnection) -> Outage {
              automatically",
             candidate.name
         );
-        return Outage { message, has_new_address: false };
+        return Outage { message, needs_action: false };
     };
     let shared = StoreRecord::read(instance).ok().flatten().and_then(|record| record.shared);
     let outage = explain(instance, &candidate.name, address.ip(), &shared.unwrap_or_default().members);
@@ -108,5 +133,5 @@ fn explain(instance: &Instance, name: &str, address: IpAddr, members: &[KnownMem
              servers{others}, or, if they are permanently lost, run `{reset}` on {name}{takeover}"
         ),
     };
-    Outage { message, has_new_address: moved.is_some() }
+    Outage { message, needs_action: moved.is_some() }
 }

@@ -140,6 +140,12 @@ fn server_that_was_removed_while_it_was_off_joins_again() {
     until("the first server is standalone", || !a.dir().join("node-kubeconfig").exists());
     a.write("alone");
 
+    for line in ["up --detach", "get pods"] {
+        let error = b.expect_failure(line);
+        assert!(error.contains("server b was removed from the cluster"), "{error}");
+    }
+    b.run("stop");
+
     let line = a.wait_for_output("node token", "stead join");
     let join = line.lines().next().expect("a line").trim_start_matches("stead ");
     b.run(&format!("{join} --control-plane --detach"));
