@@ -248,7 +248,7 @@ async fn namespace_is_finalized_if_a_custom_kind_disappears_meanwhile() {
     let informers = Informers::new(Fake::new(|_| (200, Value::Null)).client, clock());
     informers.observe(&definition("Old", "1"));
     let cache = Arc::clone(&informers);
-    let api = Fake::new(move |_| {
+    let mut api = Fake::new(move |_| {
         cache.observe(&definition("New", "2"));
         (200, list(5, &[]))
     });
@@ -258,6 +258,8 @@ async fn namespace_is_finalized_if_a_custom_kind_disappears_meanwhile() {
     executor.execute_action(&Action::Finalize(namespace)).await.unwrap();
     let kinds: Vec<_> = informers.world().definitions.iter().map(|crd| crd.spec.names.kind.clone()).collect();
     assert_eq!(kinds, ["New"]);
+    let last = std::iter::from_fn(|| futures::FutureExt::now_or_never(api.next())).last().unwrap();
+    assert_eq!((last.method.as_str(), last.path.as_str()), ("PUT", "/api/v1/namespaces/default/finalize"));
 }
 
 #[tokio::test]

@@ -100,7 +100,8 @@ async fn respond(
         query: parts.uri.query().unwrap_or_default().to_owned(),
         body: serde_json::from_slice(&bytes).unwrap_or_default(),
     };
-    let interesting = ["/pods", "/events", "metrics.k8s.io"].iter().any(|part| requested.path.contains(part));
+    let interesting =
+        ["/pods", "/events", "/finalize", "metrics.k8s.io"].iter().any(|part| requested.path.contains(part));
     if requested.query.contains("watch=true") {
         let watch = interesting.then(|| watches.lock().expect("no panic").pop_front()).flatten();
         let lines = match watch {
