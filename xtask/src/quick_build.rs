@@ -61,6 +61,11 @@ fn run_cargo(line: &StatusLine) -> Result<()> {
         command
             .args(crates.iter().map(|name| format!("--config=profile.dev.package.{name}.opt-level={level}")));
     }
+    // The release build omits these checks too, and they add to the code of every crate.
+    command
+        .args(["--config=profile.dev.debug-assertions=false", "--config=profile.dev.overflow-checks=false"]);
+    // A build script compiles the copier of `stead move` with another cargo, which does not inherit flags.
+    command.env("CARGO_PROFILE_COPIER_OPT_LEVEL", "0");
     // Force cargo's progress bar, which has the crate count. It is not a stable interface.
     command.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "80");
     command.env("CARGO_TERM_COLOR", "never");
