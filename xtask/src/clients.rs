@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::images::sources;
 use crate::setup::{self, Requirement};
+use crate::unpack::install_once;
 use crate::{conda_forge, shell};
 
 /// The variable that passes the clients' directory to the tests. `bin/` has kubectl, helm and traefik, `python/` a
@@ -76,11 +77,7 @@ pub(crate) fn ensure_others(tools: &Path) -> Result<()> {
         return Ok(());
     }
     if conda_forge::is_available() {
-        install_once(&clients.join("kubernetes"), KUBERNETES_SERVER, |dir| {
-            // micromamba refuses a prefix that exists.
-            fs::remove_dir(dir)?;
-            conda_forge::install(KUBERNETES_SERVER, dir)
-        })?;
+        conda_forge::install(KUBERNETES_SERVER, &clients.join("kubernetes"))?;
     }
     let python = clients.join("python/bin/python");
     let traefik = clients.join("traefik");
@@ -90,21 +87,6 @@ pub(crate) fn ensure_others(tools: &Path) -> Result<()> {
     })?;
     link(&traefik.join("bin/traefik"), &bin.join("traefik"))?;
     Ok(())
-}
-
-/// Populates a directory with `install`, unless it already holds the same `package`.
-fn install_once(dir: &Path, package: &str, install: impl FnOnce(&Path) -> Result<()>) -> Result<()> {
-    let stamp = dir.join(".package");
-    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == package) {
-        return Ok(());
-    }
-    println!("unpacking {package} into {}", dir.display());
-    if dir.exists() {
-        fs::remove_dir_all(dir).with_context(|| format!("cannot clear {}", dir.display()))?;
-    }
-    fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    install(dir).with_context(|| format!("cannot get {package}"))?;
-    fs::write(&stamp, package).with_context(|| format!("cannot write {}", stamp.display()))
 }
 
 fn install_python(dir: &Path) -> Result<()> {

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
+use crate::unpack::install_once;
 use crate::{shell, target_dir};
 
 /// When set, xtask behaves as if micromamba were not installed.
@@ -24,36 +25,32 @@ pub(crate) fn is_available() -> bool {
     unavailable().is_none()
 }
 
-/// Installs a package into a new prefix.
+/// Installs a package into a prefix, unless it is there.
 pub(crate) fn install(package: &str, prefix: &Path) -> Result<()> {
-    eprintln!("installing {package} from conda-forge into {}", prefix.display());
-    shell::run(create(prefix).arg(package))
+    install_with(&[], &[package.to_owned()], prefix)
 }
 
 /// Returns the path of a program in `target/tools/NAME`, and installs its package there if it is missing.
 pub(crate) fn ensure_program(name: &str, package: &str, program: &str) -> Result<PathBuf> {
     let prefix = target_dir().join("tools").join(name);
-    let path = prefix.join("bin").join(program);
-    if !path.exists() {
-        install(package, &prefix)?;
-    }
-    Ok(path)
+    install(package, &prefix)?;
+    Ok(prefix.join("bin").join(program))
 }
 
-/// Installs relocatable packages into `target/tools/NAME`, unless it exists, and returns its `bin` directory. Their
+/// Installs packages into `target/tools/NAME`, unless they are there, and returns its `bin` directory. Their
 /// dependencies are left out, so they use the host's C compiler and libraries.
 pub(crate) fn ensure_standalone(name: &str, packages: &[String]) -> Result<PathBuf> {
-    let tools = target_dir().join("tools");
-    let prefix = tools.join(name);
-    if !prefix.exists() {
-        eprintln!("installing {} from conda-forge into {}", packages.join(", "), prefix.display());
-        fs::create_dir_all(&tools)?;
-        let scratch = tempfile::tempdir_in(&tools)?;
-        let unfinished = scratch.path().join(name);
-        shell::run(create(&unfinished).arg("--no-deps").args(packages))?;
-        fs::rename(unfinished, &prefix)?;
-    }
+    let prefix = target_dir().join("tools").join(name);
+    install_with(&["--no-deps"], packages, &prefix)?;
     Ok(prefix.join("bin"))
+}
+
+fn install_with(flags: &[&str], packages: &[String], prefix: &Path) -> Result<()> {
+    install_once(prefix, &format!("{} from conda-forge", packages.join(", ")), |dir| {
+        // micromamba refuses a prefix that exists.
+        fs::remove_dir(dir)?;
+        shell::run(create(dir).args(flags).args(packages))
+    })
 }
 
 /// Returns the command that creates a prefix from the packages that the caller appends.

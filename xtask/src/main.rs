@@ -36,6 +36,7 @@ mod test;
 mod tidy;
 mod toolchain;
 mod ui;
+mod unpack;
 mod upgrade;
 mod workflows;
 

@@ -199,9 +199,7 @@ fn install(runner: &Runner) -> Result<PathBuf> {
     let is_new_enough = |program: &PathBuf| {
         shell::output(cargo_at(program.clone()).args(["nextest", "show-config", "version"])).is_ok()
     };
-    if own.exists() {
-        return Ok(own);
-    } else if let Some(program) = shell::on_path(PROGRAM).filter(is_new_enough) {
+    if let Some(program) = [own.clone()].into_iter().chain(shell::on_path(PROGRAM)).find(is_new_enough) {
         return Ok(program);
     } else if conda_forge::is_available() {
         return Ok(conda_forge::ensure_standalone(&name, &[format!("{PROGRAM}={VERSION}")])?.join(PROGRAM));
