@@ -117,6 +117,7 @@ fn count_healthy<'n>(nodes: impl IntoIterator<Item = &'n &'n Node>) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::{Value, json};
 
     use super::*;
@@ -139,7 +140,7 @@ mod tests {
             }
             let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
             let node = json!({"metadata": {"name": name, "annotations": annotations}, "status": status});
-            serde_json::from_value(node).expect("a node")
+            Codec::read(node.into()).expect("a node")
         };
         let nodes: Vec<Node> = servers.split_whitespace().map(node).collect();
         Servers::from_nodes(&nodes).map_or_else(String::new, |servers| servers.summary())

@@ -232,6 +232,7 @@ fn new_ip_address(service: &Service, address: IpAddr) -> IPAddress {
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::Value;
 
     use super::*;
@@ -260,7 +261,7 @@ mod tests {
     }
 
     fn add_ip_address(world: &mut World, service: &Value) {
-        let service: Service = serde_json::from_value(service.clone()).expect("a service");
+        let service = Service::read(service.into()).expect("a service");
         let address = cluster_ips(&service).next().expect("an address");
         let mut object = to_value(&new_ip_address(&service, address));
         object["metadata"]["uid"] = address.to_string().into();

@@ -44,6 +44,7 @@ pub fn check_start(world: &World, pod: &Pod) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::json;
 
     use super::*;
@@ -57,7 +58,7 @@ mod tests {
             let mut world = World::default();
             world.apply(("v1", "Node"), json!({"metadata": meta(node)})).unwrap();
             let pod = json!({"metadata": meta(pod), "spec": {"nodeName": "a", "containers": []}});
-            assert_eq!(check_start(&world, &serde_json::from_value(pod).unwrap()).is_ok(), may_start);
+            assert_eq!(check_start(&world, &Codec::read(pod.into()).unwrap()).is_ok(), may_start);
         }
     }
 }

@@ -128,6 +128,7 @@ pub(super) fn target_node(pod: &Pod) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::json;
 
     use super::*;
@@ -136,7 +137,8 @@ mod tests {
     fn daemon_pods_tolerate_node_condition_taints_indefinitely() {
         let spec = |tolerations| -> PodSpec {
             let spec = json!({"containers": [], "hostNetwork": true, "tolerations": tolerations});
-            let mut spec = serde_json::from_value(spec).expect("a spec");
+            let pod = Pod::read(json!({"spec": spec}).into()).expect("a pod");
+            let mut spec = pod.spec.expect("a spec");
             add_tolerations(&mut spec);
             spec
         };

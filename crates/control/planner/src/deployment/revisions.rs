@@ -215,7 +215,7 @@ mod tests {
         let spec =
             json!({"hostPID": true, "hostIPC": true, "dnsPolicy": "Default", "containers": [container]});
         let template = json!({"spec": spec, "metadata": {"labels": {"b": "2", "a": "1"}}});
-        let template: PodTemplateSpec = serde_json::from_value(template).expect("a template");
+        let template = PodTemplateSpec::read(template.into()).expect("a template");
         let text = r#"{"metadata":{"labels":{"a":"1","b":"2"}},"spec":{"containers":[{"image":"busybox","name":"web","ports":[{"containerPort":80}]}],"dnsPolicy":"Default","hostIPC":true,"hostPID":true}}"#;
         assert_eq!(template_hash(&template, None), template::hash(text.as_bytes()));
     }

@@ -104,6 +104,7 @@ fn controller_scale(world: &World, namespace: &str, controller: &OwnerReference)
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::Value;
 
     use super::*;
@@ -137,7 +138,7 @@ mod tests {
         }
         let pod = |name: &str, owner: (&str, &str, &str)| -> Arc<Pod> {
             let object = owned_object("Pod", name, name, Some(owner));
-            Arc::new(serde_json::from_value(json!({"metadata": object["metadata"]})).expect("a pod"))
+            Arc::new(Codec::read(json!({"metadata": object["metadata"]}).into()).expect("a pod"))
         };
         let old = pod("p1", ("ReplicaSet", "web-old", "o"));
         let new = pod("p2", ("ReplicaSet", "web-new", "n"));

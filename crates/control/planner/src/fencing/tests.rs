@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use apimachinery::inject::Random;
+use codec::Codec;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::coordination::v1::Lease;
 use serde_json::json;
@@ -26,7 +27,7 @@ fn lease(revision: u64, renewed: u64, fenced: bool) -> Arc<Lease> {
     if fenced {
         lease["metadata"]["annotations"][FENCED_ANNOTATION] = "2026-01-01T00:00:00Z".into();
     }
-    Arc::new(serde_json::from_value(lease).unwrap())
+    Arc::new(Codec::read(lease.into()).unwrap())
 }
 
 /// A simulation event. Times are in seconds.

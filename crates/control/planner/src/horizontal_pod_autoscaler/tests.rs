@@ -3,6 +3,7 @@
 
 mod model;
 
+use codec::Codec;
 use jiff::{SignedDuration, Timestamp};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
@@ -135,9 +136,9 @@ fn reconcile_once(
     let named = pods.iter().enumerate().map(|(index, sample)| (format!("web-{index}"), *sample));
     let mut world = World::default();
     world.autoscaling = std::mem::take(states);
-    world.horizontal_pod_autoscalers.insert(serde_json::from_value(hpa(case)).expect("an autoscaler"));
+    world.horizontal_pod_autoscalers.insert(Codec::read(hpa(case).into()).expect("an autoscaler"));
     for (name, sample) in named.clone() {
-        world.pods.insert(serde_json::from_value(pod(&name, sample, now)).expect("a pod"));
+        world.pods.insert(Codec::read(pod(&name, sample, now).into()).expect("a pod"));
     }
     let scale =
         json!({"metadata": {"uid": "2"}, "spec": {"replicas": current}, "status": {"selector": "app=web"}});

@@ -104,6 +104,7 @@ impl CachedPodFields {
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::{Value, json};
 
     use super::*;
@@ -111,7 +112,7 @@ mod tests {
     #[expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
     fn pod(name: &str, labels: Value, status: Value) -> Pod {
         let pod = json!({"metadata": {"name": name, "labels": labels}, "status": status});
-        serde_json::from_value(pod).unwrap()
+        Codec::read(pod.into()).unwrap()
     }
 
     fn labels(name: &str, index: &str, revision: &str) -> Value {

@@ -97,6 +97,7 @@ pub fn admit_sysctls(allowed: &[SysctlPattern], pod: &Pod) -> Result<(), Rejecti
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::json;
 
     use super::*;
@@ -105,7 +106,7 @@ mod tests {
         let pod = json!({"spec": {"containers": [], "hostIPC": true,
             "securityContext": {"sysctls": [{"name": name, "value": "1"}]}}});
         let allowed: Vec<SysctlPattern> = allowed.iter().map(|text| text.parse().unwrap()).collect();
-        let result = admit_sysctls(&allowed, &serde_json::from_value(pod).unwrap());
+        let result = admit_sysctls(&allowed, &Codec::read(pod.into()).unwrap());
         result.map_or_else(
             |rejection| format!("{}: {}", rejection.reason, rejection.message),
             |()| String::new(),

@@ -92,6 +92,7 @@ pub fn changed_annotation(new: &Value, old: &Value) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::json;
 
     use super::*;
@@ -99,7 +100,7 @@ mod tests {
     fn parse(annotations: &serde_json::Value) -> Result<SnapshotHooks, String> {
         let containers = json!([{"name": "db"}, {"name": "log"}]);
         let pod = json!({"metadata": {"annotations": annotations}, "spec": {"containers": containers}});
-        SnapshotHooks::parse(&serde_json::from_value(pod).expect("a pod"))
+        SnapshotHooks::parse(&Codec::read(pod.into()).expect("a pod"))
     }
 
     #[test]

@@ -177,6 +177,7 @@ pub fn unsupported_reason(claim: &PersistentVolumeClaim, class: &StorageClass) -
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use serde_json::{Value, json};
 
     use super::*;
@@ -186,7 +187,7 @@ mod tests {
         for (key, value) in fields.as_object().expect("fields") {
             class[key] = value.clone();
         }
-        serde_json::from_value(class).expect("a class")
+        Codec::read(class.into()).expect("a class")
     }
 
     #[test]

@@ -198,6 +198,7 @@ where
 
 #[cfg(test)]
 mod tests {
+    use codec::Codec;
     use k8s_openapi::api::core::v1::Pod;
     use proptest::prelude::*;
     use serde_json::json;
@@ -210,7 +211,7 @@ mod tests {
         let owner = |(uid, controls): &(u8, bool)| json!({"apiVersion": "v1", "kind": "Node", "name": "a", "uid": uid.to_string(), "controller": controls});
         let meta = json!({"name": format!("db-{name}"), "namespace": "shop", "resourceVersion": revision.to_string(),
             "ownerReferences": owners.iter().map(owner).collect::<Vec<_>>()});
-        serde_json::from_value(json!({ "metadata": meta })).unwrap()
+        Codec::read(json!({ "metadata": meta }).into()).unwrap()
     }
 
     /// Cached fields that differ after every update.

@@ -1,5 +1,6 @@
 //! Tests of consistency groups, their snapshots and schedules.
 
+use codec::Codec;
 use serde_json::{Value, json};
 use storage_plan::group::GroupSnapshotExt;
 use storage_plan::group::rollback::{Request, select_for_claim, select_for_set};
@@ -77,7 +78,7 @@ fn freeze_limit_is_the_lowest_annotation_or_the_default() {
     ] {
         let annotations = values.iter().map(|value| value.map(|value| json!({MAX_FREEZE_ANNOTATION: value})));
         let pods: Vec<k8s_openapi::api::core::v1::Pod> = annotations
-            .map(|all| serde_json::from_value(json!({"metadata": {"annotations": all}})).unwrap())
+            .map(|all| Codec::read(json!({"metadata": {"annotations": all}}).into()).unwrap())
             .collect();
         let limit = group::freeze_limit(&pods.iter().collect::<Vec<_>>());
         assert_eq!(limit.ok().map(|limit| limit.as_secs()), expected, "{values:?}");

@@ -1,5 +1,6 @@
 //! Tests of unreachable nodes, taint eviction and force deletion of pods.
 
+use codec::Codec;
 use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE};
 use planner::pod_gc::{PodGarbageCollector, TERMINATED_POD_THRESHOLD};
 use planner::{Action, Key, Planner, World};
@@ -389,16 +390,19 @@ fn pod_gc_deletes_evicted_then_oldest_terminated_pods() {
         let reason = (number == 0).then_some("Evicted");
         let phase = if number % 2 == 0 { "Failed" } else { "Succeeded" };
         world.pods.insert(
-            serde_json::from_value(json!({
+            Codec::read(json!({
                 "metadata": {"name": format!("job-{number:05}"), "namespace": "default", "uid": format!("u-{number}"),
                     "creationTimestamp": at.to_string()},
-                "status": {"phase": phase, "reason": reason}}))
+                "status": {"phase": phase, "reason": reason}}).into())
             .expect("a pod"),
         );
     }
     world.pods.insert(
-        serde_json::from_value(json!({"metadata": {"name": "alive", "namespace": "default", "uid": "u",
-            "creationTimestamp": "1970-01-01T00:00:00Z"}, "status": {"phase": "Running"}}))
+        Codec::read(
+            json!({"metadata": {"name": "alive", "namespace": "default", "uid": "u",
+            "creationTimestamp": "1970-01-01T00:00:00Z"}, "status": {"phase": "Running"}})
+            .into(),
+        )
         .expect("a pod"),
     );
     let last = world.find("Pod", "default", "job-00001").expect("a pod");

@@ -1,5 +1,6 @@
 //! Tests of node selection and of the messages for unschedulable pods.
 
+use codec::Codec;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use planner::scheduler::{Rejection, SCHEDULED_KIND, Scheduler, admit, reserve, unreserve};
@@ -181,10 +182,10 @@ fn a_sidecar_s_host_port_counts_and_an_init_container_s_does_not() {
 
 /// Runs node admission for a pod next to an existing pod. Returns the rejection reason and message, or an empty string.
 fn admission_result(existing: Value, incoming: Value, change: impl FnOnce(&mut Value)) -> String {
-    let typed = |name, spec| serde_json::from_value::<Pod>(pod(name, spec)).expect("a pod");
+    let typed = |name, spec| Pod::read(pod(name, spec).into()).expect("a pod");
     let mut object = node("node-a", json!({"disk": "ssd"}));
     change(&mut object);
-    let node: Node = serde_json::from_value(object).expect("a node");
+    let node = Node::read(object.into()).expect("a node");
     match admit(&node, [&typed("held", existing)], &typed("asked", incoming)) {
         Ok(()) => String::new(),
         Err(Rejection { reason, message }) => format!("{reason}: {message}"),

@@ -1,5 +1,6 @@
 //! Step-by-step scenarios for Deployment rollouts.
 
+use codec::Codec;
 use planner::deployment::DeploymentPlanner;
 use planner::{Action, Key, Planner};
 use serde_json::{Value, json};
@@ -431,7 +432,7 @@ fn replica_counts_do_not_overflow() {
         let mut object = deployment(options);
         object["metadata"]["uid"] =
             sim.get("Deployment", "default", "web").expect("it")["metadata"]["uid"].clone();
-        world.deployments.insert(serde_json::from_value(object).expect("a deployment"));
+        world.deployments.insert(Codec::read(object.into()).expect("a deployment"));
         let plan = DeploymentPlanner.plan(&world, &Key::new("default", "web"), sim.now);
         assert!(!plan.actions.is_empty(), "{options:?}");
         for action in &plan.actions {
