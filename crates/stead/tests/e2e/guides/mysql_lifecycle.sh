@@ -226,7 +226,7 @@ check_copy_of_group() {
   equals 0,1,2,3 copied_orders
 }
 
-check_recovery_without_take_snapshot() {
+check_recovery_without_snapshot() {
   copy --set "restore-time=$(insert_around 1 2)"
   equals 1 copied_orders
   delete_copy
