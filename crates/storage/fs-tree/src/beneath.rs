@@ -56,7 +56,9 @@ impl Names {
 
 pub(crate) fn names(dir: &File) -> Result<Names, Errno> {
     let (mut names, mut buffer, mut positions) = (Names::default(), Vec::new(), Vec::new());
-    for entry in Dir::new(openat(dir, c".", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())?)? {
+    let open = |flags| openat(dir, c".", OFlags::CLOEXEC | flags, Mode::empty());
+    // Snapshots record access times, so a changed one costs space. Keeping that of another user needs privileges.
+    for entry in Dir::new(open(OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY))?)? {
         let entry = entry?;
         let name = entry.file_name().to_bytes();
         if buffer.len() + name.len() > Names::BUFFER_BYTES {

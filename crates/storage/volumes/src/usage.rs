@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, FileType, StatxFlags, statx};
+use rustix::fs::{AtFlags, FileType, OFlags, StatxFlags, fcntl_setfl, statx};
 
 use crate::image::MOUNT;
 use crate::persistent::DATA;
@@ -35,6 +35,8 @@ pub fn tree_size(dir: &Path) -> TreeSize {
     let mut pending = vec![PathBuf::from(".")];
     while let Some(path) = pending.pop() {
         let Ok(dir_fd) = tree::open_dir(root.as_fd(), &path) else { continue };
+        // Snapshots record access times, so a changed one costs space. This fails without privileges.
+        let _ = fcntl_setfl(&dir_fd, OFlags::NOATIME);
         let Ok(names) = tree::names(dir_fd.as_fd(), usize::MAX) else { continue };
         for name in names {
             let mask = StatxFlags::BASIC_STATS;

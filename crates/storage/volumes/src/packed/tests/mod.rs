@@ -218,6 +218,21 @@ fn schedule_is_skipped_before_it_fills_the_disk() {
 
 #[test]
 #[ignore = "needs root"]
+fn snapshots_and_usage_leave_the_access_time_of_directories_unchanged() {
+    let disk = Disk::new("ext4", DIRECTORY, 56);
+    let data = disk.volumes.provision(&disk.spec).unwrap();
+    shell(&data, "mkdir directory && touch -a -d @0 directory");
+    let accessed = || fs::metadata(data.join("directory")).unwrap().accessed().unwrap();
+    disk.snapshot("first", &|_| ()).unwrap();
+    assert_eq!(accessed(), std::time::UNIX_EPOCH);
+    assert!(crate::usage::tree_bytes(&data) > 0);
+    assert_eq!(accessed(), std::time::UNIX_EPOCH);
+    shell(&data, "ls directory");
+    assert_ne!(accessed(), std::time::UNIX_EPOCH, "the file system records accesses");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn nightly_million_files_need_little_memory_and_share_their_map() {
     let mut disk = Disk::new("ext4", DIRECTORY, 1);
     shell(
