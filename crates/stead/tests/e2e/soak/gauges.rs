@@ -94,10 +94,10 @@ fn files(node: &Node) -> usize {
     let run =
         run.filter(|entry| entry.file_name().to_string_lossy().starts_with(id)).map(|entry| entry.path());
     let var_log = PathBuf::from(format!("/proc/{}/root/var/log", node.stead.pid()));
-    // The log archive takes a week to reach its limit.
-    let archive = node.stead.dir().join("pod-logs");
+    // These take five to nine days to reach their limits. A round advances the clock by about an hour.
+    let archives = ["pod-logs", "history", "state-snapshots"].map(|name| node.stead.dir().join(name));
     let dirs = run.chain([node.stead.dir().to_owned(), var_log]).flat_map(directories);
-    dirs.filter(|dir| !dir.starts_with(&archive)).flat_map(entries).count()
+    dirs.filter(|dir| !archives.iter().any(|archive| dir.starts_with(archive))).flat_map(entries).count()
 }
 
 fn memory(node: &Node) -> usize {
