@@ -94,10 +94,20 @@ fn files(node: &Node) -> usize {
     let run =
         run.filter(|entry| entry.file_name().to_string_lossy().starts_with(id)).map(|entry| entry.path());
     let var_log = PathBuf::from(format!("/proc/{}/root/var/log", node.stead.pid()));
-    // These take five to nine days to reach their limits. A round advances the clock by about an hour.
-    let archives = ["pod-logs", "history", "state-snapshots"].map(|name| node.stead.dir().join(name));
-    let dirs = run.chain([node.stead.dir().to_owned(), var_log]).flat_map(directories);
-    dirs.filter(|dir| !archives.iter().any(|archive| dir.starts_with(archive))).flat_map(entries).count()
+    run.chain([var_log]).flat_map(directories).flat_map(entries).count() + data_files(node.stead.dir())
+}
+
+/// Counts the entries of a data directory. Archives fill over days, so only the entries beyond their limits count.
+fn data_files(root: &Path) -> usize {
+    let limit = |dir: &Path| match dir.strip_prefix(root).expect("a subdirectory") {
+        dir if dir == Path::new("state-snapshots") => 10,
+        // A stream has one partial segment for each of nine days, and up to 32 full ones.
+        dir if dir.parent() == Some(Path::new("history")) => 9 + 32,
+        // The log archive is limited by size and age.
+        dir if dir.starts_with("pod-logs") => usize::MAX,
+        _ => 0,
+    };
+    directories(root.to_owned()).iter().map(|dir| entries(dir).count().saturating_sub(limit(dir))).sum()
 }
 
 fn memory(node: &Node) -> usize {
@@ -120,4 +130,18 @@ fn metric_series(cluster: &Cluster) -> usize {
     let series = text.lines().filter(|line| !line.starts_with('#'));
     let (by_status, others): (Vec<_>, Vec<_>) = series.partition(|line| line.contains(",code="));
     others.len() + by_status.iter().map(|line| line.split(",code=").next()).collect::<BTreeSet<_>>().len()
+}
+
+#[test]
+fn files_beyond_the_limit_of_an_archive_are_counted() {
+    for (archive, expected) in [("state-snapshots", 40), ("history/audit", 9), ("history", 50)] {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join(archive);
+        fs::create_dir_all(&dir).unwrap();
+        let before = data_files(root.path());
+        for name in 0..50 {
+            fs::write(dir.join(name.to_string()), "").unwrap();
+        }
+        assert_eq!(data_files(root.path()) - before, expected, "{archive}");
+    }
 }
