@@ -134,7 +134,7 @@ fn metric_series(cluster: &Cluster) -> usize {
 
 #[test]
 fn files_beyond_the_limit_of_an_archive_are_counted() {
-    for (archive, expected) in [("state-snapshots", 40), ("history/audit", 9), ("history", 50)] {
+    for (archive, expected) in [("state-snapshots", 40), ("history/usage", 9), ("history", 50)] {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join(archive);
         fs::create_dir_all(&dir).unwrap();
