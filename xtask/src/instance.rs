@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 
+/// The parent of all instances' sockets, which also holds the records of changed sysctls.
+pub(crate) const RUN_DIR: &str = "/run/stead";
+
 /// A stead instance, identified by its data directory.
 #[derive(Debug)]
 pub(crate) struct Instance {
@@ -37,6 +40,24 @@ impl Instance {
         Flock::lock(lock, FlockArg::LockSharedNonblock).is_err()
     }
 
+    /// Returns the directory of the instance's sockets.
+    pub(crate) fn run_dir(&self) -> PathBuf {
+        Path::new(RUN_DIR).join(&self.id)
+    }
+
+    /// Returns whether the instance has sockets or interfaces in this process's namespaces. Those of a simulated host
+    /// are not visible here.
+    pub(crate) fn uses_host_namespaces(&self) -> bool {
+        self.run_dir().exists() || self.interfaces().next().is_some()
+    }
+
+    fn interfaces(&self) -> impl Iterator<Item = String> {
+        let tag = &self.id[..6];
+        let links = fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
+        let names = links.map(|link| link.file_name().to_string_lossy().into_owned());
+        names.filter(move |name| *name == format!("stead-{tag}") || name.starts_with(&format!("v{tag}")))
+    }
+
     /// Lists the instance's daemon, processes, cgroups, mounts, loop devices, interfaces and sockets.
     pub(crate) fn leftovers(&self) -> Result<Vec<String>> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").context("cannot read mountinfo")?;
@@ -52,14 +73,8 @@ impl Instance {
         }
         traces.extend(mounts_below(&mounts, &self.dir).map(|path| format!("mount {path}")));
         traces.extend(loops_below(&self.dir).map(|device| format!("loop device {device}")));
-        for link in fs::read_dir("/sys/class/net").into_iter().flatten().flatten() {
-            let link = link.file_name().to_string_lossy().into_owned();
-            let tag = &self.id[..6];
-            if link == format!("stead-{tag}") || link.starts_with(&format!("v{tag}")) {
-                traces.push(format!("network interface {link}"));
-            }
-        }
-        let run_dir = Path::new("/run/stead").join(&self.id);
+        traces.extend(self.interfaces().map(|link| format!("network interface {link}")));
+        let run_dir = self.run_dir();
         for dir in [run_dir.with_extension("bpf"), run_dir].iter().filter(|dir| dir.exists()) {
             traces.push(format!("folder {}", dir.display()));
         }

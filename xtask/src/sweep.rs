@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::instance::{Instance, mounts_below};
+use crate::instance::{Instance, RUN_DIR, mounts_below};
 use crate::{shell, target_dir};
 
 /// The environment variable that passes a run's directory to its tests.
@@ -40,7 +40,8 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
             continue;
         }
         leftovers.extend(traces);
-        if let Err(error) = purge(stead, &dir) {
+        let command = if instance.uses_host_namespaces() { Command::new(stead) } else { isolated(stead) };
+        if let Err(error) = purge_with(command, &dir) {
             stuck.push(format!("{error:#}"));
         }
         stuck.extend(instance.leftovers()?);
@@ -52,7 +53,14 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
     }
     remove_logs(Path::new("/var/log"), &run).context("cannot remove the logs of test pods")?;
     let mountinfo = fs::read_to_string("/proc/self/mountinfo").context("cannot read mountinfo")?;
-    stuck.extend(mounts_below(&mountinfo, &run).map(|mount| format!("mount {mount}")));
+    // These are the disks that tests mount themselves. They must stay if they hold an instance that is stuck.
+    let mounts: Vec<String> = mounts_below(&mountinfo, &run).collect();
+    for mount in mounts.iter().rev() {
+        let is_removed =
+            stuck.is_empty() && shell::output(Command::new("umount").args(["--lazy", mount])).is_ok();
+        let list = if is_removed { &mut leftovers } else { &mut stuck };
+        list.push(format!("mount {mount}"));
+    }
     if !stuck.is_empty() {
         bail!("this is left and could not be removed:\n  {}", stuck.join("\n  "));
     }
@@ -102,7 +110,21 @@ fn is_xtask(pid: u32) -> bool {
 
 /// `stead down --purge`, which stops the pods too.
 pub(crate) fn purge(stead: &Path, dir: &Path) -> Result<()> {
-    let mut command = Command::new(stead);
+    purge_with(Command::new(stead), dir)
+}
+
+/// Returns a command that runs without a network, and with its own [`RUN_DIR`].
+///
+/// `stead down` contacts the other servers, and the addresses of simulated hosts may belong to other machines on this
+/// host's network. It would also discard this host's sysctl records, because it finds no bridge.
+fn isolated(program: &Path) -> Command {
+    let script = format!(r#"mkdir -p {RUN_DIR}; mount -t tmpfs run {RUN_DIR}; exec "$0" "$@""#);
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--mount", "sh", "-ec", &script]).arg(program);
+    command
+}
+
+fn purge_with(mut command: Command, dir: &Path) -> Result<()> {
     command.args(["down", "--purge", "--yes", "--data-dir"]).arg(dir).stdin(Stdio::null());
     shell::output(&mut command).map(drop).with_context(|| format!("cannot purge {}", dir.display()))
 }
@@ -139,6 +161,7 @@ fn command_line(pid: i32) -> String {
 #[cfg(test)]
 mod tests {
     use std::io::{BufRead, BufReader};
+    use std::os::unix::fs::PermissionsExt;
     use std::process::Stdio;
 
     use super::*;
@@ -179,6 +202,48 @@ mod tests {
             )
         );
         assert!(!child.wait().unwrap().success());
+        assert!(!run.exists());
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn only_instances_of_this_host_are_purged_on_its_network() {
+        for uses_host in [false, true] {
+            let root = tempfile::tempdir().unwrap();
+            let [run, data, program] = ["run", "run/data", "stead"].map(|name| root.path().join(name));
+            fs::create_dir_all(data.join("pki")).unwrap();
+            let lock = fs::File::create(data.join("lock")).unwrap();
+            lock.lock().unwrap();
+            let run_dir = Instance::at(&data).unwrap().run_dir();
+            if uses_host {
+                fs::create_dir_all(&run_dir).unwrap();
+            }
+            let script = r#"readlink -n /proc/self/ns/net > "$0.net"; rm -rf "$5""#;
+            fs::write(&program, format!("#!/bin/sh\n{script} {}", run_dir.display())).unwrap();
+            fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+
+            let error = sweep(&run, &program).unwrap_err().to_string();
+            assert!(error.starts_with("tests left this behind"), "{error}");
+            let network = PathBuf::from(fs::read_to_string(program.with_extension("net")).unwrap());
+            assert_eq!(network == fs::read_link("/proc/self/ns/net").unwrap(), uses_host);
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn nested_disks_are_unmounted_and_reported() {
+        let run = tempfile::tempdir().unwrap();
+        let run = run.path().canonicalize().unwrap();
+        let [outer, inner] = ["a disk", "a disk/inner"].map(|name| {
+            let disk = run.join(name);
+            fs::create_dir(&disk).unwrap();
+            shell::output(Command::new("mount").args(["-t", "tmpfs", "disk"]).arg(&disk)).unwrap();
+            disk.display().to_string()
+        });
+        assert_eq!(
+            sweep(&run, Path::new("stead")).unwrap_err().to_string(),
+            format!("tests left this behind (it is removed now):\n  mount {inner}\n  mount {outer}")
+        );
         assert!(!run.exists());
     }
 
