@@ -1,49 +1,65 @@
 //! Runs many seeds, and checks that a seed is reproducible.
 
-use std::num::NonZero;
-use std::thread;
+use std::ops::Range;
 
 use simulator::{RunLength, Sabotage, simulate, simulate_broken};
 
-/// The number of seeds per test run. Use `cargo xtask simulate --seeds N` for more.
+/// The number of seeds in the full tier. Use `cargo xtask simulate --seeds N` for more.
 const SEEDS: u64 = 60;
+
+fn check_seeds(seeds: Range<u64>) {
+    for seed in seeds {
+        let outcome = simulate(seed, RunLength::Brief);
+        assert!(outcome.failure.is_none(), "{outcome}");
+    }
+}
 
 #[test]
 fn stateful_sets_converge_after_any_faults() {
-    // Each simulation stays on one thread.
-    let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    thread::scope(|scope| {
-        for first in 0..threads as u64 {
-            scope.spawn(move || {
-                for seed in (first..SEEDS).step_by(threads) {
-                    let outcome = simulate(seed, RunLength::Brief);
-                    assert!(outcome.failure.is_none(), "{outcome}");
-                }
-            });
-        }
-    });
+    check_seeds(0..2);
+}
+
+#[test]
+fn full_size_stateful_sets_converge_after_any_faults() {
+    check_seeds(2..SEEDS);
+}
+
+fn check_reproducible(seed: u64) {
+    let [first, second] = [seed; 2].map(|seed| simulate(seed, RunLength::Brief));
+    assert_eq!(first.trace_hash, second.trace_hash);
+    assert_eq!((first.requests, first.writes), (second.requests, second.writes));
 }
 
 #[test]
 fn a_seed_reproduces_a_run_exactly() {
-    for seed in [1, 2, 3] {
-        let (first, second) = (simulate(seed, RunLength::Brief), simulate(seed, RunLength::Brief));
-        assert_eq!(first.trace_hash, second.trace_hash);
-        assert_eq!((first.requests, first.writes), (second.requests, second.writes));
-    }
+    check_reproducible(1);
 }
 
-/// Returns the message of the first failing seed with a deliberately broken planner.
-fn first_failure(sabotage: Sabotage, checked: bool) -> String {
-    let outcomes = (0..60).map(|seed| simulate_broken(seed, RunLength::Brief, sabotage, checked));
-    let failure = outcomes.into_iter().find_map(|outcome| outcome.failure);
-    failure.map_or_else(|| "nothing".to_owned(), |failure| failure.message)
+#[test]
+fn full_size_a_seed_reproduces_a_run_exactly() {
+    check_reproducible(2);
+    check_reproducible(3);
+}
+
+/// Returns the message of a failing seed with a deliberately broken planner.
+///
+/// The search starts at a seed that is known to fail. If a change makes a test slow, record the seed that it prints.
+fn first_failure(sabotage: Sabotage, checked: bool, recorded_seed: u64) -> String {
+    for seed in (recorded_seed..SEEDS).chain(0..recorded_seed) {
+        if let Some(failure) = simulate_broken(seed, RunLength::Brief, sabotage, checked).failure {
+            println!("seed {seed} detects {sabotage:?}");
+            return failure.message;
+        }
+    }
+    "nothing".to_owned()
 }
 
 #[test]
 fn invalid_plan_is_detected_before_execution() {
-    for sabotage in [Sabotage::ForgetsTermination, Sabotage::ForgetsPartition, Sabotage::ForgetsOrder] {
-        let message = first_failure(sabotage, true);
+    for (sabotage, seed) in
+        [(Sabotage::ForgetsTermination, 4), (Sabotage::ForgetsPartition, 39), (Sabotage::ForgetsOrder, 2)]
+    {
+        let message = first_failure(sabotage, true, seed);
         assert!(message.starts_with("the statefulset-controller's plan for "), "{sabotage:?}: {message}");
     }
 }
@@ -52,12 +68,12 @@ fn invalid_plan_is_detected_before_execution() {
 fn planner_bug_is_detected_by_its_effects() {
     // Two bugs are omitted: the API rejects a second pod of the same name, and an ignored partition rarely has a
     // visible effect.
-    for (sabotage, expected) in [
-        (Sabotage::ForgetsOrder, "before those in front of it were ever Ready"),
-        (Sabotage::ForgetsRetention, "neither the user nor a policy asked for it"),
-        (Sabotage::ForgetsGrace, "gone from the API while its processes live"),
+    for (sabotage, seed, expected) in [
+        (Sabotage::ForgetsOrder, 2, "before those in front of it were ever Ready"),
+        (Sabotage::ForgetsRetention, 1, "neither the user nor a policy asked for it"),
+        (Sabotage::ForgetsGrace, 4, "gone from the API while its processes live"),
     ] {
-        let message = first_failure(sabotage, false);
+        let message = first_failure(sabotage, false, seed);
         assert!(message.contains(expected), "{sabotage:?}: {message}");
     }
 }

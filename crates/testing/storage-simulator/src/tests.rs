@@ -30,7 +30,12 @@ fn check_seeds(seeds: Range<u64>) {
 
 #[test]
 fn random_scripts_violate_no_rule() {
-    check_seeds(0..2);
+    check_seeds(0..1);
+}
+
+#[test]
+fn full_size_random_scripts_violate_no_rule() {
+    check_seeds(1..2);
 }
 
 #[test]

@@ -4,6 +4,10 @@
 //! The generated states include unreachable ones: pods of any revision and phase, PVCs with any owner, and name
 //! conflicts ([`generate`]).
 
+#[macro_use]
+#[path = "../scenarios/sizes.rs"]
+mod sizes;
+
 mod case;
 mod generate;
 mod harness;
@@ -43,17 +47,8 @@ fn owner_by_policy(case: &Case, ordinal: usize) -> Owner {
     }
 }
 
-fn config() -> ProptestConfig {
-    ProptestConfig {
-        cases: 2000,
-        failure_persistence: None,
-        max_shrink_iters: 20_000,
-        ..ProptestConfig::default()
-    }
-}
-
-proptest! {
-    #![proptest_config(config())]
+proptest_in_two_sizes! {
+    cases: 2000, seed: 1;
 
     #[test]
     fn planner_matches_reference_model(case in generate::case()) {

@@ -115,8 +115,8 @@ fn heal(sim: &mut Sim) {
     panic!("the set never comes to rest: {:#?}", sim.log);
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 256, failure_persistence: None, ..ProptestConfig::default() })]
+proptest_in_two_sizes! {
+    cases: 256, seed: 1;
 
     #[test]
     fn every_set_reaches_its_goal_when_the_trouble_is_over(

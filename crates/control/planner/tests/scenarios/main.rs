@@ -3,6 +3,9 @@
 // Objects are written as literals where they are used.
 #![allow(clippy::needless_pass_by_value)]
 
+#[macro_use]
+mod sizes;
+
 mod autoscaling;
 mod backups;
 mod conditions;

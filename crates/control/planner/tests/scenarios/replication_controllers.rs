@@ -1,7 +1,6 @@
 //! Tests specific to ReplicationControllers, which share the ReplicaSet logic, and a model test for both kinds.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 use crate::sim::Sim;
@@ -117,13 +116,8 @@ fn perform(sim: &mut Sim, kind: &str, step: Step) {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 60,
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(SEED),
-        ..ProptestConfig::default()
-    })]
+proptest_in_two_sizes! {
+    cases: 60, seed: SEED;
 
     /// The model: after every step, the number of active pods equals `replicas`. As many existing pods as possible are
     /// kept, and a Ready pod is deleted only if all remaining pods are Ready. Both kinds behave identically.

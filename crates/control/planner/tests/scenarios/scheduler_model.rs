@@ -7,7 +7,6 @@ use jiff::Timestamp;
 use planner::scheduler::{SCHEDULED_KIND, Scheduler};
 use planner::{Action, Key, Planner, World};
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 const HOST: &str = "kubernetes.io/hostname";
@@ -183,17 +182,8 @@ fn case(priorities: i32) -> impl Strategy<Value = Case> {
     })
 }
 
-fn config() -> ProptestConfig {
-    ProptestConfig {
-        cases: 1500,
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(24),
-        ..ProptestConfig::default()
-    }
-}
-
-proptest! {
-    #![proptest_config(config())]
+proptest_in_two_sizes! {
+    cases: 1500, seed: 24;
 
     #[test]
     fn scheduled_pods_meet_constraints_and_pending_pods_fit_nowhere(case in case(1)) {

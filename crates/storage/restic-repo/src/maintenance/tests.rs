@@ -101,9 +101,20 @@ fn flip_bit(repository: &Repository, (pack, blob): (Id, Blob)) {
 
 #[test]
 #[ignore = "needs restic"]
-fn prune_killed_at_any_request_leaves_all_remaining_backups_intact() {
+fn prune_killed_at_some_requests_leaves_all_remaining_backups_intact() {
+    check_killed_prunes(19);
+}
+
+#[test]
+#[ignore = "needs restic"]
+fn full_size_prune_killed_at_any_request_leaves_all_remaining_backups_intact() {
+    check_killed_prunes(1);
+}
+
+/// Kills a prune at every `stride`-th request.
+fn check_killed_prunes(stride: usize) {
     let mut checked_writes = 0;
-    for limit in 0.. {
+    for limit in (0..).step_by(stride) {
         let (files, repository) = history();
         let (requests, writes) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
         let counted = Arc::clone(&writes);

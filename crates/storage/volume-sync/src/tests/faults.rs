@@ -15,7 +15,18 @@ use crate::{Error, replica};
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn cut_at_any_byte_leaves_a_committed_instant() {
+async fn cut_at_some_bytes_leaves_a_committed_instant() {
+    check_cuts(17).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn full_size_cut_at_any_byte_leaves_a_committed_instant() {
+    check_cuts(1).await;
+}
+
+/// Cuts the connection of a sync after every `stride`-th byte.
+async fn check_cuts(stride: usize) {
     let nodes = Nodes::new();
     nodes.write("old", 0, 10);
     nodes.write("table", 0, 10);
@@ -23,7 +34,7 @@ async fn cut_at_any_byte_leaves_a_committed_instant() {
     let old = describe(&nodes.source);
     fs::rename(nodes.source.join("old"), nodes.source.join("new")).unwrap();
     nodes.write("table", 5, 10);
-    for limit in 0..2000 {
+    for limit in (0..2000).step_by(stride) {
         *nodes.cut_after.lock().unwrap() = Some(limit);
         let result = async { sync(&mut nodes.try_session().await?, 2).await }.await;
         let _lock = ReplicaLock::acquire(&nodes.b, NAME, &Default::default()).unwrap();

@@ -1,7 +1,6 @@
 //! Property test: under any interleaving, no node runs an excess pod, and every node eventually runs one.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serde_json::Value;
 
 use super::daemon_set;
@@ -77,13 +76,8 @@ fn heal(harness: &mut Harness) {
     panic!("the set never comes to rest: {:#?}", harness.pods());
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 300,
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(SEED),
-        ..ProptestConfig::default()
-    })]
+proptest_in_two_sizes! {
+    cases: 300, seed: SEED;
 
     #[test]
     fn no_node_has_a_pod_too_many_and_each_gets_its_own(

@@ -146,8 +146,8 @@ fn heal(sim: &mut Sim) {
     panic!("the deployment never comes to rest: {:#?}", sim.log);
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+proptest_in_two_sizes! {
+    cases: 128, seed: 1;
 
     #[test]
     fn every_deployment_reaches_its_goal_when_the_trouble_is_over(

@@ -1,7 +1,6 @@
 //! Property test: under any interleaving, a Job never runs excess pods and counts each finished pod once.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 use serde_json::{Value, json};
 
 use super::harness::Harness;
@@ -56,13 +55,8 @@ fn perform(harness: &mut Harness, step: Step) {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 400,
-        failure_persistence: None,
-        rng_seed: RngSeed::Fixed(SEED),
-        ..ProptestConfig::default()
-    })]
+proptest_in_two_sizes! {
+    cases: 400, seed: SEED;
 
     #[test]
     fn no_job_runs_a_pod_too_many_and_each_counts_once(

@@ -76,6 +76,12 @@ fn check_sequences(first_seed: u64, steps: usize) {
 #[test]
 #[ignore = "needs root"]
 fn copies_equal_their_source_after_random_operations() {
+    check_sequences(0, 2);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn full_size_copies_equal_their_source_after_random_operations() {
     check_sequences(0, 10);
 }
 
