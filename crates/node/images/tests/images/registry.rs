@@ -164,18 +164,8 @@ impl Drop for Registry {
     }
 }
 
-/// Installs the registry binary, and a crypto provider for the clients.
+/// Installs a crypto provider for the clients.
 pub(crate) fn install() {
     static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        rustls::crypto::ring::default_provider().install_default().unwrap();
-        if Command::new("docker-registry").arg("--version").output().is_err() {
-            eprintln!("installing docker-registry with apt-get, for tests of pulls");
-            let install = Command::new("apt-get")
-                .args(["install", "-qq", "--yes", "--no-install-recommends", "docker-registry"])
-                .env("DEBIAN_FRONTEND", "noninteractive")
-                .status();
-            assert!(install.unwrap().success(), "apt-get cannot install docker-registry");
-        }
-    });
+    ONCE.call_once(|| rustls::crypto::ring::default_provider().install_default().unwrap());
 }
