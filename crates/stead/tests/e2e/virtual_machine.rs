@@ -4,7 +4,7 @@ mod huge_pages;
 mod isolation;
 mod quotas;
 
-use crate::harness::{Hosts, StreamingCommand, VirtualMachine};
+use crate::harness::{Hosts, Stead, StreamingCommand, VirtualMachine};
 use crate::{lifecycle, resize, runtime_classes};
 
 /// A workload that appends lines to an image volume and logs each once it is synced.
@@ -65,6 +65,22 @@ fn cgroup_v2_limits_apply_and_synced_data_survives_power_loss() {
     resize::assert_resize_works(&mut stead, |_| ());
     huge_pages::are_scheduled_and_limited(&stead);
     quotas::limit_each_volume_and_grow(&stead);
+    assert_ledger_survives_power_loss(&mut vm, console, &stead);
+}
+
+#[test]
+#[ignore = "needs root, QEMU"]
+fn synced_data_survives_power_loss() {
+    let hosts = Hosts::new(1);
+    let socket = hosts.vm_port();
+    let up_command = format!("up --listen={}:6443 --pod-cidr={}", socket.address(), socket.pod_cidr());
+    let mut vm = VirtualMachine::new(socket, &[], &["busybox"], &up_command);
+    let (console, kubeconfig) = vm.boot();
+    assert_ledger_survives_power_loss(&mut vm, console, &hosts.connect(0, &kubeconfig));
+}
+
+/// Starts a writer, expands its volume and creates objects, and then cuts the power.
+fn assert_ledger_survives_power_loss(vm: &mut VirtualMachine, console: StreamingCommand, stead: &Stead) {
     stead.apply(LEDGER);
     stead.wait("create", "pod/ledger-0");
     stead.wait("condition=Ready", "pod/ledger-0");

@@ -19,20 +19,27 @@ volumeBindingMode: WaitForFirstConsumer
 
 #[test]
 #[ignore = "needs root"]
-fn seed_walkthrough() {
-    for client in Client::all() {
-        println!("the walk, in the words of {client:?}");
-        let mut walkthrough = Walkthrough::begin(client);
-        walkthrough.three_servers_come_up_in_order();
-        walkthrough.replica_dns_names_resolve_from_another_pod();
-        walkthrough.deleted_pod_is_recreated_with_its_volume();
-        walkthrough.scaling_is_ordered_and_keeps_claims();
-        walkthrough.updates_roll_from_the_highest_down();
-        walkthrough.a_partition_holds_the_lower_ordinals_back();
-        walkthrough.on_delete_waits_for_manual_deletion();
-        walkthrough.a_deleted_set_leaves_its_data();
-        walkthrough.rollout_survives_daemon_crash();
-    }
+fn works_with_built_in_commands() {
+    walk_through("walkthrough", Client::Stead);
+}
+
+#[test]
+#[ignore = "needs root, x86-64"]
+fn works_with_kubectl() {
+    walk_through("walkthrough-kubectl", Client::Kubectl);
+}
+
+fn walk_through(name: &str, client: Client) {
+    let mut walkthrough = Walkthrough::begin(name, client);
+    walkthrough.three_servers_come_up_in_order();
+    walkthrough.replica_dns_names_resolve_from_another_pod();
+    walkthrough.deleted_pod_is_recreated_with_its_volume();
+    walkthrough.scaling_is_ordered_and_keeps_claims();
+    walkthrough.updates_roll_from_the_highest_down();
+    walkthrough.a_partition_holds_the_lower_ordinals_back();
+    walkthrough.on_delete_waits_for_manual_deletion();
+    walkthrough.a_deleted_set_leaves_its_data();
+    walkthrough.rollout_survives_daemon_crash();
 }
 
 struct Walkthrough {
@@ -41,8 +48,8 @@ struct Walkthrough {
 }
 
 impl Walkthrough {
-    fn begin(client: Client) -> Self {
-        let stead = Stead::start("seed-walkthrough", &["postgres", "myapp"]).with_client(client);
+    fn begin(name: &str, client: Client) -> Self {
+        let stead = Stead::start(name, &["postgres", "myapp"]).with_client(client);
         let timeline = Timeline::watch(&stead.kubeconfig());
         Self { stead, timeline }
     }

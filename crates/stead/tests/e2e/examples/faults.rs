@@ -1,7 +1,7 @@
 //! The fault matrix: every replicated example goes through the same faults while a client writes to it.
 //!
-//! `faults/NAME.yaml` describes an example ([`entry::Entry`]). The full tier runs the cases marked `ci`, and the
-//! nightly tier the others. `STEAD_FAULTS=0,3` limits both to the cases with those indexes, and
+//! `faults/NAME.yaml` describes an example ([`entry::Entry`]). One test runs the cases marked `ci`, and three tests of
+//! the nightly tier share the others. `STEAD_FAULTS=0,3` limits all of them to the cases with those indexes, and
 //! `STEAD_FAULT_NODES=3` runs them on that many nodes.
 
 mod cluster;
@@ -22,6 +22,8 @@ use workload::Workload;
 
 /// Examples whose pods share no data.
 const NOT_REPLICATED: [&str; 5] = ["https", "mysql", "postgres", "prometheus", "web"];
+/// The number of nightly tests per example. A single one would take longer than a shard.
+const NIGHTLY_PARTS: usize = 3;
 
 /// Declares each example's tests. The part after the semicolon lists the examples without a case that is marked `ci`.
 macro_rules! matrix {
@@ -29,18 +31,23 @@ macro_rules! matrix {
         const REPLICATED: &[&str] = &[$(stringify!($example),)* $(stringify!($slow_example)),*];
         const NIGHTLY_ONLY: &[&str] = &[$(stringify!($slow_example)),*];
         $(mod $example {
-            matrix!(promised_writes_survive, $example, $needs, true);
-            matrix!(nightly_promised_writes_survive, $example, $needs, false);
+            matrix!(promised_writes_survive, $example, $needs, None);
+            matrix!(@nightly $example, $needs);
         })*
         $(mod $slow_example {
-            matrix!(nightly_promised_writes_survive, $slow_example, $slow_needs, false);
+            matrix!(@nightly $slow_example, $slow_needs);
         })*
     };
-    ($test:ident, $example:ident, $needs:literal, $ci:literal) => {
+    (@nightly $example:ident, $needs:literal) => {
+        matrix!(nightly_promised_writes_survive_part_1, $example, $needs, Some(0));
+        matrix!(nightly_promised_writes_survive_part_2, $example, $needs, Some(1));
+        matrix!(nightly_promised_writes_survive_part_3, $example, $needs, Some(2));
+    };
+    ($test:ident, $example:ident, $needs:literal, $part:expr) => {
         #[test]
         #[ignore = $needs]
         fn $test() {
-            super::run(&stringify!($example).replace('_', "-"), $ci);
+            super::run(&stringify!($example).replace('_', "-"), $part);
         }
     };
 }
@@ -75,10 +82,16 @@ fn is_selected(index: usize) -> bool {
     }
 }
 
-/// Runs the cases of an example that are marked `ci`, or the others.
-fn run(name: &str, ci: bool) {
+/// Returns the cases that are marked `ci`, or one part of the others, with their indexes.
+fn cases_of(cases: &[Case], nightly_part: Option<usize>) -> Vec<(usize, &Case)> {
+    let (marked, others): (Vec<_>, Vec<_>) = cases.iter().enumerate().partition(|(_, case)| case.ci);
+    let start = |part| part * others.len() / NIGHTLY_PARTS;
+    nightly_part.map_or(marked, |part| others[start(part)..start(part + 1)].to_vec())
+}
+
+fn run(name: &str, nightly_part: Option<usize>) {
     let entry = Entry::load(name);
-    let cases = entry.cases.iter().enumerate().filter(|(index, case)| case.ci == ci && is_selected(*index));
+    let cases = cases_of(&entry.cases, nightly_part).into_iter().filter(|(index, _)| is_selected(*index));
     let mut previous: Option<(Cluster<'_>, &Case)> = None;
     for (index, case) in cases {
         let (title, start) =
@@ -150,7 +163,9 @@ fn every_replicated_example_has_every_case() {
         let cases = Entry::load(&name).cases;
         let is_nightly_only = NIGHTLY_ONLY.contains(&&*name.replace('-', "_"));
         assert_eq!(cases.iter().all(|case| !case.ci), is_nightly_only, "move {name} within matrix!");
-        assert!(cases.iter().any(|case| !case.ci), "the nightly test of {name} has no case");
+        let parts = Vec::from_iter((0..NIGHTLY_PARTS).map(|part| cases_of(&cases, Some(part)).len()));
+        assert!(!parts.contains(&0), "a nightly test of {name} has no case");
+        assert_eq!(parts.iter().sum::<usize>() + cases_of(&cases, None).len(), cases.len());
         assert!(cases.iter().any(|case| case.fault == Fault::FirstStart), "{name} has no first-start case");
         for (fault, member) in required {
             let exists = cases.iter().any(|case| case.fault == fault && case.member == member);

@@ -28,6 +28,46 @@ fn assert_replicated(stead: &Stead, namespace: &str, rows: &str) {
     }
 }
 
+/// Starts three servers, with one row.
+fn deploy(stead: &Stead) {
+    stead.run(&format!("apply -f '{}'", example("postgres-replicated").display()));
+    sql(stead, "postgres-0", "create table t (id int primary key); insert into t values (1)");
+    assert_replicated(stead, "default", "1");
+}
+
+/// Returns the number of committed rows.
+fn acknowledged(stead: &Stead) -> String {
+    sql(stead, "postgres-0", "select max(id) from t")
+}
+
+/// Creates a backup while a client writes. Returns the number of rows that were acknowledged before it began.
+fn back_up_under_load(stead: &Stead, offsite: &OffsiteStorage, flags: &str) -> String {
+    stead.shell("postgres-0", LOAD);
+    until("the load has written 100 rows", || acknowledged(stead).len() > 2);
+    let rows = acknowledged(stead);
+    stead.run(&offsite.backup_command("create", flags));
+    assert_ne!(acknowledged(stead), rows, "the load continued during the backup");
+    sql(
+        stead,
+        "postgres-0",
+        "select pg_terminate_backend(pid) from pg_stat_activity where application_name = \\$\\$pgbench\\$\\$",
+    );
+    rows
+}
+
+#[test]
+#[ignore = "needs root"]
+fn acknowledged_rows_survive_a_restore_in_place() {
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("restore-postgres", &["postgres"]);
+    deploy(&stead);
+    // Unlike a backup of the cluster, this one omits the large image.
+    let rows = back_up_under_load(&stead, &offsite, "--init -n default");
+    sql(&stead, "postgres-0", "alter table t rename to lost");
+    stead.run("backup restore --only sts/postgres --yes");
+    assert_replicated(&stead, "default", &rows);
+}
+
 #[test]
 #[ignore = "needs root"]
 fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
@@ -44,22 +84,10 @@ fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
     let mut workers =
         [1, 2].map(|host| hosts.join(host, &stead.run("node token --worker"), &["postgres"], &[]));
     stead.wait("condition=Ready", "node/b node/c");
-    stead.run(&format!("apply -f '{}'", example("postgres-replicated").display()));
-    sql(&stead, "postgres-0", "create table t (id int primary key); insert into t values (1)");
-    assert_replicated(&stead, "default", "1");
+    deploy(&stead);
     let nodes = stead.field("pods", ".items[*].spec.nodeName");
     assert!(["a", "b", "c"].iter().all(|node| nodes.contains(node)), "{nodes}");
-    stead.shell("postgres-0", LOAD);
-    let acknowledged = || sql(&stead, "postgres-0", "select max(id) from t");
-    until("the load has written 100 rows", || acknowledged().len() > 2);
-    let rows = acknowledged();
-    stead.run(&offsite.backup_command("create", "--init"));
-    assert_ne!(acknowledged(), rows, "the load continued during the backup");
-    sql(
-        &stead,
-        "postgres-0",
-        "select pg_terminate_backend(pid) from pg_stat_activity where application_name = \\$\\$pgbench\\$\\$",
-    );
+    let rows = back_up_under_load(&stead, &offsite, "--init");
     let count = format!("select count(*) from t where id between 1 and {rows}");
 
     let output = stead.run(&format!(
@@ -76,7 +104,7 @@ fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
     assert_replicated(&stead, "copy", &rows);
     stead.run("delete namespace copy --wait=false");
 
-    let later_rows = acknowledged();
+    let later_rows = acknowledged(&stead);
     sql(&stead, "postgres-0", "alter table t rename to lost");
     let undo = undo_command(&stead.run("backup restore --only sts/postgres --yes"));
     assert_replicated(&stead, "default", &rows);

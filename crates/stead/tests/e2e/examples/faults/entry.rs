@@ -88,7 +88,7 @@ pub(super) struct Case {
     pub(super) stops: Option<String>,
     /// The commands that recover `$member` after the fault.
     pub(super) recover: Option<String>,
-    /// Set on cases that have found a bug: `cargo xtask test` runs them.
+    /// Set on cases that have found a bug. They have their own test.
     #[serde(default)]
     pub(super) ci: bool,
 }
