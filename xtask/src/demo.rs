@@ -23,7 +23,7 @@ use local::Local;
 use vm::Vm;
 
 /// The disk space for the build, the images and the demo's data.
-pub(crate) const DISK_GIBIBYTES: u64 = 6;
+pub(crate) const DISK_GIBIBYTES: u64 = 8;
 
 /// The command line of `cargo xtask demo`.
 #[derive(Clone, Debug, clap::Args)]
@@ -144,6 +144,15 @@ fn up(args: &Args, local: &Local, line: &Arc<StatusLine>) -> Result<()> {
     line.during("waiting for PostgreSQL", || tour.show())?;
     tour.print_next_steps(Some(local.data).filter(|data| *data != default_data_dir()));
     Ok(())
+}
+
+/// Installs everything that [`test_commands`] would download.
+pub(crate) fn prefetch(vm: bool) -> Result<()> {
+    if vm {
+        vm::Guest::fetch()?;
+    }
+    let line = Arc::new(StatusLine::new());
+    ImageBuild::start(true, &line).wait(&line).map(drop)
 }
 
 /// Returns the commands that start and stop the demo for `cargo xtask test`, with the binary `program` and the data

@@ -43,12 +43,15 @@ exit $status
 /// The interval at which sudo's cached credential is renewed. By default it expires after 5 or 15 minutes.
 const SUDO_RENEWAL: Duration = Duration::from_secs(60);
 /// Prefixes of the inherited variables that a command keeps under sudo, besides the proxy settings.
-const KEPT_VARIABLES: [&str; 9] = [
+const KEPT_VARIABLES: [&str; 12] = [
     "STEAD_",
     "RUST_",
     "RUSTUP_",
     "CARGO_HOME",
     "NEXTEST_",
+    "INSTA_",
+    "PROPTEST_",
+    "UPDATE_GOLDEN",
     "SSL_CERT_",
     "CURL_CA_BUNDLE",
     "REQUESTS_CA_BUNDLE",
@@ -174,12 +177,7 @@ pub(crate) fn as_root(command: &Command) -> Command {
         true => Command::new(command.get_program()),
         false => sudo(command, std::env::vars_os()),
     };
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => copy.env(name, value),
-            None => copy.env_remove(name),
-        };
-    }
+    shell::copy_environment(command, &mut copy);
     if let Some(dir) = command.get_current_dir() {
         copy.current_dir(dir);
     }

@@ -18,7 +18,9 @@ mod host;
 mod images;
 mod instance;
 mod kernel;
+mod lint;
 mod macos;
+mod memory;
 mod msrv;
 mod mutate;
 mod package;
@@ -54,8 +56,12 @@ enum Command {
     /// Run and time the demo on a clean system that has only Rust and a C compiler
     #[command(hide = true)]
     Fresh(fresh::Args),
-    /// Run the lints, the unit and integration tests, and the core end-to-end tests
+    /// Build stead as the demo and the tests do
+    Build,
+    /// Run the quick tests of every crate, and the core end-to-end tests
     Test(test::Args),
+    /// Run rustfmt, tidy, clippy and the other linters
+    Lint,
     /// Deploy the applications in examples/ and check that each one works
     Examples(test::examples::Args),
     /// Inject faults while applications take writes, and check that no write is lost
@@ -123,14 +129,16 @@ fn main() -> ExitCode {
     let result = match Command::parse() {
         Command::Demo(args) => demo::run(&args),
         Command::Fresh(args) => fresh::run(&args),
+        Command::Build => quick_build::build(&quick_build::StatusLine::new()),
         Command::Test(args) => test::run(&args),
+        Command::Lint => lint::run(),
         Command::Examples(args) => test::examples::run(&args),
         Command::Chaos(args) => test::chaos::run(&args),
         Command::Soak(args) => test::soak::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
         Command::Images(args) => images::run(&args),
         Command::Setup(args) => test::prerequisites::run(&args),
-        Command::Sweep { pid } => sweep::sweep(&sweep::run_dir(pid), &quick_build::binary_path()),
+        Command::Sweep { pid } => sweep::run(pid),
         Command::Package(args) => package::run(&args),
         Command::Arm64(args) => arm64::run(&args),
         Command::Release(args) => release::run(&args),
@@ -186,6 +194,9 @@ fn cargo() -> std::process::Command {
 fn cargo_at(program: PathBuf) -> std::process::Command {
     let mut command = std::process::Command::new(program);
     command.current_dir(root()).env("CARGO_TARGET_DIR", target_dir());
+    if std::env::var_os("CARGO_BUILD_JOBS").is_none() {
+        command.envs(memory::build_job_limit().map(|jobs| ("CARGO_BUILD_JOBS", jobs.to_string())));
+    }
     // Remove the variables that the parent cargo set. Some build scripts (ring's) track them, so alternating with
     // manual cargo runs would rebuild half the tree.
     for (name, _) in std::env::vars_os() {

@@ -198,8 +198,7 @@ impl Tree {
         let mut cargo = cargo();
         cargo.current_dir(&self.root).env("CARGO_TARGET_DIR", &self.target);
         // Every injected bug recompiles the planner.
-        cargo.env("CARGO_INCREMENTAL", "1").arg("--config=profile.dev.package.planner.opt-level=0");
-        cargo.arg("--config=profile.dev.package.planner.codegen-units=256");
+        cargo.env("CARGO_INCREMENTAL", "1");
         cargo.args(["test", "--no-run", "--quiet", "--offline", "--message-format=json-render-diagnostics"]);
         for suite in suites {
             cargo.args(["-p", suite.package, "--test", suite.test]);

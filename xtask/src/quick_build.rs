@@ -1,44 +1,43 @@
-//! An evaluation build of stead that compiles in minutes. It behaves like the release build ([`crate::shipped`]), but
-//! is slower and uses more memory.
+//! The evaluation build of stead, which the demo and the tests share. It behaves like the release build
+//! ([`crate::shipped`]), but has assertions, is slower and uses more memory.
 
 mod progress;
 
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
-use crate::{cargo, target_dir};
+use crate::{cargo, shell, target_dir};
 pub(crate) use progress::StatusLine;
 use progress::{CargoOutput, Progress};
 
-/// The crates whose optimisation in the `dev` profile pays off only in long tests, by their level in this build. xtask
-/// was just built with that profile, so shared dependencies are built once.
-const OPT_LEVELS: [(u8, &[&str]); 2] = [
-    (
-        0,
-        &[
-            "apimachinery",
-            "bytes",
-            "codec",
-            "h2",
-            "http",
-            "hyper",
-            "jiff",
-            "jiff-core",
-            "kube-client",
-            "kube-core",
-            "parking_lot",
-            "planner",
-            "rustls",
-            "rustls-webpki",
-            "tokio",
-            "zstd-sys",
-        ],
-    ),
-    (1, &["libmimalloc-sys", "ring"]),
-];
+/// The flags of every build for the demo or the tests.
+///
+/// Cargo derives the features of dependencies from the selected packages, so each selection would compile its own
+/// variant of most crates. With its dev-dependencies, `stead` enables all features that the workspace uses, and
+/// selecting it builds nothing unless one of its targets is named.
+pub(crate) const SHARED_FLAGS: [&str; 2] = ["--locked", "--package=stead"];
+
+/// Checks that no other package enables a feature in a dependency of `stead`: see [`SHARED_FLAGS`].
+pub(crate) fn check_features() -> Result<()> {
+    let tree = |flags: &[&str]| {
+        shell::output(cargo().args(["tree", "--prefix=none", "--format={p}: {f}"]).args(flags))
+    };
+    let workspace = tree(&["--locked", "--workspace"])?;
+    let shared = tree(&SHARED_FLAGS)?;
+    let [workspace, shared] = [&workspace, &shared]
+        .map(|tree| BTreeSet::from_iter(tree.lines().map(|line| line.trim_end_matches(" (*)"))));
+    let differing: Vec<_> = shared.difference(&workspace).filter_map(|line| line.split(' ').next()).collect();
+    ensure!(
+        differing.is_empty(),
+        "another crate enables more features of {}: enable them in the dev-dependencies of stead too",
+        differing.join(", ")
+    );
+    Ok(())
+}
 
 /// Returns the path of the built binary.
 pub(crate) fn binary_path() -> PathBuf {
@@ -56,16 +55,8 @@ pub(crate) fn build(line: &StatusLine) -> Result<()> {
 
 fn run_cargo(line: &StatusLine) -> Result<()> {
     let mut command = cargo();
-    command.args(["build", "--locked", "--package", "stead"]);
-    for (level, crates) in OPT_LEVELS {
-        command
-            .args(crates.iter().map(|name| format!("--config=profile.dev.package.{name}.opt-level={level}")));
-    }
-    // The release build omits these checks too, and they add to the code of every crate.
-    command
-        .args(["--config=profile.dev.debug-assertions=false", "--config=profile.dev.overflow-checks=false"]);
-    // A build script compiles the copier of `stead move` with another cargo, which does not inherit flags.
-    command.env("CARGO_PROFILE_COPIER_OPT_LEVEL", "0");
+    // stead has no examples, but requesting them enables the features of its dev-dependencies.
+    command.args(["build", "--bins", "--examples"]).args(SHARED_FLAGS);
     // Force cargo's progress bar, which has the crate count. It is not a stable interface.
     command.env("CARGO_TERM_PROGRESS_WHEN", "always").env("CARGO_TERM_PROGRESS_WIDTH", "80");
     command.env("CARGO_TERM_COLOR", "never");

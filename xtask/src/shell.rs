@@ -37,6 +37,16 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("the output of {program} is not UTF-8"))
 }
 
+/// Applies one command's changes of the environment to another.
+pub(crate) fn copy_environment(from: &Command, to: &mut Command) {
+    for (name, value) in from.get_envs() {
+        match value {
+            Some(value) => to.env(name, value),
+            None => to.env_remove(name),
+        };
+    }
+}
+
 #[derive(Default)]
 struct State {
     /// The running child processes. Each is a process group leader.

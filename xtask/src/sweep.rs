@@ -12,7 +12,8 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::instance::{Instance, RUN_DIR, mounts_below};
-use crate::{shell, target_dir};
+use crate::test::network;
+use crate::{quick_build, shell, target_dir};
 
 /// The environment variable that passes a run's directory to its tests.
 pub(crate) const TEST_ROOT: &str = "STEAD_TEST_ROOT";
@@ -20,6 +21,15 @@ pub(crate) const TEST_ROOT: &str = "STEAD_TEST_ROOT";
 const RUNS_DIR: &str = "e2e";
 /// The maximum depth at which data directories are searched.
 const MAX_DEPTH: usize = 6;
+
+/// Sweeps the run of an xtask process, in that run's network.
+pub(crate) fn run(pid: u32) -> Result<()> {
+    // Resolve the paths first, because the working directory changes.
+    let dir = run_dir(pid);
+    let stead = quick_build::binary_path();
+    network::adopt(&dir)?;
+    sweep(&dir, &stead)
+}
 
 /// Removes a run's leftovers and its directory.
 ///
@@ -46,7 +56,7 @@ pub(crate) fn sweep(run: &Path, stead: &Path) -> Result<()> {
         }
         stuck.extend(instance.leftovers()?);
     }
-    for pid in processes_of(&run) {
+    for pid in processes_with(TEST_ROOT, &run) {
         leftovers.push(format!("process {pid}, {}", command_line(pid)));
         // The process may have exited already.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
@@ -141,9 +151,9 @@ fn data_dirs(dir: &Path, depth: usize) -> Vec<PathBuf> {
     dirs.flat_map(|entry| data_dirs(&entry.path(), depth - 1)).collect()
 }
 
-/// The processes whose environment names the run.
-fn processes_of(run: &Path) -> Vec<i32> {
-    let marker = format!("{TEST_ROOT}={}", run.display());
+/// Returns the processes in whose environment `variable` names the run.
+pub(crate) fn processes_with(variable: &str, run: &Path) -> Vec<i32> {
+    let marker = format!("{variable}={}", run.display());
     let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let has_marker = |pid: &i32| {

@@ -1,254 +1,164 @@
-//! `cargo xtask test`: runs a tier of checks and tests, on a machine with nothing but Rust and apt.
+//! `cargo xtask test`: runs a tier of tests, on a machine with nothing but Rust and apt.
 
+mod args;
+mod binaries;
 pub(crate) mod chaos;
+mod checks;
 pub(crate) mod examples;
+mod libtest;
 pub(crate) mod needs;
+pub(crate) mod network;
 mod nextest;
+mod plan;
 pub(crate) mod prerequisites;
-mod report;
+pub(crate) mod report;
 mod results;
 mod selection;
 pub(crate) mod session;
+mod shard;
 pub(crate) mod soak;
+mod targets;
+mod tiers;
 
-use std::ops::RangeInclusive;
 use std::thread;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::host::{self, Access};
-use crate::shell::Runner;
-use crate::sweep::TEST_ROOT;
-use crate::{bpf, cargo, demo, deny, docs, macos, msrv, python, root, setup, tidy, workflows, xtask};
+use crate::setup;
+pub(crate) use args::Args;
+use binaries::Binary;
 use nextest::Nextest;
+use plan::Work;
 use prerequisites::Scope;
 use report::Report;
-use selection::{Stage, Test, Tier};
+use selection::{Stage, Test};
 use session::Session;
+use targets::Target;
+use tiers::{Tier, Tiers};
 
-/// The command line of `cargo xtask test`.
-#[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Args {
-    /// Run only the tests of the full tier whose crate or name contains one of these, and no lints
-    #[arg(value_name = "FILTER")]
-    filters: Vec<String>,
-    /// Add the other end-to-end tests except the slowest, the web UI, the manual and the packages
-    #[arg(long, group = "tier")]
-    full: bool,
-    /// Like --full, plus the slowest tests, upgrades, fuzzing, soak, arm64, macOS, minimum Rust and advisories
-    #[arg(long, group = "tier")]
-    nightly: bool,
-    /// Omit the default tier, because it has run already
-    #[arg(long, requires = "tier")]
-    skip_default: bool,
-    /// Run only the tests that failed when they last ran
-    #[arg(long)]
-    failed: bool,
-}
+/// The groups of crates that are built and tested one after the other, so that results appear early.
+const BATCHES: [&str; 3] = ["small crates", "medium crates", "large crates"];
 
-impl Args {
-    /// Returns whether only some tests run, and no other checks.
-    fn is_partial(&self) -> bool {
-        self.failed || !self.filters.is_empty()
-    }
-
-    fn tiers(&self) -> RangeInclusive<Tier> {
-        let first = if self.skip_default { Tier::Full } else { Tier::Default };
-        match (self.nightly || self.failed, self.full || self.is_partial()) {
-            (true, _) => first..=Tier::Nightly,
-            (false, true) => first..=Tier::Full,
-            (false, false) => first..=Tier::Default,
-        }
-    }
-
-    /// Returns whether the checks of a tier run, as opposed to its tests.
-    fn checks(&self, tier: Tier) -> bool {
-        !self.is_partial() && self.tiers().contains(&tier)
-    }
-
-    /// Returns the peak size of the target directory, with a margin.
-    fn disk_gibibytes(&self) -> u64 {
-        match (self.checks(Tier::Nightly), self.checks(Tier::Full)) {
-            (true, _) => 40,
-            (false, true) => 22,
-            (false, false) => 10,
-        }
-    }
-}
-
-/// Runs the steps of the selected tiers. A failed lint or build ends the run; after that, every step runs.
+/// Runs the steps of the selected tiers. A failed build ends the run; after that, every step runs.
 pub(crate) fn run(args: &Args) -> Result<()> {
+    let deadline = args.time_limit.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
     host::require_free_space(args.disk_gibibytes())?;
-    let session = Session::new(Access::detect())?;
-    if let Access::Unprivileged(reason) = &session.access {
+    let tiers = Tiers::read()?;
+    let targets = args.select_targets(targets::all()?, &tiers)?;
+    let access = Access::detect();
+    if let Access::Unprivileged(reason) = &access {
         println!("this host cannot run containers ({reason}), so the tests that need root will not run");
     }
+    setup::ensure_compiler()?;
+    let session = &Session::new(access, &args.program, false)?;
     let mut report = Report::new(&session.runner);
-    if lint(args, &session.runner, &mut report).and_then(|()| test(args, &session, &mut report)).is_some() {
-        check_product(args, &session, &mut report);
-        if args.checks(Tier::Nightly) {
-            nightly(&session, &mut report);
-        }
+    let nextest = report.step("test runner", || match args.names_tier() && !args.list {
+        true => Nextest::install(session).map(Some),
+        false => Nextest::prebuilt(session),
+    });
+    if let Some(nextest) = nextest {
+        let run = Run { args, tiers, session, nextest, deadline, binaries: Vec::new(), report: &mut report };
+        run.execute(&targets);
     }
     report.step_even_if_interrupted("leftovers", || session.sweep());
     report.finish()
 }
 
-/// Runs the checks that need no build, cheapest first. Returns `None` after the first failure.
-fn lint(args: &Args, runner: &Runner, report: &mut Report<'_>) -> Option<()> {
-    report.step("toolchain", || setup::ensure_components().and_then(|()| setup::ensure_compiler()))?;
-    if args.checks(Tier::Default) {
-        report.step("format", || runner.run(cargo().args(["fmt", "--all", "--check"])))?;
-        report.step("tidy", || tidy::run(&root()))?;
-        let clippy = ["clippy", "--workspace", "--all-targets", "--locked", "--", "--deny=warnings"];
-        report.step("lints", || runner.run(cargo().args(clippy)))?;
-    }
-    if args.checks(Tier::Full) {
-        report.step("Python", || python::check(runner))?;
-        report.step_unless(workflows::skip_reason(), "workflows", || workflows::check(runner))?;
-        report.step_unless(bpf::skip_reason(), "BPF object", || bpf::run(false))?;
-        report.step_unless(deny::skip_reason(), "cargo-deny", || deny::check(runner))?;
-    }
-    Some(())
+/// A test run in progress.
+struct Run<'r, 's> {
+    args: &'r Args,
+    tiers: Tiers,
+    session: &'s Session,
+    /// Without nextest, Rust's own harness runs the tests.
+    nextest: Option<Nextest<'s>>,
+    deadline: Option<Instant>,
+    binaries: Vec<Binary>,
+    report: &'r mut Report<'s>,
 }
 
-/// Builds and runs the selected tests. Returns `None` if they cannot be built.
-fn test(args: &Args, session: &Session, report: &mut Report<'_>) -> Option<()> {
-    let runner = &session.runner;
-    let install = |tier| prerequisites::install(runner, Scope::of(tier, &session.access));
-    thread::scope(|scope| {
-        // Downloads overlap with the build. A partial run first has to know its tests.
-        let installing = (!args.is_partial()).then(|| scope.spawn(|| install(*args.tiers().end())));
-        let (nextest, tests) = report.step("build", || {
-            let nextest = Nextest::build(session)?;
-            let tests = select(args, nextest.list()?)?;
-            Ok((nextest, tests))
-        })?;
-        run_stage(Stage::Unit, &tests, &nextest, session, report);
-        if args.checks(Tier::Default) {
-            let doctests = ["test", "--workspace", "--locked", "--no-fail-fast", "--doc", "--quiet"];
-            report.step("doctests", || runner.run(cargo().args(doctests)));
+impl Run<'_, '_> {
+    /// Returns `None` if the tests cannot be built.
+    fn execute(mut self, targets: &[Target]) -> Option<()> {
+        let Self { args, session, .. } = self;
+        let install = |tier| prerequisites::install(&session.runner, Scope::of(tier, &session.access));
+        let has_whole_default_tier = args.checks(Tier::Default) && args.shard.is_none() && !args.list;
+        let mut installed = None;
+        let tests = if has_whole_default_tier {
+            installed = Some(Tier::Default);
+            thread::scope(|scope| {
+                // Downloads overlap with the build.
+                let installing = scope.spawn(|| install(Tier::Default));
+                let tests = self.build_and_run_unit_tests(targets);
+                self.report
+                    .step("tools and images", || installing.join().expect("installing does not panic"));
+                tests
+            })?
+        } else {
+            self.build("build", targets)?
+        };
+        if args.checks(Tier::Full) {
+            self.report.step("list of tiers", || self.tiers.check(&binaries::list(&self.binaries)?));
         }
-        let tier = tests.iter().filter(|test| !test.needs.is_empty()).map(|test| test.tier).max();
-        report.step("tools and images", || match installing {
-            Some(thread) => thread.join().expect("installing does not panic"),
-            None => tier.map_or(Ok(()), install),
-        });
-        for stage in [Stage::Integration, Stage::EndToEnd] {
-            run_stage(stage, &tests, &nextest, session, report);
+        let checks = checks::all(session).into_iter().filter(|check| args.checks(check.tier)).collect();
+        for step in plan::steps(&self.tiers, tests, checks, args.shard) {
+            let ids = step.work.tests().iter().map(Test::id);
+            if args.list {
+                println!("\n== {}", step.name);
+                ids.for_each(|id| println!("{id}"));
+                continue;
+            }
+            let needs_tools = step.work.tests().iter().any(|test| !test.needs.is_empty());
+            if needs_tools && installed < Some(step.tier) && !step.is_left_out(self.deadline) {
+                self.report.step("tools and images", || install(step.tier));
+                installed = Some(step.tier);
+            }
+            match &step.work {
+                _ if step.is_left_out(self.deadline) => self.report.leave_out(&step.name, ids.collect()),
+                Work::Tests(tests) => self.run_tests(&step.name, tests),
+                Work::Check(check) => {
+                    self.report.step_unless(check.obstacle.as_deref(), check.name, || (check.run)(session));
+                }
+            }
         }
         Some(())
-    })
-}
-
-fn select(args: &Args, mut tests: Vec<Test>) -> Result<Vec<Test>> {
-    tests.retain(|test| args.tiers().contains(&test.tier) && test.matches(&args.filters));
-    ensure!(!tests.is_empty(), "no test matches {:?}: check the spelling, or add --nightly", args.filters);
-    if args.failed {
-        let failed = results::read_failures();
-        tests.retain(|test| failed.contains(&test.id()));
-        ensure!(!tests.is_empty(), "no failed test is on record: run the command without --failed");
-    }
-    Ok(tests)
-}
-
-fn run_stage(
-    stage: Stage,
-    tests: &[Test],
-    nextest: &Nextest<'_>,
-    session: &Session,
-    report: &mut Report<'_>,
-) {
-    let tests = tests.iter().filter(|test| test.stage() == stage);
-    let (runnable, skipped) = selection::partition(tests, |need| needs::obstacle(need, session));
-    report.skipped.extend(skipped);
-    if !runnable.is_empty() {
-        let mut results = Vec::new();
-        report.step(stage.title(), || nextest.run(stage, &runnable, &mut results));
-        report.results.extend(results);
-    }
-}
-
-/// Checks the web UI, the manual, the packages and the demo.
-fn check_product(args: &Args, session: &Session, report: &mut Report<'_>) {
-    let runner = &session.runner;
-    if args.checks(Tier::Full) {
-        report.step("web UI", || runner.run(xtask().arg("ui")));
-        report.step("CLI reference", || docs::cli_reference::check(&session.stead));
-        report.step_unless(docs::book::skip_reason(), "book", docs::book::build);
-        report.step_unless(session.unprivileged(), "packages", || try_packages(session, "here"));
-    }
-    // Without privileges, the demo's virtual machine is the only test that runs containers.
-    if args.checks(if session.unprivileged().is_some() { Tier::Default } else { Tier::Full }) {
-        let obstacle =
-            host::acquire_root("build images").err().map(|_| "building its images needs root or sudo");
-        report.step_unless(obstacle, "demo", || run_demo(session, false));
-    }
-}
-
-/// Packages the stead of the tests, and installs the packages on the systems of `scope`.
-fn try_packages(session: &Session, scope: &str) -> Result<()> {
-    if session.access == Access::Sudo {
-        // The SBOM needs all crates. Root must not be the one that writes them to the user's cache.
-        session.runner.run(cargo().args(["fetch", "--locked"]))?;
-    }
-    let mut command = xtask();
-    command.args(["package", "--try", scope, "--program"]).arg(&session.stead);
-    command.arg("--out").arg(session.dir.join("package")).env(TEST_ROOT, &session.dir);
-    session.runner.run(&mut session.privileged(command))
-}
-
-fn run_demo(session: &Session, vm: bool) -> Result<()> {
-    let commands = demo::test_commands(&session.stead, &session.dir.join("demo"), vm)?;
-    let [up, down] = commands.map(|mut command| session.runner.run(command.env(TEST_ROOT, &session.dir)));
-    up.and(down)
-}
-
-/// Runs the long checks.
-fn nightly(session: &Session, report: &mut Report<'_>) {
-    let runner = &session.runner;
-    report.step_unless(deny::skip_reason(), "advisories", || deny::check_advisories(runner));
-    report.step_unless(msrv::skip_reason(), "minimum Rust", || msrv::check(runner));
-    report.step_unless(macos::skip_reason(), "macOS client", || macos::check(runner));
-    report.step("demo in a VM", || run_demo(session, true));
-    report.step("fuzzing", || runner.run(xtask().args(["fuzz", "--seconds=60"])));
-    let unprivileged = session.unprivileged();
-    report.step_unless(unprivileged, "container image", || try_packages(session, "podman"));
-    report.step_unless(unprivileged, "upgrade", || runner.run(xtask().arg("upgrade")));
-    report.step_unless(unprivileged, "instructions", || runner.run(xtask().arg("instructions")));
-    report.step_unless(unprivileged, "soak", || runner.run(xtask().args(["soak", "--minutes=20"])));
-    report.step_unless(unprivileged, "arm64", || {
-        runner.run(xtask().arg("package"))?;
-        runner.run(&mut host::as_root(xtask().arg("arm64")))
-    });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn selected(args: &Args) -> Result<Vec<String>> {
-        let tiers = [("a", Tier::Default), ("ab", Tier::Full), ("abc", Tier::Nightly)];
-        let tests = tiers.map(|(name, tier)| Test { tier, ..Test::example(name, &[]) });
-        Ok(select(args, tests.into())?.into_iter().map(|test| test.name).collect())
     }
 
-    #[test]
-    fn the_two_runs_of_ci_add_up_to_the_full_tier() {
-        let full = Args { full: true, ..Args::default() };
-        let rest = Args { skip_default: true, ..full.clone() };
-        assert_eq!(selected(&Args::default()).unwrap(), ["a"]);
-        assert_eq!(selected(&rest).unwrap(), ["ab"]);
-        assert_eq!(selected(&full).unwrap(), ["a", "ab"]);
-        assert!(rest.checks(Tier::Full) && !rest.checks(Tier::Default) && !rest.checks(Tier::Nightly));
+    /// Builds each batch and runs its unit tests of the default tier. Returns the other selected tests.
+    fn build_and_run_unit_tests(&mut self, targets: &[Target]) -> Option<Vec<Test>> {
+        let mut remaining = Vec::new();
+        for (batch, targets) in BATCHES.iter().zip(targets.chunks(targets.len().div_ceil(BATCHES.len()))) {
+            let tests = self.build(&format!("build {batch}"), targets)?;
+            let is_due =
+                |test: &Test| test.stage() == Stage::Unit && self.tiers.position(test).tier == Tier::Default;
+            let (due, later): (Vec<_>, Vec<_>) = tests.into_iter().partition(is_due);
+            self.run_tests(&format!("test {batch}"), &due);
+            remaining.extend(later);
+        }
+        Some(remaining)
     }
 
-    #[test]
-    fn a_filter_searches_the_full_tier_and_must_match() {
-        let filter = |text: &str| Args { filters: vec![text.to_owned()], ..Args::default() };
-        assert_eq!(selected(&filter("b")).unwrap(), ["ab"]);
-        assert!(!filter("b").checks(Tier::Default));
-        assert!(selected(&filter("abc")).unwrap_err().to_string().starts_with(r#"no test matches ["abc"]"#));
-        assert_eq!(selected(&Args { nightly: true, ..filter("abc") }).unwrap(), ["abc"]);
+    /// Builds the targets, and returns their selected tests.
+    fn build(&mut self, step: &str, targets: &[Target]) -> Option<Vec<Test>> {
+        self.report.step(step, || {
+            let built = binaries::build(targets, self.session)?;
+            let tests = self.args.select_tests(binaries::list(&built)?, &self.tiers)?;
+            self.binaries.extend(built);
+            self.nextest.iter().try_for_each(|nextest| nextest.load(&self.binaries))?;
+            Ok(tests)
+        })
+    }
+
+    fn run_tests(&mut self, step: &str, tests: &[Test]) {
+        let (runnable, skipped) =
+            selection::partition(tests.iter(), |need| needs::obstacle(need, self.session));
+        self.report.skipped.extend(skipped);
+        if !runnable.is_empty() {
+            self.report.test_step(step, runnable.len(), |results| match &self.nextest {
+                Some(nextest) => nextest.run(step, &runnable, results),
+                None => libtest::run(&self.binaries, &runnable, self.session, results),
+            });
+        }
     }
 }

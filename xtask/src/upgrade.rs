@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::shell::{self, Runner};
 use crate::test::prerequisites::Scope;
-use crate::test::session::Session;
+use crate::test::session::{Program, Session};
 use crate::{cargo, root, target_dir, xtask};
 
 /// The upgrade test. The end-to-end suite runs it with the same release on both sides.
@@ -34,6 +34,8 @@ pub(crate) struct Args {
     /// The commit or tag to upgrade from, by default release 0.2.0; mixed clusters need at least 7254a90f
     #[arg(long, value_name = "COMMIT", default_value = RELEASE_0_2)]
     from: String,
+    #[command(flatten)]
+    program: Program,
 }
 
 /// Builds the older release beside this one, and runs the tests with both.
@@ -42,17 +44,17 @@ pub(crate) struct Args {
 ///
 /// When a write fails, a pod is touched, or the releases are incompatible.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    session_with(&args.from)?.run_long_tests(Scope::Default, &[TEST], &["--no-capture"])?;
+    session_with(args, &args.from)?.run_long_tests(Scope::Default, &[TEST], &["--no-capture"])?;
     let is_recent = git().args(["merge-base", "--is-ancestor", RELEASE_0_2, &args.from]).status()?.success();
     // A session cannot be reused, because a run removes its directory.
-    let session = session_with(if is_recent { args.from.as_str() } else { RELEASE_0_2 })?;
+    let session = session_with(args, if is_recent { args.from.as_str() } else { RELEASE_0_2 })?;
     session.runner.run(xtask().arg("images").args(EXTRA_IMAGES))?;
     session.run_long_tests(Scope::Default, &TESTS_SINCE_0_2, &["--no-capture"])
 }
 
 /// Returns a session whose tests use `commit` as the older release.
-fn session_with(commit: &str) -> Result<Session> {
-    let mut session = Session::with_containers()?;
+fn session_with(args: &Args, commit: &str) -> Result<Session> {
+    let mut session = Session::with_containers(&args.program, false)?;
     session.set_variable(OLDER, build(&session.runner, commit, &target_dir())?);
     Ok(session)
 }

@@ -68,6 +68,13 @@ fn cargo_install(out_dir: &Path) -> Command {
     // Do not inherit PGO, sanitizers or clippy. An empty wrapper also overrides cargo's configuration files.
     cargo.env("CARGO_ENCODED_RUSTFLAGS", static_flags().join("\x1f"));
     cargo.env("RUSTC_WRAPPER", "").env("RUSTC_WORKSPACE_WRAPPER", "");
+    if env_var("OPT_LEVEL") == "0" {
+        // Like the outer build, optimise only the crates that process every byte.
+        cargo.env("CARGO_PROFILE_COPIER_OPT_LEVEL", "0");
+        for name in ["blake2b_simd", "blocks", "lz4_flex"] {
+            cargo.arg(format!("--config=profile.copier.package.{name}.opt-level=3"));
+        }
+    }
     cargo
 }
 

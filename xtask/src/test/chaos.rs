@@ -1,11 +1,9 @@
 //! `cargo xtask chaos`: injects faults while the example applications serve writes.
 
-use std::path::PathBuf;
-
 use anyhow::{Context, Result};
 
 use super::prerequisites::Scope;
-use super::session::Session;
+use super::session::{Program, Session};
 
 /// The chaos test. The end-to-end suite runs a short version of it.
 const TEST: &str = "chaos::no_acknowledged_write_is_lost_and_every_set_recovers_when_everything_breaks";
@@ -13,8 +11,6 @@ const TEST: &str = "chaos::no_acknowledged_write_is_lost_and_every_set_recovers_
 const TESTS_OF_MACHINES: [&str; 4] = [HISTORY, "chaos::encrypted::", "chaos::machines::", "chaos::power::"];
 /// The test that checks the API of three servers for linearizability.
 const HISTORY: &str = "chaos::history::";
-/// The environment variable with the binary that the history test runs.
-const PROGRAM: &str = "STEAD_CHAOS_PROGRAM";
 /// The environment variable with the number of nodes.
 const MACHINES: &str = "STEAD_CHAOS_MACHINES";
 /// The environment variable with the duration, in seconds.
@@ -37,9 +33,8 @@ pub(crate) struct Args {
     /// Run only the linearizability check, which always has three servers
     #[arg(long, requires = "machines")]
     history_only: bool,
-    /// Binary for the linearizability check, such as a release build (default: the test build)
-    #[arg(long, value_name = "FILE", requires = "machines")]
-    program: Option<PathBuf>,
+    #[command(flatten)]
+    program: Program,
 }
 
 /// Runs it, and prints each fault as it happens.
@@ -48,19 +43,13 @@ pub(crate) struct Args {
 ///
 /// When a write is lost, or something does not recover.
 pub(crate) fn run(args: &Args) -> Result<()> {
-    let mut session = Session::with_containers()?;
+    let mut session = Session::with_containers(&args.program, false)?;
     let seed = args.seed.unwrap_or_else(|| u64::from(std::process::id()));
     let filters: &[&str] = match args.machines {
         Some(_) if args.history_only => &[HISTORY],
         Some(_) => &TESTS_OF_MACHINES,
         None => &[TEST],
     };
-    if let Some(program) = &args.program {
-        session.set_variable(
-            PROGRAM,
-            program.canonicalize().with_context(|| format!("cannot find {}", program.display()))?,
-        );
-    }
     if let Some(machines) = args.machines {
         session.set_variable(MACHINES, machines.to_string());
     }

@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 
 use super::prerequisites::Scope;
-use super::session::{ONLINE, Session};
-use crate::root;
+use super::session::{Program, Session};
+use crate::{root, xtask};
 
 /// The command line of `cargo xtask examples`.
 #[derive(Clone, Debug, clap::Args)]
@@ -14,14 +14,17 @@ pub(crate) struct Args {
     /// Pull the applications' own images instead of building them from Debian's packages
     #[arg(long)]
     online: bool,
+    #[command(flatten)]
+    program: Program,
 }
 
 /// Runs the tests in sequence, so that the times that they print are those of an idle host.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let prefixes = prefixes(&args.names)?;
-    let mut session = Session::with_containers()?;
-    if args.online {
-        session.set_variable(ONLINE, "1");
+    let session = Session::with_containers(&args.program, args.online)?;
+    if !args.online {
+        // The full tier has the images of only some examples.
+        session.runner.run(xtask().arg("images"))?;
     }
     session.run_long_tests(
         Scope::Full,

@@ -14,7 +14,7 @@ pub(super) const ALLOWED_SKIPS: &str = ".ci/allowed-skips.txt";
 type Probe = fn(&Session) -> bool;
 
 /// Each need with its probe, and the obstacle if that fails. `root`, `image NAME` and [`PROGRAMS`] are needs too.
-const NEEDS: [(&str, Probe, &str); 15] = [
+const NEEDS: [(&str, Probe, &str); 16] = [
     ("a registry", |session| session.has_variable(ONLINE), "only `cargo xtask examples --online` uses one"),
     ("local images", |session| !session.has_variable(ONLINE), "this run pulls its images"),
     ("x86-64", |_| cfg!(target_arch = "x86_64"), "kubectl, Helm and Traefik are packaged only for it"),
@@ -28,6 +28,13 @@ const NEEDS: [(&str, Probe, &str); 15] = [
         "Debian's kubectl",
         |_| target_dir().join("tools/clients/bin/kubectl-debian").exists(),
         "this distribution has no such package",
+    ),
+    (
+        "dynamic linking",
+        |session| {
+            shell::output(Command::new("ldd").arg(&session.stead)).is_ok_and(|it| it.contains("libc.so"))
+        },
+        "tests cannot step the clock of a static --program",
     ),
     ("Chromium", |_| ui::has_browser(), "put a `chromium` that is not a snap on the PATH"),
     ("cgroup v1", |_| !Path::new("/sys/fs/cgroup/cgroup.controllers").exists(), "this host has only v2"),

@@ -6,7 +6,7 @@ use std::{fs, thread};
 use anyhow::Result;
 use clap::ValueEnum;
 
-use super::selection::Tier;
+use super::tiers::Tier;
 use crate::host::Access;
 use crate::setup::{self, Requirement};
 use crate::shell::Runner;
@@ -23,27 +23,30 @@ pub(super) const PROGRAMS: [(&str, &str, &str); 8] = [
     ("runc", "runc", "tests run containers with it"),
     ("sshd", "openssh-server", "tests back up to it"),
 ];
+/// The programs that the default tier uses.
+const DEFAULT_PROGRAMS: [&str; 4] = ["docker-registry", "etcd", "restic", "runc"];
 /// The libraries of an unpacked sshd that a host may lack. Older releases neither have nor need the second.
 const SSHD_LIBRARIES: [&str; 2] = ["libwrap0", "libwtmpdb0"];
 const SSH: Requirement =
     Requirement { program: "ssh", packages: &["openssh-client"], purpose: "tests back up over SFTP" };
-const DEFAULT_PACKAGES: [Requirement; 12] = [
-    SSH,
+const DEFAULT_PACKAGES: [Requirement; 10] = [
     setup::MMDEBSTRAP,
     setup::BUSYBOX,
     setup::IPROUTE2,
     setup::NFTABLES,
     setup::IPTABLES,
-    setup::SYSCTL,
     setup::MKFS_EXT4,
     setup::MKFS_XFS,
     setup::MKFS_BTRFS,
     setup::CRUN,
-    clients::PYTHON,
+    Requirement { packages: &["python3"], purpose: "tests write to mapped files with it", ..clients::PYTHON },
 ];
-const FULL_PACKAGES: [Requirement; 5] =
-    [setup::WIREFILTER, setup::NODE, setup::NPM, setup::SHELLCHECK, package::RPMBUILD];
+const FULL_PACKAGES: [Requirement; 7] =
+    [SSH, setup::SYSCTL, setup::WIREFILTER, setup::NODE, setup::NPM, setup::SHELLCHECK, package::RPMBUILD];
 const DEFAULT_IMAGES: [&str; 3] = ["busybox", "myapp", "postgres"];
+const FULL_IMAGES: [&str; 7] =
+    ["curl", "etcd", "mirrored-coreos-etcd", "prometheus", "redis", "timescaledb-ha", "traefik"];
+/// The `on_demand` images of the nightly tier, which has all others too.
 const NIGHTLY_IMAGES: [&str; 1] = ["argocd"];
 
 /// The tests to set up for.
@@ -51,6 +54,8 @@ const NIGHTLY_IMAGES: [&str; 1] = ["argocd"];
 pub(crate) enum Scope {
     /// The tests that need no containers
     Unprivileged,
+    /// The tests of the default tier that need no containers
+    UnprivilegedDefault,
     /// The default tier
     Default,
     /// The full tier
@@ -62,6 +67,7 @@ pub(crate) enum Scope {
 impl Scope {
     pub(super) fn of(tier: Tier, access: &Access) -> Self {
         match (access, tier) {
+            (Access::Unprivileged(_), Tier::Default) => Self::UnprivilegedDefault,
             (Access::Unprivileged(_), _) => Self::Unprivileged,
             (_, Tier::Default) => Self::Default,
             (_, Tier::Full) => Self::Full,
@@ -97,24 +103,31 @@ fn unpack_sshd_libraries(tools: &Path) -> Result<()> {
 /// Installs as much as possible, and then fails if a part did.
 pub(crate) fn run(&Args { scope }: &Args) -> Result<()> {
     let tools = target_dir().join("tools");
-    let unpack = || setup::path_with(&PROGRAMS, &tools).map(drop);
-    if scope == Scope::Unprivileged {
+    let is_full = !matches!(scope, Scope::Default | Scope::UnprivilegedDefault);
+    let is_used = |(program, ..): &(&str, _, _)| is_full || DEFAULT_PROGRAMS.contains(program);
+    let programs: Vec<_> = PROGRAMS.into_iter().filter(is_used).collect();
+    let unpack = || setup::path_with(&programs, &tools).map(drop);
+    if matches!(scope, Scope::Unprivileged | Scope::UnprivilegedDefault) {
         // This user may be unable to update apt's lists. The summary then names the tests that lack a program.
         if let Err(error) = setup::ensure(&[]).and_then(|()| unpack()) {
             println!("{error:#}");
         }
         return Ok(());
     }
-    let is_full = scope != Scope::Default;
     let more =
         FULL_PACKAGES.into_iter().chain(kernel::emulator()).chain(ui::browser_package()).filter(|_| is_full);
     let mut outcomes = vec![setup::ensure(&DEFAULT_PACKAGES.into_iter().chain(more).collect::<Vec<_>>())];
+    let names = match scope {
+        Scope::Nightly => Vec::new(),
+        Scope::Full => [&DEFAULT_IMAGES[..], &FULL_IMAGES].concat(),
+        _ => DEFAULT_IMAGES.into(),
+    };
     thread::scope(|threads| {
-        let names: &[&str] = if is_full { &[] } else { &DEFAULT_IMAGES };
-        let images = threads.spawn(|| images::ensure(names, &target_dir().join("images")).map(drop));
+        let images = threads.spawn(|| images::ensure(&names, &target_dir().join("images")).map(drop));
         // These run in sequence, because each may need apt's lock.
-        outcomes.extend([unpack(), unpack_sshd_libraries(&tools), clients::ensure_kubectl(&tools)]);
+        outcomes.push(unpack());
         if is_full {
+            outcomes.extend([unpack_sshd_libraries(&tools), clients::ensure_kubectl(&tools)]);
             outcomes.extend([clients::ensure_others(&tools), kernel::ensure(&tools), ui::install_modules()]);
         }
         outcomes.push(images.join().expect("building images does not panic"));

@@ -19,15 +19,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(25);
 const LISTED_TESTS: usize = 5;
 
 /// The steps and tests so far.
-pub(super) struct Report<'r> {
+pub(crate) struct Report<'r> {
     runner: &'r Runner,
     steps: Vec<Step>,
-    pub(super) results: Vec<TestResult>,
+    results: Vec<TestResult>,
     pub(super) skipped: Vec<Skipped>,
 }
 
 struct Step {
-    name: &'static str,
+    name: String,
     elapsed: Duration,
     cpu: Duration,
     status: Status,
@@ -38,42 +38,74 @@ enum Status {
     Failed(String),
     /// The step cannot run on this host, for the given reason.
     Skipped(String),
+    /// The time limit expired before the step with these tests.
+    LeftOut(Vec<String>),
 }
 
 impl<'r> Report<'r> {
-    pub(super) fn new(runner: &'r Runner) -> Self {
+    pub(crate) fn new(runner: &'r Runner) -> Self {
         Self { runner, steps: Vec::new(), results: Vec::new(), skipped: Vec::new() }
     }
 
     /// Runs a step. Returns `None` if it fails or the run was interrupted.
-    pub(super) fn step<T>(&mut self, name: &'static str, work: impl FnOnce() -> Result<T>) -> Option<T> {
+    pub(crate) fn step<T>(&mut self, name: &str, work: impl FnOnce() -> Result<T>) -> Option<T> {
         self.runner.interrupted().is_none().then(|| self.step_even_if_interrupted(name, work))?
     }
 
     /// Like [`Self::step`], but skips the step if there is an `obstacle`.
-    pub(super) fn step_unless(
+    pub(crate) fn step_unless(
         &mut self,
         obstacle: Option<&str>,
-        name: &'static str,
+        name: &str,
         work: impl FnOnce() -> Result<()>,
-    ) -> Option<()> {
-        let Some(obstacle) = obstacle else { return self.step(name, work) };
-        let status = Status::Skipped(obstacle.to_owned());
-        self.steps.push(Step { name, elapsed: Duration::ZERO, cpu: Duration::ZERO, status });
-        Some(())
+    ) {
+        match obstacle {
+            Some(obstacle) => self.omit(name, Status::Skipped(obstacle.to_owned())),
+            None => _ = self.step(name, work),
+        }
+    }
+
+    /// Records a step that was not started because of the time limit.
+    pub(super) fn leave_out(&mut self, name: &str, tests: Vec<String>) {
+        self.omit(name, Status::LeftOut(tests));
+    }
+
+    fn omit(&mut self, name: &str, status: Status) {
+        self.steps.push(Step { name: name.to_owned(), elapsed: Duration::ZERO, cpu: Duration::ZERO, status });
+    }
+
+    /// Runs a step that must produce `count` successful results.
+    pub(super) fn test_step(
+        &mut self,
+        name: &str,
+        count: usize,
+        run: impl FnOnce(&mut Vec<TestResult>) -> Result<()>,
+    ) {
+        let mut results = Vec::new();
+        self.step(name, || {
+            let status = run(&mut results);
+            results::record_failures(&results)?;
+            let failed = results.iter().filter(|result| result.outcome == Outcome::Failed).count();
+            ensure!(failed == 0, "{failed} of {count} tests failed");
+            status?;
+            ensure!(results.len() == count, "{} tests ran instead of {count}", results.len());
+            Ok(())
+        });
+        self.results.extend(results);
     }
 
     pub(super) fn step_even_if_interrupted<T>(
         &mut self,
-        name: &'static str,
+        name: &str,
         work: impl FnOnce() -> Result<T>,
     ) -> Option<T> {
         println!("\n== {name}");
         let (start, cpu_before) = (Instant::now(), cpu_time());
         let (running, ended) = channel::<()>();
+        let title = name.to_owned();
         std::thread::spawn(move || {
             while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                println!("-- {name}: running for {} s", start.elapsed().as_secs());
+                println!("-- {title}: running for {} s", start.elapsed().as_secs());
             }
         });
         let result = work().inspect_err(|error| println!("FAILED: {error:#}"));
@@ -81,7 +113,7 @@ impl<'r> Report<'r> {
         let status =
             result.as_ref().map_or_else(|error| Status::Failed(format!("{error:#}")), |_| Status::Passed);
         self.steps.push(Step {
-            name,
+            name: name.to_owned(),
             elapsed: start.elapsed(),
             cpu: cpu_time().saturating_sub(cpu_before),
             status,
@@ -94,8 +126,8 @@ impl<'r> Report<'r> {
     /// # Errors
     ///
     /// Fails if a step failed, the run was interrupted, or CI skipped something that is not listed.
-    pub(super) fn finish(mut self) -> Result<()> {
-        self.results.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+    pub(crate) fn finish(self) -> Result<()> {
+        self.print_left_out();
         self.print_tests();
         self.print_steps();
         self.print_totals();
@@ -108,7 +140,7 @@ impl<'r> Report<'r> {
     fn verdict(&self, may_skip: impl Fn(&str) -> bool) -> Result<()> {
         ensure!(self.runner.interrupted().is_none(), "interrupted");
         let steps = |has: fn(&Status) -> bool| {
-            self.steps.iter().filter(move |step| has(&step.status)).map(|step| step.name)
+            self.steps.iter().filter(move |step| has(&step.status)).map(|step| &*step.name)
         };
         let failed: Vec<_> = steps(|status| matches!(status, Status::Failed(_))).collect();
         ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
@@ -128,12 +160,29 @@ impl<'r> Report<'r> {
         self.results.iter().filter(move |result| result.outcome == outcome)
     }
 
+    /// Returns the name and the tests of each step that the time limit left out.
+    fn left_out(&self) -> impl Iterator<Item = (&str, &[String])> {
+        self.steps.iter().filter_map(|step| match &step.status {
+            Status::LeftOut(tests) => Some((&*step.name, &tests[..])),
+            _ => None,
+        })
+    }
+
+    fn print_left_out(&self) {
+        for (step, tests) in self.left_out() {
+            println!("\n== left out because of the time limit: {step}");
+            tests.iter().for_each(|test| println!("  {test}"));
+        }
+    }
+
     fn print_tests(&self) {
-        if !self.results.is_empty() {
+        let mut timed: Vec<_> = self.results.iter().filter_map(|it| Some((it.seconds?, &it.id))).collect();
+        timed.sort_by(|(a, _), (b, _)| b.total_cmp(a));
+        if !timed.is_empty() {
             println!("\n== slowest tests (JUnit reports: {})", results::dir().display());
         }
-        for result in self.results.iter().take(LISTED_TESTS) {
-            println!("{:>6.0} s  {}", result.seconds, result.id);
+        for (seconds, id) in timed.iter().take(LISTED_TESTS) {
+            println!("{seconds:>6.0} s  {id}");
         }
         for (outcome, title) in
             [(Outcome::PassedOnRetry, "passed only on a retry"), (Outcome::Failed, "FAILED")]
@@ -144,17 +193,18 @@ impl<'r> Report<'r> {
     }
 
     fn print_steps(&self) {
-        println!("\n{:<20} {:>8} {:>10}", "== summary", "elapsed", "host CPU");
+        println!("\n{:<26} {:>8} {:>10}", "== summary", "elapsed", "host CPU");
         let row = |name: &str, elapsed: Duration, cpu: Duration, status: &str| {
-            println!("{name:<20} {:>6} s {:>8} s{status}", elapsed.as_secs(), cpu.as_secs());
+            println!("{name:<26} {:>6} s {:>8} s{status}", elapsed.as_secs(), cpu.as_secs());
         };
         for step in &self.steps {
             let status = match &step.status {
                 Status::Passed => "  passed".to_owned(),
                 Status::Failed(error) => format!("  FAILED: {}", error.lines().next().unwrap_or_default()),
                 Status::Skipped(obstacle) => format!("  skipped: {obstacle}"),
+                Status::LeftOut(_) => "  LEFT OUT: the time limit had expired".to_owned(),
             };
-            row(step.name, step.elapsed, step.cpu, &status);
+            row(&step.name, step.elapsed, step.cpu, &status);
         }
         let total = |of: fn(&Step) -> Duration| self.steps.iter().map(of).sum();
         row("total", total(|step| step.elapsed), total(|step| step.cpu), "\n");
@@ -172,9 +222,15 @@ impl<'r> Report<'r> {
             }
             tests.iter().filter(|_| tests.len() <= LISTED_TESTS).for_each(|test| println!("  {test}"));
         }
-        let (failed, skipped) =
-            (self.with_outcome(Outcome::Failed).count(), skipped.values().flatten().count());
-        println!("{} passed, {failed} failed, {skipped} skipped", self.results.len() - failed);
+        let left_out: usize = self.left_out().map(|(_, tests)| tests.len()).sum();
+        if left_out > 0 {
+            println!("the time limit left out {left_out} tests, which are listed above");
+        }
+        let failed = self.with_outcome(Outcome::Failed).count();
+        let skipped = skipped.values().flatten().count() + left_out;
+        if self.results.len() + skipped > 0 {
+            println!("{} passed, {failed} failed, {skipped} skipped", self.results.len() - failed);
+        }
         if failed > 0 {
             println!("to rerun the failed tests: cargo xtask test --failed");
         }

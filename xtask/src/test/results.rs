@@ -28,7 +28,8 @@ pub(super) enum Outcome {
 pub(super) struct TestResult {
     pub(super) id: String,
     pub(super) outcome: Outcome,
-    pub(super) seconds: f64,
+    /// Only nextest measures it.
+    pub(super) seconds: Option<f64>,
     /// The start of the first failure's message.
     pub(super) message: String,
 }
@@ -43,21 +44,27 @@ pub(super) fn read_failures() -> BTreeSet<String> {
     fs::read_to_string(dir().join("failed.txt")).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
-/// Moves a report to `NAME.xml` in [`dir`], updates the record of failures, and returns the results.
+/// Moves a report to `NAME.xml` in [`dir`], and returns its results.
 pub(super) fn collect(report: &Path, name: &str) -> Result<Vec<TestResult>> {
     let results = parse(&fs::read_to_string(report).context("nextest wrote no report")?)?;
+    fs::create_dir_all(dir())
+        .and_then(|()| fs::rename(report, dir().join(format!("{name}.xml"))))
+        .with_context(|| format!("cannot write to {}", dir().display()))?;
+    Ok(results)
+}
+
+/// Updates the record of [`read_failures`].
+pub(super) fn record_failures(results: &[TestResult]) -> Result<()> {
     let mut failures = read_failures();
-    for result in &results {
+    for result in results {
         match result.outcome {
             Outcome::Failed => failures.insert(result.id.clone()),
             _ => failures.remove(&result.id),
         };
     }
     fs::create_dir_all(dir())
-        .and_then(|()| fs::rename(report, dir().join(format!("{name}.xml"))))
         .and_then(|()| fs::write(dir().join("failed.txt"), Vec::from_iter(failures).join("\n")))
-        .with_context(|| format!("cannot write to {}", dir().display()))?;
-    Ok(results)
+        .with_context(|| format!("cannot write to {}", dir().display()))
 }
 
 fn parse(xml: &str) -> Result<Vec<TestResult>> {
@@ -88,13 +95,13 @@ fn parse_case(case: Node<'_, '_>) -> TestResult {
     TestResult {
         id: format!("{} {}", attribute("classname"), attribute("name")),
         outcome,
-        seconds: attribute("time").parse().unwrap_or_default(),
+        seconds: attribute("time").parse().ok(),
         message: message.join("\n"),
     }
 }
 
 /// Returns the location and message of the first panic. Later ones are usually its consequences.
-fn first_panic(stderr: &str) -> Vec<&str> {
+pub(super) fn first_panic(stderr: &str) -> Vec<&str> {
     let panic =
         stderr.lines().skip_while(|line| !(line.starts_with("thread ") && line.contains(" panicked at ")));
     let is_message = |line: &&str| !line.starts_with("stack backtrace:") && !line.starts_with("note: ");
@@ -130,7 +137,10 @@ mod tests {
     #[test]
     fn a_failure_counts_once_and_has_its_message_without_the_backtrace() {
         let failed = result(&format!("<failure/><rerunFailure/>{}", stderr("timed out: 77 failed")));
-        assert_eq!((&*failed.id, failed.outcome, failed.seconds), ("stead::e2e a::b", Outcome::Failed, 1.5));
+        assert_eq!(
+            (&*failed.id, failed.outcome, failed.seconds),
+            ("stead::e2e a::b", Outcome::Failed, Some(1.5))
+        );
         assert_eq!(failed.message, "thread 'a' panicked at a.rs:1:\ntimed out: 77 failed");
         assert_eq!(result(r#"<failure type="test timeout"/>"#).message, "test timeout");
     }

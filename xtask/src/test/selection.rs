@@ -3,17 +3,9 @@
 use std::collections::BTreeMap;
 
 /// The nextest binary ID of the end-to-end tests.
-const END_TO_END: &str = "stead::e2e";
+pub(super) const END_TO_END: &str = "stead::e2e";
 
-/// The smallest run that includes a test. `.config/nextest.toml` assigns the tiers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Tier {
-    Default,
-    Full,
-    Nightly,
-}
-
-/// The tests that run together. Stages do not overlap, because the load of one would make the next time out.
+/// The kind of a test, in the order of execution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The tests of `cargo test --workspace`, which need no privileges or tools.
@@ -39,7 +31,6 @@ pub(super) struct Test {
     /// The nextest binary ID, such as `store::etcd`.
     pub(super) binary: String,
     pub(super) name: String,
-    pub(super) tier: Tier,
     /// The items of its `#[ignore = "needs …"]`.
     pub(super) needs: Vec<String>,
 }
@@ -66,7 +57,7 @@ impl Test {
     #[cfg(test)]
     pub(super) fn example(name: &str, needs: &[&str]) -> Self {
         let needs = needs.iter().map(|need| (*need).to_owned()).collect();
-        Self { binary: "store".to_owned(), name: name.to_owned(), tier: Tier::Default, needs }
+        Self { binary: "store".to_owned(), name: name.to_owned(), needs }
     }
 }
 

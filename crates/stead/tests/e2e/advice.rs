@@ -17,7 +17,7 @@ use std::process::Command;
 
 use explain::Remedy;
 
-use crate::harness::Stead;
+use crate::harness::{Stead, stead_binary};
 use case::{concurrently, in_order};
 use certificates::with_fast_alerts;
 use clocks::with_wrong_clock;
@@ -26,9 +26,9 @@ use moves::after_node_loss;
 /// Declares tests, the cases that share each test's stead, and the remedies that each case must paste. Fails to compile
 /// unless every remedy has a case.
 macro_rules! cases {
-    ($($test:ident: $runner:ident { $($case:path => [$($remedy:ident),*],)* })*) => {
+    ($($test:ident: $runner:ident, $needs:literal { $($case:path => [$($remedy:ident),*],)* })*) => {
         $(#[test]
-        #[ignore = "needs root"]
+        #[ignore = $needs]
         fn $test() {
             $runner(&[$((stringify!($case), $case, &[$(Remedy::$remedy),*])),*]);
         })*
@@ -41,7 +41,7 @@ macro_rules! cases {
 }
 
 cases! {
-    advice_about_workloads_works: concurrently {
+    advice_about_workloads_works: concurrently, "needs root" {
         references::secrets => [CreateReference, AddKey],
         references::pull_secret => [CreatePullSecret],
         references::images => [SetImage, ImportImage],
@@ -59,7 +59,7 @@ cases! {
         workloads::anti_affinity => [DropAntiAffinity],
         workloads::probe => [RunProbe],
     }
-    advice_about_storage_works: concurrently {
+    advice_about_storage_works: concurrently, "needs root" {
         backups::unmounted_repository => [CreateBackup],
         storage::missing_class => [CreateStorageClass],
         storage::full_wal => [AllowExpansion, ExpandClaim],
@@ -72,7 +72,7 @@ cases! {
         storage::ephemeral_name => [DeleteConflictingClaim],
         storage::old_volume => [RevertToVolume],
     }
-    failures_are_traced_to_their_cause: concurrently {
+    failures_are_traced_to_their_cause: concurrently, "needs root" {
         diagnoses::sidecar => [],
         diagnoses::deleted_job_pods => [],
         diagnoses::unsupported_volumes => [],
@@ -81,17 +81,17 @@ cases! {
         diagnoses::webhook_blocks_dependent => [],
         diagnoses::postgres_version => [RestoreImage],
     }
-    advice_about_certificates_works: with_fast_alerts {
+    advice_about_certificates_works: with_fast_alerts, "needs root" {
         certificates::expiring => [ReplaceCertificate, RotateCertificates],
     }
-    wrong_clock_of_a_single_machine_alerts_once: with_wrong_clock {
+    wrong_clock_of_a_single_machine_alerts_once: with_wrong_clock, "needs root, dynamic linking" {
         clocks::stepped_back => [EnableNtp],
     }
-    advice_about_standby_copies_works: after_node_loss {
+    advice_about_standby_copies_works: after_node_loss, "needs root" {
         moves::lost_volume => [PromoteStandby],
         moves::silent_node => [ChooseCopy],
     }
-    advice_about_nodes_works: in_order {
+    advice_about_nodes_works: in_order, "needs root" {
         nodes::placement => [LabelNode, Uncordon, RemoveTaint],
         nodes::lost_machine => [NodeOff, StartEmpty, RemoveNode, ForgetVolume],
         nodes::unregistered => [ForceDeletePod],
@@ -113,7 +113,7 @@ pub(crate) fn advice(stead: &Stead, object: &str) -> Vec<String> {
 
 /// Runs a command line in a shell without `KUBECONFIG`.
 pub(crate) fn paste(line: &str) {
-    let bin_dir = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a folder").to_owned();
+    let bin_dir = Path::new(stead_binary()).parent().expect("a folder").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(std::iter::once(bin_dir).chain(std::env::split_paths(&path)));
     let mut shell = Command::new("sh");

@@ -106,7 +106,7 @@ fn rotating_the_ca_revokes_old_kubeconfigs_but_not_tokens() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, dynamic linking"]
 fn cluster_survives_a_wrong_clock_and_a_leader_change_during_a_ca_rotation() {
     let (clock, hosts) = (WallClock::new(), Hosts::new(5));
     let mut a = hosts.up(0, &[], &["--links=vxlan", "--store=etcd"]);

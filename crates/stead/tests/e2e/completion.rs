@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::harness::{IDLE_SCRIPT, Stead, command};
+use crate::harness::{IDLE_SCRIPT, Stead, command, stead_binary};
 
 /// Simulates pressing Tab at the end of `line` after `source <(stead completion bash)`. Returns the candidates and
 /// stderr. Bash also splits words at `=` and `:`.
@@ -16,7 +16,7 @@ fn completions(stead: &Stead, line: &str) -> (Vec<String>, String) {
         _stead stead "${1##*[ =:]}"
         printf '%s\n' "${COMPREPLY[@]}""#;
     let mut bash = Command::new("bash");
-    bash.env("STEAD", env!("CARGO_BIN_EXE_stead")).env("KUBECONFIG", stead.kubeconfig());
+    bash.env("STEAD", stead_binary()).env("KUBECONFIG", stead.kubeconfig());
     let output = command::run(bash.args(["-c", script, "bash", line]));
     let stdout = String::from_utf8(output.stdout).expect("text");
     let candidates = stdout.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect();

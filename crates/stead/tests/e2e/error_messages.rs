@@ -3,7 +3,7 @@
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-use crate::harness::{Stead, command};
+use crate::harness::{Stead, command, stead_binary};
 
 const SET: &str = "
 apiVersion: apps/v1
@@ -78,7 +78,7 @@ fn pod_events_name_missing_dependencies() {
 
 /// Runs `stead up`, expects it to fail, and returns its stderr.
 fn up_error(data_dir: &std::path::Path, flags: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut command = Command::new(stead_binary());
     expect_failure(command.arg("--data-dir").arg(data_dir).arg("up").args(flags))
 }
 
@@ -119,7 +119,7 @@ fn up_requires_root() {
     // Copy the binary to a directory that any user can access.
     let dir = tempfile::tempdir().unwrap();
     let binary = dir.path().join("stead");
-    std::fs::copy(env!("CARGO_BIN_EXE_stead"), &binary).unwrap();
+    std::fs::copy(stead_binary(), &binary).unwrap();
     std::fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
     assert_eq!(
         expect_failure(Command::new(binary).arg("up").uid(65534).gid(65534)),
@@ -132,7 +132,7 @@ fn up_requires_root() {
 fn client_error_names_missing_kubeconfig() {
     let dir = tempfile::tempdir().unwrap();
     let message = expect_failure(
-        Command::new(env!("CARGO_BIN_EXE_stead"))
+        Command::new(stead_binary())
             .arg("--data-dir")
             .arg(dir.path())
             .args(["get", "pods"])

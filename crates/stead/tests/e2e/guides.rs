@@ -20,16 +20,15 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use crate::harness::{Stead, command, example, output_matches};
+use crate::harness::{Stead, command, example, output_matches, stead_binary};
 
 /// The timeout of one command, which may wait for several rollouts.
 const COMMAND_TIMEOUT_SECS: &str = "600";
 
 /// Returns the output of `stead new ARGS --offline`.
 pub(crate) fn generate(args: &str) -> String {
-    let output = command::run(
-        Command::new(env!("CARGO_BIN_EXE_stead")).args(["new", "--offline"]).args(args.split_whitespace()),
-    );
+    let output =
+        command::run(Command::new(stead_binary()).args(["new", "--offline"]).args(args.split_whitespace()));
     assert!(output.status.success(), "stead new {args}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("UTF-8")
 }
@@ -87,7 +86,7 @@ impl Guide {
 
     /// Runs a command on the instance's host, and returns its stdout and stderr. It must succeed.
     pub(crate) fn shell(&self, stead: &Stead, command: &str) -> String {
-        let bin = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a directory");
+        let bin = Path::new(stead_binary()).parent().expect("a directory");
         let script = format!("exec 2>&1; set -eo pipefail; cd \"$1\"; PATH=$2:$PATH\n{command}");
         let (mut shell, start) = (stead.program("timeout"), Instant::now());
         shell.args([COMMAND_TIMEOUT_SECS, "bash", "-c", &script, "bash"]).arg(self.dir(stead)).arg(bin);

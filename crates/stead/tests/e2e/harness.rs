@@ -34,6 +34,8 @@ pub(crate) use transcript::output_matches;
 pub(crate) use vm::VirtualMachine;
 pub(crate) use wall_clock::WallClock;
 
+use std::sync::LazyLock;
+
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 
 /// The default timeout for any wait, in seconds.
@@ -41,6 +43,12 @@ pub(crate) const TIMEOUT_SECS: u64 = 180;
 
 /// A shell script that idles until SIGTERM. It blocks instead of polling, to leave the CPU to other tests.
 pub(crate) const IDLE_SCRIPT: &str = "trap 'exit 0' TERM; sleep 1000000 & wait";
+
+/// Returns the path of the binary under test, whose file name is `stead`. xtask sets the variable for `--program`.
+pub(crate) fn stead_binary() -> &'static str {
+    static PROGRAM: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("STEAD_TEST_PROGRAM").ok());
+    PROGRAM.as_deref().unwrap_or(env!("CARGO_BIN_EXE_stead"))
+}
 
 /// A condition of a pod.
 pub(crate) fn condition<'p>(pod: &'p Pod, kind: &str) -> Option<&'p PodCondition> {

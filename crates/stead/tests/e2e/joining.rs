@@ -1,6 +1,6 @@
 //! Tests a second node that joins, runs pods with volumes, survives restarts on both sides, and leaves.
 
-use crate::harness::{Hosts, Stead, command};
+use crate::harness::{Hosts, Stead, command, stead_binary};
 
 #[test]
 #[ignore = "needs root"]
@@ -8,7 +8,7 @@ fn server_is_reachable_from_other_hosts_until_disconnected() {
     let hosts = Hosts::new(2);
     let server = hosts.up(0, &[], &["--no-node"]);
     let list_namespaces = || {
-        let mut command = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
+        let mut command = hosts[1].command(stead_binary());
         command.arg("--kubeconfig").arg(server.kubeconfig()).args(["get", "namespaces", "-o", "name"]);
         command::run(&mut command)
     };
@@ -143,7 +143,7 @@ fn worker_permissions_cover_every_volume_operation() {
     let (_, commands) = advice.split_once("run this on a server:\n").expect(&advice);
     let script = format!("stead() {{ \"$0\" \"$@\"; }}\n{commands}");
     let mut shell = hosts[0].command("sh");
-    shell.args(["-ec", &script, env!("CARGO_BIN_EXE_stead")]).env("KUBECONFIG", server.kubeconfig());
+    shell.args(["-ec", &script, stead_binary()]).env("KUBECONFIG", server.kubeconfig());
     let output = command::run(&mut shell);
     assert!(output.status.success(), "{output:?}");
     server.wait("jsonpath={.status.phase}=Bound", "pvc/clone");

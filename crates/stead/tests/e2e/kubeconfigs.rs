@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{Stead, command};
+use crate::harness::{Stead, command, stead_binary};
 
 /// Runs a command in a mount namespace where `default` is the default data directory. Returns stdout or stderr.
 fn run(default: &Stead, kubeconfigs: &[&Path], line: &str) -> Result<String, String> {
     let script = r#"mount -t tmpfs none /var/lib; ln -s "$0" /var/lib/stead; exec "$@""#;
     let mut program = Command::new("unshare");
-    program.args(["--mount", "sh", "-ec", script]).arg(default.dir()).arg(env!("CARGO_BIN_EXE_stead"));
+    program.args(["--mount", "sh", "-ec", script]).arg(default.dir()).arg(stead_binary());
     program.args(line.split(' ')).env("KUBECONFIG", std::env::join_paths(kubeconfigs).unwrap());
     let output = command::run(&mut program);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -11,7 +11,7 @@ const LAPTOP: usize = 1;
 /// Installs the client on the laptop, with the kubeconfig of a new user in `~/.kube/config`.
 fn laptop(hosts: &Hosts, server: &Stead, user: &str) -> Stead {
     let client = Path::new(env!("CARGO_BIN_EXE_stead")).with_file_name("stead-client");
-    assert!(client.exists(), "{} is missing: build the tests with --workspace", client.display());
+    assert!(client.exists(), "{} is missing: run `cargo xtask test`", client.display());
     hosts[LAPTOP].install(&client);
     let mut laptop = hosts.connect(LAPTOP, &server.run(&format!("user add {user}")));
     let home = laptop.dir().to_owned();

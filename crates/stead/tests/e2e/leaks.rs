@@ -11,7 +11,9 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::clients::client_binary;
-use crate::harness::{Client, Hosts, Stead, StreamingCommand, TestNamespace, command, is_ready, poll, until};
+use crate::harness::{
+    Client, Hosts, Stead, StreamingCommand, TestNamespace, command, is_ready, poll, stead_binary, until,
+};
 use crate::soak::cluster::Cluster;
 use crate::soak::gauges;
 
@@ -120,7 +122,7 @@ fn execs_probes_and_hooks_inherit_container_process_attributes() {
     let dir = tempfile::tempdir().unwrap();
     // `install` writes the executable, because a descriptor of ours could leak into a fork and make it busy.
     let wrapper = dir.path().join("stead");
-    let script = format!("#!/bin/sh\nulimit -Sn 512\nexec '{}' \"$@\"\n", env!("CARGO_BIN_EXE_stead"));
+    let script = format!("#!/bin/sh\nulimit -Sn 512\nexec '{}' \"$@\"\n", stead_binary());
     let installed =
         command::run_with_stdin(Command::new("install").arg("/dev/stdin").arg(&wrapper), script.as_bytes());
     assert!(installed.status.success(), "{installed:?}");

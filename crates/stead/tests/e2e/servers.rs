@@ -9,7 +9,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use crate::browser::run_browser_scenario;
-use crate::harness::{Host, Hosts, Stead, Suspended, command, etcd_of, poll, poll_for, within};
+use crate::harness::{Host, Hosts, Stead, Suspended, command, etcd_of, poll, poll_for, stead_binary, within};
 use crate::store_migration::with_concurrent_writes;
 
 /// A StatefulSet pinned to node `d`.
@@ -170,7 +170,7 @@ fn any_of_three_servers_can_be_lost() {
     let line = a.run("node token");
     let line = format!("{} --control-plane", line.trim_end());
     let args: Vec<&str> = line.split_whitespace().skip(1).collect();
-    let mut premature_join = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
+    let mut premature_join = hosts[1].command(stead_binary());
     let premature_join =
         command::run(premature_join.arg("--data-dir").arg(a.dir().with_file_name("early")).args(&args));
     let error = String::from_utf8_lossy(&premature_join.stderr).into_owned();

@@ -94,7 +94,7 @@ fn certificate_is_issued_after_its_obstacles_and_serves_mutual_tls() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, dynamic linking"]
 fn ca_survives_restores_and_renewals_but_is_not_shared_with_a_copy() {
     let (offsite, clock, hosts) = (OffsiteStorage::new(), WallClock::new(), Hosts::new(2));
     let stead = hosts.up(0, &[], &[]);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 
 use crate::encryption::{ENCODED, has_password};
-use crate::harness::{IDLE_SCRIPT, Stead, TIMEOUT_SECS, etcd_of};
+use crate::harness::{IDLE_SCRIPT, Stead, TIMEOUT_SECS, etcd_of, stead_binary};
 
 /// Returns whether any file under `dir` contains the Secret's value unencrypted.
 fn contains_plaintext_secret(dir: &std::path::Path) -> bool {
@@ -106,7 +106,7 @@ fn interrupted_migration_loses_nothing() {
     let mut to = "embedded";
     for _ in 0..4 {
         let before = std::fs::read_to_string(&record).expect("where it is");
-        let mut move_command = Command::new(env!("CARGO_BIN_EXE_stead"));
+        let mut move_command = Command::new(stead_binary());
         move_command.arg("--data-dir").arg(stead.dir()).args(["store", "move", to]);
         let mut move_command =
             move_command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("stead runs");

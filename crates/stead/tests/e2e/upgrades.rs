@@ -17,7 +17,7 @@ use kube::api::{PostParams, WatchEvent, WatchParams};
 use kube::config::Kubeconfig;
 use serde_json::Value;
 
-use crate::harness::{Stead, client_of, command, images, root};
+use crate::harness::{Stead, client_of, command, images, root, stead_binary};
 
 /// The last revision that clients of the old stead may have seen.
 const LAST_REVISION: &str = "100104";
@@ -67,7 +67,7 @@ fn unpack(release: &str) -> tempfile::TempDir {
 
 /// The fixtures contain no images.
 fn import_busybox(data: &Path) {
-    let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut import = Command::new(stead_binary());
     import.arg("--data-dir").arg(data).args(["image", "import"]).arg(images::archive("busybox"));
     let output = command::run(&mut import);
     assert!(output.status.success(), "{output:?}");

@@ -148,7 +148,7 @@ fn volume_grows_under_a_writer_up_to_its_limit() {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, dynamic linking"]
 fn worker_has_a_usage_history_and_wrong_clocks_are_named() {
     let (clock, hosts) = (WallClock::new(), Hosts::new(2));
     let mut server = hosts.up(0, &[], FAST);

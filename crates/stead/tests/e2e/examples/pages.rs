@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use regex::Regex;
 
-use crate::harness::{Stead, output_matches, poll_for};
+use crate::harness::{Stead, output_matches, poll_for, stead_binary};
 
 /// If this environment variable is set, the pages are updated with the actual output.
 pub(super) const UPDATE_PAGES_ENV: &str = "STEAD_WRITE_PAGES";
@@ -70,7 +70,7 @@ fn run_with_retry(stead: &Stead, command: &str, expected: &[&str]) -> String {
 
 /// Runs a command in the project's root and returns stdout and stderr combined.
 pub(super) fn shell(stead: &Stead, command: &str) -> String {
-    let bin_dir = Path::new(env!("CARGO_BIN_EXE_stead")).parent().expect("a folder").to_owned();
+    let bin_dir = Path::new(stead_binary()).parent().expect("a folder").to_owned();
     let path = std::env::var_os("PATH").unwrap_or_default();
     let path = std::env::join_paths(std::iter::once(bin_dir).chain(std::env::split_paths(&path)));
     let mut shell = Command::new("timeout");

@@ -10,7 +10,7 @@ use nix::sched::{CloneFlags, setns};
 use test_hosts::Stack;
 
 use super::stead::root;
-use super::{Disk, Stead};
+use super::{Disk, Stead, stead_binary};
 
 /// The number of `Hosts` created in this process, used for unique directory names.
 static HOST_GROUP_COUNT: AtomicU32 = AtomicU32::new(0);
@@ -112,7 +112,7 @@ impl Hosts {
         std::fs::create_dir_all(&dir).expect("a folder");
         let bridge = test_hosts::Hosts::with_stack(count, stack, &root()).expect("hosts");
         let host = |number| {
-            let binary = Mutex::new(env!("CARGO_BIN_EXE_stead").into());
+            let binary = Mutex::new(stead_binary().into());
             Arc::new(Host { host: bridge.share(number), dir: dir.clone(), binary })
         };
         Self { hosts: (0..count.into()).map(host).collect(), bridge }

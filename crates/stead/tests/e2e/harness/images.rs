@@ -5,8 +5,8 @@ use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::command;
 use super::stead::{assert_success, root};
+use super::{command, stead_binary};
 
 /// The path of the unpacked layers within a data directory.
 const LAYERS_DIR: &str = "images/layers/sha256";
@@ -25,7 +25,7 @@ pub(crate) fn link_layers(image: &str, dir: &Path) {
     // Serialize the imports of all test processes, so that a layer is not unpacked twice.
     let guard = fs::File::create(unpacked.with_extension("lock")).expect("a lock file");
     guard.lock().expect("a lock");
-    let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
+    let mut import = Command::new(stead_binary());
     run(import
         .env_remove("KUBECONFIG")
         .arg("--data-dir")

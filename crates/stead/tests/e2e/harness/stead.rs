@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::hosts::Host;
 use super::poll::timed_out;
 use super::streaming_command::StreamingCommand;
-use super::{TIMEOUT_SECS, command, images};
+use super::{TIMEOUT_SECS, command, images, stead_binary};
 
 /// Flags that let tests run on a nearly full disk.
 const IGNORE_DISK_PRESSURE_FLAGS: [&str; 2] = ["--eviction-hard=", "--image-gc-high-threshold=100"];
@@ -239,7 +239,7 @@ impl Stead {
     fn command(&self) -> Command {
         let mut command = match &self.host {
             Some(host) => host.command(host.binary()),
-            None => Command::new(env!("CARGO_BIN_EXE_stead")),
+            None => Command::new(stead_binary()),
         };
         // The client-only build finds its kubeconfig by itself.
         if !self.dir.join(".kube").exists() {

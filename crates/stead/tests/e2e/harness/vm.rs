@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use test_hosts::VmPort;
 
-use super::{Hosts, StreamingCommand, qcow2};
+use super::{Hosts, StreamingCommand, qcow2, stead_binary};
 
 /// The timeout for console output. It is long because emulation is slow; tests have their own timeouts with more
 /// specific messages.
@@ -98,7 +98,7 @@ impl VirtualMachine {
         run(Command::new("cp").arg("/bin/busybox").arg(rootfs.join("bin")));
         run(Command::new("chroot").arg(&rootfs).args(["/bin/busybox", "--install", "-s", "/bin"]));
         symlink("bin", rootfs.join("sbin")).expect("a link");
-        let stead = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
+        let stead = PathBuf::from(stead_binary());
         for program in programs.iter().map(|name| find_in_path(name)).chain([stead]) {
             // Not at its path on the host, which the guest's own /tmp or /run could hide.
             let name = program.file_name().expect("a program's name");
@@ -112,7 +112,7 @@ impl VirtualMachine {
         }
         for image in images {
             // Import on the host: unpacking under emulation takes a minute.
-            let mut import = Command::new(env!("CARGO_BIN_EXE_stead"));
+            let mut import = Command::new(stead_binary());
             import.arg("--data-dir").arg(rootfs.join("var/lib/stead")).args(["image", "import"]);
             run(import.arg(super::images::archive(image)));
         }

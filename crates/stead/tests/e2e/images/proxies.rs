@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::{fs, thread};
 
 use super::{Registry, pod};
-use crate::harness::{Client, Hosts, Stead, command};
+use crate::harness::{Client, Hosts, Stead, command, stead_binary};
 
 const API: &str = "10.0.0.1:6443";
 /// An address at which only the proxy reaches the API.
@@ -68,7 +68,7 @@ fn commands_and_nodes_follow_the_proxy_settings() {
 
     let dir = tempfile::tempdir().expect("a folder");
     let wrapper = dir.path().join("stead");
-    let program = env!("CARGO_BIN_EXE_stead");
+    let program = stead_binary();
     let script =
         format!("#!/bin/sh\nNO_PROXY=none HTTPS_PROXY={LIVE} HTTP_PROXY={LIVE} exec '{program}' \"$@\"\n");
     fs::write(&wrapper, script).expect("a script");

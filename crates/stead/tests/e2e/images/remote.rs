@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::sharing::build;
 use crate::backups::OffsiteStorage;
 use crate::harness::images::archive;
-use crate::harness::{Disk, Host, Hosts, Stead, command, poll, until};
+use crate::harness::{Disk, Host, Hosts, Stead, command, poll, stead_binary, until};
 use crate::servers::{healthy_leader, start_three};
 
 /// A user's shell. Its Docker has no images, and its Podman has busybox as `built:1`.
@@ -28,7 +28,7 @@ impl Laptop {
             fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
             fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
         }
-        std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_stead"), home.path().join("stead")).unwrap();
+        std::os::unix::fs::symlink(stead_binary(), home.path().join("stead")).unwrap();
         Self { host, home }
     }
 

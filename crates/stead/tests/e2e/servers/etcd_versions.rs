@@ -3,7 +3,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
-use crate::harness::{Hosts, Stead, command, etcd_of, poll, root, until};
+use crate::harness::{Hosts, Stead, command, etcd_of, poll, root, stead_binary, until};
 
 /// Runs the real etcd, but reports the version in the file `etcd.version` and adds the flags in `etcd.flags`.
 const ETCD: &str = r#"#!/bin/sh
@@ -36,7 +36,7 @@ fn unsuitable_etcd_is_refused_and_a_crashing_member_is_unhealthy() {
     let assert_joins_are_refused = |nodes: &str| {
         for (version, expected) in REFUSED.into_iter().chain([("unknown", "no working etcd")]) {
             set("etcd.version", version);
-            let mut join = hosts[1].command(env!("CARGO_BIN_EXE_stead"));
+            let mut join = hosts[1].command(stead_binary());
             join.env("PATH", &path).arg("--data-dir").arg(dir.path().join("data"));
             let output = command::run(join.args(line.split_whitespace().skip(1)).arg("--node-name=new"));
             let error = String::from_utf8_lossy(&output.stderr);

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::harness::{Client, Stead, root};
+use crate::harness::{Client, Stead, root, stead_binary};
 
 /// Like systemd, this starts stead with a fixed command line.
 const SYSTEMCTL: &str = r#"#!/bin/sh -e
@@ -24,7 +24,7 @@ fn restart_checks_its_flags_first_and_keeps_stead_in_its_unit() {
     let restart = |flags: &str, main_pid: &std::path::Path| {
         let mut command = stead.client_command(Client::Stead, &format!("up --restart {flags}"));
         command.env("PATH", format!("{}:{}", bin.path().display(), std::env::var("PATH").unwrap()));
-        command.env("STEAD", env!("CARGO_BIN_EXE_stead")).env("DIR", stead.dir()).env("MAIN_PID", main_pid);
+        command.env("STEAD", stead_binary()).env("DIR", stead.dir()).env("MAIN_PID", main_pid);
         let output = command.output().unwrap();
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
@@ -39,7 +39,7 @@ fn restart_checks_its_flags_first_and_keeps_stead_in_its_unit() {
     fs::write(&entrypoint, r#""$1" up --restart --data-dir "$2"; exit $?"#).unwrap();
     let mut container = stead.program("unshare");
     container.args(["--pid", "--fork", "--mount-proc", "sh"]).arg(entrypoint);
-    let output = container.arg(env!("CARGO_BIN_EXE_stead")).arg(stead.dir()).output().unwrap();
+    let output = container.arg(stead_binary()).arg(stead.dir()).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("would end this container"), "{output:?}");
     stead.run("get nodes");
 

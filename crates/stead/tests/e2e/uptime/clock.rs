@@ -70,7 +70,7 @@ fn use_copy(stead: &Stead, dir: &Path) -> (bool, String) {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, dynamic linking"]
 fn deadlines_are_met_and_credentials_renewed_after_clock_steps() {
     let clock = WallClock::new();
     let mut stead = Stead::start("clock", &["busybox"]);
@@ -130,7 +130,7 @@ fn until_heartbeat(server: &Stead, node: &str, clock: &WallClock) {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, dynamic linking"]
 fn servers_and_workers_renew_their_certificates_and_survive_expiry() {
     let (clock, hosts) = (WallClock::new(), Hosts::new(3));
     let mut a = hosts.up(0, &[], &["--links=vxlan"]);

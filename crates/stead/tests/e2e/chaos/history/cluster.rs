@@ -18,8 +18,6 @@ use crate::harness::{
 use crate::servers::{healthy_leader, start_three};
 
 pub(super) const SERVERS: usize = 3;
-/// The environment variable with the binary to test instead of the test build.
-const PROGRAM_ENV: &str = "STEAD_CHAOS_PROGRAM";
 /// The clock steps, in seconds.
 const CLOCK_STEPS: [i64; 4] = [-400 * 86_400, -1800, 400 * 86_400, 3600];
 const LOSS_PERCENT: u8 = 10;
@@ -79,9 +77,6 @@ impl Cluster {
         let (clocks, hosts) = ([(); SERVERS].map(|()| WallClock::new()), Hosts::new(4));
         for (host, disk) in disks.iter().enumerate() {
             hosts[host].store_data_on(disk);
-            if let Some(program) = std::env::var_os(PROGRAM_ENV) {
-                hosts[host].install(Path::new(&program));
-            }
         }
         let mut servers = start_three(&hosts, &[], &[]);
         for (clock, server) in clocks.iter().zip(&mut servers) {

@@ -9,14 +9,14 @@ use std::path::PathBuf;
 use super::ledger::Ledger;
 use super::standby::{STANDBY, wait_for_sync};
 use super::{Cluster, cordon, create_class};
-use crate::harness::Hosts;
+use crate::harness::{Hosts, stead_binary};
 
 /// Overwrites a block of a large file, and prints the file's checksum.
 const CHANGE: &str = "dd if=/dev/urandom of=/data/large bs=8k seek=$((RANDOM % 500)) count=1 conv=notrunc && md5sum /data/large";
 
 /// Returns the binaries to upgrade from and to.
 fn older_and_newer() -> (PathBuf, PathBuf) {
-    let newer = PathBuf::from(env!("CARGO_BIN_EXE_stead"));
+    let newer = PathBuf::from(stead_binary());
     let older = std::env::var_os("STEAD_TEST_OLDER").map_or_else(|| newer.clone(), PathBuf::from);
     (older, newer)
 }

@@ -1,0 +1,173 @@
+# Assigns tests to the tiers of `cargo xtask test`; `--list` prints the result.
+#
+# A pattern matches the tests whose ID, "BINARY NAME", contains it, and the longest match applies. A test without a match
+# is in the default tier. A test whose name starts with `nightly_` is always in the nightly tier.
+
+# Exceptions to the patterns below.
+default:
+# The StatefulSet story, with a backup, a restore, a move and a failover.
+- e2e walkthrough::works_with_built_in_commands
+- e2e backups::selective::postgres::acknowledged_rows_survive_a_restore_in_place
+- e2e volumes::moves::standby::postgres_moves_to_its_standby
+# Small searches and simulations.
+- planner::exhaustive jobs::jobs_whose_pods_fail
+- planner::exhaustive rebuilds
+- planner::exhaustive stateful_sets::ordered_with_a_partition_and_stuck_pods
+- planner::exhaustive stateful_sets::claims_that_go_with_their_set
+- storage-simulator tests::predictions::failover_and_restore
+- storage-simulator tests::scenarios::recovery_keeps_newer_standby
+- storage-simulator tests::steps::drain
+- storage-simulator tests::steps::restore
+
+# The steps run in this order, the most valuable first. `--time-limit` applies between them, so keep each under 5 minutes.
+full:
+- step: crashes and outages
+  tests:
+  - e2e chaos
+  - e2e crash_recovery
+  - e2e examples::faults::etcd_template
+  - e2e fencing
+  - e2e reboot
+  - e2e recovery
+  - e2e runbook
+  - e2e servers
+  - e2e virtual_machine::synced_data_survives_power_loss
+  - e2e volumes::moves::crashes
+- step: backups and upgrades
+  tests: [e2e backups, e2e store_migration, e2e upgrades]
+- step: volumes and StatefulSets
+  tests: [e2e moves, e2e stateful_sets, e2e volumes]
+- step: large cases
+  tests:
+  # The large versions of the default tier's tests.
+  - full_size
+  - planner::exhaustive
+  - simulator::seeds invalid_plan_is_detected
+  - simulator::seeds planner_bug_is_detected
+  - storage-simulator tests::bugs
+  - storage-simulator tests::predictions
+  - storage-simulator tests::scenarios::recovery
+  - storage-simulator tests::steps
+  # Every kind, file system or runtime.
+  - apiserver::api apply::every_kind_can_be_applied
+  - apiserver::api contract::every_kind_is_created
+  - apiserver::api quotas::there_is_never_one_too_many
+  - apiserver::api strictness::no_field_value_causes_server_error
+  - apiserver::api strictness::readable::every_accepted_write
+  - runtime::containers oci_runtimes::runc_passes_the_contract
+  - runtime::containers unified::tests_pass_with_only_cgroup_v2
+  - volume-sync tests::contract::copy_has_all_properties
+  - volume-sync tests::contract::copy_has_writes_that_need_not
+  - volume-sync tests::random::replica_always_holds
+  - volumes::copies copy_during_writes_is_point_in_time
+  # Sizes near a limit.
+  - apiserver::api strictness::memory
+  - network::policies large_policies
+  - network::services coexistence::large
+  - restic-repo remote::tests::changes::large_changes
+  - restic-repo remote::tests::changes::tracked_backup_has
+  - restic-repo remote::tests::resume::interrupted_restore_skips
+  - restic-repo remote::tests::tracked
+  - store embedded::tests::deferred_writes_extend_revision_reservation
+  - store::contract embedded::large_values_are_forgotten_sooner
+  - store::contract etcd::forgotten_revisions_are_refused
+  - store::contract etcd::quiet_watch_outlives_the_history
+  - store::contract etcd::watch_that_falls_behind_ends
+  - tunnel tests::stalled_readers_do_not_block_other_sessions
+  - volume-sync tests::costs::sync_costs_the_changed_pages
+  - volumes packed::tests::snapshots_and_rollbacks_cost_what_changed
+  # Real timeouts.
+  - cluster state::shared_store::tests::three_servers_tolerate_one_failure
+  - store::etcd large_state_is_copied_and_opened_over_a_slow_link
+  - store::etcd mutual_tls_authenticates_both_sides
+  # Other programs, and one binary for each fuzz target.
+  - restic-repo::trees restic
+  - restic-repo::trees storage::append_only_rest_server
+  - restic-repo::trees storage::sftp_verifies_the_host_key
+  - fuzz::seeds
+- step: other end-to-end tests
+  tests: ['e2e ']
+- step: advice and alerts
+  tests: [e2e advice, e2e alerts, e2e check, e2e history, e2e logs]
+- step: clients and examples
+  tests:
+  - e2e browser
+  - e2e clients
+  - e2e examples
+  - e2e examples::faults::every_replicated_example
+  - e2e gitops
+  - e2e guides
+  - e2e operators
+  - e2e templates
+
+# Run those of the area that you change with `cargo xtask test --nightly FILTER`.
+nightly:
+- e2e addresses::floating_addresses_move
+- e2e advice::advice_about_nodes
+- e2e advice::advice_about_workloads
+- e2e alerts::causes::standby_copies
+- e2e autoscaling::hpa_scales_up
+- e2e backups::faults
+- e2e backups::maintenance::folder_on_a_worker
+- e2e backups::postgresql_is_restored_on_another
+- e2e backups::storage
+- e2e browser::overview_leads
+- e2e certificates::cluster_survives_a_wrong_clock
+- e2e chaos::encrypted
+- e2e chaos::history::history_is_linearizable
+- e2e chaos::no_acknowledged_write
+- e2e chaos::power
+- e2e examples::etcd::cluster_scales_up
+- e2e examples::faults
+- e2e examples::kafka
+- e2e examples::mariadb_galera
+- e2e examples::mongodb
+- e2e examples::mysql
+- e2e examples::nats
+- e2e examples::patterns
+- e2e examples::postgres_failover
+- e2e examples::rabbitmq
+- e2e examples::readmes::every_readme_works
+- e2e examples::redis_sentinel
+- e2e examples::zookeeper
+- e2e gitops::helm::the_hook
+- e2e guides::key_value
+- e2e guides::mongodb
+- e2e guides::mysql
+- e2e guides::postgres
+- e2e images::database_test_images
+- e2e leaks::a_client_that_disconnects
+- e2e moves::one_by_one
+- e2e moves::read_write_once_pod
+- e2e network_and_dns::host_changes::stead_follows
+- e2e operators::kopf
+- e2e runbook::pair::server_that_was_removed
+- e2e runbook::servers::renumbered_servers
+- e2e runbook::servers::servers_change_their_addresses
+- e2e servers::any_of_three
+- e2e servers::etcd_versions
+- e2e soak::leaked_pods
+- e2e soak::nothing_keeps_growing
+- e2e upgrades::machines
+- e2e uptime::clock::servers_and_workers
+- e2e uptime::dead_peers
+- e2e virtual_machine::cgroup_v2
+- e2e volumes::nfs::nfs_volumes
+- e2e walkthrough::works_with_kubectl
+
+# Estimates for `--shard`: the seconds that a nightly test adds to a run on two cores. The default is 30.
+seconds:
+  _keeps_every_write: 120
+  _stops_together_and_returns: 120
+  e2e chaos: 200
+  e2e examples::readmes: 500
+  e2e gitops::argo_cd: 300
+  e2e guides: 150
+  e2e virtual_machine: 400
+  e2e volumes::moves::power: 500
+  e2e volumes::moves::releases: 120
+  e2e volumes::nfs: 300
+  nightly_storage_stacks: 400
+  promised_writes_survive: 150
+  storage-simulator tests::nightly_random_scripts: 600
+  storage-simulator tests: 300
