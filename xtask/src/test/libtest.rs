@@ -1,4 +1,4 @@
-//! Runs tests with Rust's own harness, as `cargo test` does: one process per binary, and no retries.
+//! Runs tests with Rust's own harness, as `cargo test` does, without retries.
 
 use std::fs::{self, File};
 use std::process::Command;
@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use super::binaries::Binary;
 use super::results::{self, Outcome, TestResult};
-use super::selection::Test;
+use super::selection::{Stage, Test};
 use super::session::Session;
 use crate::memory;
 
@@ -23,7 +23,8 @@ pub(super) fn run(
     session: &Session,
     results: &mut Vec<TestResult>,
 ) -> Result<()> {
-    for tests in tests.chunk_by(|a, b| a.binary == b.binary) {
+    // Integration tests get a process each: their children would inherit files that another test wants to unmount.
+    for tests in tests.chunk_by(|a, b| a.binary == b.binary && a.stage() != Stage::Integration) {
         let id = &tests[0].binary;
         let binary = binaries.iter().find(|it| it.target.id == *id).context("a binary was not built")?;
         let mut command = Command::new("timeout");
