@@ -16,7 +16,7 @@ use serde_json::json;
 
 use crate::backup::seconds;
 use crate::daemon::BenchPaths;
-use crate::moves::Database;
+use crate::moves::{Cores, Database};
 use crate::report::{Goal, Report, Unit};
 use crate::usage;
 use limits::Limits;
@@ -40,6 +40,9 @@ pub(crate) struct Options {
     /// Run only these steps of the part `large` (default: all)
     #[arg(long, value_name = "STEP", value_delimiter = ',')]
     large_steps: Vec<Step>,
+    /// Cores of the two nodes in the part `large`
+    #[arg(long, value_name = "CORES", default_value = "shared")]
+    large_cores: Cores,
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -62,7 +65,7 @@ pub(crate) async fn measure(
     let wants = |step| options.large_steps.is_empty() || options.large_steps.contains(&step);
     for scale in options.large_scales.iter().filter(|_| options.large_steps != [Step::Latency]) {
         let limits = [Limits::new(paths.work(), 0)?, Limits::new(paths.work(), 1)?];
-        let db = Database::start(paths, images, *scale, report).await?;
+        let db = Database::start(paths, images, *scale, options.large_cores, report).await?;
         limits.iter().zip(db.pids()?).try_for_each(|(limits, pid)| limits.add(pid))?;
         let mut large = Large { db, limits: &limits[0], runs };
         fs::write(large.path("password"), "benchmark")?;
@@ -84,7 +87,7 @@ pub(crate) async fn measure(
         large.db.shut_down()?;
     }
     if wants(Step::Latency) {
-        let mut db = Database::start(paths, images, DELAYED_SCALE, report).await?;
+        let mut db = Database::start(paths, images, DELAYED_SCALE, options.large_cores, report).await?;
         let delay = db.hosts[1].delay_link(Duration::from_millis(10), Duration::ZERO, db.scratch.path())?;
         for _ in 0..runs {
             db.compare_with_rsync("move over 20 ms", &["--compress", "--compress-choice=lz4"]).await?;
@@ -198,7 +201,18 @@ impl Large<'_> {
         self.memory("syncs")?;
         self.start_load(LOADS[0])?;
         self.wait_for_sync().await?;
-        self.db.move_volume("move to the standby").map(drop)
+        let pids = self.db.pids()?;
+        let read = || anyhow::Ok(usage::read_bytes(pids[0])? + usage::read_bytes(pids[1])?);
+        let before = read()?;
+        let size = disk_usage(self.db.volume()?)?;
+        self.db.move_volume("move to the standby")?;
+        self.db.add(
+            "move to the standby: read for verification / size",
+            Unit::Ratio,
+            Goal::NONE,
+            (read()? - before) / size,
+        );
+        Ok(())
     }
 
     async fn replicas(&mut self) -> Result<()> {
@@ -227,6 +241,9 @@ impl Large<'_> {
         let (pause, duration) = (operation(self)?, start.elapsed().as_secs_f64());
         self.db.add(&format!("{what}, {}: time", load.0), Unit::Seconds, Goal::NONE, duration);
         self.db.add(&format!("{what}, {}: pause", load.0), Unit::Milliseconds, Goal::target(load.2), pause);
+        if !self.db.nodes[self.db.location()?].dir().join("volumes/.tracking").exists() {
+            eprintln!("{what}: writes are not tracked here, so this measures btrfs or full scans");
+        }
         self.stop_load()
     }
 
@@ -275,12 +292,8 @@ impl Large<'_> {
         self.last_pause("groupsnapshots")
     }
 
-    /// Returns the pause of the newest object of a kind. A status omits a pause of zero.
     fn last_pause(&self, kind: &str) -> Result<f64> {
-        let list: serde_json::Value = serde_json::from_str(&self.db.stead(&["get", kind, "-o", "json"])?)?;
-        let objects = list["items"].as_array().into_iter().flatten();
-        let newest = objects.max_by_key(|object| object["metadata"]["creationTimestamp"].as_str());
-        Ok(newest.context("no result")?["status"]["frozenMilliseconds"].as_f64().unwrap_or(0.0))
+        crate::files::last_pause(&self.db.nodes[0], kind)
     }
 
     fn restic(&self, args: &[&str]) -> Result<()> {

@@ -13,6 +13,7 @@ mod daemon;
 mod database;
 mod disk;
 mod fake_nodes;
+mod files;
 mod idle;
 mod instructions;
 mod jobs;
@@ -69,7 +70,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup, move, large and database parts
+    /// backup, move, files, large and database parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -89,8 +90,8 @@ struct Args {
     #[arg(long)]
     trace: bool,
     /// Compare requests and StatefulSets by turns with another stead binary, or with the cluster of a kubeconfig, which
-    /// needs the busybox image; repeatable
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["only", "quick", "trace"])]
+    /// needs the busybox image; repeatable. With --only, compare those parts with other binaries, once in each run
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["quick", "trace"])]
     against: Vec<PathBuf>,
     /// Count instructions with Valgrind instead, and fail if they exceed their limits
     #[arg(long, conflicts_with_all = ["only", "quick", "trace", "against"])]
@@ -126,6 +127,8 @@ enum Part {
     Backup,
     /// Volume moves, compared with rsync, and standby copies
     Move,
+    /// Pauses for backups and snapshots of volumes with many files; needs 12 GB of disk
+    Files,
     /// Backups, snapshots and standby copies of databases that exceed stead's memory; needs 35 GB of disk
     Large,
     /// PostgreSQL in a pod, compared with the bare host
@@ -184,7 +187,11 @@ async fn run(args: &Args) -> Result<()> {
     let report = if args.instructions {
         instructions::measure(&paths).await?
     } else if args.against.is_empty() {
-        measure_parts(&paths, args).await?
+        let mut report = Report::default();
+        measure_parts(&paths, args, args.runs, &mut report).await?;
+        report
+    } else if !args.only.is_empty() {
+        compare_parts(&paths, args).await?
     } else {
         comparison::measure(paths, &args.against, &args.images, args.runs).await?
     };
@@ -198,68 +205,100 @@ async fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-async fn measure_parts(paths: &daemon::BenchPaths, args: &Args) -> Result<Report> {
+/// Measures the selected parts by turns with other binaries.
+async fn compare_parts(paths: &daemon::BenchPaths, args: &Args) -> Result<Report> {
     let mut report = Report::default();
-    if args.is_selected(Part::Start) {
-        cold_starts(paths, args.runs, &mut report).await?;
+    let mut peers = Vec::new();
+    for (index, binary) in args.against.iter().enumerate() {
+        let work = paths.work().join(format!("peer-{index}"));
+        peers.push((daemon::BenchPaths::new(binary, &args.images, &work)?, Report::default()));
     }
-    if args.is_selected(Part::Idle) {
-        idle::measure_fresh(paths, &mut report).await?;
+    for _ in 0..args.runs {
+        measure_parts(paths, args, 1, &mut report).await?;
+        for (paths, results) in &mut peers {
+            measure_parts(paths, args, 1, results).await?;
+        }
     }
-    if args.is_selected(Part::Scrape) {
-        scrape::measure(paths, args.runs, &mut report).await?;
-    }
-    if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.is_selected(part)) {
-        warm_benchmarks(paths, args, &mut report).await?;
-    }
-    if args.is_selected(Part::Node) {
-        disk::measure(paths, &mut report).await?;
-        snapshots::measure(paths, &mut report).await?;
-        node::measure(paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Jobs) {
-        jobs::measure(paths, args.jobs, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Scale) {
-        scale::measure(paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Crowd) {
-        large_cluster::measure(paths, &mut report).await?;
-    }
-    if args.is_selected(Part::Machines) {
-        multi_node::measure(paths, args.runs, &mut report).await?;
-    }
-    if args.is_selected(Part::Backup) {
-        backup::measure(paths, &args.images, &args.backup, args.runs.min(3), &mut report).await?;
-    }
-    if args.is_selected(Part::Move) {
-        moves::measure(paths, &args.images, args.backup.pgbench_scale, args.runs.min(3), &mut report).await?;
-    }
-    if args.is_selected(Part::Large) {
-        large::measure(paths, &args.images, &args.large, args.runs.min(3), &mut report).await?;
-    }
-    if args.is_selected(Part::Database) {
-        database::measure(paths, &args.images, args.runs, &mut report).await?;
+    for (binary, (_, results)) in args.against.iter().zip(peers) {
+        report.add_peer(&binary.file_name().unwrap_or_default().to_string_lossy(), results);
     }
     Ok(report)
 }
 
+async fn measure_parts(
+    paths: &daemon::BenchPaths,
+    args: &Args,
+    runs: u32,
+    report: &mut Report,
+) -> Result<()> {
+    if args.is_selected(Part::Start) {
+        cold_starts(paths, runs, report).await?;
+    }
+    if args.is_selected(Part::Idle) {
+        idle::measure_fresh(paths, report).await?;
+    }
+    if args.is_selected(Part::Scrape) {
+        scrape::measure(paths, runs, report).await?;
+    }
+    if [Part::Api, Part::Services, Part::Sets].into_iter().any(|part| args.is_selected(part)) {
+        warm_benchmarks(paths, args, runs, report).await?;
+    }
+    if args.is_selected(Part::Node) {
+        disk::measure(paths, report).await?;
+        snapshots::measure(paths, report).await?;
+        node::measure(paths, runs, report).await?;
+    }
+    if args.is_selected(Part::Jobs) {
+        jobs::measure(paths, args.jobs, runs, report).await?;
+    }
+    if args.is_selected(Part::Scale) {
+        scale::measure(paths, runs, report).await?;
+    }
+    if args.is_selected(Part::Crowd) {
+        large_cluster::measure(paths, report).await?;
+    }
+    if args.is_selected(Part::Machines) {
+        multi_node::measure(paths, runs, report).await?;
+    }
+    if args.is_selected(Part::Backup) {
+        backup::measure(paths, &args.images, &args.backup, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Move) {
+        moves::measure(paths, &args.images, args.backup.pgbench_scale, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Files) {
+        files::measure(paths, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Large) {
+        large::measure(paths, &args.images, &args.large, runs.min(3), report).await?;
+    }
+    if args.is_selected(Part::Database) {
+        database::measure(paths, &args.images, runs, report).await?;
+    }
+    Ok(())
+}
+
 /// Runs the benchmarks that share one long-lived instance.
-async fn warm_benchmarks(paths: &daemon::BenchPaths, args: &Args, report: &mut Report) -> Result<()> {
+async fn warm_benchmarks(
+    paths: &daemon::BenchPaths,
+    args: &Args,
+    runs: u32,
+    report: &mut Report,
+) -> Result<()> {
     let mut daemon = Daemon::prepare(paths, "warm")?;
     daemon.start(&[]).await?;
     if args.is_selected(Part::Api) {
-        api::measure(&daemon.client().await?, args.runs, ("API", api::EMBEDDED), report).await?;
+        api::measure(&daemon.client().await?, runs, ("API", api::EMBEDDED), report).await?;
     }
     if args.is_selected(Part::Services) {
-        services::measure(&daemon, args.runs, report).await?;
+        services::measure(&daemon, runs, report).await?;
     }
     if args.is_selected(Part::Sets) {
-        three_replicas(&daemon, args.runs, report).await?;
+        three_replicas(&daemon, runs, report).await?;
         if !args.quick {
-            web_example(&daemon, args.runs.min(3), report).await?;
+            web_example(&daemon, runs.min(3), report).await?;
         }
-        twenty_replicas(&daemon, args.runs, report).await?;
+        twenty_replicas(&daemon, runs, report).await?;
         idle_after_load(&daemon, report).await?;
     }
     daemon.shut_down()

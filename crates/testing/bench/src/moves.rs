@@ -23,6 +23,13 @@ const WAIT_TIMEOUT: Duration = Duration::from_secs(900);
 /// The exit code of rsync if files have disappeared during the copy.
 const RSYNC_VANISHED: i32 = 24;
 
+/// The processors on which the nodes and their pods run.
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+pub(crate) enum Cores {
+    Shared,
+    OnePerNode,
+}
+
 /// PostgreSQL in a cluster of two nodes.
 pub(crate) struct Database<'a> {
     /// The server and the worker.
@@ -40,7 +47,7 @@ pub(crate) async fn measure(
     runs: u32,
     report: &mut Report,
 ) -> Result<()> {
-    let mut database = Database::start(paths, images, scale, report).await?;
+    let mut database = Database::start(paths, images, scale, Cores::Shared, report).await?;
     for run in 1..=runs {
         eprintln!("move, {run} of {runs}");
         database.compare_with_rsync("move", &[]).await?;
@@ -55,14 +62,18 @@ impl<'a> Database<'a> {
         paths: &BenchPaths,
         images: &Path,
         scale: u32,
+        cores: Cores,
         report: &'a mut Report,
     ) -> Result<Self> {
         let rsync = Command::new("rsync").arg("--version").output().context("cannot run rsync")?;
         ensure!(rsync.status.success(), "rsync: {}", String::from_utf8_lossy(&rsync.stderr));
         let (hosts, scratch) = (Hosts::new(2, paths.work())?, tempfile::tempdir_in(paths.work())?);
         let prepare = |number| {
-            let daemon = Daemon::prepare_on(paths, &format!("move-{number}"), Some(hosts.share(number)))?;
+            let mut daemon = Daemon::prepare_on(paths, &format!("move-{number}"), Some(hosts.share(number)))?;
             daemon.run_cli(&["image", "import", &images.join("postgres.tar").to_string_lossy()])?;
+            if cores == Cores::OnePerNode {
+                daemon.run_under(&["taskset", "--cpu-list", &number.to_string()]);
+            }
             anyhow::Ok(daemon)
         };
         let (mut server, mut worker) = (prepare(0)?, prepare(1)?);
