@@ -75,7 +75,7 @@ full:
   - store::contract etcd::watch_that_falls_behind_ends
   - tunnel tests::stalled_readers_do_not_block_other_sessions
   - volume-sync tests::costs::sync_costs_the_changed_pages
-  - volumes packed::tests::snapshots_and_rollbacks_cost_what_changed
+  - volumes packed::tests::snapshots_and_the_downtime
   # Real timeouts.
   - cluster state::shared_store::tests::three_servers_tolerate_one_failure
   - store::etcd large_state_is_copied_and_opened_over_a_slow_link

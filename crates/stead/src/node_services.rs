@@ -30,6 +30,7 @@ fn handler(
         services::USAGE => usage_sampler::serve(node, stream).boxed(),
         services::VOLUME_TRANSFER => node.serve_transfer(stream).boxed(),
         services::REPLACE_VOLUME => node.serve_replace(stream).boxed(),
+        services::REPLICA_CHECK => node.serve_replica_check(stream).boxed(),
         services::GROUP_COPY => node.serve_group_copy(stream).boxed(),
         services::FREEZE => node.serve_freeze(stream).boxed(),
         services::IMAGE => node.send_image(stream).boxed(),

@@ -21,7 +21,7 @@ const MODULES: &[&str] = &[
     "crates/storage/volumes/src/xfs.rs",
     "crates/storage/write-tracking/src/sys.rs",
     "crates/storage/write-tracking/tests/tracking/sys.rs",
-    "crates/testing/storage-simulator/src/clock/sys.rs",
+    "crates/testing/storage-simulator/src/host/sys.rs",
 ];
 
 /// Unsafe code elsewhere, and modules without any.

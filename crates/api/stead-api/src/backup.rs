@@ -6,10 +6,12 @@ mod repository;
 pub mod retention;
 
 use jiff::Timestamp;
+use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, MicroTime, ObjectMeta, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use self::gaps::Gap;
 pub use self::progress::{Phase, Progress, Retries};
@@ -141,6 +143,11 @@ crate::resource!(Backup, NamespaceResourceScope, "backups");
 crate::resource!(BackupSchedule, NamespaceResourceScope, "backupschedules");
 
 impl Backup {
+    /// Returns the JSON of a new Backup, which has no status.
+    pub fn manifest(metadata: &ObjectMeta, spec: &BackupSpec) -> Value {
+        json!({"apiVersion": Self::API_VERSION, "kind": Self::KIND, "metadata": metadata, "spec": spec})
+    }
+
     /// Returns the namespace to back up, or `None` for the whole cluster.
     pub fn scope(&self) -> Option<&str> {
         let namespace = namespace(&self.metadata);

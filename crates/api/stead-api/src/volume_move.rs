@@ -38,6 +38,9 @@ pub struct VolumeMoveSpec {
     pub storage_class_name: Option<String>,
     /// Whether to continue with the standby copy because the volume is lost. This loses the writes since its last sync.
     pub promote: bool,
+    /// Whether a promotion uses a standby copy that fails its checksums.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_damage: bool,
 }
 
 /// The step that a move is in.

@@ -147,7 +147,7 @@ impl Takeover {
         let confirmed = confirm("Promote these copies?", self.yes || selected.is_empty());
         confirmed.ok().context("no copy was promoted: run this command again, or start the lost node")?;
         let promotions = selected.iter().map(async |&(ns, claim)| {
-            let args = PromoteArgs { claim: claim.to_owned(), yes: true };
+            let args = PromoteArgs { accept_damage: false, claim: claim.to_owned(), yes: true };
             promote(&Cluster::new(view.client.clone(), ns), &args).await
         });
         let results = join_all(promotions).await;

@@ -9,6 +9,7 @@ mod output;
 mod removal;
 mod snapshots;
 
+use std::path::Path;
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
@@ -19,7 +20,7 @@ use cli::outln;
 use datadir::Instance;
 use k8s_openapi::api::core::v1::PersistentVolume;
 pub(crate) use objects::ClusterView;
-use volumes::{VolumeSpec, Volumes};
+use volumes::{OnDamage, VolumeSpec, Volumes};
 
 /// Runs `stead volume …`.
 pub fn run(volume: &Volume, connection: &cli::Connection) -> Result<()> {
@@ -32,7 +33,7 @@ pub fn run(volume: &Volume, connection: &cli::Connection) -> Result<()> {
 
 async fn run_local(command: &LocalCommand, connection: &cli::Connection) -> Result<()> {
     match command {
-        LocalCommand::Extract { from, to } => Ok(volumes::extract(from, to)?),
+        LocalCommand::Extract { from, to, salvage } => extract(from, to, *salvage),
         LocalCommand::Ls { output } => {
             on_node(connection, async |instance, volumes, objects| {
                 ls(instance, volumes, objects, *output).await
@@ -61,6 +62,17 @@ async fn run_local(command: &LocalCommand, connection: &cli::Connection) -> Resu
             .await
         }
     }
+}
+
+fn extract(from: &Path, to: &Path, salvage: bool) -> Result<()> {
+    let bad_ranges = volumes::extract(from, to, if salvage { OnDamage::Salvage } else { OnDamage::Fail })?;
+    for range in &bad_ranges {
+        outln!("{range}");
+    }
+    if !bad_ranges.is_empty() {
+        bail!("{} has the snapshot's data, but the ranges above are damaged", to.display());
+    }
+    Ok(())
 }
 
 /// Runs a command on the selected data directory, and points the advice in its error at that directory.

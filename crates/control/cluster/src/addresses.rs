@@ -96,8 +96,9 @@ pub fn check(instance: &Instance, settings: &Settings) -> Result<()> {
 
 /// Returns the address to which this server forwards connections for `floating`. DNAT cannot change their family.
 fn listener_for(floating: IpAddr, listen: SocketAddr) -> Result<SocketAddr> {
-    let (advertised, family, port) =
-        (advertise::advertise_address(listen)?, Family::of(floating), listen.port());
+    let advertised = advertise::advertise_address(listen)?;
+    let family = Family::of(floating);
+    let port = listen.port();
     if Family::of(advertised.ip()) == family {
         return Ok(advertised);
     }
@@ -269,7 +270,8 @@ impl ClusterAddresses {
 
     fn apply(&self, cluster: &AddressSettings, cluster_id: &str) -> Result<()> {
         self.admin.pki.set_cluster_names(&cluster.certificate_names())?;
-        let (mut floating, addresses) = (self.floating(), cluster.api_addresses());
+        let mut floating = self.floating();
+        let addresses = cluster.api_addresses();
         let is_outdated =
             |old: &mut ApiAddress| !addresses.contains(&old.address) || old.cluster_id != cluster_id;
         for family in floating.extract_if(.., is_outdated).map(|old| Family::of(old.address)) {

@@ -258,7 +258,8 @@ impl Admission for Leader {
         request: Value,
     ) -> BoxFuture<'a, Result<Value, Status>> {
         Box::pin(async move {
-            let (request, state) = (WitnessRequest::validate(&self.instance, request)?, self.state()?);
+            let request = WitnessRequest::validate(&self.instance, request)?;
+            let state = self.state()?;
             let unavailable =
                 |error: anyhow::Error| Status::new(503, "ServiceUnavailable", format!("{error:#}"));
             self.peers.enrol_witness(api, &request).await?;

@@ -88,7 +88,8 @@ pub fn advertise_address(address: SocketAddr) -> Result<SocketAddr> {
 ///
 /// Fails if a request fails.
 pub async fn publish_address(admin: &kube::Client, name: &str, listen: SocketAddr) -> Result<()> {
-    let (path, address) = (format!("/api/v1/nodes/{name}"), advertise_address(listen)?.to_string());
+    let path = format!("/api/v1/nodes/{name}");
+    let address = advertise_address(listen)?.to_string();
     let node = client::send_json(admin, Method::GET, &path, &Value::Null).await?;
     if node["metadata"]["annotations"][SERVER].as_str().is_some_and(|known| known != address) {
         let patch = json!({"metadata": {"annotations": {SERVER: address}}});

@@ -112,7 +112,8 @@ mod tests {
 
     /// Returns the startup warnings if the status is `first` initially and `then` after the first warning.
     async fn warnings_for(first: Option<bool>, then: Option<bool>) -> Vec<String> {
-        let ((status_tx, is_behind), mut warnings) = (watch::channel(first), Vec::new());
+        let (status_tx, is_behind) = watch::channel(first);
+        let mut warnings = Vec::new();
         let warn = |message: &str| {
             warnings.push(message.to_owned());
             status_tx.send_replace(then);
@@ -135,7 +136,8 @@ mod tests {
     #[tokio::test]
     async fn failed_annotation_does_not_block_and_is_retried() {
         let TestApi { admin, .. } = TestApi::start().await;
-        let (checks, (status_tx, mut is_behind)) = (Semaphore::new(1), watch::channel(None));
+        let checks = Semaphore::new(1);
+        let (status_tx, mut is_behind) = watch::channel(None);
         let check = || async {
             checks.acquire().await?.forget();
             Ok(MemberHealth::Behind)

@@ -117,7 +117,8 @@ impl CertificateCoordinator {
         if authority.rotation.requests.is_empty() {
             return Ok(());
         }
-        let (pki, digest) = (&self.admin.pki, authority.digest());
+        let pki = &self.admin.pki;
+        let digest = authority.digest();
         self.admin.write()?;
         // Nodes fetch the bundle when they replace their certificates.
         api.publish_ca(&pki.ca_pem()).await.map_err(|status| anyhow!("{status}"))?;
@@ -145,7 +146,8 @@ impl CertificateCoordinator {
     }
 
     fn outdated_servers(&self, digest: &str) -> Vec<String> {
-        let (mut servers, reports) = (self.servers.borrow().clone(), self.reports.borrow());
+        let mut servers = self.servers.borrow().clone();
+        let reports = self.reports.borrow();
         servers.retain(|name| {
             *name != self.name && reports.get(name).is_none_or(|state| state.digest != digest)
         });

@@ -79,8 +79,8 @@ fn replaced_ranges(instance: &Instance, settings: &Settings) -> Result<[bool; 2]
 /// Checks new IPv6 ranges. Unchanged ones never prevent a start.
 pub fn check(instance: &Instance, settings: &Settings) -> Result<()> {
     let [_, replaces_services] = replaced_ranges(instance, settings)?;
-    let (pods, services) =
-        (instance.pod_cidr_v6()?, instance.service_cidr_v6()?.filter(|_| !replaces_services));
+    let pods = instance.pod_cidr_v6()?;
+    let services = instance.service_cidr_v6()?.filter(|_| !replaces_services);
     if let Some((old, new)) = services.zip(settings.service_cidr.v6).filter(|(old, new)| old != new) {
         let v4 = settings.service_cidr.v4;
         bail!(
@@ -167,7 +167,8 @@ pub async fn prepare(instance: &Instance, settings: &Settings, store: &dyn Store
 /// Removes the ServiceCIDR `kubernetes` from a store that is not served yet. The API server recreates it.
 async fn remove_service_cidr(store: &dyn Store) -> Result<()> {
     if let (Some(stored), _) = store.get(SERVICE_CIDR_KEY).await? {
-        let (key, expect) = (SERVICE_CIDR_KEY.into(), Expect::Revision(stored.revision));
+        let key = SERVICE_CIDR_KEY.into();
+        let expect = Expect::Revision(stored.revision);
         store.write(Write { key, value: None, expect, durability: Durability::Deferred }).await?;
         store.flush().await?;
     }

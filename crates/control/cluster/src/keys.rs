@@ -114,7 +114,8 @@ impl KeyCoordinator {
 
     /// Advances key rotations step by step. Never returns.
     pub async fn run(&self) {
-        let (mut servers, mut reported) = (self.servers.clone(), self.reported_keys.subscribe());
+        let mut servers = self.servers.clone();
+        let mut reported = self.reported_keys.subscribe();
         let mut keys = self.store.key_changes();
         loop {
             servers.mark_unchanged();

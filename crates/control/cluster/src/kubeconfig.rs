@@ -35,7 +35,9 @@ struct FileState {
 impl AdminKubeconfig {
     /// Describes the kubeconfig of the server that local clients reach at `address`. Writes nothing yet.
     pub fn new(instance: &Instance, pki: &Arc<Pki>, address: SocketAddr) -> Arc<Self> {
-        let (pki, file, url) = (Arc::clone(pki), instance.kubeconfig(), format!("https://{address}"));
+        let pki = Arc::clone(pki);
+        let file = instance.kubeconfig();
+        let url = format!("https://{address}");
         Arc::new(Self { pki, file, url, state: Mutex::default() })
     }
 
@@ -79,7 +81,8 @@ impl AdminKubeconfig {
     /// Returns clients that use the node's certificate for the node, and impersonate the other components.
     pub async fn clients(&self, membership: &Membership) -> Result<Clients> {
         let admin = join::reloading_client(&self.file, &membership.servers).await?;
-        let (node, client) = (format!("system:node:{}", membership.node), membership.client.clone());
+        let node = format!("system:node:{}", membership.node);
+        let client = membership.client.clone();
         Ok(Clients::new(
             move |user| if user == node { client.clone() } else { join::impersonate(&admin, user) },
         ))

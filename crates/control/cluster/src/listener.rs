@@ -153,7 +153,8 @@ impl ConnectionRouter {
 
     /// Returns a future that completes when the destination may have changed since this call.
     fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (mut leader, mut local) = (self.leader.clone(), self.local_api.subscribe());
+        let mut leader = self.leader.clone();
+        let mut local = self.local_api.subscribe();
         leader.mark_unchanged();
         async move {
             tokio::select! {
@@ -166,9 +167,11 @@ impl ConnectionRouter {
 
     /// Accepts connections until `stop`, then waits for the open ones to finish.
     pub async fn listen(self, listener: TcpListener, stop: CancellationToken) {
-        let (permits, tasks) = (Arc::new(Semaphore::new(MAX_CONNECTIONS)), TaskTracker::new());
+        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+        let tasks = TaskTracker::new();
         let spawn_handler = |(stream, peer), permit: OwnedSemaphorePermit| {
-            let (router, stop) = (self.clone(), stop.clone());
+            let router = self.clone();
+            let stop = stop.clone();
             tasks.spawn(async move {
                 match router.witness_for(&stream).await {
                     Some(witness) => drop(stop.run_until_cancelled(witness.serve(stream)).await),
@@ -201,7 +204,8 @@ impl ConnectionRouter {
 
     /// Returns this server's witness if the connection is for it.
     async fn witness_for(&self, stream: &TcpStream) -> Option<&Witness> {
-        let (witness, mut first) = (self.witness.get()?, [0]);
+        let witness = self.witness.get()?;
+        let mut first = [0];
         timeout(PREAMBLE_TIMEOUT, stream.peek(&mut first)).await.ok()?.ok()?;
         (first == [Witness::PREAMBLE]).then_some(witness)
     }
@@ -315,8 +319,10 @@ mod tests {
     }
 
     async fn forwarded() -> Forwarded {
-        let ((listener, local), (first, elected)) = (candidate("a").await, candidate("b").await);
-        let (election, stop) = (watch::Sender::new(Some(elected)), CancellationToken::new());
+        let (listener, local) = candidate("a").await;
+        let (first, elected) = candidate("b").await;
+        let election = watch::Sender::new(Some(elected));
+        let stop = CancellationToken::new();
         let follower = ConnectionRouter::new("a", election.subscribe(), Path::new(""), stop.clone());
         tokio::spawn(follower.clone().listen(listener, stop));
         let mut client = TcpStream::connect(local.address).await.unwrap();

@@ -53,7 +53,8 @@ pub fn check(instance: &Instance, regenerate: bool) -> Result<Option<String>> {
     let files = lost.iter().map(|required| required.file).collect::<Vec<_>>().join(", ");
     let mut effects: Vec<&str> = lost.iter().map(|required| required.effect).collect();
     effects.dedup();
-    let (dir, effects) = (instance.dir.display(), effects.join(", and "));
+    let dir = instance.dir.display();
+    let effects = effects.join(", and ");
     if instance.is_ha_server() {
         bail!("{dir} is missing {files}: copy the missing files from another server or a backup");
     }

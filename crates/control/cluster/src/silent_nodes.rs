@@ -44,7 +44,8 @@ struct Target {
 
 /// Checks the nodes from the server `local`. It is idle without joined nodes. Never returns.
 pub async fn run(api: ApiServer, informers: Arc<Informers>, clients: Clients, local: String) {
-    let (client, changed) = (clients.for_user(NodeLifecycle.user()), Arc::new(Notify::new()));
+    let client = clients.for_user(NodeLifecycle.user());
+    let changed = Arc::new(Notify::new());
     let notifier = Arc::clone(&changed);
     informers.on_change(move |_, change| {
         if let Some(Object::Node(_)) = &change.new {
@@ -53,7 +54,8 @@ pub async fn run(api: ApiServer, informers: Arc<Informers>, clients: Clients, lo
     });
     let mut failures = HashMap::<String, u32>::new();
     loop {
-        let (targets, started) = (targets(&informers.world(), &local), Instant::now());
+        let targets = targets(&informers.world(), &local);
+        let started = Instant::now();
         if targets.is_empty() {
             changed.notified().await;
             continue;
@@ -86,7 +88,8 @@ fn targets(world: &World, local: &str) -> Vec<Target> {
         is_ready(node) && condition(node, OVERLAY_CONDITION).is_none_or(|broken| broken.status != "True")
     });
     let target = |node: &Arc<Node>| {
-        let (name, is_silent) = (name(&node.metadata).to_owned(), is_silent(node));
+        let name = name(&node.metadata).to_owned();
+        let is_silent = is_silent(node);
         if is_silent {
             // After a reboot, the kernel responds although the pods are gone.
             return Some(Target { name, is_silent, addresses: Vec::new() });

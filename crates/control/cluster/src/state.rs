@@ -107,7 +107,8 @@ impl State {
             (None, _) => StoreConfig::default(),
         };
         if let Some(requested) = requested.filter(|requested| *requested != state.location) {
-            let (command, current) = (instance.command("store move"), &state.location.backend);
+            let command = instance.command("store move");
+            let current = &state.location.backend;
             tracing::warn!(
                 "the state is in {current}, and stays there: `{command} {}` moves it",
                 requested.backend

@@ -35,7 +35,8 @@ impl StoreDiscovery {
         kubeconfig: &Path,
         tracker: &Arc<StoreTracker>,
     ) -> Self {
-        let (instance, kubeconfig) = (instance.clone(), kubeconfig.to_owned());
+        let instance = instance.clone();
+        let kubeconfig = kubeconfig.to_owned();
         Self { instance, candidate, kubeconfig, tracker: Arc::clone(tracker) }
     }
 
@@ -65,7 +66,8 @@ impl StoreDiscovery {
     async fn query_peer(&self, peer: &str) -> Result<()> {
         let client =
             join::reloading_client(&self.kubeconfig, &join::Servers::new(vec![peer.to_owned()])).await?;
-        let (path, request) = (format!("/servers/{STORE_LOCATION}"), json!({"name": self.candidate.name}));
+        let path = format!("/servers/{STORE_LOCATION}");
+        let request = json!({"name": self.candidate.name});
         // A server without a leader would hold the request.
         let response =
             timeout(LEADER_TIMEOUT, client::send_json(&client, Method::POST, &path, &request)).await??;

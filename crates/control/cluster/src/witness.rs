@@ -103,13 +103,15 @@ pub async fn start(
     tasks: &TaskGroup,
 ) -> Result<watch::Receiver<bool>> {
     let listener = apiserver::bind(settings.listen).await?;
-    let (name, address) = (membership.node.clone(), advertise_among(instance, listener.local_addr()?, &[])?);
+    let name = membership.node.clone();
+    let address = advertise_among(instance, listener.local_addr()?, &[])?;
     let candidate = Candidate { name: name.clone(), address: address.to_string() };
     let mut member = WitnessMember::new(instance, candidate, settings.election_timeout);
     member.ensure_running().await?;
     let fencing = Arc::new(Witness::new(&name, None));
     tasks.spawn_until_stop(serve_fencing(listener, Arc::clone(&fencing)));
-    let (instance, client) = (instance.clone(), membership.client.clone());
+    let instance = instance.clone();
+    let client = membership.client.clone();
     let agent = Agent { instance, name, address, client, member, fencing, certificate: None };
     let (health_tx, is_healthy) = watch::channel(false);
     tasks.spawn_until_stop(agent.run(health_tx, membership.removed.clone()));

@@ -6,7 +6,9 @@
 //!
 //! **Invariant: no I/O, clock or randomness, and nothing is guessed: the chain ends where the evidence ends.**
 
-mod api_text;
+// Public for the tests of the crates that write these messages.
+#[doc(hidden)]
+pub mod api_text;
 mod backup;
 mod budget;
 mod cause;

@@ -5,15 +5,12 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use planner::Waiting;
 use planner::cause::Sentence::{self, Predicate};
 use planner::fencing::is_lost;
-use planner::objects::{annotation, controller_of, name, namespace};
+use planner::objects::{controller_of, name, namespace};
 use planner::pods::{claim_names, node_name, phase};
 use planner::stateful_set::ordinal_of_claim;
 use planner::volume_binder::inventory::pods_using_claim;
 use planner::volume_binder::volume_of;
-use storage_plan::placement::{
-    DATA_MISSING, LOCATION_UNKNOWN, PROMOTION, UNVERIFIED, USE_BACKUP, USE_NEWEST, generation, home,
-    is_comparing, is_unsettled, kept,
-};
+use storage_plan::placement::{DATA_MISSING, Doubt, LOCATION_UNKNOWN, Location, UNVERIFIED, home, kept};
 use storage_plan::standby::{StandbyWait, replication_warning};
 use storage_plan::volume_move::images::SHARE_WITH_STANDBY;
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
@@ -143,29 +140,32 @@ impl<'w> Explainer<'w> {
                 && failure
                     .is_some_and(|failure| message(failure).contains(storage_plan::placement::NOT_WRITABLE))
         };
-        if !volume.is_some_and(is_unsettled) && !pods_using_claim(self.world, ns, claim_name).any(is_refused)
+        if !volume.is_some_and(|volume| Location::of(volume).is_unsettled())
+            && !pods_using_claim(self.world, ns, claim_name).any(is_refused)
         {
             return None;
         }
         let cause = Cause::new(format!("pvc/{claim_name} has no writable copy: {}", message(event)));
-        if let Some(volume) =
-            volume.filter(|volume| is_comparing(volume) && annotation(&volume.metadata, PROMOTION).is_none())
+        if let Some(volume) = volume
+            .filter(|volume| Location::of(volume).is_comparing() && Location::of(volume).promotion.is_none())
         {
-            let choose = |text: &str, choice: &str| {
-                let command =
-                    format!("stead annotate pv {} --overwrite {UNVERIFIED}={choice}", name(&volume.metadata));
+            let choose = |text: &str, choice: Doubt| {
+                let command = format!(
+                    "stead annotate pv {} --overwrite {UNVERIFIED}={}",
+                    name(&volume.metadata),
+                    choice.as_str()
+                );
                 Fix::run(Remedy::ChooseCopy, text, command)
             };
             let fix = list_copies(claim)
                 .then("start the missing nodes or declare them off")
-                .then(choose("or continue with the newest copy on the nodes that respond", USE_NEWEST))
-                .then(choose("or continue with the backup; newer copies are kept", USE_BACKUP));
+                .then(choose("or continue with the newest copy on the nodes that respond", Doubt::UseNewest))
+                .then(choose("or continue with the backup; newer copies are kept", Doubt::UseBackup));
             return Some(cause.fix(fix));
         }
         let mut advice = "start that node with its disks, or declare it off if it is lost".to_owned();
         if let Some(volume) = volume
-            && let Some(key) =
-                [PROMOTION, UNVERIFIED].into_iter().find(|key| annotation(&volume.metadata, key).is_some())
+            && let Some(key) = Location::of(volume).blocking_annotation()
         {
             advice += &format!(
                 "; to continue with older data or from a backup, remove the annotation {key} from pv/{}",
@@ -178,8 +178,8 @@ impl<'w> Explainer<'w> {
     /// Reports the pods that a restored state has bound to a node that the volume has left.
     fn pods_left_behind(&self, claim: &'w PersistentVolumeClaim) -> Vec<Cause> {
         let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
-        let moved =
-            volume_of(self.world, claim).filter(|volume| generation(volume) > 0 && !is_unsettled(volume));
+        let moved = volume_of(self.world, claim)
+            .filter(|volume| Location::of(volume).generation > 0 && !Location::of(volume).is_unsettled());
         let Some(node) = moved.map(|volume| home(self.world, volume)) else { return Vec::new() };
         let is_left = |pod: &&Pod| {
             controller_of(&pod.metadata).is_none() && node_name(pod).is_some_and(|bound| bound != node)

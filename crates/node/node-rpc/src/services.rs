@@ -22,6 +22,8 @@ pub const KUBELET: &str = "kubelet";
 pub const LOG_HISTORY: &str = "log-history";
 /// Stages and exchanges a volume's data (`volumes::ReplaceRequest`).
 pub const REPLACE_VOLUME: &str = "replace-volume";
+/// Receives a PV's name, and checks its replica (`Option<storage_plan::change_tracking::Damage>`).
+pub const REPLICA_CHECK: &str = "replica-check";
 /// Reports the node's usage (`usage_sampler`).
 pub const USAGE: &str = "usage";
 /// Receives a PVC's namespace and name, and lists its copies (`storage_plan::copies::StoredCopy`).

@@ -10,7 +10,7 @@ use std::time::UNIX_EPOCH;
 
 use restic_repo::Error;
 use restic_repo::remote::{
-    self, Connection, Fill, FullScan, ImportedImages, NodeStorage, Resume, Source, Tracker,
+    self, Connection, Fill, FullScan, ImportedImages, NodeStorage, Resume, Snapshot, Source, Tracker,
 };
 use serde_json::Value;
 use storage_plan::backup::stored::Root;
@@ -43,7 +43,6 @@ impl Node {
             throttle: Mutex::new(Throttle::new()),
             static_volumes: Mutex::default(),
             roots: Mutex::default(),
-            exports: Mutex::default(),
         };
         tokio::select! {
             served = tokio::task::spawn_blocking(move || remote::serve(&connection, &storage)) => Ok(served?),
@@ -62,7 +61,6 @@ struct Storage {
     static_volumes: Mutex<Vec<StaticVolumeData>>,
     /// The path and the identity of each open directory that stead did not provision.
     roots: Mutex<Vec<(Source, PathBuf, String)>>,
-    exports: Mutex<Vec<volumes::Export>>,
 }
 
 /// Identifies a directory across reboots, which can change its device number.
@@ -73,6 +71,10 @@ fn identity(path: &Path) -> Option<String> {
 }
 
 impl Storage {
+    fn record(&self, volume: &str) -> Option<Value> {
+        serde_json::to_value(self.host.volumes.describe(volume).ok()?).ok()
+    }
+
     /// Returns the [`Root`] of a directory, which takes the place of a record. Leaders of 0.2.0 ignore it.
     fn open_root(&self, source: &Source, path: &Path) -> Option<Value> {
         let identity = identity(path)?;
@@ -93,15 +95,16 @@ impl NodeStorage for Storage {
         Ok(ImportedImages { refs: serde_json::from_slice(&refs).map_err(Error::node)?, paths })
     }
 
+    fn open_snapshot(&self, source: &Source) -> Result<Option<Snapshot>, Error> {
+        let Source::Volume(name) = source else { return Ok(None) };
+        let snapshot = self.host.volumes.open_snapshot(name).map_err(Error::node)?;
+        Ok(snapshot.map(|snapshot| (snapshot, self.record(name))))
+    }
+
     fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error> {
         Ok(match source {
             Source::Volume(name) => {
-                let spec =
-                    self.host.volumes.describe(name).ok().and_then(|spec| serde_json::to_value(spec).ok());
-                let export = self.host.volumes.export(name).map_err(Error::node)?;
-                let path = export.path.clone();
-                lock(&self.exports).push(export);
-                (path, spec)
+                (self.host.volumes.data_path(name).map_err(Error::node)?, self.record(name))
             }
             Source::Path(path) => {
                 let data = StaticVolumeData::open(&self.host, path, false).map_err(Error::node)?;

@@ -62,3 +62,11 @@ pub(crate) async fn check_not_in_use(host: &Host, pod: &Pod) -> Result<(), Volum
     }
     Ok(())
 }
+
+/// Checks that this node has the writable copy of each of the pod's local volumes.
+pub(crate) fn check_writable(host: &Host, pod: &Pod) -> Result<(), VolumeNotReady> {
+    claimed_volumes(pod).try_for_each(|(volume, claim)| {
+        let checked = host.storage.check_writable(planner::objects::namespace(&pod.metadata), &claim);
+        checked.map_err(|error| VolumeNotReady { volume: volume.name.clone(), reason: error.to_string() })
+    })
+}

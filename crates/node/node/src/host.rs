@@ -148,13 +148,10 @@ pub(crate) struct Host {
     pub(crate) volumes: Arc<Volumes>,
     /// The UIDs of volumes whose data was moved to the trash, while their objects are still in the cache.
     pub(crate) trashed: Mutex<HashSet<String>>,
-    /// Serializes volume copies that run pod hooks. Otherwise a pod could resume writing after one copy while another
-    /// is still running.
-    pub(crate) quiesce_lock: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) last_freezes: crate::freeze::LastFreezes,
+    /// The state of the storage services.
+    pub(crate) storage: node_storage::Storage,
     /// The leader's requests for snapshots of groups.
     pub(crate) group_copies: GroupCopies,
-    pub(crate) placement_sessions: crate::placement::PlacementSessions,
     pub(crate) images: Arc<ImageStore>,
     /// Serializes copies of images from other nodes, so that pods with the same image share one.
     pub(crate) image_copy_lock: tokio::sync::Mutex<()>,
@@ -228,6 +225,11 @@ impl Host {
             log_history: LogHistory::new(config.pods_dir.parent().unwrap_or(&config.pods_dir)),
             var_log: VarLogQueue::default(),
             policies: Policies::new(&config.name),
+            storage: node_storage::Storage::new(
+                &config.name,
+                Arc::clone(&dependencies.informers),
+                Arc::clone(&dependencies.volumes),
+            ),
             config,
             client,
             informers: dependencies.informers,
@@ -237,10 +239,7 @@ impl Host {
             operations: Operations::default(),
             network: dependencies.network,
             volumes: dependencies.volumes,
-            quiesce_lock: Arc::default(),
-            last_freezes: Default::default(),
             group_copies: GroupCopies::default(),
-            placement_sessions: crate::placement::PlacementSessions::default(),
             trashed: Mutex::default(),
             images: dependencies.images,
             image_copy_lock: tokio::sync::Mutex::default(),

@@ -4,16 +4,16 @@
 mod copies;
 mod group_copy;
 mod report;
-mod writers;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use apimachinery::size::format_bytes;
 use backoff::Backoff;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use node_storage::{GroupWriters, PodWriters};
 use planner::objects::{annotation, label};
 use planner::snapshot::types::VolumeSnapshotContent;
 use planner::snapshot::work::{self, SnapshotStep, SnapshotWork};
@@ -28,12 +28,11 @@ use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
 use volumes::{DiskProblem, SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers};
 
-use crate::freeze::{self, Freezer};
 use crate::host::{Host, lock, now};
+use crate::snapshot_hooks;
+use crate::work::blocking;
 use copies::Copies;
 pub(crate) use group_copy::GroupCopies;
-use group_copy::GroupWriters;
-use writers::PodWriters;
 
 /// The backoff after a failure.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(10));
@@ -79,7 +78,7 @@ async fn provision(host: &Arc<Host>, changed: &Notify, mut reporter: FailureRepo
     let mut backoff = BACKOFF;
     let mut copies = Copies::new();
     // Run the `after-snapshot` hooks of interrupted copies before starting new ones.
-    let (resuming, mut has_resumed) = (freeze::resume_interrupted(host), false);
+    let (resuming, mut has_resumed) = (snapshot_hooks::resume_interrupted(host), false);
     tokio::pin!(resuming);
     loop {
         let actions = {
@@ -330,7 +329,7 @@ async fn create_volume(
 ) -> Result<PathBuf, Failure> {
     let spec = VolumeSpec::from_volume(volume);
     let failed = |error: VolumeError| {
-        let is_permanent = matches!(error, VolumeError::AttributesTooLarge(_));
+        let is_permanent = matches!(error, VolumeError::AttributesTooLarge(_) | VolumeError::Damaged(_));
         let advice =
             if is_permanent { "; then recreate the PVC, because the copy is not retried" } else { "" };
         let message = format!("failed to provision volume for claim {}: {error}{advice}", claim.name);
@@ -343,30 +342,11 @@ async fn create_volume(
     let created = match source {
         None => blocking(move || volumes.provision(&spec)).await,
         Some(from) => {
-            let writers = writers_to(host, &from, claim, cancellation);
+            let writers = PodWriters::new(Arc::clone(host) as _, &from, claim.clone(), cancellation);
             blocking(move || volumes.copy(&spec, &from, &writers)).await
         }
     };
     created.map_err(failed)
-}
-
-/// Returns the pods that write to a volume on this node. A snapshot has none.
-fn writers_to(
-    host: &Arc<Host>,
-    volume: &str,
-    object: &ObjectRef,
-    cancellation: CancellationToken,
-) -> PodWriters {
-    let claim = {
-        let world = host.informers.world();
-        let state = world.volumes.get("", volume);
-        let claim = state.and_then(|volume| volume.spec.as_ref()?.claim_ref.clone());
-        claim.and_then(|claim| Some((claim.namespace?, claim.name?)))
-    };
-    let (namespace, claim) = claim.unzip();
-    let freezer = Freezer::new(Arc::clone(host), namespace.unwrap_or_default(), claim.into_iter().collect());
-    let handle = tokio::runtime::Handle::current();
-    PodWriters { freezer: Mutex::new(freezer), handle, event_target: object.clone(), cancellation }
 }
 
 /// Creates, finds or deletes a snapshot's data, and records the result on its object.
@@ -393,7 +373,8 @@ async fn snapshot(
         }
         SnapshotStep::Take { volume } => {
             let spec = snapshot_spec(host, &content, handle, &volume);
-            let writers = writers_to(host, &volume, &snapshot_ref(&content), cancellation);
+            let writers =
+                PodWriters::new(Arc::clone(host) as _, &volume, snapshot_ref(&content), cancellation);
             let is_scheduled = label(&content.metadata, SCHEDULE_LABEL).is_some();
             let copy = if is_scheduled { Volumes::copy_on_schedule } else { Volumes::copy };
             let taken = blocking(move || {
@@ -484,9 +465,4 @@ async fn empty_trash(host: &Arc<Host>) {
         }
         tokio::time::sleep(TRASH_CHECK_INTERVAL).await;
     }
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }

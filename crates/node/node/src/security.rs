@@ -250,6 +250,9 @@ mod tests {
             error_for(json!({})),
             "container has runAsNonRoot and image will run as root (pod: \"_()\", container: c)"
         );
+        for requested in [json!({}), json!({"runAsUser": 0})] {
+            assert!(explain::api_text::container::violates_run_as_non_root(&error_for(requested)));
+        }
         assert_eq!(
             error_for(json!({"runAsUser": 0})),
             "container's runAsUser breaks non-root policy (pod: \"_()\", container: c)"

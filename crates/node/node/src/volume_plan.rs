@@ -6,8 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{
     ConfigMapVolumeSource, DownwardAPIVolumeFile, EmptyDirVolumeSource, HostPathVolumeSource, KeyToPath,
-    PersistentVolume, PersistentVolumeClaim, Pod, SecretVolumeSource, ServiceAccountTokenProjection, Volume,
-    VolumeProjection,
+    PersistentVolumeClaim, Pod, SecretVolumeSource, ServiceAccountTokenProjection, Volume, VolumeProjection,
 };
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::{World, claim_phase, ephemeral_volume};
@@ -206,16 +205,6 @@ fn earlier_user(world: &World, claim: &PersistentVolumeClaim, pod: &Pod) -> Opti
     let mut users = planner::volume_binder::inventory::pods_using_claim(world, namespace, claim);
     let other = users.find(|user| user.metadata.uid != pod.metadata.uid && age(user) < age(pod))?;
     other.metadata.name.clone()
-}
-
-/// Returns the path of a statically provisioned `local` or `hostPath` volume.
-pub(crate) fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
-    if is_provisioned_by_stead(volume) {
-        return None;
-    }
-    let spec = volume.spec.as_ref()?;
-    let path = spec.local.as_ref().map(|l| &l.path).or(spec.host_path.as_ref().map(|h| &h.path))?;
-    Some(PathBuf::from(path))
 }
 
 fn mode_bits(mode: i32) -> u32 {

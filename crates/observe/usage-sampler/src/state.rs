@@ -175,7 +175,12 @@ impl State {
             let mut tracking = report.tracking.clone();
             if let Some(tracking) = &mut tracking {
                 let reason = tracking.forecast.iter_mut().map(|forecast| &mut forecast.reason);
-                reason.chain(&mut tracking.missed_write).for_each(|text| *text = sanitize(text));
+                let damage =
+                    tracking.damage.iter_mut().flat_map(|damage| [&mut damage.copy, &mut damage.file]);
+                reason
+                    .chain(damage)
+                    .chain(&mut tracking.missed_write)
+                    .for_each(|text| *text = sanitize(text));
             }
             self.measurements.volumes.insert(
                 key,

@@ -66,7 +66,7 @@ fn unpack(release: &str) -> tempfile::TempDir {
 }
 
 /// The fixtures contain no images.
-fn import_busybox(data: &Path) {
+pub(crate) fn import_busybox(data: &Path) {
     let mut import = Command::new(stead_binary());
     import.arg("--data-dir").arg(data).args(["image", "import"]).arg(images::archive("busybox"));
     let output = command::run(&mut import);

@@ -2,6 +2,7 @@
 
 pub(crate) mod contract;
 mod csi;
+mod damage;
 mod devices;
 mod disks;
 mod ephemeral;

@@ -35,7 +35,8 @@ impl Chunker {
         if !(20..=55).contains(&degree) {
             return None;
         }
-        let (mut out_table, mut mod_table) = ([0; 256], [0; 256]);
+        let mut out_table = [0; 256];
+        let mut mod_table = [0; 256];
         for (byte, (out_table, mod_table)) in (0_u64..).zip(out_table.iter_mut().zip(&mut mod_table)) {
             *out_table = (1..WINDOW).fold(byte, |hash, _| reduce(hash << 8, polynomial));
             *mod_table = reduce(byte << degree, polynomial) | byte << degree;
@@ -176,7 +177,8 @@ mod tests {
             }
             remaining
         };
-        let (whole, shifted) = (ends(&bytes), ends(&bytes[100_000..]));
+        let whole = ends(&bytes);
+        let shifted = ends(&bytes[100_000..]);
         assert!(whole.len() > 4 && whole.ends_with(&shifted[shifted.len() - 3..]), "{whole:?} {shifted:?}");
         assert_eq!(chunker.next_chunk_len(&bytes[..MIN_CHUNK_BYTES + 1], 0, false), None, "more is to come");
         assert_eq!(

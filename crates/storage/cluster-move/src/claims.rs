@@ -56,7 +56,8 @@ pub fn claims(set: &Value, replicas: i64, all: &[Value]) -> Result<Vec<Claim>, S
             let name = format!("{}-{}-{ordinal}", template.name(), set.name());
             // A replica that never ran has no PVC to move.
             if let Some(object) = find(&name) {
-                let (template, object) = (Some(template.name().to_owned()), object.clone());
+                let template = Some(template.name().to_owned());
+                let object = object.clone();
                 claims.push(Claim { name, ordinal, template, object });
             }
         }
@@ -251,8 +252,9 @@ mod tests {
         let found =
             claims(&set(), 1, &[claim("data-db-1", "fast"), claim("shared", "fast")]).expect("claims");
         let class_of = |name: &str, is_default: &str| json!({"metadata": {"name": name, "annotations": {DEFAULT_CLASS_ANNOTATION: is_default}}});
-        let (fast, gp3, other) =
-            (class_of("fast", "false"), class_of("gp3", "true"), class_of("other", "false"));
+        let fast = class_of("fast", "false");
+        let gp3 = class_of("gp3", "true");
+        let other = class_of("other", "false");
         let chosen = |requested, available: &[Value]| select_storage_class(&found[0], requested, available);
         assert_eq!(chosen(None, &[gp3.clone(), fast.clone()]), Ok("fast".to_owned()));
         assert_eq!(chosen(None, &[other.clone(), gp3.clone()]), Ok("gp3".to_owned()));

@@ -131,7 +131,8 @@ mod tests {
             json!({"kind": "Role", "metadata": {"name": "db"},
             "rules": [{"resources": ["pods"], "verbs": ["*"]}, {"resources": [resource], "verbs": [verb]}]})
         };
-        let (elects, reads) = (role("endpoints", "patch"), role("configmaps", "get"));
+        let elects = role("endpoints", "patch");
+        let reads = role("configmaps", "get");
         assert_eq!(rolling_move_blocker(3, false, &[&reads]), None);
         assert!(
             rolling_move_blocker(3, false, &[&reads, &elects])

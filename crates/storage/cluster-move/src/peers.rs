@@ -84,7 +84,8 @@ pub fn addresses(slices: &[Value], set: &str, ordinals: &Range<i64>) -> Vec<Stri
         let ordinal = crate::dependencies::parse_ordinal(&endpoint["targetRef"]["name"], set);
         ordinal.is_some_and(|ordinal| ordinals.contains(&ordinal.into()))
     };
-    let (mut seen, mut targets) = (HashSet::new(), Vec::new());
+    let mut seen = HashSet::new();
+    let mut targets = Vec::new();
     let mut slices: Vec<&Value> = slices.iter().filter(|slice| slice.label(ANNOTATION).is_none()).collect();
     // The other cluster may lack IPv6.
     slices.sort_by_key(|slice| slice["addressType"] != "IPv4");

@@ -93,7 +93,8 @@ pub fn copier_pod(
         "volumes": [{"name": "tools", "emptyDir": {}}],
     });
     for (index, (dir, claim)) in claims.iter().enumerate() {
-        let (name, path) = (format!("volume-{index}"), format!("{VOLUMES_DIR}/{dir}"));
+        let name = format!("volume-{index}");
+        let path = format!("{VOLUMES_DIR}/{dir}");
         push(&mut spec["containers"][0]["volumeMounts"], json!({"name": name, "mountPath": path}));
         push(&mut spec["volumes"], json!({"name": name, "persistentVolumeClaim": {"claimName": claim}}));
     }
@@ -166,7 +167,8 @@ pub fn image_check_pod(set: &Value, namespace: &str, images: &BTreeSet<&str>, ru
         .iter()
         .enumerate()
         .map(|(index, image)| {
-            let (name, missing_command) = (format!("image-{index}"), [format!("{TOOLS_DIR}/nothing")]);
+            let name = format!("image-{index}");
+            let missing_command = [format!("{TOOLS_DIR}/nothing")];
             let resources = json!({"requests": {"cpu": "1m", "memory": "8Mi"}});
             let mut container = json!({"name": name, "image": image, "command": missing_command, "resources": resources,
                 "securityContext": {"allowPrivilegeEscalation": false}});
@@ -325,7 +327,8 @@ mod tests {
         for (added, host_users, expected) in
             [("SYS_ADMIN", true, true), ("SYS_ADMIN", false, false), ("KILL", true, false)]
         {
-            let (mut set, context) = (set(), json!({"capabilities": {"add": [added]}}));
+            let mut set = set();
+            let context = json!({"capabilities": {"add": [added]}});
             set["spec"]["template"]["spec"] =
                 json!({"hostUsers": host_users, "containers": [{"securityContext": context}]});
             let pod = copier_pod(&set, "new", 0, &[], "busybox", Placement::Anywhere, "1");

@@ -55,7 +55,9 @@ impl Names {
 }
 
 pub(crate) fn names(dir: &File) -> Result<Names, Errno> {
-    let (mut names, mut buffer, mut positions) = (Names::default(), Vec::new(), Vec::new());
+    let mut names = Names::default();
+    let mut buffer = Vec::new();
+    let mut positions = Vec::new();
     let open = |flags| openat(dir, c".", OFlags::CLOEXEC | flags, Mode::empty());
     // Snapshots record access times, so a changed one costs space. Keeping that of another user needs privileges.
     for entry in Dir::new(open(OFlags::NOATIME).or_else(|_| open(OFlags::RDONLY))?)? {

@@ -10,7 +10,7 @@ mod tests;
 mod trees;
 
 use std::fs::{self, DirBuilder, File};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::fs::{IFlags, fstat, ioctl_getflags};
 
 use crate::version::{BTRFS, SETTLE_TIME, file_system};
-use crate::{Changes, FileKey, Mark, OpenFile, Root, Tracker, Version, sys};
+use crate::{Changes, FileKey, Mark, OpenFile, Root, Tracker, Version, nonce, sys};
 use extent_map::Span;
 
 /// Bounds the memory of a query. A file with more extents is read completely, from the snapshot.
@@ -36,7 +36,7 @@ const SNAPSHOTS: &str = "snapshots";
 pub struct Btrfs {
     data: PathBuf,
     state_dir: PathBuf,
-    /// Identifies the boot and the mount. After a crash, btrfs reuses generations.
+    /// Identifies the boot, the mount and the format of maps. After a crash, btrfs reuses generations.
     mount: u64,
     /// Set if the files are those of a snapshot.
     snapshot_time: Option<Instant>,
@@ -44,10 +44,6 @@ pub struct Btrfs {
 
 fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
-}
-
-fn random() -> u64 {
-    RandomState::new().hash_one(())
 }
 
 impl Btrfs {
@@ -80,7 +76,7 @@ impl Btrfs {
         Self::check(data)?;
         let file = File::open(data)?;
         let sysfs = fs::metadata(format!("/sys/fs/btrfs/{}", trees::uuid(&file)?))?;
-        let mount = hash((fs::read("/proc/sys/kernel/random/boot_id")?, sysfs.ino()));
+        let mount = hash((extent_map::FORMAT, fs::read("/proc/sys/kernel/random/boot_id")?, sysfs.ino()));
         for name in [MAPS, SNAPSHOTS] {
             DirBuilder::new().recursive(true).mode(0o700).create(state_dir.join(name))?;
         }
@@ -104,7 +100,7 @@ impl Btrfs {
         let version = Version::from_stat(&fstat(&file.file)?);
         let age =
             version.age().saturating_sub(self.snapshot_time.map(|time| time.elapsed()).unwrap_or_default());
-        let anonymous = if age > SETTLE_TIME { hash(version.ctime) } else { random() };
+        let anonymous = if age > SETTLE_TIME { hash(version.ctime) } else { nonce() };
         let mut last_immutable = u64::MAX;
         if self.snapshot_time.is_none() {
             // With nodatacow, only extents from before a snapshot are copied on write (`can_nocow_file_extent`).

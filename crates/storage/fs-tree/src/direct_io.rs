@@ -89,7 +89,8 @@ fn move_no_extent(file: &File, donor: Option<&File>) -> io::Result<()> {
 
 /// Offers a random block for deduplication. The kernel reports the difference only after it has waited.
 fn wait_by_comparing(file: &File, metadata: &Metadata) -> io::Result<()> {
-    let (other, length) = (scratch_file(file)?, metadata.len().min(fstatvfs(file)?.f_frsize));
+    let other = scratch_file(file)?;
+    let length = metadata.len().min(fstatvfs(file)?.f_frsize);
     if file_system(file) == BTRFS {
         // Both files must have checksums, or neither.
         ioctl_setflags(&other, ioctl_getflags(file)? & IFlags::NOCOW)?;
@@ -105,7 +106,8 @@ fn wait_for_device(device: u64) -> io::Result<()> {
         let text = fs::read_to_string(format!("/sys/dev/block/{}:{}/{name}", major(device), minor(device)))?;
         text.split_whitespace().nth(index).unwrap_or_default().parse().map_err(io::Error::other)
     };
-    let (start, completed) = (Instant::now(), field("stat", 4)?);
+    let start = Instant::now();
+    let completed = field("stat", 4)?;
     while field("inflight", 1)? > 0 {
         if start.elapsed() > DEVICE_TIMEOUT || field("stat", 4)? > completed + MAX_QUEUED_WRITES {
             return Err(io::ErrorKind::ResourceBusy.into());
@@ -135,7 +137,8 @@ fn self_test(neighbor: &File, wait: fn(&File) -> io::Result<()>) -> io::Result<b
 
 /// Creates a file without a name on the file system of `neighbor`. The topmost directory is outside a volume's quota.
 pub(crate) fn scratch_file(neighbor: &File) -> io::Result<File> {
-    let (path, device) = (fs::read_link(fd_path(neighbor))?, neighbor.metadata()?.dev());
+    let path = fs::read_link(fd_path(neighbor))?;
+    let device = neighbor.metadata()?.dev();
     let create = |dir: &Path| {
         let dir = openat2(CWD, dir, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS);
         let dir = dir.ok().filter(|dir| rustix::fs::fstat(dir).is_ok_and(|stat| stat.st_dev == device))?;

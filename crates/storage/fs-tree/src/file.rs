@@ -1,11 +1,13 @@
 //! Reads the content and the extended attributes of files that may be changing.
 
 use std::fs::File;
+use std::io::ErrorKind;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use rustix::fs::{FileType, SeekFrom, Stat, fgetxattr, flistxattr, fstat, seek};
-use rustix::io::{Errno, pread, retry_on_intr};
+use rustix::fs::{Advice, FileType, SeekFrom, Stat, fadvise, fgetxattr, flistxattr, fstat, seek};
+use rustix::io::Errno;
 
 use crate::{Error, Version, Xattrs, wait_for_direct_writes, xattr};
 
@@ -81,8 +83,10 @@ impl OpenFile {
     /// Like [`OpenFile::read_at`], for a range that is known to have data.
     pub fn read_data(&self, mut buffer: &mut [u8], mut offset: u64) -> Result<(), Error> {
         while !buffer.is_empty() {
-            let read =
-                retry_on_intr(|| pread(&self.file, &mut *buffer, offset)).map_err(Error::read(&self.path))?;
+            let read = match self.file.read_at(buffer, offset) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                read => read.map_err(Error::read(&self.path))?,
+            };
             if read == 0 {
                 blocks::clear(buffer);
                 break;
@@ -101,6 +105,12 @@ impl OpenFile {
     pub fn xattrs(&self) -> Result<Xattrs, Error> {
         xattrs(&self.file).map_err(Error::read(&self.path))
     }
+}
+
+/// Drops a file's clean pages from the cache, where they would hide damage on the disk.
+pub fn drop_cache(file: &File) {
+    // Only file systems without a cache reject the advice.
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
 }
 
 pub(crate) fn xattrs(file: &File) -> Result<Xattrs, Errno> {

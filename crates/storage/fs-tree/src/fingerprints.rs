@@ -14,6 +14,8 @@ const MIN_BLOCK_BYTES: u64 = 8 << 10;
 const MAX_BLOCKS: u64 = 1 << 20;
 /// The fingerprint of a block that has not been read.
 const UNKNOWN: u64 = 0;
+/// The fingerprint of a block that fails its checksum. It differs from that of any content.
+const DAMAGED: u64 = 1;
 /// The number of short reads that are started in advance.
 const PREFETCHED_READS: usize = 64;
 /// A single range of this size is read with the kernel's readahead.
@@ -43,7 +45,7 @@ pub struct Segment<'a> {
 }
 
 fn fingerprint(seed: u64, block: &[u8]) -> u64 {
-    blocks::hash::fingerprint(seed, block).max(UNKNOWN + 1)
+    blocks::hash::fingerprint(seed, block).max(DAMAGED + 1)
 }
 
 impl Fingerprints {
@@ -63,8 +65,22 @@ impl Fingerprints {
 
     /// Forgets the blocks that overlap a range, so that they count as changed when they are next read.
     pub fn forget(&mut self, range: &Range<u64>) {
+        self.fill(range, UNKNOWN);
+    }
+
+    /// Records that the blocks that overlap a range are damaged. They also count as changed.
+    pub fn set_damaged(&mut self, range: &Range<u64>) {
+        self.fill(range, DAMAGED);
+    }
+
+    /// Returns whether the block at `offset` is damaged.
+    pub fn is_damaged(&self, offset: u64) -> bool {
+        self.values.get(offset as usize / self.block_bytes) == Some(&DAMAGED)
+    }
+
+    fn fill(&mut self, range: &Range<u64>, value: u64) {
         let blocks = self.values.iter_mut().take((range.end as usize).div_ceil(self.block_bytes));
-        blocks.skip(range.start as usize / self.block_bytes).for_each(|value| *value = UNKNOWN);
+        blocks.skip(range.start as usize / self.block_bytes).for_each(|block| *block = value);
     }
 
     /// Returns whether `data` was last read at `offset`, which is the start of a block.
@@ -141,8 +157,9 @@ impl Fingerprints {
         threads: usize,
         on_segment: impl Fn(Segment<'_>) -> Result<(), E> + Sync,
     ) -> Result<(), E> {
-        let (seed, block_bytes, ranges) =
-            (self.seed, self.block_bytes, align(ranges, MIN_BLOCK_BYTES, file.size));
+        let seed = self.seed;
+        let block_bytes = self.block_bytes;
+        let ranges = align(ranges, MIN_BLOCK_BYTES, file.size);
         let count = (file.size as usize).div_ceil(block_bytes);
         self.values.reserve_exact(count.saturating_sub(self.values.len()));
         self.values.resize(count, UNKNOWN);
@@ -161,12 +178,13 @@ impl Fingerprints {
         });
         advise(0..0, Advice::Random);
         prefetch.nth(PREFETCHED_READS);
-        let (hole, values) =
-            (LazyLock::new(|| fingerprint(seed, &ZEROS[..block_bytes])), Mutex::new(&mut self.values));
+        let hole = LazyLock::new(|| fingerprint(seed, &ZEROS[..block_bytes]));
+        let values = Mutex::new(&mut self.values);
         let threads = pieces(&ranges).take(threads).count();
         let result = for_each(threads, pieces(&ranges).inspect(|_| _ = prefetch.next()), |piece| {
             SEGMENT.with_borrow_mut(|buffer| {
-                let (start, length) = (piece.start, (piece.end - piece.start) as usize);
+                let start = piece.start;
+                let length = (piece.end - piece.start) as usize;
                 let has_data = file.read_unless_hole(&mut buffer[..length], start)?;
                 let data = if has_data { &buffer[..length] } else { &ZEROS[..length] };
                 let slice =
@@ -235,7 +253,8 @@ mod tests {
     #[test]
     fn partly_read_block_is_not_mistaken_for_its_old_content() {
         let file = OpenFile { file: tempfile::tempfile().unwrap(), path: "file".into(), size: 1 << 20 };
-        let (mut blocks, runs) = (Fingerprints::with_block_bytes(1, 65536), Mutex::new(Vec::new()));
+        let mut blocks = Fingerprints::with_block_bytes(1, 65536);
+        let runs = Mutex::new(Vec::new());
         let record = |segment: Segment<'_>| {
             runs.lock().unwrap().extend(segment.changed.iter().map(|(offset, run)| (*offset, run.len())));
             Ok::<_, Error>(())

@@ -64,7 +64,8 @@ impl FreezeForecast {
 
     /// Takes the age and size of each file, youngest first, and the bytes read per second.
     fn from_rate(files: impl Iterator<Item = (Duration, u64)>, rate: f64) -> Self {
-        let (mut forecast, mut bytes) = (Self::default(), 0);
+        let mut forecast = Self::default();
+        let mut bytes = 0;
         for (age, size) in files {
             bytes += size;
             let duration = Duration::from_secs_f64(bytes as f64 / rate);
@@ -82,9 +83,11 @@ fn sample_rate(files: &[Candidate<'_>]) -> Option<f64> {
         return None;
     }
     let parts = |index: usize| (0..files[index].bytes.div_ceil(SAMPLE_BYTES)).map(move |part| (index, part));
-    let (mut parts, random) = (Vec::from_iter((0..files.len()).flat_map(parts)), RandomState::new());
+    let mut parts = Vec::from_iter((0..files.len()).flat_map(parts));
+    let random = RandomState::new();
     parts.sort_by_cached_key(|part| random.hash_one(part));
-    let (start, read) = (Instant::now(), AtomicU64::new(0));
+    let start = Instant::now();
+    let read = AtomicU64::new(0);
     let parts = parts.into_iter().take_while(|_| start.elapsed() < SAMPLE_TIME);
     let sampled = for_each(threads(MAX_THREADS), parts, |(index, part)| {
         let Ok(file) = files[index].root.open_file(files[index].listed) else { return Ok(()) };

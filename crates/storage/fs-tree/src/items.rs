@@ -78,7 +78,8 @@ impl Listing {
                 }
                 stack.pop();
             };
-            let (path, mut children) = (join(dir.as_os_str().as_bytes(), entry.name.as_bytes()), None);
+            let path = join(dir.as_os_str().as_bytes(), entry.name.as_bytes());
+            let mut children = None;
             let mut kind = match (entry.file_type(), &entry.details) {
                 (_, None) => EntryKind::File(entry.version.size),
                 (FileType::Directory, _) => EntryKind::Directory(Vec::new()),

@@ -1,15 +1,17 @@
 //! The tree walker, change detector and writer behind snapshots, clones, backups, volume moves and `stead move`.
 //!
 //! [`Root::scan`] lists a tree with the [`Version`] of each file. A file that was read after [`Root::settle`] need not
-//! be read again while its version stays the same. For a file that does change, [`Fingerprints`] find the blocks that
-//! differ from the first read, and a [`Stage`] keeps them. [`Writer`] and [`Target`] write a copy. The crate does
-//! not freeze writers. All calls block. It uses no procedural macros, because the copier's build compiles it again.
+//! be read again while its version stays the same; a [`Proof`] decides. For a file that does change, [`Fingerprints`]
+//! find the blocks that differ from the first read, and a [`Stage`] keeps them. [`Writer`] and [`Target`] write a copy.
+//! The crate does not freeze writers. All calls block. It uses no procedural macros, because the copier's build
+//! compiles it again.
 //!
 //! **Invariant: a file counts as unchanged only if every write to it would have changed its version. No operation
 //! follows a symbolic link in a tree.**
 
 mod beneath;
 mod btrfs;
+mod difference;
 mod direct_io;
 pub mod entry;
 mod file;
@@ -18,9 +20,11 @@ mod forecast;
 mod items;
 mod listing;
 mod parallel;
+mod proof;
 mod scan;
 pub mod scrub;
 mod stage;
+mod stored;
 mod sys;
 mod target;
 #[cfg(test)]
@@ -34,17 +38,21 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 pub use btrfs::Btrfs;
+pub use difference::{Baseline, Difference, Unproven};
 pub use direct_io::wait_for_direct_writes;
-pub use file::{OpenFile, SEGMENT_BYTES};
+pub use file::{OpenFile, SEGMENT_BYTES, drop_cache};
 pub use fingerprints::{Fingerprints, Segment, align, split};
 pub use forecast::FreezeForecast;
 pub use items::Item;
 pub use listing::{Details, DirEntry, Entries, ListedFile, Listing};
 pub use parallel::{for_each, threads};
+pub use proof::{MIN_TRACKED_BYTES, Proof};
 pub use scan::Root;
 pub use stage::{Reflink, Stage, Staged};
+pub use stored::{StoredFile, StoredTree, Visit};
+pub use sys::start_writeback;
 pub use target::{Target, set_metadata, write_sparse};
-pub use tracking::{Changes, FullScan, Mark, Tracker};
+pub use tracking::{Changes, FullScan, Mark, Tracker, nonce};
 pub use version::{FileKey, Time, Version};
 pub use writer::Writer;
 pub use xattr::Xattrs;

@@ -13,7 +13,7 @@ use crate::{FileKey, Time, Version, Xattrs};
 type Numbers = [i128; 12];
 
 /// An unpacked directory entry.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirEntry<'l> {
     /// The name, which is empty for the root.
     pub name: &'l OsStr,
@@ -42,10 +42,14 @@ impl DirEntry<'_> {
     pub fn file_type(&self) -> FileType {
         FileType::from_raw_mode(self.mode)
     }
+
+    pub(crate) fn has_other_names(&self) -> bool {
+        self.links > 1 && self.file_type() != FileType::Directory
+    }
 }
 
 /// The content of an entry that is not a regular file.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
     /// The target of a symbolic link.
     pub target: Vec<u8>,
@@ -88,18 +92,22 @@ impl Listing {
 }
 
 /// The entries of a directory, sorted by name.
-#[derive(Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entries {
     /// Chunks of whole entries. One growing buffer would need twice the memory.
     chunks: Box<[Box<[u8]>]>,
     details: Box<[Details]>,
+    /// Whether an entry has other names.
+    pub(crate) has_links: bool,
 }
 
 impl Entries {
     /// Unpacks the entries.
     pub fn iter(&self) -> impl Iterator<Item = DirEntry<'_>> {
-        let (mut chunks, mut details) = (self.chunks.iter(), self.details.iter());
-        let (mut bytes, mut numbers) = (&[][..], Numbers::default());
+        let mut chunks = self.chunks.iter();
+        let mut details = self.details.iter();
+        let mut bytes = &[][..];
+        let mut numbers = Numbers::default();
         std::iter::from_fn(move || {
             if bytes.is_empty() {
                 bytes = chunks.next()?;
@@ -108,7 +116,8 @@ impl Entries {
                 let mut shift = 0;
                 while let [byte, rest @ ..] = bytes {
                     *number ^= i128::from(byte & 0x7f) << shift;
-                    (bytes, shift) = (rest, shift + 7);
+                    bytes = rest;
+                    shift += 7;
                     if *byte < 0x80 {
                         break;
                     }
@@ -140,6 +149,7 @@ pub(crate) struct EntriesBuilder {
     details: Vec<Details>,
     bytes: Vec<u8>,
     previous: Numbers,
+    has_links: bool,
 }
 
 impl EntriesBuilder {
@@ -165,6 +175,7 @@ impl EntriesBuilder {
         }
         self.bytes.extend_from_slice(name.as_bytes());
         self.details.extend(details);
+        self.has_links |= entry.has_other_names();
     }
 
     fn end_chunk(&mut self) {
@@ -176,7 +187,7 @@ impl EntriesBuilder {
         if !self.bytes.is_empty() {
             self.end_chunk();
         }
-        Entries { chunks: self.chunks.into(), details: self.details.into() }
+        Entries { chunks: self.chunks.into(), details: self.details.into(), has_links: self.has_links }
     }
 }
 
@@ -199,7 +210,8 @@ mod tests {
             allocated: number / 5,
             details: None,
         });
-        let (entries, mut builder) = (Vec::from_iter(entries), EntriesBuilder::default());
+        let entries = Vec::from_iter(entries);
+        let mut builder = EntriesBuilder::default();
         entries.iter().for_each(|entry| builder.push(entry, None));
         let packed = builder.finish();
         assert!(packed.chunks.len() > 1);

@@ -95,8 +95,8 @@ impl Root {
     }
 
     fn root_entry(&self) -> Result<Entries, Errno> {
-        let (mut entry, mut root) =
-            (self.entry(OsStr::new(""), &fstat(&self.file)?), EntriesBuilder::default());
+        let mut entry = self.entry(OsStr::new(""), &fstat(&self.file)?);
+        let mut root = EntriesBuilder::default();
         if self.is_dir() {
             root.push(&entry, Some(Details { xattrs: file::xattrs(&self.file)?, ..Details::default() }));
         } else {
@@ -109,7 +109,8 @@ impl Root {
 
     fn list(&self, path: &Path, is_live: bool) -> Result<Entries, Errno> {
         let dir = beneath::handle(&self.file, path.as_os_str().as_bytes(), OFlags::DIRECTORY)?;
-        let (names, mut entries) = (beneath::names(&dir)?, EntriesBuilder::default());
+        let names = beneath::names(&dir)?;
+        let mut entries = EntriesBuilder::default();
         for name in names.iter().filter(|name| !path.as_os_str().is_empty() || *name != self.excluded) {
             match self.read_entry(&dir, name) {
                 Ok((entry, details)) => entries.push(&entry, details),

@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::{FileKey, Mark, OpenFile, SEGMENT_BYTES, Tracker};
+use crate::{DirEntry, FileKey, Mark, OpenFile, Proof, SEGMENT_BYTES, Tracker};
 
 /// The time in which every segment is due once.
 pub const PERIOD_SECONDS: u64 = 7 * 24 * 60 * 60;
@@ -55,22 +55,38 @@ impl Scrub {
     }
 }
 
-/// Checks blocks that were read from a live file, and differed from a copy with the mark `since`. If the tracker knows
-/// of no write to one of them, reports that to it and returns true. The caller repairs its copy in either case.
+/// Checks blocks that were read from a live file, and differed from an intact copy that has `proof`. If no known write
+/// explains one of them, reports that to the tracker and returns true. The caller updates its copy in either case.
 pub fn confirm(
+    tracker: &dyn Tracker,
+    file: &OpenFile,
+    listed: &DirEntry<'_>,
+    proof: Proof,
+    differing: &[Range<u64>],
+) -> bool {
+    let missed = match (differing.first(), proof.mark) {
+        (None, _) => None,
+        (Some(_), Some(since)) => first_unreported(tracker, file, listed.key, since, differing),
+        (Some(first), None) => (proof.is_current && file.has_version(&listed.version)).then_some(first.start),
+    };
+    missed.inspect(|offset| tracker.report_missed_write(file, *offset)).is_some()
+}
+
+/// Returns the start of the first block to which the tracker knows of no write.
+fn first_unreported(
     tracker: &dyn Tracker,
     file: &OpenFile,
     key: FileKey,
     since: Mark,
     differing: &[Range<u64>],
-) -> bool {
+) -> Option<u64> {
     let mut unexplained = differing.to_vec();
     // A live query may leave a concurrent write to the next one.
     for _ in 0..2 {
         if unexplained.is_empty() {
-            return false;
+            return None;
         }
-        let Some(written) = tracker.changes(file, key, Some(since), true).ranges else { return false };
+        let written = tracker.changes(file, key, Some(since), true).ranges?;
         unexplained.retain(|block| {
             let next = written.get(written.partition_point(|range| range.end <= block.start));
             next.is_none_or(|range| range.start >= block.end)
@@ -78,8 +94,7 @@ pub fn confirm(
     }
     // A truncated part reads as zeros.
     let size = file.file.metadata().map_or(0, |now| if now.is_file() { now.len() } else { file.size });
-    let missed = unexplained.iter().find(|block| block.end.min(file.size) <= size);
-    missed.inspect(|block| tracker.report_missed_write(file, block.start)).is_some()
+    unexplained.iter().find(|block| block.end.min(file.size) <= size).map(|block| block.start)
 }
 
 #[cfg(test)]
@@ -88,7 +103,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::Changes;
+    use crate::{Changes, Root};
 
     const KEY: FileKey = FileKey { device: 0, inode: 12 };
 
@@ -98,7 +113,8 @@ mod tests {
 
     #[test]
     fn each_segment_of_a_growing_file_is_due_once_a_week_in_even_shares() {
-        let (mut cursor, mut counts) = (Cursor(1_000_000), vec![0; 4096]);
+        let mut cursor = Cursor(1_000_000);
+        let mut counts = vec![0; 4096];
         for hour in 0..168 {
             let scrub = Scrub::new(cursor, at(cursor.0 + 3600));
             let due = scrub.due(KEY, (1 << 30) + (hour << 20)).into_iter();
@@ -142,11 +158,33 @@ mod tests {
             ([Some(0..8), None], 24, None),
             ([Some(0..8), Some(0..8)], 10, None),
         ] {
-            let file = OpenFile { file: tempfile::tempfile().unwrap(), path: "file".into(), size: 24 };
+            let (source, listing) = listed_file();
+            let file = OpenFile::new(source.reopen().unwrap(), "file".into(), 24);
             file.file.set_len(size).unwrap();
             let tracker = Scripted(Mutex::new(responses.to_vec()), Mutex::default());
-            let is_missed = confirm(&tracker, &file, KEY, Mark { history: 1, sequence: 1 }, &[0..8, 8..16]);
+            let proof = Proof { is_current: false, mark: Some(Mark { history: 1, sequence: 1 }) };
+            let is_missed = confirm(&tracker, &file, &listing.root(), proof, &[0..8, 8..16]);
             assert_eq!((is_missed, *tracker.1.lock().unwrap()), (expected.is_some(), expected));
         }
+    }
+
+    fn listed_file() -> (tempfile::NamedTempFile, crate::Listing) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let listing = Root::open(file.path()).unwrap().scan(true).unwrap();
+        (file, listing)
+    }
+
+    #[test]
+    fn difference_in_an_untracked_file_is_reported_while_its_version_is_current() {
+        let (source, listing) = listed_file();
+        let file = OpenFile::new(source.reopen().unwrap(), "file".into(), 0);
+        let is_missed = |is_current| {
+            let proof = Proof { is_current, mark: None };
+            confirm(&crate::FullScan, &file, &listing.root(), proof, &[0..8, 8..16])
+        };
+        assert!(is_missed(true));
+        assert!(!is_missed(false));
+        file.file.set_len(1).unwrap();
+        assert!(!is_missed(true));
     }
 }

@@ -1,7 +1,6 @@
 //! The system calls that `rustix` lacks.
 //!
-//! Safety: each receives open descriptors, and buffers that have the size and layout of the kernel's structure and
-//! outlive its use of them. Structures are written as 64-bit words, for little-endian CPUs.
+//! Structures are written as 64-bit words, for little-endian CPUs.
 
 #![allow(unsafe_code)]
 
@@ -11,8 +10,17 @@ use std::os::fd::AsRawFd;
 
 use rustix::ioctl::opcode;
 
+/// Returns a number from the kernel's generator, or zero if that is not initialized yet.
+pub(crate) fn random() -> u64 {
+    let mut number = 0_u64;
+    // SAFETY: the kernel writes at most the size of `number`.
+    unsafe { libc::getrandom((&raw mut number).cast(), size_of::<u64>(), libc::GRND_NONBLOCK) };
+    number
+}
+
 /// Starts to write the file's dirty pages to disk. A later sync reports any error.
-pub(crate) fn start_writeback(file: &File) {
+pub fn start_writeback(file: &File) {
+    // SAFETY: the descriptor is open, and no pointer is passed.
     unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) };
 }
 
@@ -27,6 +35,7 @@ pub(crate) fn descriptor(file: &File) -> u64 {
 /// Returns false only if no process has the file open for writing, which is the condition for a read lease.
 pub(crate) fn may_have_writers(file: &File) -> bool {
     const F_SETSIG: i32 = 10;
+    // SAFETY: the descriptor is open, and both commands take an integer.
     let set = |command, value: i32| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
     // A broken lease raises a signal. SIGURG is ignored by default, whereas SIGIO terminates the process.
     !(set(F_SETSIG, libc::SIGURG)
@@ -37,6 +46,7 @@ pub(crate) fn may_have_writers(file: &File) -> bool {
 /// Calls `EXT4_IOC_MOVE_EXT` for a block that no file can have.
 pub(crate) fn move_invalid_extent(file: &File, donor: &File) -> io::Result<()> {
     let mut request: [u64; 5] = [descriptor(donor) << 32, u32::MAX.into(), u32::MAX.into(), 1, 0];
+    // SAFETY: `request` has the layout of `struct move_extent`.
     check(unsafe {
         libc::ioctl(file.as_raw_fd(), opcode::read_write::<[u64; 5]>(b'f', 15) as _, &raw mut request)
     })
@@ -45,6 +55,7 @@ pub(crate) fn move_invalid_extent(file: &File, donor: &File) -> io::Result<()> {
 /// Calls `FIDEDUPERANGE` for the start of two files, and returns whether the kernel found a difference.
 pub(crate) fn deduplicate(source: &File, target: &File, length: u64) -> io::Result<bool> {
     let mut request: [u64; 7] = [0, length, 1, descriptor(target), 0, 0, 0];
+    // SAFETY: `request` has the layout of `struct file_dedupe_range` with the one target that it declares.
     check(unsafe {
         libc::ioctl(source.as_raw_fd(), opcode::read_write::<[u64; 3]>(0x94, 54) as _, &raw mut request)
     })?;
@@ -62,6 +73,7 @@ pub(crate) fn during_write<T>(file: &File, length: usize, meanwhile: impl FnOnce
     impl Drop for Context {
         /// Waits for the write, before its buffer is freed.
         fn drop(&mut self) {
+            // SAFETY: the kernel validates the context, and no pointer is passed.
             unsafe { libc::syscall(libc::SYS_io_destroy, self.0) };
         }
     }
@@ -69,8 +81,11 @@ pub(crate) fn during_write<T>(file: &File, length: usize, meanwhile: impl FnOnce
     let address = buffer.as_ptr().expose_provenance().next_multiple_of(ALIGNMENT) as u64;
     let mut request: [u64; 8] =
         [0, 0, IOCB_CMD_PWRITE | descriptor(file) << 32, address, length as u64, 0, 0, 0];
-    let (mut context, requests) = (Context(0), [&raw mut request]);
+    let mut context = Context(0);
+    let requests = [&raw mut request];
+    // SAFETY: the kernel writes one `aio_context_t`, which has 64 bits.
     check(unsafe { libc::syscall(libc::SYS_io_setup, 1_u64, &raw mut context.0) })?;
+    // SAFETY: `request` has the layout of `struct iocb`. It and its buffer outlive `context`, which awaits the write.
     check(unsafe { libc::syscall(libc::SYS_io_submit, context.0, 1_u64, &raw const requests) })?;
     Ok(meanwhile())
 }
@@ -99,6 +114,7 @@ pub(crate) fn btrfs(file: &File, request: BtrfsRequest, words: &[u64], name: &[u
     let mut argument = vec![0; IOCTL_BYTES];
     let input = words.iter().flat_map(|word| word.to_le_bytes()).chain(name.iter().copied());
     argument.iter_mut().zip(input).for_each(|(to, byte)| *to = byte);
+    // SAFETY: `argument` is at least as long as the structure of each request, and none of those contains a pointer.
     check(unsafe { libc::ioctl(file.as_raw_fd(), opcode as _, argument.as_mut_ptr()) })?;
     Ok(argument)
 }
@@ -106,6 +122,7 @@ pub(crate) fn btrfs(file: &File, request: BtrfsRequest, words: &[u64], name: &[u
 /// Calls `FS_IOC_FIEMAP` with `FIEMAP_FLAG_SYNC`, and requests no extents.
 pub(crate) fn sync_extents(file: &File) -> io::Result<()> {
     let mut request: [u64; 4] = [0, 1, 1, 0];
+    // SAFETY: `request` has the layout of `struct fiemap`, and declares space for no extent.
     check(unsafe {
         libc::ioctl(file.as_raw_fd(), opcode::read_write::<[u64; 4]>(b'f', 11) as _, &raw mut request)
     })

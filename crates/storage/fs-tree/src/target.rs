@@ -47,7 +47,8 @@ impl Target {
 
     /// Creates an entry that does not exist, without its metadata. A regular file is one hole, and is returned open.
     pub fn create(&self, path: &[u8], kind: &EntryKind) -> io::Result<Option<File>> {
-        let ((dir, name), mode) = (self.locate(path)?, Mode::RUSR | Mode::WUSR);
+        let (dir, name) = self.locate(path)?;
+        let mode = Mode::RUSR | Mode::WUSR;
         match kind {
             EntryKind::File(size) => {
                 let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
@@ -72,16 +73,26 @@ impl Target {
 
     /// Opens an existing regular file.
     pub fn open_file(&self, path: &[u8]) -> io::Result<File> {
+        self.open_with(path, OFlags::RDWR)
+    }
+
+    /// Opens an existing regular file for reading, and leaves its access time unchanged if that is permitted.
+    pub fn open_to_read(&self, path: &[u8]) -> io::Result<File> {
+        self.open_with(path, OFlags::NOATIME).or_else(|_| self.open_with(path, OFlags::RDONLY))
+    }
+
+    fn open_with(&self, path: &[u8], flags: OFlags) -> io::Result<File> {
         let handle = self.handle(path)?;
         if !handle.metadata()?.is_file() {
             return Err(escaping_path());
         }
-        File::options().read(true).write(true).open(fd_path(&handle))
+        Ok(rustix::fs::open(fd_path(&handle), flags | OFlags::CLOEXEC, Mode::empty())?.into())
     }
 
     /// Renames an entry, unless that has been done.
     pub fn rename(&self, from: &[u8], to: &[u8]) -> io::Result<()> {
-        let ((from_dir, from_name), (to_dir, to_name)) = (self.locate(from)?, self.locate(to)?);
+        let (from_dir, from_name) = self.locate(from)?;
+        let (to_dir, to_name) = self.locate(to)?;
         match renameat(from_dir, from_name, to_dir, to_name) {
             Err(Errno::NOENT) => self.handle(to).map(drop),
             result => Ok(result?),
@@ -133,7 +144,8 @@ impl Target {
 /// Fails like [`xattr::write`].
 pub fn set_metadata(file: &File, meta: &Meta) -> io::Result<()> {
     // The order matters: chown clears capabilities and setuid bits, and an ACL changes the mode.
-    let (path, existing) = (fd_path(file), file.metadata()?);
+    let path = fd_path(file);
+    let existing = file.metadata()?;
     if (existing.uid(), existing.gid()) != (meta.user, meta.group) {
         chown(&path, Some(meta.user), Some(meta.group))?;
     }
@@ -163,7 +175,8 @@ pub fn write_sparse(file: &File, mut data: &[u8], mut offset: u64, zeros_from: u
         if !is_hole || offset < zeros_from && fallocate(file, punch, offset, run.len() as u64).is_err() {
             file.write_all_at(run, offset)?;
         }
-        (data, offset) = (rest, offset + run.len() as u64);
+        data = rest;
+        offset += run.len() as u64;
     }
     Ok(())
 }

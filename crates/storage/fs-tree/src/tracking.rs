@@ -7,17 +7,28 @@ use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::{FileKey, OpenFile, Root};
+use crate::{FileKey, OpenFile, Root, sys};
 
 /// A point in the history of one file. It may be stored anywhere: a tracker recognizes the marks that it cannot use,
 /// such as those of another file, node or boot.
+///
+/// A disk or machine that is reverted reaches the same positions again, with other content. Each position therefore has
+/// its own [`nonce`], and the tracker rejects a mark whose nonce it does not find there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Identifies a period in which no write to the file was missed.
+    /// Identifies a period in which no write to the file was missed, up to this position.
     pub history: u64,
     /// The position within that period.
     pub sequence: u64,
+}
+
+/// Returns a number that does not repeat. It includes the time, because a virtual machine that is reverted with its
+/// memory may also repeat its random numbers.
+pub fn nonce() -> u64 {
+    let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    blocks::hash::fingerprint(sys::random(), &time.as_nanos().to_le_bytes())
 }
 
 /// The parts of a file that must be read.

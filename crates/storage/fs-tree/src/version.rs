@@ -8,9 +8,9 @@
 use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{Stat, fstat, fstatfs, syncfs};
+use rustix::fs::{Stat, fstatfs, syncfs};
 
-use crate::{Error, ListedFile, Root};
+use crate::{Error, Item, ListedFile, Listing, Root};
 
 /// Covers a tick of the kernel's clock, also one that is late.
 pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(200);
@@ -18,6 +18,8 @@ pub(crate) const SETTLE_TIME: Duration = Duration::from_millis(200);
 const MAX_WRITE_TIME: Duration = Duration::from_secs(600);
 /// With more files than this, one `syncfs` is cheaper than syncing each.
 const MAX_SYNCED_FILES: usize = 64;
+/// The number of files that settle together.
+const SETTLE_BATCH: usize = 1 << 16;
 /// The file systems that update the ctime when a mapped page becomes dirty: ext4, XFS, btrfs and F2FS. Others, such as
 /// tmpfs, do so late or never.
 const RELIABLE_FILE_SYSTEMS: [i128; 4] = [EXT4, XFS, BTRFS, 0xF2F5_2010];
@@ -114,6 +116,32 @@ impl Root {
             .collect()
     }
 
+    /// Settles the selected files of a listing. Returns for each regular file among its items whether it has settled.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Root::settle`], or if `select` fails.
+    pub fn settle_selected<E: From<Error>>(
+        &self,
+        listing: &Listing,
+        mut select: impl FnMut(&Item<'_>) -> Result<bool, E>,
+    ) -> Result<Vec<bool>, E> {
+        let mut flags = Vec::new();
+        let mut items = listing.items().filter(Item::is_file).peekable();
+        while items.peek().is_some() {
+            let first = flags.len();
+            let mut files = Vec::new();
+            while let Some(item) = items.next_if(|_| files.len() < SETTLE_BATCH) {
+                let is_selected = select(&item)?;
+                flags.push(is_selected);
+                files.extend(is_selected.then_some(item.listed));
+            }
+            let results = flags[first..].iter_mut().filter(|flag| **flag).zip(self.settle(&files)?);
+            results.for_each(|(flag, is_settled)| *flag = is_settled);
+        }
+        Ok(flags)
+    }
+
     /// Completes the writes to a file, unless it has changed again: that would slow its writer for nothing.
     fn complete_writes(&self, listed: ListedFile<'_>, is_synced: bool) -> Result<bool, Error> {
         let is_idle = listed.entry.version.is_idle();
@@ -124,7 +152,7 @@ impl Root {
             Err(Error::Replaced(_)) => return Ok(false),
             open => open?,
         };
-        if Version::from_stat(&fstat(&open.file).map_err(Error::read(&open.path))?) != listed.entry.version {
+        if !open.has_version(&listed.entry.version) {
             return Ok(false);
         }
         if !is_synced {

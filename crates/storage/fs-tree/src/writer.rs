@@ -44,6 +44,11 @@ impl Writer {
         &self.target
     }
 
+    /// Returns whether a directory can receive further entries.
+    pub fn is_open(&self, dir: &[u8]) -> bool {
+        self.open_dirs.iter().any(|(path, _)| path == dir)
+    }
+
     /// Creates or updates an entry, after its ancestors. A regular file keeps its content unless it `is_new`, and stays
     /// open until [`Writer::end_file`].
     pub fn put(&mut self, entry: &Entry, is_new: bool) -> io::Result<()> {
@@ -56,7 +61,8 @@ impl Writer {
     }
 
     fn create(&mut self, entry: &Entry, is_new: bool) -> io::Result<()> {
-        let (Entry { path, meta, kind }, target) = (entry, &self.target);
+        let Entry { path, meta, kind } = entry;
+        let target = &self.target;
         let stat = |path: &[u8]| target.handle(path)?.metadata();
         let existing = match (!is_new).then(|| stat(path)).transpose() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
@@ -149,7 +155,8 @@ mod tests {
     fn directory_that_is_replaced_during_a_pass_does_not_redirect_it() {
         for is_mount in [false, true] {
             let [root, outside] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-            let (dir, file) = (root.path().join("dir"), outside.path().join("file"));
+            let dir = root.path().join("dir");
+            let file = outside.path().join("file");
             fs::write(&file, "kept").unwrap();
             let entry = |path: &str, kind| Entry { path: path.into(), meta: Meta::default(), kind };
             let mut writer = Writer::open(root.path()).unwrap();

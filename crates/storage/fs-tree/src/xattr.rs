@@ -38,7 +38,8 @@ pub(crate) fn read(
     if matches!(list(&mut [0]), Ok(0) | Err(Errno::OPNOTSUPP)) {
         return Ok(xattrs);
     }
-    let (mut names, mut value) = (vec![0; MAX_XATTR_BYTES], vec![0; MAX_XATTR_BYTES]);
+    let mut names = vec![0; MAX_XATTR_BYTES];
+    let mut value = vec![0; MAX_XATTR_BYTES];
     let length = list(&mut names)?;
     let names = names[..length].split_inclusive(|byte| *byte == 0).flat_map(CStr::from_bytes_with_nul);
     for name in names.filter(|name| !has_prefix(name, &IGNORED)) {

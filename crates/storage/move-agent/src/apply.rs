@@ -42,8 +42,10 @@ pub(crate) fn apply(
     mut input: impl Read,
     out: &mut FrameWriter<impl Write>,
 ) -> io::Result<Outcome> {
-    let (mut decoder, mut writer) = (Decoder::new(Format::MOVE), Writer::open(root)?);
-    let (dir, mut written) = (File::open(root)?, 0);
+    let mut decoder = Decoder::new(Format::MOVE);
+    let mut writer = Writer::open(root)?;
+    let dir = File::open(root)?;
+    let mut written = 0;
     let digest = loop {
         let change = decoder.decode(&mut input)?;
         change.apply(&mut writer)?;

@@ -236,7 +236,8 @@ impl Decoder {
         if matches!(kind, mark::ZEROS | mark::HOLE) {
             return Ok((vec![0; block_size(read_varint(input)?)], kind == mark::HOLE));
         }
-        let (has_holes, checksum) = (read_varint(input)? != 0, read_hash(input)?);
+        let has_holes = read_varint(input)? != 0;
+        let checksum = read_hash(input)?;
         let data = if kind == mark::COMPRESSED {
             let size = block_size(read_varint(input)?);
             decompress(&read_bytes(input, BLOCK_SIZE)?, size).map_err(corrupt_stream)?

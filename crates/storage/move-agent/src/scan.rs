@@ -64,7 +64,8 @@ pub(crate) fn read_blocks(
     file: &OpenFile,
     mut on_block: impl FnMut(u64, &[u8], Hash, bool) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut buffer, mut extent) = (vec![0; file.size.min(BLOCK_SIZE as u64) as usize], 0..0);
+    let mut buffer = vec![0; file.size.min(BLOCK_SIZE as u64) as usize];
+    let mut extent = 0..0;
     (0..file.size).step_by(BLOCK_SIZE).try_for_each(|start| {
         let end = file.size.min(start + BLOCK_SIZE as u64);
         let block = &mut buffer[..(end - start) as usize];

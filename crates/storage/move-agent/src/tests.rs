@@ -23,7 +23,8 @@ struct DirPair {
 impl DirPair {
     fn new() -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let (from, to) = (dir.path().join("from"), dir.path().join("to"));
+        let from = dir.path().join("from");
+        let to = dir.path().join("to");
         fs::create_dir(&from).expect("a folder");
         fs::create_dir(&to).expect("a folder");
         Self { _dir: dir, from, to }
@@ -44,7 +45,9 @@ impl DirPair {
 
 /// Runs a job and returns its data and outcome, or its error.
 fn run_job(job: &str, root: &Path, input: &[u8]) -> Result<(Vec<u8>, Outcome), String> {
-    let (mut output, mut data, mut end) = (Vec::new(), Vec::new(), Err("no end".to_owned()));
+    let mut output = Vec::new();
+    let mut data = Vec::new();
+    let mut end = Err("no end".to_owned());
     execute_job(job, root, input, &mut output).expect("a live reader");
     // Feed the output in chunks, as a network would.
     let mut frames = FrameDecoder::default();
@@ -97,7 +100,8 @@ fn only_changed_blocks_are_sent() {
 #[test]
 fn existing_destination_entries_are_replaced() {
     let pair = DirPair::new();
-    let (from, to) = (&pair.from, &pair.to);
+    let from = &pair.from;
+    let to = &pair.to;
     pair.write("a", b"one");
     pair.write("b", b"two");
     fs::create_dir(from.join("c")).expect("a folder");
@@ -229,7 +233,8 @@ struct ListenerOutput {
 
 impl Write for ListenerOutput {
     fn write(&mut self, chunk: &[u8]) -> io::Result<usize> {
-        let (port_sender, end) = (&self.port_sender, &mut self.end);
+        let port_sender = &self.port_sender;
+        let end = &mut self.end;
         self.frames.feed(chunk, |kind, contents| {
             match kind {
                 DATA => {

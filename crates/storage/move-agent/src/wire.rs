@@ -22,7 +22,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Writes an integer as a varint (LEB128).
 pub fn write_varint(out: &mut impl Write, mut number: u64) -> io::Result<()> {
-    let (mut bytes, mut count) = ([0u8; 10], 0);
+    let mut bytes = [0u8; 10];
+    let mut count = 0;
     loop {
         bytes[count] = (number & 0x7f) as u8;
         number >>= 7;
@@ -123,8 +124,8 @@ impl<W: Write> FrameWriter<W> {
     pub(crate) fn report_progress(&mut self) -> io::Result<()> {
         self.last_progress = Instant::now();
         self.send()?;
-        let (done, total) =
-            (self.processed_bytes.to_be_bytes(), self.total_bytes.max(self.processed_bytes).to_be_bytes());
+        let done = self.processed_bytes.to_be_bytes();
+        let total = self.total_bytes.max(self.processed_bytes).to_be_bytes();
         self.frame(PROGRESS, &[done, total].concat())?;
         self.out.flush()
     }

@@ -44,7 +44,8 @@ pub(crate) fn to_node(entry: &DirEntry<'_>) -> io::Result<Node> {
     node.mode = Some(type_bits | to_stored(entry.mode));
     node.mtime = timestamp(entry.version.mtime);
     node.atime = node.mtime;
-    (node.uid, node.gid) = (Some(entry.uid), Some(entry.gid));
+    node.uid = Some(entry.uid);
+    node.gid = Some(entry.gid);
     if !node.is_dir() {
         node.links = entry.links;
     }

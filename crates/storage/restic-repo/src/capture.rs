@@ -9,13 +9,14 @@ mod chunks;
 mod content;
 mod files;
 mod pass;
+pub(crate) mod snapshot;
 mod trees;
 
 use std::path::Path;
 use std::time::SystemTime;
 
 use fs_tree::scrub::{Cursor, Scrub};
-use fs_tree::{Listing, Root, Stage};
+use fs_tree::{Baseline, Listing, Root, Stage};
 
 use crate::error::Error;
 use crate::format::id::Id;
@@ -24,11 +25,11 @@ use crate::parent::{ParentBatch, ParentFile};
 use crate::transfer::Progress;
 pub(crate) use chunks::Pipeline;
 use files::Files;
-use pass::{Mode, Pass};
+use pass::{Completed, Mode, Pass, fixed_bytes_for_total, fixed_bytes_for_tree};
 pub(crate) use trees::{Captured, Totals};
 
 /// A smaller file is one chunk, and is not tracked.
-pub(crate) const LARGE_FILE_BYTES: u64 = 256 << 10;
+pub(crate) const LARGE_FILE_BYTES: u64 = fs_tree::MIN_TRACKED_BYTES;
 
 /// The destination of a capture.
 pub(crate) trait BlobStore: Sync {
@@ -47,6 +48,10 @@ pub(crate) struct Capture {
     has_layouts: bool,
     scrub: Scrub,
     has_started: bool,
+    /// The size of fixed chunks, as of the last complete listing.
+    fixed_bytes: u64,
+    /// The last live pass.
+    baseline: Option<Baseline>,
     frozen: Option<Frozen>,
 }
 
@@ -58,7 +63,16 @@ enum Frozen {
 impl Capture {
     pub(crate) fn new(root: Root, scratch_dir: &Path, has_layouts: bool) -> Self {
         let scrub = Scrub::new(Cursor::default(), SystemTime::now());
-        Self { root, files: Files::new(scratch_dir), has_layouts, scrub, has_started: false, frozen: None }
+        Self {
+            root,
+            files: Files::new(scratch_dir),
+            has_layouts,
+            scrub,
+            has_started: false,
+            fixed_bytes: fixed_bytes_for_total(0),
+            baseline: None,
+            frozen: None,
+        }
     }
 
     /// Stores a tree that has no writers, and records no versions.
@@ -68,7 +82,7 @@ impl Capture {
         pipeline: &Pipeline<'_>,
     ) -> Result<Captured, Error> {
         let mut capture = Self::new(Root::open(path)?, scratch_dir, false);
-        let listing = capture.root.scan(false)?;
+        let listing = capture.scan(false)?;
         capture.pass(&listing, Mode::Unused, pipeline)?;
         trees::store(&listing, &capture.files, Id::of_path(path), Cursor::default(), pipeline)
     }
@@ -88,10 +102,13 @@ impl Capture {
         on_stored: OnStored<'_>,
     ) -> Result<u64, Error> {
         self.frozen = None;
-        let listing = self.root.scan(true)?;
+        self.baseline = None;
+        let listing = self.scan(true)?;
         let mode = if self.has_started { Mode::CatchUp(stage) } else { Mode::First(self.scrub, on_stored) };
         self.has_started = true;
-        Ok(self.pass(&listing, mode, pipeline)?.unwrap_or(0))
+        let completed = self.pass(&listing, mode, pipeline)?.expect("only a freeze is postponed");
+        self.baseline = Some(Baseline { listing, unproven: completed.unproven });
+        Ok(completed.changed_bytes)
     }
 
     /// Stages the changes while the writers are frozen. If it `may_postpone`, returns `false` instead of copying much.
@@ -105,8 +122,10 @@ impl Capture {
         self.frozen = if let Ok(Some(snapshot)) = self.root.tracker().snapshot() {
             Some(Frozen::Snapshot(Box::new(snapshot)))
         } else {
-            let listing = self.root.scan(false)?;
-            self.pass(&listing, Mode::Frozen { stage, may_postpone }, pipeline)?
+            let baseline = self.baseline.take();
+            let listing = if baseline.is_some() { self.root.scan(false)? } else { self.scan(false)? };
+            let changed = baseline.map(|baseline| baseline.difference(&listing).changed);
+            self.pass(changed.as_ref().unwrap_or(&listing), Mode::Frozen { stage, may_postpone }, pipeline)?
                 .map(|_| Frozen::Staged(listing))
         };
         Ok(self.frozen.is_some())
@@ -123,12 +142,13 @@ impl Capture {
             Frozen::Staged(listing) => listing,
             Frozen::Snapshot(snapshot) => {
                 self.root = *snapshot;
-                let listing = self.root.scan(false)?;
+                let listing = self.scan(false)?;
                 self.pass(&listing, Mode::Unused, pipeline)?;
                 listing
             }
         };
-        let pass = Pass::new(&self.root, &listing, Mode::Unused, Pipeline { ..*pipeline }, self.has_layouts);
+        let pass =
+            Pass::new(&self.root, self.fixed_bytes, Mode::Unused, Pipeline { ..*pipeline }, self.has_layouts);
         for listed in listing.files() {
             if let Some(state) = self.files.states.remove(&listed.entry.key) {
                 let mut state = pass.read_clone(listed, state)?;
@@ -139,17 +159,23 @@ impl Capture {
         trees::store(&listing, &self.files, device_id, self.scrub.cursor(), pipeline)
     }
 
+    fn scan(&mut self, is_live: bool) -> Result<Listing, Error> {
+        let listing = self.root.scan(is_live)?;
+        self.fixed_bytes = fixed_bytes_for_tree(&listing);
+        self.files.match_paths(&listing);
+        Ok(listing)
+    }
+
     fn pass(
         &mut self,
         listing: &Listing,
         mode: Mode<'_>,
         pipeline: &Pipeline<'_>,
-    ) -> Result<Option<u64>, Error> {
+    ) -> Result<Option<Completed>, Error> {
         // Staged chunks count as progress when they are stored.
         let unreported = Progress::default();
         let progress = if mode.stage().is_some() { &unreported } else { pipeline.progress };
-        self.files.match_paths(listing);
-        Pass::new(&self.root, listing, mode, Pipeline { progress, ..*pipeline }, self.has_layouts)
+        Pass::new(&self.root, self.fixed_bytes, mode, Pipeline { progress, ..*pipeline }, self.has_layouts)
             .run(listing, &mut self.files)
     }
 }

@@ -150,7 +150,8 @@ impl Error {
 
     pub(crate) fn repository(location: &str) -> impl Fn(StorageError) -> Self {
         move |error| {
-            let (location, reason) = (location.to_owned(), error.to_string());
+            let location = location.to_owned();
+            let reason = error.to_string();
             match error {
                 StorageError::Damaged { .. } => Self::Corrupt { location, reason },
                 error if error.is_outage() => Self::Unavailable { location, reason },

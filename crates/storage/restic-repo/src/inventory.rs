@@ -144,7 +144,8 @@ impl Inventory {
         mut packs: Vec<PackRef>,
     ) -> Result<(), StorageError> {
         while !packs.is_empty() {
-            let (mut file, mut blobs) = (ListingRef::default(), 0);
+            let mut file = ListingRef::default();
+            let mut blobs = 0;
             while blobs < MAX_BLOBS_PER_FILE
                 && let Some(pack) = packs.pop()
             {

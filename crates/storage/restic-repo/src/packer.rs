@@ -166,7 +166,8 @@ impl Packer {
             }
             state.added.data_added += blob.size();
             let open = &mut state.open[kind as usize];
-            let (offset, length) = (blob::length(open.length)?, blob::length(ciphertext.len())?);
+            let offset = blob::length(open.length)?;
+            let length = blob::length(ciphertext.len())?;
             open.blobs.push(Blob { id, kind, offset, length, uncompressed_length: blob.uncompressed_length });
             open.length += ciphertext.len();
             open.bytes.push(ciphertext.into());

@@ -133,7 +133,8 @@ impl Parents {
         mut send: impl FnMut(ParentBatch) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut pending = Vec::from_iter(self.newest(packer, path)?.map(|node| (PathBuf::new(), node)));
-        let (mut batch, mut visited) = (ParentBatch::default(), HashSet::new());
+        let mut batch = ParentBatch::default();
+        let mut visited = HashSet::new();
         let mut marks = HashMap::new();
         while let Some((path, mut node)) = pending.pop() {
             if let Some(tracking) = node.tracking.take() {
@@ -161,7 +162,8 @@ impl Parents {
     /// Returns `path` in the newest backup that has it, unless the repository lacks one of its blobs.
     pub(crate) fn complete_tree(&self, packer: &Packer, path: &Path) -> Result<Option<Captured>, Error> {
         let Some(root) = self.newest(packer, path)? else { return Ok(None) };
-        let (mut totals, mut pending) = (Totals::default(), vec![root.clone()]);
+        let mut totals = Totals::default();
+        let mut pending = vec![root.clone()];
         while let Some(node) = pending.pop() {
             packer.transfer.check_cancelled()?;
             if let Some(tree) = node.subtree {
@@ -186,7 +188,8 @@ impl Parents {
     }
 
     fn find(packer: &Packer, root: Id, path: &Path) -> Result<Option<Node>, Error> {
-        let (mut found, mut subtree) = (None, Some(root));
+        let mut found = None;
+        let mut subtree = Some(root);
         for name in path.iter().filter(|name| *name != "/") {
             let Some(tree) = subtree else { return Ok(None) };
             found = packer.read_tree(&tree)?.into_iter().flatten().find(|node| node.name() == name);

@@ -45,7 +45,8 @@ fn check_reads(storage: &Storage, kind: Kind, (id, length): (Id, u64)) -> Result
     if whole.len() as u64 != length {
         return Err(unsuitable("lists a file with the wrong size"));
     }
-    let (start, count) = (length / 3, length.div_ceil(3));
+    let start = length / 3;
+    let count = length.div_ceil(3);
     if storage.read_range(kind, &id, start, count)? != whole[start as usize..][..count as usize] {
         return Err(unsuitable("returns the wrong bytes for a range request"));
     }

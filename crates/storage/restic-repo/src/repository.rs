@@ -271,7 +271,8 @@ impl Repository {
     /// When the repository cannot be read.
     pub fn list(&self) -> Result<Vec<Backup>, Error> {
         let finished = self.snapshots()?.into_iter().filter(|(_, snapshot)| !is_unfinished(snapshot));
-        let (mut backups, mut contents) = (Vec::new(), None);
+        let mut backups = Vec::new();
+        let mut contents = None;
         for (id, snapshot) in finished {
             let is_labelled = snapshot.program_version.starts_with("stead ");
             let is_candidate = snapshot.paths == ["/"] || snapshot.description.is_some();
@@ -391,9 +392,11 @@ pub(crate) mod tests {
 
     #[test]
     fn untrimmed_password_of_an_earlier_release_still_works() {
-        let (fixture, password) = (Fixture::new(), "\u{feff}old ");
+        let fixture = Fixture::new();
+        let password = "\u{feff}old ";
         let (file, key) = KeyFile::create(password).unwrap();
-        let (file, files) = (serde_json::to_vec(&file).unwrap(), EncryptedFiles { key, ..fixture.files() });
+        let file = serde_json::to_vec(&file).unwrap();
+        let files = EncryptedFiles { key, ..fixture.files() };
         files.storage.write(Kind::Key, &Id::digest(&file), file.into()).unwrap();
         files.write(Kind::Config, &Config::new()).unwrap();
         Repository::open(&files.storage.0, password).unwrap();

@@ -88,8 +88,8 @@ impl RepositoryLocation {
     ///
     /// As [`RepositoryLocation::parse`].
     pub fn with_settings(text: &str, settings: &Settings, runtime: &Handle) -> Result<Self, Error> {
-        let (invalid, misconfigured) =
-            (|reason: &str| Error::invalid_location(text, reason), Error::settings(text));
+        let invalid = |reason: &str| Error::invalid_location(text, reason);
+        let misconfigured = Error::settings(text);
         let period = settings.get(RETRY_SECONDS).map_or(Ok(DEFAULT_PERIOD), |value| {
             let period = settings::trim(value).parse().map(Duration::from_secs);
             period.map_err(|_| {

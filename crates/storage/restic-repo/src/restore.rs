@@ -110,7 +110,9 @@ impl Contents {
 
     /// Attributes an error to a path. A failed request is not damage.
     fn error_at(&self, path: &Path) -> impl Fn(StorageError) -> Error {
-        let (location, backup, path) = (self.location.clone(), self.backup.clone(), path.to_owned());
+        let location = self.location.clone();
+        let backup = self.backup.clone();
+        let path = path.to_owned();
         move |error| match error {
             StorageError::Store { .. } | StorageError::Scratch(_) => Error::repository(&location)(error),
             _ => Error::Damaged {

@@ -90,7 +90,8 @@ impl Retrying {
         period: Duration,
         request: impl Fn() -> F,
     ) -> Result<T> {
-        let (mut backoff, mut failing_since) = (BACKOFF, None);
+        let mut backoff = BACKOFF;
+        let mut failing_since = None;
         loop {
             let result = request().await;
             let fault = result.as_ref().err().and_then(|error| Fault::find(error));
@@ -163,7 +164,8 @@ mod tests {
 
     #[test]
     fn outage_is_retried_for_minutes_and_reported_once() {
-        let (busy, unreachable) = (Fault::Busy("busy".to_owned()), Fault::Unreachable("refused".to_owned()));
+        let busy = Fault::Busy("busy".to_owned());
+        let unreachable = Fault::Unreachable("refused".to_owned());
         for (state, fault, expected, report_count) in [
             (State::Unknown, &unreachable, [true, false, false, false, false], 0),
             (State::Unknown, &busy, [true, true, true, false, false], 1),

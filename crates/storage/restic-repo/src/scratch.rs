@@ -133,7 +133,8 @@ pub(crate) struct Table {
 
 impl Table {
     pub(crate) fn new(dir: &Path, record_bytes: usize) -> Self {
-        let (record_bytes, records) = (record_bytes as u64, Log::new(dir));
+        let record_bytes = record_bytes as u64;
+        let records = Log::new(dir);
         Self { record_bytes, records, seed: rand::random(), recent: BTreeSet::new(), runs: Vec::new() }
     }
 
@@ -155,7 +156,8 @@ impl Table {
 
     /// Merges the recent entries and the smallest runs, a range of hashes at a time.
     fn merge(&mut self) -> Result<(), ScratchError> {
-        let (mut kept, mut size) = (self.runs.len(), self.recent.len() as u64 * 8);
+        let mut kept = self.runs.len();
+        let mut size = self.recent.len() as u64 * 8;
         while kept > 0 && self.runs[kept - 1].entries.size() < size * RUN_RATIO {
             kept -= 1;
             size += self.runs[kept].entries.size();
@@ -185,7 +187,8 @@ impl Table {
 
     /// Returns the records with a key and their numbers, oldest first.
     pub(crate) fn find(&self, key: &[u8]) -> Result<Vec<(u32, Vec<u8>)>, ScratchError> {
-        let (hash, mut found) = (self.hash(key), Vec::new());
+        let hash = self.hash(key);
+        let mut found = Vec::new();
         for entry in self.entries(0, hash, hash | u64::from(u32::MAX))? {
             let number = entry as u32;
             let record = self.read(number..number + 1)?;
@@ -235,7 +238,8 @@ mod tests {
     fn records_are_found_with_and_without_a_disk() {
         let dir = tempfile::tempdir().unwrap();
         for dir in [dir.path(), &dir.path().join("missing")] {
-            let (mut table, value) = (Table::new(dir, 101), |number: u32| [number as u8; 97]);
+            let mut table = Table::new(dir, 101);
+            let value = |number: u32| [number as u8; 97];
             // The records of the key 0 span several pages.
             let key = |number: u32| if number.is_multiple_of(7) { 0 } else { number }.to_le_bytes();
             for number in 0..30_000 {

@@ -89,7 +89,9 @@ impl Backend for Sftp {
     }
 
     async fn write(&self, kind: Kind, id: Id, content: PutPayload) -> Result<()> {
-        let (session, path, content) = (self.session().await?, self.path(kind, id), Bytes::from(content));
+        let session = self.session().await?;
+        let path = self.path(kind, id);
+        let content = Bytes::from(content);
         let partial =
             path.with_file_name(format!("{}{PARTIAL_INFIX}{:x}", file_name(&path), rand::random::<u64>()));
         let store = async {

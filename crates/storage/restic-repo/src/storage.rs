@@ -146,7 +146,8 @@ impl Storage {
         offset: u64,
         length: u64,
     ) -> Result<Bytes, StorageError> {
-        let (path, end) = (kind.path(id), offset.saturating_add(length));
+        let path = kind.path(id);
+        let end = offset.saturating_add(length);
         let is_truncated = || self.read(kind, id).is_ok_and(|whole| (whole.len() as u64) < end);
         match self.block_on("read", &path, self.0.backend.read(kind, *id, Some(offset..end))) {
             // Each kind of storage has its own error for a range beyond the end.

@@ -47,7 +47,8 @@ impl Transport {
 
     /// Sends a request and reads the whole response, whatever its status.
     pub(crate) async fn send(&self, request: HttpRequest) -> Result<Response<Bytes>, Fault> {
-        let (url, is_download) = (request.uri().clone(), request.method() == Method::GET);
+        let url = request.uri().clone();
+        let is_download = request.method() == Method::GET;
         let host = url.host().unwrap_or_default();
         // `AWS_PROXY_URL` takes precedence over the general variables.
         let proxy = match self.options.get_config_value(&ClientConfigKey::ProxyUrl) {
@@ -85,7 +86,8 @@ impl Transport {
         proxy: Option<&Proxy>,
         is_download: bool,
     ) -> Result<Client, Box<dyn Error + Send + Sync>> {
-        let (mut clients, key) = (locked(&self.clients), (proxy.cloned(), is_download));
+        let mut clients = locked(&self.clients);
+        let key = (proxy.cloned(), is_download);
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
@@ -152,7 +154,8 @@ fn tls_failure(error: &(dyn Error + 'static), host: &str) -> Option<String> {
 /// Returns the requested bytes of a successful response. A server may ignore the range (RFC 9110, section 14.2), and
 /// `rclone serve s3` applies it but responds with 200.
 pub(crate) fn ranged_body(response: &Response<Bytes>, range: &Range<u64>) -> Result<Bytes, Fault> {
-    let (body, wanted) = (response.body(), range.end - range.start);
+    let body = response.body();
+    let wanted = range.end - range.start;
     let length = body.len() as u64;
     let first = |text: &str| text.strip_prefix("bytes ")?.split_once('-')?.0.parse().ok();
     let stated = response.headers().get(CONTENT_RANGE).and_then(|value| first(value.to_str().ok()?));

@@ -59,7 +59,8 @@ impl Repository {
     ///
     /// Fails if the repository is locked or cannot be read.
     pub fn begin(&self, parents: &[Backup], transfer: Transfer) -> Result<Writer, Error> {
-        let (started_at, lock) = (Timestamp::now(), self.lock()?);
+        let started_at = Timestamp::now();
+        let lock = self.lock()?;
         let index = Index::repair(&self.files).map_err(Error::repository(self.location()))?;
         Ok(Writer {
             repository: self.clone(),
@@ -103,7 +104,9 @@ impl Writer {
             }
             Content::Bytes(bytes) => {
                 let mut node = Node::new(OsStr::new(""), Kind::File);
-                (node.mode, node.links, node.size) = (Some(0o600), 1, bytes.len() as u64);
+                node.mode = Some(0o600);
+                node.links = 1;
+                node.size = bytes.len() as u64;
                 pipeline.progress.add_total(node.size);
                 let chunks = pipeline.cut(0..node.size, None, |segment, offset| {
                     segment.copy_from_slice(&bytes[offset as usize..][..segment.len()]);
@@ -168,7 +171,8 @@ impl Writer {
             total_bytes_processed: totals.bytes,
             ..added
         };
-        let (host, description) = (host.to_owned(), description.to_owned());
+        let host = host.to_owned();
+        let description = description.to_owned();
         let catalog = locked(&self.catalog).clone();
         let backup =
             NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary };
@@ -181,7 +185,8 @@ impl Writer {
             match child {
                 Child::Implied(dir) => {
                     let mut node = Node::new(name, Kind::Dir);
-                    (node.mode, node.subtree) = (Some(0o755), Some(self.store_directory(dir, totals)?));
+                    node.mode = Some(0o755);
+                    node.subtree = Some(self.store_directory(dir, totals)?);
                     tree.push(&node);
                 }
                 Child::Stored(captured) => {

@@ -48,7 +48,8 @@ pub fn continued_original<'b>(
 
 fn machine(data_dir: &Path) -> Option<Machine> {
     let firmware = fs::read_to_string("/sys/class/dmi/id/product_uuid").unwrap_or_default();
-    let (path, metadata) = (data_dir.canonicalize().ok()?, data_dir.metadata().ok()?);
+    let path = data_dir.canonicalize().ok()?;
+    let metadata = data_dir.metadata().ok()?;
     let created =
         metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
     let cards = fs::read_dir("/sys/class/net").into_iter().flatten().flatten().filter_map(|card| {
@@ -72,7 +73,8 @@ fn exists(recorded: &Machine) -> bool {
 impl Context {
     /// Returns the cluster's record of its own backups.
     pub fn ancestry(&self) -> Ancestry {
-        let (machine, world) = (machine(&self.data_dir).unwrap_or_default(), self.informers.world());
+        let machine = machine(&self.data_dir).unwrap_or_default();
+        let world = self.informers.world();
         let Some(system) = world.namespaces.get("", SYSTEM_NAMESPACE) else { return Ancestry::default() };
         // A machine that joins in place of a removed server has its name, but another uid.
         let server = world.nodes.get("", &self.host).map(|node| uid(&node.metadata));

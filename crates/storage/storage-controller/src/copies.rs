@@ -65,9 +65,11 @@ async fn in_repository(
     claim: &str,
 ) -> Result<Vec<StoredCopy>> {
     let repository = cx.open_repository(namespace, repository).await?;
-    let (ancestry, wanted) = (cx.ancestry(), format!("{namespace}/{claim}"));
+    let ancestry = cx.ancestry();
+    let wanted = format!("{namespace}/{claim}");
     blocking(move || {
-        let (mut catalog, mut copies) = (Catalog::new(&repository), Vec::new());
+        let mut catalog = Catalog::new(&repository);
+        let mut copies = Vec::new();
         for backup in repository.list()?.iter().filter(|backup| provenance(&ancestry, backup).is_ancestor()) {
             let found = catalog.volumes_of(backup)?.into_iter().filter(|stored| stored.label() == wanted);
             for StoredVolume { volume, namespace, claim, version, .. } in found {

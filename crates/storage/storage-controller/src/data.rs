@@ -34,7 +34,8 @@ async fn start_session(
     sources: Vec<(Source, PathBuf)>,
 ) -> Result<Session, Error> {
     let connection = connect(cx, node, &writer.transfer().cancel).await?;
-    let (writer, is_trusted) = (Arc::clone(writer), cx.nodes.is_local(node));
+    let writer = Arc::clone(writer);
+    let is_trusted = cx.nodes.is_local(node);
     blocking(move || Session::start(writer, connection, is_trusted, &sources)).await
 }
 

@@ -53,7 +53,8 @@ pub(crate) trait Execute: Operation {
 
 /// Runs an operation until it has no work left or is cancelled.
 pub(crate) async fn drive<O: Execute>(cx: Arc<Context>, object: Arc<O>, cancel: CancellationToken) {
-    let (reference, mut backoff) = (object_ref(&*object), BACKOFF);
+    let reference = object_ref(&*object);
+    let mut backoff = BACKOFF;
     let driver = Driver { cx, object, cancel, epoch: Instant::now() };
     let (mut streak, mut cache) = Default::default();
     while let Some((current, next)) = driver.plan() {
@@ -118,8 +119,8 @@ impl<O: Execute> Driver<O> {
             },
         };
         let plan = result.inspect(|_| streak.succeed()).unwrap_or_else(|(reason, message)| {
-            let (failure, world) =
-                (streak.fail(reason, message, start, self.epoch.elapsed()), self.cx.informers.world());
+            let failure = streak.fail(reason, message, start, self.epoch.elapsed());
+            let world = self.cx.informers.world();
             let current = self.unfinished(&world);
             current.map(|current| current.after_failure(&world, &failure, self.cx.now())).unwrap_or_default()
         });
@@ -159,7 +160,8 @@ impl Context {
         node: &str,
         request: impl Fn(bool) -> F,
     ) -> Result<T, Error> {
-        let (start, mut result) = (Instant::now(), request(false).await.map_err(E::into));
+        let start = Instant::now();
+        let mut result = request(false).await.map_err(E::into);
         while result.is_err()
             && !matches!(&result, Err(Error::Connection(error)) if error.kind() == ErrorKind::Unsupported)
             && object.waits_for_node(&self.informers.world(), node, start.elapsed())
@@ -177,7 +179,8 @@ impl Context {
         work: impl Future<Output = T>,
         mut report: impl FnMut(&mut O::Status, Duration),
     ) -> T {
-        let (done, start) = (CancellationToken::new(), Instant::now());
+        let done = CancellationToken::new();
+        let start = Instant::now();
         // A write in flight is awaited, so that it cannot follow the final status. Its failure is harmless.
         let reports = async {
             while timeout(PROGRESS_INTERVAL, done.cancelled()).await.is_err() {

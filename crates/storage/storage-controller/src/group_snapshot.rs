@@ -51,7 +51,8 @@ impl Execute for GroupSnapshot {
 }
 
 async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, String)]) -> Result<Plan> {
-    let (namespace, number) = (namespace(&group.metadata), group.status.attempts + 1);
+    let namespace = namespace(&group.metadata);
+    let number = group.status.attempts + 1;
     // Connect first, so that no objects are left for a node that is down.
     let connect = |node| cx.reach_node(&**group, node, move |_| cx.nodes.open(node, services::GROUP_COPY));
     let streams = try_join_all(claims.iter().map(|(node, _)| connect(node))).await?;

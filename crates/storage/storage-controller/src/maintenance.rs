@@ -55,7 +55,9 @@ async fn attempt(
     let opening = cx.open_repository(namespace(&run.metadata), &run.spec.repository);
     let repository = with_progress(cx, run, || (0, 0), opening).await?;
     let (report, counters) = watch::channel((0, 0));
-    let (limit, started, cancel) = (bandwidth_limit(cx, run), Instant::now(), cancel.clone());
+    let limit = bandwidth_limit(cx, run);
+    let started = Instant::now();
+    let cancel = cancel.clone();
     let observer = move |done: u64, total| {
         report.send_replace((done, total));
         let allowed_at = Duration::from_secs(done.checked_div(limit.unwrap_or(0)).unwrap_or(0));
@@ -69,7 +71,8 @@ async fn attempt(
         }
     };
     let clock = cx.clock.clone();
-    let (cluster, object) = (cx.ancestry(), Arc::clone(run));
+    let cluster = cx.ancestry();
+    let object = Arc::clone(run);
     let work = blocking(move || {
         execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &clock, &observer)
     });

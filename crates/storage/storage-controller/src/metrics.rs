@@ -96,8 +96,8 @@ pub fn encode_metrics(world: &World, now: Timestamp) -> String {
     }
     for set in world.stateful_sets.iter() {
         if let Some(last) = LastBackup::of(&set.metadata) {
-            let (help, age) =
-                ("Age of the StatefulSet's last complete backup", now.duration_since(last.time));
+            let help = "Age of the StatefulSet's last complete backup";
+            let age = now.duration_since(last.time);
             gauges.set(
                 "statefulset_age_seconds",
                 help,

@@ -60,7 +60,8 @@ async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
     });
     stop.run_until_cancelled(cx.informers.synced()).await;
     crate::csi::snapshots::delete_copies(&cx, |_| true);
-    let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<ObjectRef, CancellationToken>::new());
+    let mut tasks = JoinSet::new();
+    let mut running = BTreeMap::<ObjectRef, CancellationToken>::new();
     while !stop.is_cancelled() {
         running
             .iter()
@@ -68,7 +69,8 @@ async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
             .for_each(|(_, cancel)| cancel.cancel());
         let objects = own_objects(&cx.informers.world());
         for object in objects {
-            let (reference, cancel) = (object.reference(), stop.child_token());
+            let reference = object.reference();
+            let cancel = stop.child_token();
             if !running.contains_key(&reference)
                 && let Some(task) = operation(Arc::clone(&cx), object, cancel.clone())
             {

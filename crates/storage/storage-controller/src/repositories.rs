@@ -88,13 +88,14 @@ impl Context {
                 self.event(&object_ref(object), EventType::Warning, "RepositorySettings", &warning);
             }
         }
-        let (needs_probe, report_outage) =
-            (has_changed || !object.status.initialized, self.outage_reporter(object));
+        let needs_probe = has_changed || !object.status.initialized;
+        let report_outage = self.outage_reporter(object);
         let may_create = object.spec.init && !object.status.initialized;
         let guard = if may_create { Some(Arc::clone(&self.initializing).lock_owned().await) } else { None };
         let remote =
             object.spec.node.clone().filter(|node| *node != self.host).map(|node| self.connector(node));
-        let (url, runtime) = (object.spec.url.clone(), Handle::current());
+        let url = object.spec.url.clone();
+        let runtime = Handle::current();
         let open = move || {
             let _guard = guard;
             let location = match remote {
@@ -125,11 +126,13 @@ impl Context {
 
     /// Returns a function that records an outage in the status. That starts a [`Check`], which clears it afterwards.
     fn outage_reporter(&self, object: &BackupRepository) -> impl Fn(String) + use<> {
-        let (executor, runtime) = (self.executor.clone(), Handle::current());
+        let executor = self.executor.clone();
+        let runtime = Handle::current();
         // The status may have changed by then, so both fields are always written.
         let blank = BackupRepository { metadata: object.metadata.clone(), ..BackupRepository::default() };
         move |message| {
-            let (executor, reason) = (executor.clone(), Reason::Unavailable.as_str().to_owned());
+            let executor = executor.clone();
+            let reason = Reason::Unavailable.as_str().to_owned();
             let plan = blank.update(|status| (status.reason, status.message) = (reason, message));
             runtime.spawn(async move { executor.execute(&plan).await });
         }
@@ -154,7 +157,8 @@ impl Context {
     fn connector(&self, node: String) -> folder::Connect {
         let nodes = Arc::clone(&self.nodes);
         Arc::new(move || {
-            let (nodes, node) = (Arc::clone(&nodes), node.clone());
+            let nodes = Arc::clone(&nodes);
+            let node = node.clone();
             async move {
                 Ok(Box::new(nodes.open(&node, node_rpc::services::BACKUP_FOLDER).await?)
                     as Box<dyn folder::Stream>)

@@ -1,4 +1,4 @@
-//! The nodes' reports on change tracking, and the limits for freezes of volumes without it.
+//! The nodes' reports on change tracking and damaged copies, and the limits for freezes of volumes without it.
 
 use std::fmt;
 use std::time::Duration;
@@ -12,14 +12,16 @@ use crate::group::{MAX_FREEZE_ANNOTATION, freeze_limit, groups};
 
 /// The time for which a forecast is valid. It spans a weekly schedule.
 pub const FORECAST_TTL: Duration = Duration::from_hours(8 * 24);
-/// The time for which a missed write is reported.
-pub const MISSED_WRITE_TTL: Duration = Duration::from_hours(24);
+/// The time for which a missed write or a damaged copy is reported.
+pub const FINDING_TTL: Duration = Duration::from_hours(24);
 /// The advice for a volume without change tracking.
 pub const REMEDY: &str = "move the data to a disk for which `stead check` reports change tracking";
 /// The longest freeze without a warning, unless the pods have chosen a limit.
 const TOLERATED_FREEZE: Duration = Duration::from_secs(5);
+/// A longer freeze of a tracked volume is reported, because a native snapshot would avoid it.
+pub const SLOW_FREEZE: Duration = Duration::from_secs(1);
 
-/// The state of a volume at its last freeze.
+/// The state of a volume at its last freeze, and the findings in its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TrackingReport {
@@ -27,6 +29,24 @@ pub struct TrackingReport {
     pub forecast: Option<Forecast>,
     /// The name of a file in which a scrub has found an unreported change.
     pub missed_write: Option<String>,
+    /// The latest damage to a copy of the volume. Damage that remains takes precedence.
+    pub damage: Option<Damage>,
+    /// The duration of the last freeze, if it listed the files of a tracked volume and exceeded [`SLOW_FREEZE`].
+    pub slow_freeze: Option<Duration>,
+}
+
+/// A block of a copy that has failed its checksum, or cannot be read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Damage {
+    /// The name of a snapshot or of replaced data on the node, or empty for the copy of a standby or a move.
+    pub copy: String,
+    /// The path within the volume.
+    pub file: String,
+    /// The position in the file, in bytes.
+    pub offset: u64,
+    /// Whether the block is restored from the volume.
+    pub is_repaired: bool,
 }
 
 /// The predicted freeze of volumes without change tracking.
@@ -42,7 +62,8 @@ pub struct Forecast {
 
 impl fmt::Display for Forecast {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (seconds, size) = (self.duration.as_millis().div_ceil(1000), format_bytes(self.bytes));
+        let seconds = self.duration.as_millis().div_ceil(1000);
+        let size = format_bytes(self.bytes);
         write!(f, "the pods must be frozen for about {seconds} s to reread {size}, because {}", self.reason)
     }
 }
@@ -62,9 +83,18 @@ impl Forecast {
 
 /// Returns the durations above which a freeze of a PVC's group is reported and refused, if it has pods.
 pub fn thresholds(world: &World, namespace: &str, claim: &str) -> Option<(Duration, Duration)> {
+    limits(world, namespace, claim, TOLERATED_FREEZE)
+}
+
+/// Returns the duration above which a freeze of a PVC's group is reported: `default`, unless its pods have a limit.
+pub fn tolerated_freeze(world: &World, namespace: &str, claim: &str, default: Duration) -> Option<Duration> {
+    limits(world, namespace, claim, default).map(|(tolerated, _)| tolerated)
+}
+
+fn limits(world: &World, namespace: &str, claim: &str, default: Duration) -> Option<(Duration, Duration)> {
     let group = groups(world, namespace).into_iter().find(|group| group.claims.contains(claim))?;
     let pods: Vec<_> = group.pods.iter().filter_map(|pod| Some(&**world.pods.get(namespace, pod)?)).collect();
     let limit = freeze_limit(&pods).ok().filter(|_| !pods.is_empty())?;
     let is_chosen = pods.iter().any(|pod| annotation(&pod.metadata, MAX_FREEZE_ANNOTATION).is_some());
-    Some((if is_chosen { limit / 2 } else { TOLERATED_FREEZE }, limit))
+    Some((if is_chosen { limit / 2 } else { default }, limit))
 }

@@ -9,6 +9,7 @@ pub mod copies;
 pub mod group;
 pub mod manifests;
 pub mod operation;
+pub mod passes;
 pub mod placement;
 pub mod restore;
 pub mod standby;

@@ -7,7 +7,8 @@
 //! does not freeze writers or decide which copy is writable. Neither node trusts the other. The data goes directly
 //! between them after [`Session::connect`], and otherwise through the leader.
 //!
-//! **Invariant: the data and journal of a committed replica always yield the source at a captured instant.**
+//! **Invariant: the data and journal of a committed replica always yield the source at a captured instant. Each page
+//! has a checksum, and one that fails is sent again.**
 
 mod error;
 mod index;

@@ -40,7 +40,13 @@ pub(crate) enum Message {
     /// Has the source send only the staged changes.
     Flush,
     /// Has the target record that it holds this instant.
-    Prepare { captured_at: i64, digest: Hash },
+    Prepare {
+        captured_at: i64,
+        digest: Hash,
+        /// The source's [`Outcome::difference`].
+        #[serde(default)]
+        difference: Option<i64>,
+    },
     /// Has the target apply the prepared instant.
     Commit,
     /// Like [`Message::Index`]. This and the next two messages need [`Outcome::has_origins`] from both nodes.
@@ -91,6 +97,8 @@ pub(crate) enum Detail {
     Fingerprints,
     /// The fingerprints of the segments that the scrub compares next.
     Samples,
+    /// Like [`Detail::Fingerprints`], after which the source compares everything. It needs [`Outcome::can_verify`].
+    Content,
 }
 
 /// The space that a tree takes.
@@ -124,6 +132,10 @@ pub(crate) struct Outcome {
     pub(crate) needs_fingerprints: bool,
     /// From the source: it has not captured an instant.
     pub(crate) is_postponed: bool,
+    /// The node's release has [`Detail::Content`].
+    pub(crate) can_verify: bool,
+    /// From the source: the ID of an unexplained difference, because of which the target keeps what it replaces.
+    pub(crate) difference: Option<i64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]

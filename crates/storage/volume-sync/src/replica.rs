@@ -1,17 +1,27 @@
 //! Operations on a node's replicas. All calls block. Those that change a replica first end its session.
 
+pub(crate) mod differences;
 pub(crate) mod journal;
 pub(crate) mod lock;
 pub(crate) mod origins;
 pub(crate) mod writer;
 
+use std::time::{Duration, Instant};
+
+use fs_tree::entry::display_path;
+use fs_tree::{Item, Root, split};
 use serde::{Deserialize, Serialize};
+use storage_plan::change_tracking::Damage;
 use tokio_util::sync::CancellationToken;
-use volumes::{Replica, VolumeSpec, Volumes};
+use volumes::{Checksums, Replica, VolumeSpec, Volumes};
 
 use crate::Error;
 use journal::Journal;
 use lock::ReplicaLock;
+
+/// Limits the time that a check adds to an outage. The scrub has checked the rest within a week.
+const MAX_CHECK_TIME: Duration = Duration::from_secs(20);
+const CHECKED_BYTES: u64 = 16 << 20;
 
 /// The state of a replica. Times are in nanoseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +84,47 @@ pub fn commit_prepared(volumes: &Volumes, name: &str) -> Result<(), Error> {
     journal.commit()
 }
 
-/// Makes a replica the live volume, with the data of its last commit.
+/// Compares a replica with its checksums for a limited time, and returns the first damage.
+///
+/// # Errors
+///
+/// Fails with [`Error::NoReplica`], or on an I/O error.
+pub fn check(volumes: &Volumes, name: &str) -> Result<Option<Damage>, Error> {
+    let (_lock, mut journal) = open(volumes, name)?;
+    journal.replay()?;
+    let damage = find_damage(&journal.replica)?;
+    journal.set_checked(damage.is_none())?;
+    Ok(damage)
+}
+
+fn find_damage(replica: &Replica) -> Result<Option<Damage>, Error> {
+    if !Checksums::exist(&replica.dir) {
+        return Ok(None);
+    }
+    let started = Instant::now();
+    let root = Root::open(&replica.data_path()?)?;
+    let mut checksums = Checksums::open(&replica.dir);
+    for item in root.scan(false)?.items().filter(Item::is_file) {
+        let file = root.open_file(item.listed)?;
+        fs_tree::drop_cache(&file.file);
+        for part in split(0..file.size, CHECKED_BYTES) {
+            if started.elapsed() > MAX_CHECK_TIME {
+                return Ok(None);
+            }
+            if let Some(page) = checksums.check(&item.path, &file, part).first() {
+                return Ok(Some(Damage {
+                    file: display_path(&item.path),
+                    offset: page.start,
+                    ..Damage::default()
+                }));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Makes a replica the live volume, with the data of its last commit. The leader has decided that, so damage that it
+/// has not ruled out is only reported.
 ///
 /// # Errors
 ///
@@ -85,6 +135,11 @@ pub fn activate(volumes: &Volumes, name: &str) -> Result<(), Error> {
     journal.replay()?;
     if journal.state.captured_at.is_none() {
         return Err(Error::Incomplete { name: name.to_owned() });
+    }
+    if !journal.state.is_checked
+        && let Some(damage) = find_damage(&journal.replica)?
+    {
+        volumes.findings().record_damage(name, &damage);
     }
     journal::clean_up(&journal.replica.activate()?);
     Ok(())

@@ -30,13 +30,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 /// Fails if the stream breaks. Other failures are reported over the stream.
 pub async fn serve(volumes: Volumes, stream: ServiceStream) -> io::Result<()> {
     let (mut reader, mut writer) = tokio::io::split(stream);
-    let ((incoming, input), (output, mut outgoing)) = (mpsc::channel(QUEUE_SIZE), mpsc::channel(QUEUE_SIZE));
+    let (incoming, input) = mpsc::channel(QUEUE_SIZE);
+    let (output, mut outgoing) = mpsc::channel(QUEUE_SIZE);
     let cancel = CancellationToken::new();
     let _cancel_on_drop = cancel.clone().drop_guard();
     let progress = Mutex::new(Reported { done: 0, total: 0, at: Instant::now() });
-    let ((peer, queues), (introduce, introductions)) = (Peer::new(), mpsc::channel(1));
-    let (connecting, is_connected) =
-        (peer::connect(introductions, output.downgrade()), AtomicBool::new(false));
+    let (peer, queues) = Peer::new();
+    let (introduce, introductions) = mpsc::channel(1);
+    let connecting = peer::connect(introductions, output.downgrade());
+    let is_connected = AtomicBool::new(false);
     let leader = Leader { input: Mutex::new(input), output, peer, cancel: cancel.clone(), progress };
     // A session can last for months, so it does not take a thread of the blocking pool.
     std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {

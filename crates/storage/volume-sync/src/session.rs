@@ -71,9 +71,14 @@ pub struct Session {
     is_direct: bool,
     /// Whether the replica has a commit, and nothing has been sent since.
     is_committed: bool,
+    has_commit: bool,
     /// Whether the releases of both nodes know origins.
     pub(crate) has_origins: bool,
     is_scrub_due: bool,
+    /// Whether the releases of both nodes have [`Detail::Content`].
+    pub(crate) can_verify: bool,
+    /// Whether all content has been compared since the last commit.
+    is_verified: bool,
 }
 
 impl Session {
@@ -90,14 +95,18 @@ impl Session {
         target_node: &str,
         target: &VolumeSpec,
     ) -> Result<Self, Error> {
-        let (spec, is_same_node, seed) = (target.clone(), source_node == target_node, rand::random());
-        let (name, is_device) = (spec.name.clone(), spec.is_device());
+        let spec = target.clone();
+        let is_same_node = source_node == target_node;
+        let seed = rand::random();
+        let name = spec.name.clone();
+        let is_device = spec.is_device();
         let compresses = !(nodes.is_local(source_node) && nodes.is_local(target_node));
         let (mut source, mut target) =
             tokio::try_join!(Node::connect(nodes, source_node), Node::connect(nodes, target_node))?;
         let opened = source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
         let request = Message::OpenTarget { spec: Box::new(spec.clone()), is_same_node, seed };
-        let Outcome { is_committed, has_origins, is_scrub_due, .. } = target.call(request).await?;
+        let Outcome { is_committed, has_origins, is_scrub_due, can_verify, .. } =
+            target.call(request).await?;
         Ok(Self {
             source,
             target,
@@ -106,8 +115,11 @@ impl Session {
             phase: Phase::Opened,
             is_direct: false,
             is_committed,
+            has_commit: is_committed,
             has_origins: has_origins && opened.has_origins,
             is_scrub_due,
+            can_verify: can_verify && opened.can_verify,
+            is_verified: false,
         })
     }
 
@@ -119,6 +131,11 @@ impl Session {
     /// Returns whether the replica has a commit, and nothing has been sent since.
     pub fn is_committed(&self) -> bool {
         self.is_committed
+    }
+
+    /// Returns whether the replica has ever been committed.
+    pub fn has_commit(&self) -> bool {
+        self.has_commit
     }
 
     /// Returns a handle that follows the progress.
@@ -146,6 +163,30 @@ impl Session {
         }
         self.phase = if is_unchanged { Phase::Captured } else { Phase::Copied };
         Ok(Pass { sent_bytes, is_unchanged })
+    }
+
+    /// Like [`Session::precopy`], but both nodes read all data, so that the next commit equals the source whatever the
+    /// replica's disk has done to it. This discards the uncommitted changes, which are sent again.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Session::precopy`].
+    pub async fn verify(&mut self) -> Result<Pass, Error> {
+        if std::mem::replace(&mut self.phase, Phase::Broken) == Phase::Broken {
+            return Err(Error::aborted());
+        }
+        // Without origins, an older release compares everything too.
+        self.has_origins &= self.can_verify;
+        self.is_scrub_due = false;
+        self.is_verified = true;
+        self.describe(Detail::Content).await?;
+        self.phase = Phase::Copied;
+        self.precopy().await
+    }
+
+    /// Returns whether [`Session::verify`] has been called since the last commit.
+    pub fn is_verified(&self) -> bool {
+        self.is_verified
     }
 
     /// Stages the remaining changes on the source. The writers must be frozen or stopped until it returns.
@@ -182,8 +223,8 @@ impl Session {
         if self.begin().await? != Phase::Captured {
             return Err(Error::Failed("the volume has not been captured".to_owned()));
         }
-        let (Outcome { digest, .. }, sent_bytes) = self.run_pass(|| Message::Flush).await?;
-        self.target.call(Message::Prepare { captured_at, digest }).await?;
+        let (Outcome { digest, difference, .. }, sent_bytes) = self.run_pass(|| Message::Flush).await?;
+        self.target.call(Message::Prepare { captured_at, digest, difference }).await?;
         self.phase = Phase::Prepared;
         Ok(Pass { sent_bytes, is_unchanged: self.is_committed })
     }
@@ -198,7 +239,10 @@ impl Session {
             return Err(Error::Failed("the copy has not been prepared".to_owned()));
         }
         self.is_scrub_due = self.target.call(Message::Commit).await?.is_scrub_due;
-        (self.phase, self.is_committed) = (Phase::Copied, true);
+        self.phase = Phase::Copied;
+        self.is_committed = true;
+        self.has_commit = true;
+        self.is_verified = false;
         Ok(())
     }
 
@@ -223,7 +267,8 @@ impl Session {
     async fn run_pass(&mut self, request: fn() -> Message) -> Result<(Outcome, u64), Error> {
         for is_repeated in [false, true] {
             if is_repeated {
-                self.describe(Detail::Fingerprints).await?;
+                // The description discards the repairs of a verification.
+                self.describe(if self.is_verified { Detail::Content } else { Detail::Fingerprints }).await?;
             }
             let (outcome, sent_bytes) = match request() {
                 request @ (Message::Sync | Message::Flush) => self.send_changes(request).await?,

@@ -1,7 +1,9 @@
 //! The source's end of a session. Between passes it holds no descriptor of the volume.
 
+mod compare;
 mod diff;
 mod output;
+mod pass;
 mod plan;
 
 use std::fs;
@@ -9,8 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use blocks::hash::Hash;
-use fs_tree::{Root, Stage};
+use fs_tree::{Baseline, Listing, Root, Stage};
 use move_agent::change::Format;
 use volumes::Volumes;
 
@@ -19,16 +20,10 @@ use crate::index::records::{IndexDecoder, Sample};
 use crate::origin::hash_numbers;
 use crate::protocol::{Detail, Frame, Message, Outcome};
 use crate::serve::Leader;
+use crate::tree::Measures;
 use crate::{Error, tree};
-use diff::Diff;
 use output::{Output, Spool};
-use plan::Read;
-
-/// A capture that may be postponed reads at most this much of files whose marks have become invalid.
-const MAX_DOUBTFUL_BYTES: u64 = 16 << 20;
-/// The target reads its whole replica only if that may avoid sending this fraction of it, and this many bytes.
-const UNKNOWN_FRACTION: u64 = 16;
-const MIN_UNKNOWN_BYTES: u64 = 1 << 20;
+use pass::Summary;
 
 pub(crate) struct Source {
     volumes: Volumes,
@@ -42,26 +37,25 @@ pub(crate) struct Source {
     has_fingerprints: bool,
     /// The samples for the next live pass.
     samples: Vec<Sample>,
+    /// Whether the next pass compares all content, regardless of marks and versions.
+    must_compare: bool,
+    /// The latest unexplained difference at the end of the last such pass.
+    compared_after: Option<i64>,
+    /// The latest one from before this session, which the last one has probably compared everything for.
+    inherited: Option<i64>,
+    /// The latest one for which the target has kept all pages that differed.
+    kept_after: Option<i64>,
     passes: u64,
-    /// The digest of the last listing.
-    digest: Hash,
+    /// Those of the last complete listing.
+    measures: Measures,
+    /// The last pass, if it was live and the index is still its result.
+    baseline: Option<Baseline>,
+    /// The listing of a capture that has visited only the changed entries.
+    unmeasured: Option<Listing>,
     /// The captured changes. The index includes them, so they precede any later ones.
     spool: Option<Spool>,
     /// A captured instant that has not been read yet.
     snapshot: Option<Root>,
-}
-
-/// The result of a pass.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Summary {
-    NothingRead,
-    /// All files that were read have a mark or a settled version.
-    Proven,
-    Unproven,
-    /// The pass did not run, because it would send much that the replica may have.
-    NeedsFingerprints,
-    /// The pass did not run, because it would read much during a freeze.
-    Postponed,
 }
 
 /// The place and identity of a volume's data.
@@ -104,6 +98,7 @@ impl Source {
             return Err(Error::Failed(format!("volume {name} and its copy must have the same volumeMode")));
         }
         let format = Format { compresses, ..tree::FORMAT };
+        let inherited = pass::latest_difference(&volumes, &name);
         Ok(Self {
             volumes,
             name,
@@ -113,8 +108,14 @@ impl Source {
             has_origins: false,
             has_fingerprints: false,
             samples: Vec::new(),
+            must_compare: false,
+            compared_after: inherited,
+            inherited,
+            kept_after: None,
             passes: 0,
-            digest: Hash::default(),
+            measures: Measures::default(),
+            baseline: None,
+            unmeasured: None,
             spool: None,
             snapshot: None,
         })
@@ -134,7 +135,7 @@ impl Source {
                 _ => Err(Error::unexpected_message()),
             };
             self.check_location()?;
-            leader.send(Message::Done(Outcome { digest: self.digest, ..outcome? }))?;
+            leader.send(Message::Done(Outcome { digest: self.measures.digest, ..outcome? }))?;
         }
     }
 
@@ -149,11 +150,18 @@ impl Source {
     }
 
     fn receive_index(&mut self, leader: &Leader, detail: Option<Detail>) -> Result<Outcome, Error> {
-        let (mut decoder, is_index) = (IndexDecoder::new(self.index.seed), detail != Some(Detail::Samples));
+        let mut decoder = IndexDecoder::new(self.index.seed);
+        let is_index = detail != Some(Detail::Samples);
         if is_index {
-            (self.index, self.spool) = (Index::new(self.index.seed), None);
-            (self.has_origins, self.has_fingerprints) =
-                (detail.is_some(), detail == Some(Detail::Fingerprints));
+            self.index = Index::new(self.index.seed);
+            self.spool = None;
+            self.baseline = None;
+            self.unmeasured = None;
+            self.has_origins = detail.is_some();
+            self.has_fingerprints = matches!(detail, Some(Detail::Fingerprints | Detail::Content));
+            // The target discards the repairs of a comparison that has not been committed.
+            self.must_compare = detail == Some(Detail::Content);
+            self.compared_after = self.kept_after.or(self.inherited);
         }
         loop {
             match leader.receive()? {
@@ -161,6 +169,9 @@ impl Source {
                 Frame::Message(Message::Done(_)) => break,
                 Frame::Message(_) => return Err(Error::unexpected_message()),
             }
+        }
+        if let Some((path, offset)) = &decoder.damage {
+            self.report_damage(path, *offset);
         }
         if is_index {
             self.index = decoder.index;
@@ -174,7 +185,10 @@ impl Source {
     /// Returns an output to the leader or to `stage`, after writing the captured changes to it.
     fn output<'a>(&mut self, leader: &'a Leader, stage: Option<Stage>) -> Result<Output<'a>, Error> {
         let mut output = Output::new(leader, self.format, self.has_origins, stage);
-        if let Some(spool) = self.spool.take() {
+        if let Some(mut spool) = self.spool.take() {
+            if let Some(measures) = self.measure_capture()? {
+                spool.set_usage(measures.usage);
+            }
             output.drain(spool, &mut self.index)?;
         }
         Ok(output)
@@ -189,18 +203,20 @@ impl Source {
 
     fn precopy(&mut self, leader: &Leader) -> Result<Outcome, Error> {
         let mut output = self.output(leader, None)?;
-        let mut pass = |output: &mut Output<'_>| {
-            self.open_root().and_then(|root| self.pass(&root, output, &Message::Sync))
-        };
-        let mut summary = pass(&mut output)?;
-        if !output.has_changes && summary == Summary::Proven {
+        let mut summary = self.live_pass(&mut output)?;
+        if summary != Summary::NeedsFingerprints && self.is_in_doubt() {
+            summary = Summary::NeedsFingerprints;
+        } else if !output.has_changes && summary == Summary::Proven {
             // The content was the same. Check that it did not change while it was being read.
-            summary = pass(&mut output)?;
+            summary = self.live_pass(&mut output)?;
         }
-        Ok(Outcome {
-            is_settled: !output.has_changes && summary == Summary::NothingRead,
-            ..outcome(summary, &output)
-        })
+        let is_settled = !output.has_changes && summary == Summary::NothingRead;
+        Ok(Outcome { is_settled, ..outcome(summary, &output) })
+    }
+
+    fn live_pass(&mut self, output: &mut Output<'_>) -> Result<Summary, Error> {
+        let root = self.open_root()?;
+        self.pass(&root, output, &Message::Sync)
     }
 
     fn capture(&mut self, leader: &Leader, request: &Message) -> Result<Outcome, Error> {
@@ -217,44 +233,16 @@ impl Source {
     }
 
     fn flush(&mut self, leader: &Leader) -> Result<Outcome, Error> {
-        let (mut output, mut summary) = (self.output(leader, None)?, Summary::NothingRead);
+        let mut output = self.output(leader, None)?;
+        let mut summary = Summary::NothingRead;
         if let Some(snapshot) = self.snapshot.take() {
             summary = self.pass(&snapshot, &mut output, &Message::Flush)?;
             self.snapshot = (summary == Summary::NeedsFingerprints).then_some(snapshot);
         }
-        Ok(outcome(summary, &output))
-    }
-
-    fn pass(&mut self, root: &Root, output: &mut Output<'_>, request: &Message) -> Result<Summary, Error> {
-        let is_live = *request == Message::Sync;
-        let listing = root.scan(is_live)?;
-        let measures = tree::measure(&listing)?;
-        (self.digest, self.passes) = (measures.digest, self.passes + 2);
-        let (index, samples, pass, tree) =
-            (&mut self.index, &std::mem::take(&mut self.samples), self.passes, self.location.id);
-        let mut diff =
-            Diff { root, listing: &listing, measures, index, output, samples, pass, tree, is_live };
-        let (shrinkage, plan) = (diff.match_paths()?, diff.plan()?);
-        let needs_fingerprints = !std::mem::take(&mut self.has_fingerprints)
-            && self.has_origins
-            && plan.unknown_bytes > (measures.usage.bytes / UNKNOWN_FRACTION).max(MIN_UNKNOWN_BYTES);
-        if *request == Message::TryCapture && (needs_fingerprints || plan.doubtful_bytes > MAX_DOUBTFUL_BYTES)
-        {
-            return Ok(Summary::Postponed);
-        }
-        if needs_fingerprints {
-            return Ok(Summary::NeedsFingerprints);
-        }
-        let summary = if plan.reads.contains(&Read::Unsettled) {
-            Summary::Unproven
-        } else if plan.read_bytes > 0
-            || plan.reads.iter().any(|read| matches!(read, Read::Tracked | Read::Settled))
-        {
-            Summary::Proven
-        } else {
-            Summary::NothingRead
-        };
-        diff.write(&shrinkage, plan).map(|()| summary)
+        let difference = self.latest_difference().filter(|time| Some(*time) != self.kept_after);
+        self.kept_after = self.compared_after;
+        self.baseline = None;
+        Ok(Outcome { difference, ..outcome(summary, &output) })
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) struct Target {
     replay_bytes: u64,
     /// The scrub's cursor after the next commit.
     scrubbed_until: u64,
+    /// Whether the source has compared all content, so that the next commit repairs any damage.
+    is_compared: bool,
     _lock: ReplicaLock,
 }
 
@@ -60,14 +62,15 @@ impl Target {
         journal.replay()?;
         journal.unprepare()?;
         journal.remove_unused()?;
-        let (usage, next_usage) = Default::default();
+        journal.set_checked(false)?;
         Ok(Self {
             scrubbed_until: journal.state.scrubbed_until,
             journal,
             spec: spec.clone(),
             is_same_node,
-            usage,
-            next_usage,
+            usage: Usage::default(),
+            next_usage: Usage::default(),
+            is_compared: false,
             replay_bytes: 0,
             _lock: lock,
         })
@@ -93,7 +96,10 @@ impl Target {
                 Message::Describe(Detail::Samples) => self.send_samples(leader, seed)?,
                 Message::Describe(detail) => self.send_index(leader, seed, Some(detail))?,
                 Message::Sync => self.receive_passes(leader)?,
-                Message::Prepare { captured_at, digest } => {
+                Message::Prepare { captured_at, digest, difference } => {
+                    if let Some(id) = difference {
+                        self.journal.keep_replaced(id)?;
+                    }
                     if self.replay_bytes > 0 {
                         replica.check_space(self.replay_bytes)?;
                     }
@@ -102,6 +108,7 @@ impl Target {
                 Message::Commit => {
                     self.journal.state.scrubbed_until = self.scrubbed_until;
                     self.journal.commit()?;
+                    self.journal.set_checked(std::mem::take(&mut self.is_compared))?;
                     self.journal.replica.set_lineage(&self.spec.lineage)?;
                     self.finish_commit()?;
                 }
@@ -119,7 +126,8 @@ impl Target {
     }
 
     fn finish_commit(&mut self) -> Result<(), Error> {
-        (self.usage, self.replay_bytes) = (self.next_usage, 0);
+        self.usage = self.next_usage;
+        self.replay_bytes = 0;
         let replica = &self.journal.replica;
         if origins::needs_compaction(&replica.dir, self.usage.inodes) {
             let compacted = origins::compact(&replica.dir, &Root::open(&replica.data_path()?)?.scan(false)?);
@@ -148,8 +156,9 @@ impl Target {
 
     fn receive_pass(&mut self, leader: &Leader) -> Result<(), Error> {
         let replica = &self.journal.replica;
-        let (data, mut decoder, mut reserve) =
-            (replica.data_path()?, Decoder::new(tree::FORMAT), Reserve::new(replica));
+        let data = replica.data_path()?;
+        let mut decoder = Decoder::new(tree::FORMAT);
+        let mut reserve = Reserve::new(replica);
         let mut destination = if self.is_committed() {
             reserve.take(1)?;
             Destination::Journal(self.journal.create_pass()?)

@@ -2,6 +2,7 @@
 
 mod contract;
 mod costs;
+mod damage;
 mod direct;
 mod faults;
 mod harness;

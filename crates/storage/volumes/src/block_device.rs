@@ -160,7 +160,8 @@ mod tests {
     /// Returns the error for a device with these bytes, and checks that it is unchanged.
     fn refusal(content: &[(usize, &[u8])], fs_type: Option<&str>, may_format: bool) -> String {
         let dir = tempfile::tempdir().unwrap();
-        let (path, mut bytes) = (dir.path().join("device"), vec![0; SIZE]);
+        let path = dir.path().join("device");
+        let mut bytes = vec![0; SIZE];
         for (offset, data) in content {
             bytes[*offset..][..data.len()].copy_from_slice(data);
         }

@@ -282,7 +282,7 @@ impl Volumes {
         }
     }
 
-    fn on_default_disk(&self) -> Volumes {
+    pub(crate) fn on_default_disk(&self) -> Volumes {
         Volumes { dir: self.table.default_dir.clone(), disk: None, ..self.clone() }
     }
 

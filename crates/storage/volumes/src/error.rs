@@ -232,9 +232,21 @@ pub enum VolumeError {
     /// A file's extended attributes exceed the limit of the copy's file system. No retry helps.
     #[error("{0}")]
     AttributesTooLarge(io::Error),
+    /// A snapshot fails its checksums. No retry helps.
+    #[error("{0}")]
+    Damaged(io::Error),
+    /// The disk has space neither for a copy of the snapshot, nor for an undo journal.
+    #[error("the rollback needs {} more on the file system of {}, and has changed nothing: free that space, or delete \
+         other snapshots", format_bytes(*missing), path.display())]
+    NoSpaceForRollback {
+        /// The missing bytes.
+        missing: u64,
+        /// The volumes directory.
+        path: PathBuf,
+    },
     /// The directory has nothing to extract.
-    #[error("{} has no packed snapshot: name a directory with the files map and blocks, or copy its data or image \
-         directly", path.display())]
+    #[error("{} has no packed snapshot, and none with checksums: name a snapshot's directory, or copy its data or \
+         image directly", path.display())]
     NotPacked {
         /// The directory.
         path: PathBuf,

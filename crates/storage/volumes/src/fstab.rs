@@ -73,7 +73,8 @@ mod tests {
     #[test]
     fn a_link_to_an_unmounted_disk_is_followed() {
         let home = tempfile::tempdir().unwrap();
-        let (disk, link) = (resolve(&home.path().join("disk")), home.path().join("link"));
+        let disk = resolve(&home.path().join("disk"));
+        let link = home.path().join("link");
         fs::create_dir(&disk).unwrap();
         std::os::unix::fs::symlink(&disk, &link).unwrap();
         let fstab = format!("/dev/b {} ext4", disk.display().to_string().replace(' ', r"\040"));

@@ -36,7 +36,8 @@ const MAX_HEADROOM: u64 = 1 << 30;
 impl Volumes {
     /// Creates the image if it does not exist.
     pub(crate) fn create_image(&self, dir: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
-        let (image, temporary) = (dir.join(IMAGE), dir.join("image.new"));
+        let image = dir.join(IMAGE);
+        let temporary = dir.join("image.new");
         if image.exists() {
             return Ok(());
         }
@@ -293,7 +294,8 @@ impl Volumes {
 
     /// Checks that `bytes` more can be allocated.
     pub(crate) fn check_space(&self, name: &str, bytes: u64) -> Result<(), VolumeError> {
-        let (space, headroom) = (self.space()?, self.headroom()?);
+        let space = self.space()?;
+        let headroom = self.headroom()?;
         if bytes.saturating_add(headroom) <= space.available {
             Ok(())
         } else {
@@ -302,7 +304,8 @@ impl Volumes {
     }
 
     fn no_space_error(&self, name: &str, needed: u64) -> Result<VolumeError, VolumeError> {
-        let (Space { available, .. }, headroom) = (self.space()?, self.headroom()?);
+        let Space { available, .. } = self.space()?;
+        let headroom = self.headroom()?;
         Ok(VolumeError::NoSpace {
             name: name.to_owned(),
             needed,

@@ -176,7 +176,8 @@ pub fn detach_below(dir: &Path) -> Result<(), VolumeError> {
     for line in text.split(|byte| *byte == b'\n') {
         let mut fields = line.split(|byte| *byte == b' ').skip(1);
         let (Some(path), Some(b"nfs" | b"nfs4")) = (fields.next(), fields.next()) else { continue };
-        let (path, running) = (PathBuf::from(mounts::unescape(path)), running.clone());
+        let path = PathBuf::from(mounts::unescape(path));
+        let running = running.clone();
         if path.starts_with(&dir) {
             let detach = move || {
                 let _ = unmount(&path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);

@@ -257,7 +257,8 @@ impl Volumes {
     /// Fails if the volume is missing or in use, or any disk has the new name.
     pub fn rename(&self, name: &str, new_name: &str) -> Result<(), VolumeError> {
         let disk = self.locate(name)?;
-        let (from, to) = (disk.volume_dir(name)?, disk.volume_dir(new_name)?);
+        let from = disk.volume_dir(name)?;
+        let to = disk.volume_dir(new_name)?;
         if !from.exists() {
             return Err(VolumeError::Missing { name: name.to_owned(), path: from });
         }
@@ -283,7 +284,8 @@ impl Volumes {
     /// Checks that an image fits the file system's total size. Directories are exempt: their size is only recorded, and
     /// many manifests request sizes meant for larger disks.
     pub(crate) fn check_total(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
-        let (capacity, total) = (spec.capacity_bytes, self.space()?.total);
+        let capacity = spec.capacity_bytes;
+        let total = self.space()?.total;
         if spec.backing == Backing::Directory || capacity <= total {
             return Ok(());
         }
@@ -304,8 +306,10 @@ impl Volumes {
     ///
     /// Fails if statvfs fails.
     pub fn space(&self) -> Result<Space, VolumeError> {
-        let stat = rustix::fs::statvfs(&self.dir).map_err(VolumeError::io("stat", &self.dir))?;
-        Ok(Space { total: stat.f_blocks * stat.f_frsize, available: stat.f_bavail * stat.f_frsize })
+        // Unlike rustix, nix calls libc, in whose place the storage simulator reports a full disk.
+        let stat = nix::sys::statvfs::statvfs(&self.dir).map_err(VolumeError::io("stat", &self.dir))?;
+        let block_bytes = stat.fragment_size();
+        Ok(Space { total: stat.blocks() * block_bytes, available: stat.blocks_available() * block_bytes })
     }
 
     pub(crate) fn volume_dir(&self, name: &str) -> Result<PathBuf, VolumeError> {

@@ -43,7 +43,8 @@ impl Volumes {
     ///
     /// Fails on an I/O error.
     pub fn set_placement(&self, name: &str, placement: &Placement) -> Result<(), VolumeError> {
-        let (path, temporary) = (self.link_path(PREFIX, name)?, self.link_path(TEMPORARY_PREFIX, name)?);
+        let path = self.link_path(PREFIX, name)?;
+        let temporary = self.link_path(TEMPORARY_PREFIX, name)?;
         // If a leftover cannot be removed, the next call reports that.
         let _ = fs::remove_file(&temporary);
         let written = symlink(placement.to_string(), &temporary).and_then(|()| fs::rename(&temporary, &path));

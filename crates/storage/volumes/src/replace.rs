@@ -16,7 +16,7 @@ use storage_plan::copies::Version;
 use crate::files::{ensure_dir, entries, sync};
 use crate::image::IMAGE;
 use crate::persistent::DATA;
-use crate::{VolumeError, VolumeSpec, Volumes, packed, record};
+use crate::{Backing, VolumeError, VolumeSpec, Volumes, Writers, packed, record};
 
 /// The file in a volume's directory that identifies the operation that supplied its data.
 const MARKER: &str = "restored-by";
@@ -56,12 +56,17 @@ pub enum ReplaceStep {
 
 impl Volumes {
     /// Executes a step. `external` is the directory or device of a PV that stead did not provision. No process may use
-    /// the PV during a commit.
+    /// the PV during a commit. Staging ends early if the `requester` no longer wants it.
     ///
     /// # Errors
     ///
     /// Fails if the source of the data is missing, the disk is full, or on an I/O error.
-    pub fn replace(&self, request: &ReplaceRequest, external: Option<&Path>) -> Result<(), VolumeError> {
+    pub fn replace(
+        &self,
+        request: &ReplaceRequest,
+        external: Option<&Path>,
+        requester: &dyn Writers,
+    ) -> Result<(), VolumeError> {
         let ReplaceRequest { volume, staged, step } = request;
         match step {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
@@ -69,15 +74,16 @@ impl Volumes {
                 // The snapshot may have expired since an earlier attempt, whose copy is kept.
                 let Version { lineage, time } = self.describe(snapshot).unwrap_or_default().version();
                 let disk = self.target_disk(staged)?;
-                disk.stage_snapshot(&VolumeSpec { lineage, time: Some(time), ..staged.clone() }, snapshot)?;
-                disk.prepare_exchange(volume, &staged.name)
+                let spec = VolumeSpec { lineage, time: Some(time), ..staged.clone() };
+                disk.stage_snapshot(&spec, snapshot, requester)?;
+                disk.prepare_exchange(volume, &staged.name, requester)
             }
             ReplaceStep::StageTrashed => {
                 if !self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists() {
                     self.undelete_as(&staged.name, &staged.name)?;
                 }
                 // The volume may have moved to another disk since its data was replaced.
-                self.target_disk(staged)?.prepare_exchange(volume, &staged.name)
+                self.target_disk(staged)?.prepare_exchange(volume, &staged.name, requester)
             }
             ReplaceStep::Trash => self.delete(&staged.name, SystemTime::now()).map(drop),
             ReplaceStep::Purge => self.purge(&staged.name),
@@ -95,19 +101,24 @@ impl Volumes {
     }
 
     fn exchange(&self, volume: &str, staged: &VolumeSpec, operation: &str) -> Result<(), VolumeError> {
-        let (live_dir, staged_dir) = (self.find_dir(volume)?, self.volume_dir(&staged.name)?);
+        let live_dir = self.find_dir(volume)?;
+        let staged_dir = self.volume_dir(&staged.name)?;
         let now = staged.time.unwrap_or_else(Timestamp::now);
         if !is_marked(&live_dir, operation) {
             let _lock = live_dir.exists().then(|| packed::lock(&live_dir)).transpose()?;
-            self.unpack_staged(volume, &staged.name)?;
+            let patched = self.unpack_or_patch(volume, &staged.name)?;
             // The PVC may have been expanded since the staged volume was created.
-            if self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {
+            if patched.is_none() && self.describe(&staged.name)?.capacity_bytes < staged.capacity_bytes {
                 self.grow(&staged.name, staged.capacity_bytes)?;
                 self.grow_file_system(&staged.name)?;
             }
             if !is_marked(&staged_dir, operation) {
-                let spec = self.describe(&staged.name)?;
-                record::write(&staged_dir, &VolumeSpec { lineage: spec.version().fork(now), ..spec })?;
+                let mut spec = self.describe(&staged.name)?;
+                spec.lineage = spec.version().fork(now);
+                if spec.backing == Backing::Directory {
+                    spec.capacity_bytes = spec.capacity_bytes.max(staged.capacity_bytes);
+                }
+                record::write(&staged_dir, &spec)?;
                 mark(&staged_dir, operation)?;
             }
             self.close_image(&staged.name, &staged_dir)?;
@@ -116,7 +127,13 @@ impl Volumes {
             let flags = if live_dir.exists() { RenameFlags::EXCHANGE } else { RenameFlags::NOREPLACE };
             renameat_with(CWD, &staged_dir, CWD, &live_dir, flags)
                 .map_err(VolumeError::io("replace", &live_dir))?;
+            if let Some(patched) = patched {
+                sync(&self.dir)?;
+                self.finish_patch(volume, &patched)?;
+            }
         }
+        // An earlier attempt may have ended before the patched files were back.
+        self.unpack(volume, 0)?;
         sync(&self.dir)?;
         for (dir, name, time) in [(&live_dir, volume, None), (&staged_dir, &staged.name, Some(now))] {
             if let Some(spec) = record::read(dir) {
@@ -141,7 +158,8 @@ impl Volumes {
         let path = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
         let copy = if staged.is_device() { copy_device } else { Self::mirror };
         let data = dir.join(if staged.is_device() { IMAGE } else { DATA });
-        let (incoming, saving) = (dir.join("incoming"), dir.join("saving"));
+        let incoming = dir.join("incoming");
+        let saving = dir.join("saving");
         if !is_marked(&dir, operation) {
             if !incoming.exists() {
                 rename(&data, &incoming, &dir)?;
@@ -155,7 +173,8 @@ impl Volumes {
                 copy(&path, &saving)?;
                 rename(&saving, &data, &dir)?;
             }
-            copy(&incoming, &path)?;
+            // A failure leaves the volume as it was, unless the saved data cannot be written either.
+            copy(&incoming, &path).or_else(|error| copy(&data, &path).and(Err(error)))?;
             mark(&dir, operation)?;
         }
         if incoming.exists() {
@@ -231,9 +250,9 @@ mod tests {
             fs::write(volumes.provision(&spec("staged")).unwrap().join("new"), "").unwrap();
             for (operation, expected) in [("restore", "new"), ("undo", "old")] {
                 for _ in 0..2 {
-                    volumes.replace(&request(ReplaceStep::StageTrashed), external).unwrap();
-                    volumes.replace(&commit(operation), external).unwrap();
-                    volumes.replace(&commit(operation), external).unwrap();
+                    volumes.replace(&request(ReplaceStep::StageTrashed), external, &NoWriters).unwrap();
+                    volumes.replace(&commit(operation), external, &NoWriters).unwrap();
+                    volumes.replace(&commit(operation), external, &NoWriters).unwrap();
                     assert_eq!(entries(&live).unwrap(), [expected], "{operation}, external: {is_external}");
                 }
             }
@@ -256,7 +275,9 @@ mod tests {
             (ReplaceStep::StageTrashed, Relation::Newer),
         ] {
             let commit = ReplaceStep::Commit { operation: format!("{stage:?}"), keep_empty: true };
-            [stage, commit].into_iter().for_each(|step| volumes.replace(&request(step), None).unwrap());
+            [stage, commit]
+                .into_iter()
+                .for_each(|step| volumes.replace(&request(step), None, &NoWriters).unwrap());
             volumes.provision(&spec("live")).unwrap();
             let [live, snapshot, replaced] = &volumes.copies().unwrap()[..] else { panic!("three copies") };
             assert_eq!([live.role, snapshot.role, replaced.role], [Role::Live, Role::Snapshot, Role::Trash]);
@@ -276,7 +297,7 @@ mod tests {
         for (dir, text) in [(&saved, "old"), (&incoming, "new"), (&live, "n")] {
             fs::write(dir.join("row"), text).unwrap();
         }
-        volumes.replace(&commit("restore"), Some(&live)).unwrap();
+        volumes.replace(&commit("restore"), Some(&live), &NoWriters).unwrap();
         assert_eq!(fs::read(live.join("row")).unwrap(), b"new");
         assert_eq!(fs::read(volumes.trash().unwrap()[0].dir.join("data/row")).unwrap(), b"old");
     }
@@ -287,7 +308,7 @@ mod tests {
         let live = volumes.provision(&spec("live")).unwrap();
         fs::write(live.join("old"), "").unwrap();
         for external in [None, Some(live.as_path())] {
-            assert!(volumes.replace(&commit("restore"), external).is_err());
+            assert!(volumes.replace(&commit("restore"), external, &NoWriters).is_err());
             assert_eq!(entries(&live).unwrap(), ["old"]);
         }
     }

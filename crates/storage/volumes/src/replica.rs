@@ -175,7 +175,8 @@ impl Replica {
     }
 
     fn update(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
-        let (Self { disk, dir, .. }, image) = (self, self.dir.join(IMAGE));
+        let Self { disk, dir, .. } = self;
+        let image = self.dir.join(IMAGE);
         if spec.backing == Backing::Image && spec.capacity_bytes > self.spec.capacity_bytes {
             disk.grow_image(&spec.name, &image, whole_pages(spec.capacity_bytes))?;
             match disk.grow_file_system_in(&spec.name, dir) {

@@ -41,7 +41,8 @@ impl Volumes {
         let received = self.replica(name).and_then(|replica| Some(read(&replica.dir.join(RECEIVED))?.0));
         let Ok(dir) = self.find_dir(name) else { return SyncMarks { received, ..SyncMarks::default() } };
         let sent = entries(&dir).unwrap_or_default().into_iter().filter_map(|link| {
-            let (target, (mark, newest)) = (link.strip_prefix(SENT_PREFIX)?, read(&dir.join(&link))?);
+            let target = link.strip_prefix(SENT_PREFIX)?;
+            let (mark, newest) = read(&dir.join(&link))?;
             Some((target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(&dir, newest)))))
         });
         SyncMarks { sent: sent.collect(), received }
@@ -86,7 +87,8 @@ fn read(link: &Path) -> Option<(SyncMark, Option<u64>)> {
 
 /// The link is short enough to need no data block on a full disk.
 fn write(dir: &Path, name: &str, mark: SyncMark, newest: Option<u64>) -> Result<(), VolumeError> {
-    let (link, temporary) = (dir.join(name), dir.join("synced.new"));
+    let link = dir.join(name);
+    let temporary = dir.join("synced.new");
     // If a leftover cannot be removed, the next call reports that.
     let _ = fs::remove_file(&temporary);
     let written = symlink(serde_json::json!([mark.generation, mark.time, newest]).to_string(), &temporary);
@@ -101,7 +103,8 @@ mod tests {
 
     #[test]
     fn deleting_all_files_empties_a_volume_and_replacing_them_does_not() {
-        let ((_dir, volumes), mark) = (open(), SyncMark { generation: 1, time: 2 });
+        let (_dir, volumes) = open();
+        let mark = SyncMark { generation: 1, time: 2 };
         let data = volumes.provision(&spec("v")).unwrap();
         let check = |change: &dyn Fn() -> io::Result<()>, is_emptied| {
             volumes.set_sync_mark("v", "b", mark).unwrap();

@@ -9,7 +9,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
 use crate::error::VolumeError;
@@ -20,7 +20,7 @@ use crate::tree;
 
 /// The trash directory. It cannot collide with a volume, whose name begins with a letter or digit. It is inside the
 /// volumes directory, so that deletion is a rename.
-const TRASH: &str = ".trash";
+pub(crate) const TRASH: &str = ".trash";
 /// The empty file in an entry that does not expire, because it may be the newest copy of its volume.
 const HELD: &str = "held";
 
@@ -200,6 +200,7 @@ impl Volumes {
         for disk in self.available_disks() {
             removed.extend(disk.empty_trash_of_disk(now, retention)?);
             disk.free_unused_blocks();
+            disk.remove_abandoned_patches()?;
         }
         removed.sort();
         Ok(removed)
@@ -260,8 +261,17 @@ impl Volumes {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(VolumeError::io("open", &trash)(error)),
         };
-        flock(&directory, FlockOperation::LockExclusive).map_err(VolumeError::io("lock", &trash))?;
+        directory.lock().map_err(VolumeError::io("lock", &trash))?;
         Ok(Some(directory))
+    }
+}
+
+/// Exempts a copy from expiry, now or once it is in the trash.
+pub(crate) fn hold(dir: &Path) -> Result<(), VolumeError> {
+    match File::create(dir.join(HELD)) {
+        // It has been removed or moved meanwhile.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        created => created.map_err(VolumeError::io("write to", dir)).and_then(|_| sync(dir)),
     }
 }
 

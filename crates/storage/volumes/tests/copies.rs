@@ -23,7 +23,8 @@ const HOST_FILE_SYSTEMS: [(&str, bool); 2] = [("xfs", true), ("ext4", false)];
 fn on_each_file_system(mib: u64, test: impl Fn(&Volumes, &Path, bool) + Send + Sync) {
     for (fs_type, supports_reflink) in HOST_FILE_SYSTEMS {
         in_mount_namespace(|dir| {
-            let (image, mount) = (dir.join("host"), dir.join("mount"));
+            let image = dir.join("host");
+            let mount = dir.join("mount");
             File::create(&image).unwrap().set_len(mib * MIB).unwrap();
             fs::create_dir(&mount).unwrap();
             run(Command::new(format!("mkfs.{fs_type}")).arg("-q").arg(&image));
@@ -147,6 +148,14 @@ fn create_sample_files(data: &Path) -> Vec<PathBuf> {
     all.map(PathBuf::from).to_vec()
 }
 
+/// Returns a temporary directory, and the files of a snapshot within it.
+fn extracted(dir: &Path, snapshot: &str) -> (tempfile::TempDir, PathBuf) {
+    let scratch = tempfile::tempdir_in(dir.parent().unwrap()).unwrap();
+    let files = scratch.path().join("files");
+    volumes::extract(&dir.join(snapshot), &files, volumes::OnDamage::Fail).unwrap();
+    (scratch, files)
+}
+
 #[test]
 #[ignore = "needs root"]
 fn copy_preserves_metadata_links_and_holes() {
@@ -159,9 +168,8 @@ fn copy_preserves_metadata_links_and_holes() {
         volumes.copy(&snapshot("snapshot-1", &original), "pvc-1", &NoWriters).unwrap();
         nix::unistd::sync();
         let added_bytes = used_bytes(dir) - before;
-        let export = volumes.export("snapshot-1").unwrap();
-        let copy = &export.path;
-        assert_eq!(*copy == dir.join("snapshot-1/data"), supports_reflink);
+        let (_scratch, copy) = extracted(dir, "snapshot-1");
+        assert_eq!(dir.join("snapshot-1/data").exists(), supports_reflink);
         for file in &files {
             assert_eq!(
                 describe_metadata(&copy.join(file)),
@@ -176,8 +184,8 @@ fn copy_preserves_metadata_links_and_holes() {
         assert!(added_bytes < if supports_reflink { 2 * MIB } else { 6 * MIB }, "{added_bytes} bytes");
         // Overwriting the original does not change the copy.
         File::options().write(true).open(data.join("plain")).unwrap().write_all_at(b"new", 0).unwrap();
-        drop(export);
-        assert_eq!(fs::read(volumes.export("snapshot-1").unwrap().path.join("plain")).unwrap()[0], 7);
+        let (_scratch, copy) = extracted(dir, "snapshot-1");
+        assert_eq!(fs::read(copy.join("plain")).unwrap()[0], 7);
         assert_eq!(unfinished_copy_count(dir), 0);
     });
 }
@@ -195,9 +203,11 @@ impl CountingWriter {
     const FILES: u64 = 8;
 
     fn new() -> Self {
-        let (paused, resumed) = (Mutex::new(false), Condvar::new());
-        let (is_done, pause_count, last_written) =
-            (AtomicBool::new(false), AtomicU64::new(0), AtomicU64::new(0));
+        let paused = Mutex::new(false);
+        let resumed = Condvar::new();
+        let is_done = AtomicBool::new(false);
+        let pause_count = AtomicU64::new(0);
+        let last_written = AtomicU64::new(0);
         Self { paused, resumed, is_done, pause_count, last_written }
     }
 
@@ -267,7 +277,7 @@ impl Writers for CountingWriter {
 #[test]
 #[ignore = "needs root"]
 fn copy_during_writes_is_point_in_time() {
-    on_each_file_system(1400, |volumes, _, _| {
+    on_each_file_system(1400, |volumes, dir, _| {
         let originals = [
             volume("pvc-folder", 100),
             image("pvc-ext4", 100, Some(FsType::Ext4)),
@@ -279,14 +289,14 @@ fn copy_during_writes_is_point_in_time() {
             for round in 0..3 {
                 let counter = CountingWriter::new();
                 let name = format!("{}-{round}", original.name.replace("pvc", "snapshot"));
-                let (copy, minimum) = counter.while_writing(&data, || {
+                let ((_scratch, copy), minimum) = counter.while_writing(&data, || {
                     let minimum = counter.last_written.load(Ordering::Relaxed);
                     volumes.copy(&snapshot(&name, &original), &original.name, &counter).unwrap();
-                    (volumes.export(&name).unwrap(), minimum)
+                    (extracted(dir, &name), minimum)
                 });
                 assert_eq!(counter.pause_count.load(Ordering::Relaxed), 1);
-                CountingWriter::assert_point_in_time(&copy.path, minimum);
-                assert_eq!(fs::metadata(copy.path.join("large")).unwrap().len(), 40 << 20);
+                CountingWriter::assert_point_in_time(&copy, minimum);
+                assert_eq!(fs::metadata(copy.join("large")).unwrap().len(), 40 << 20);
                 volumes.delete(&name, SystemTime::now()).unwrap();
                 volumes.empty_trash(SystemTime::now(), std::time::Duration::ZERO).unwrap();
             }

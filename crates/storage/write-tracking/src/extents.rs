@@ -12,10 +12,13 @@ pub(crate) const MAX_SET_WORDS: usize = 1 << 20;
 
 /// A range of a file whose content is on the device, in bytes. Holes and unwritten ranges have none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Extent {
-    pub(crate) start: u64,
-    pub(crate) end: u64,
-    pub(crate) physical: u64,
+pub struct Extent {
+    /// The start in the file.
+    pub start: u64,
+    /// The end in the file.
+    pub end: u64,
+    /// The start on the device.
+    pub physical: u64,
 }
 
 impl Extent {
@@ -54,8 +57,9 @@ fn runs(word: u64, mut bits: u64) -> impl Iterator<Item = Range<u64>> {
 }
 
 /// Returns the ranges that two sorted lists of extents map differently.
-pub(crate) fn differences<'a>(old: &'a [Extent], new: &'a [Extent]) -> impl Iterator<Item = Range<u64>> {
-    let (mut lists, mut offset) = ([old, new], 0);
+pub fn differences<'a>(old: &'a [Extent], new: &'a [Extent]) -> impl Iterator<Item = Range<u64>> {
+    let mut lists = [old, new];
+    let mut offset = 0;
     std::iter::from_fn(move || {
         while offset != u64::MAX {
             let start = offset;
@@ -109,7 +113,7 @@ impl BlockSet {
     pub(crate) fn add(&mut self, ranges: impl IntoIterator<Item = Range<u64>>) {
         for bytes in ranges.into_iter().filter(|bytes| !bytes.is_empty()) {
             let words = bytes.start / WORD_BYTES..bytes.end.div_ceil(WORD_BYTES);
-            if words.end > Self::FLAGS.into()
+            if words.end >= Self::FLAGS.into()
                 || (words.end - words.start) as usize + self.0.len() > MAX_SET_WORDS
             {
                 self.0 = BTreeMap::from([(Self::FLAGS, Self::ALL)]);

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
-use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -105,19 +104,19 @@ impl Files {
         let History { record, counters, log } = self.histories.get_mut(&inode).expect("just updated");
         // The lowest bit records whether the file can change while the copy reads it.
         let mark = Some(Mark {
-            history: counters.history,
+            history: counters.history ^ log.nonce,
             sequence: u64::from(log.sequence) << 1 | u64::from(is_live),
         });
-        let Some(since) =
-            since.filter(|it| it.history == counters.history && it.sequence >> 1 <= log.sequence.into())
-        else {
-            return Ok(Changes { ranges: None, mark });
+        let whole = Changes { ranges: None, mark };
+        let Some(since) = since else { return Ok(whole) };
+        let Ok(position) = u32::try_from(since.sequence >> 1) else { return Ok(whole) };
+        let Some(mut changed) = log.since(position, since.history ^ counters.history)? else {
+            return Ok(whole);
         };
-        let mut changed = log.since((since.sequence >> 1) as u32)?;
         // Such a copy may have read a state that was then undone without a write, so that the extents are as before.
         let was_live = since.sequence & 1 == 1;
         if was_live && changed.has(BlockSet::REMAPPED) {
-            return Ok(Changes { ranges: None, mark });
+            return Ok(whole);
         }
         if was_live && changed.has(BlockSet::HOLES) {
             let starts = [0].into_iter().chain(record.extents.iter().map(|extent| extent.end));
@@ -162,7 +161,7 @@ impl Files {
                     );
                 }
                 self.forget(inode);
-                self.probe.add(inode, RandomState::new().hash_one(inode))?;
+                self.probe.add(inode, fs_tree::nonce())?;
                 (self.probe.counters(inode)?, Log::create(log_path)?)
             }
         };

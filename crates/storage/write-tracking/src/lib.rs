@@ -22,8 +22,10 @@ mod tracking;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
+pub use extents::{Extent, differences};
 pub use pins::unpin;
-pub use tracking::{MissedWrite, Tracking};
+pub use query::extents;
+pub use tracking::Tracking;
 
 /// The unit of tracking, in bytes.
 const BLOCK: u64 = 4096;

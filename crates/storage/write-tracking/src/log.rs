@@ -1,6 +1,6 @@
 //! The changes to one file, in order. A query reads only the entries after its mark.
 //!
-//! The log is never synced: it is valid only as long as the kernel runs.
+//! The entries of each sequence number end with its nonce. The log is never synced: it is valid only until a reboot.
 
 use std::fs::{self, File};
 use std::io;
@@ -13,6 +13,8 @@ use crate::extents::{BlockSet, MAX_SET_WORDS};
 type Entry = (u32, u32, u64);
 /// It divides a page, so a kill leaves no partial entry.
 const ENTRY_BYTES: usize = 16;
+/// The index in an entry whose bits are a nonce.
+const NONCE: u32 = BlockSet::FLAGS - 1;
 const READ_BYTES: u64 = 16 << 10;
 
 #[derive(Debug)]
@@ -20,6 +22,8 @@ pub(crate) struct Log {
     path: PathBuf,
     /// The number of the last entry.
     pub(crate) sequence: u32,
+    /// The nonce of that number, or zero for an empty log.
+    pub(crate) nonce: u64,
     length: u64,
     compacted_length: u64,
 }
@@ -31,39 +35,58 @@ impl Log {
     }
 
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
-        let log = Self { length: fs::metadata(&path)?.len(), path, sequence: 0, compacted_length: 0 };
-        let mut sequence = 0;
+        let mut log =
+            Self { length: fs::metadata(&path)?.len(), path, sequence: 0, nonce: 0, compacted_length: 0 };
+        let mut last = None;
         log.read_backwards(|entry| {
-            sequence = entry.0;
+            last = Some(entry);
             false
         })?;
-        Ok(Self { sequence, ..log })
+        match last {
+            None => {}
+            Some((sequence, NONCE, nonce)) => {
+                log.sequence = sequence;
+                log.nonce = nonce;
+            }
+            // A kill has interrupted the last append.
+            Some((sequence, ..)) => log.write(sequence, &BlockSet::default())?,
+        }
+        Ok(log)
     }
 
     pub(crate) fn append(&mut self, changed: &BlockSet) -> io::Result<()> {
         if changed.0.is_empty() {
             return Ok(());
         }
-        self.sequence = self.sequence.checked_add(1).ok_or(io::ErrorKind::FileTooLarge)?;
-        let entries: Vec<_> =
-            changed.0.iter().map(|(word, bits)| encode((self.sequence, *word, *bits))).collect();
+        self.write(self.sequence.checked_add(1).ok_or(io::ErrorKind::FileTooLarge)?, changed)
+    }
+
+    fn write(&mut self, sequence: u32, changed: &BlockSet) -> io::Result<()> {
+        self.sequence = sequence;
+        self.nonce = fs_tree::nonce();
+        let words = changed.0.iter().chain([(&NONCE, &self.nonce)]);
+        let entries: Vec<_> = words.map(|(word, bits)| encode((sequence, *word, *bits))).collect();
         self.file()?.write_all_at(entries.as_flattened(), self.length)?;
         self.length += entries.as_flattened().len() as u64;
         Ok(())
     }
 
-    /// Returns the changes after a sequence number.
-    pub(crate) fn since(&self, since: u32) -> io::Result<BlockSet> {
+    /// Returns the changes after a sequence number, or `None` if the log does not have it with this nonce.
+    pub(crate) fn since(&self, since: u32, nonce: u64) -> io::Result<Option<BlockSet>> {
         let mut changed = BlockSet::default();
-        if since < self.sequence {
-            self.read_backwards(|(sequence, word, bits)| {
-                if sequence > since {
-                    changed.set(word, bits);
-                }
-                sequence > since
-            })?;
+        if since >= self.sequence {
+            return Ok((since == self.sequence && nonce == self.nonce).then_some(changed));
         }
-        Ok(changed)
+        let mut previous = (0, NONCE, 0);
+        self.read_backwards(|entry @ (sequence, word, bits)| {
+            if sequence <= since {
+                previous = entry;
+            } else if word != NONCE {
+                changed.set(word, bits);
+            }
+            sequence > since
+        })?;
+        Ok((previous == (since, NONCE, nonce)).then_some(changed))
     }
 
     /// Keeps only the last change of each block, once the log has doubled. That changes no answer, except that marks
@@ -72,10 +95,11 @@ impl Log {
         if self.length < 2 * self.compacted_length + READ_BYTES {
             return Ok(());
         }
-        let (mut later, mut kept) = (BlockSet::default(), Vec::new());
+        let mut later = BlockSet::default();
+        let mut kept = Vec::new();
         self.read_backwards(|(sequence, word, bits)| {
             let has_room = kept.len() < MAX_SET_WORDS;
-            match later.set(word, bits) {
+            match if word == NONCE { bits } else { later.set(word, bits) } {
                 _ if !has_room => kept.push(encode((sequence, BlockSet::FLAGS, BlockSet::ALL))),
                 0 => {}
                 bits => kept.push(encode((sequence, word, bits))),
@@ -98,7 +122,8 @@ impl Log {
 
     /// Visits the entries from the last one, until `visit` returns false.
     fn read_backwards(&self, mut visit: impl FnMut(Entry) -> bool) -> io::Result<()> {
-        let (file, mut offset) = (self.file()?, self.length);
+        let file = self.file()?;
+        let mut offset = self.length;
         while offset > 0 {
             let mut buffer = vec![0; offset.min(READ_BYTES) as usize];
             offset -= buffer.len() as u64;
@@ -124,14 +149,39 @@ mod tests {
     fn compaction_and_reopening_change_no_answer() {
         let dir = tempfile::tempdir().unwrap();
         let mut log = Log::create(dir.path().join("log")).unwrap();
+        let mut nonces = vec![log.nonce];
         for step in 0..3000 {
             log.append(&BlockSet([(step % 7, 3 << (step % 61))].into())).unwrap();
+            nonces.push(log.nonce);
         }
-        let answers = |log: &Log| [0, 2700, 2990, 2999, 3000].map(|since| log.since(since).unwrap());
+        let answers = |log: &Log| {
+            [0, 2700, 2990, 2999, 3000]
+                .map(|since| log.since(since, nonces[since as usize]).unwrap().unwrap())
+        };
         let before = answers(&log);
         assert_eq!(before[3], BlockSet([(3, 3 << 10)].into()));
         log.compact().unwrap();
-        assert!(log.length <= 7 * 64 * 16);
+        assert!(log.length <= (7 * 64 + 3000) * 16);
         assert_eq!(answers(&Log::open(log.path).unwrap()), before);
+    }
+
+    #[test]
+    fn position_is_unknown_after_its_history_was_reverted() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("log");
+        let change = |word| BlockSet([(word, 1)].into());
+        let mut log = Log::create(path.clone()).unwrap();
+        log.append(&change(1)).unwrap();
+        let common = log.nonce;
+        let saved = fs::read(&path).unwrap();
+        log.append(&change(2)).unwrap();
+        let lost = log.nonce;
+        fs::write(&path, saved).unwrap();
+        let mut log = Log::open(path).unwrap();
+        for _ in 0..2 {
+            log.append(&change(3)).unwrap();
+            assert_eq!(log.since(2, lost).unwrap(), None);
+            assert_eq!(log.since(1, common).unwrap(), Some(change(3)));
+        }
     }
 }

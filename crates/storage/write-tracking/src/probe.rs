@@ -79,7 +79,8 @@ impl Probe {
             .map_max_entries("written", words as u32)
             .load(OBJECT)
             .map_err(bpf)?;
-        let (mut programs, mut links) = (Vec::new(), Vec::new());
+        let mut programs = Vec::new();
+        let mut links = Vec::new();
         for (name, tracepoints) in PROGRAMS.into_iter().zip(tracepoints(device.kind)) {
             let program: &mut RawTracePoint =
                 object.program_mut(name).expect("in the object").try_into().map_err(bpf)?;

@@ -48,7 +48,7 @@ pub(crate) fn run(
         wait()?;
     }
     // XFS blocks writers during FIEMAP, so leave little for it to write.
-    sys::start_writeback(&file.file);
+    fs_tree::start_writeback(&file.file);
     let (generation, extents) = match kind {
         Kind::Raw => {
             file.file.sync_data()?;
@@ -103,13 +103,20 @@ fn check(file: &File) -> Result<(), Untracked> {
 }
 
 /// Returns sorted, disjoint extents, even if the file changes in the meantime.
-fn extents(file: &OpenFile) -> Result<Vec<Extent>, Untracked> {
-    let (mut extents, mut offset, mut has_more) = (Vec::new(), 0, true);
+///
+/// # Errors
+///
+/// Fails if the file system does not report them, or the data is not stored as it is.
+pub fn extents(file: &OpenFile) -> Result<Vec<Extent>, Untracked> {
+    let mut extents = Vec::new();
+    let mut offset = 0;
+    let mut has_more = true;
     while has_more && offset < file.size {
         let batch;
         (batch, has_more) = sys::fiemap(&file.file, offset, file.size - offset)?;
         for raw in batch {
-            let (start, end) = (raw.logical.max(offset), (raw.logical + raw.length).min(file.size));
+            let start = raw.logical.max(offset);
+            let end = (raw.logical + raw.length).min(file.size);
             offset = offset.max(end);
             if start >= end || raw.flags & NO_DATA != 0 {
                 continue;
@@ -130,7 +137,8 @@ fn extents(file: &OpenFile) -> Result<Vec<Extent>, Untracked> {
 /// Makes two changes to an unnamed file in `dir` that leave its extents as they were, and expects them to be reported.
 pub(crate) fn self_test(files: &mut Files, kind: Kind, dir: &Path) -> Result<(), Untracked> {
     let file = OpenFile { file: tempfile::tempfile_in(dir)?, path: dir.to_owned(), size: 1024 * BLOCK };
-    let (inode, hole) = (inode(&file.file.metadata()?), 768 * BLOCK);
+    let inode = inode(&file.file.metadata()?);
+    let hole = 768 * BLOCK;
     let mut query =
         |since: Option<Mark>| run(&file, kind, true, |record| files.changes(inode, record, since, true));
     file.file.write_all_at(&[1; BLOCK as usize], 0)?;

@@ -12,7 +12,7 @@ use crate::hash;
 use crate::probe::Counters;
 
 /// Increase it when the meaning of a record or a log changes. An upgrade then starts new histories.
-pub(crate) const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 2;
 
 /// What a query has observed.
 #[derive(Debug, PartialEq, Eq)]
@@ -57,7 +57,10 @@ impl Record {
             bytes.split_last_chunk().filter(|(bytes, sum)| hash(bytes) == u64::from_le_bytes(**sum))?;
         let mut next = || Some(u64::from_le_bytes(rest.split_off(..8)?.try_into().ok()?));
         let counters = Counters { history: next()?, holes: next()?, remaps: next()? };
-        let (generation, size, day, count) = (next()?, next()?, next()?, next()?);
+        let generation = next()?;
+        let size = next()?;
+        let day = next()?;
+        let count = next()?;
         let extents = (0..count).map(|_| Some(Extent { start: next()?, end: next()?, physical: next()? }));
         let extents = extents.collect::<Option<_>>()?;
         Some((Self { generation, size, day, extents, path: OsStr::from_bytes(rest).into() }, counters))

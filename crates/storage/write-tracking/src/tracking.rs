@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Instant, SystemTime};
 
-use fs_tree::{OpenFile, Tracker};
+use fs_tree::Tracker;
 use tempfile::TempDir;
 
 use self::volume::VolumeTracker;
@@ -23,17 +23,6 @@ const MAX_IDLE_DAYS: u64 = 15;
 /// The symbolic link that completes a device's pins. It holds their [`identity`].
 const IDENTITY: &str = "identity";
 
-/// A change that a scrub has found, and tracking had not reported.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MissedWrite {
-    /// The file.
-    pub path: PathBuf,
-    /// The position of the change, in bytes.
-    pub offset: u64,
-    /// The time at which it was found.
-    pub time: SystemTime,
-}
-
 /// The write tracking of one instance. It ends with the process, unless [`persist`](Self::persist) is called.
 #[derive(Debug, Default)]
 pub struct Tracking {
@@ -41,7 +30,6 @@ pub struct Tracking {
     devices: Mutex<HashMap<Device, Slot>>,
     /// The last failure to track each volume, by the path of its data.
     failures: Mutex<HashMap<PathBuf, Failure>>,
-    missed: Mutex<HashMap<PathBuf, MissedWrite>>,
 }
 
 /// Each has a subdirectory per device.
@@ -115,22 +103,9 @@ impl Tracking {
         check().err().or_else(|| Some(lock(&self.failures).get(data)?.reason.clone()))
     }
 
-    /// Records a change to a volume that its tracker did not report.
-    pub fn record_missed_write(&self, data: &Path, file: &OpenFile, offset: u64) {
-        tracing::error!("write tracking missed a change to {} at offset {offset}", file.path.display());
-        let missed = MissedWrite { path: file.path.clone(), offset, time: SystemTime::now() };
-        lock(&self.missed).insert(data.to_owned(), missed);
-    }
-
-    /// Returns the last write to a volume that this process knows to have been missed.
-    pub fn missed_write(&self, data: &Path) -> Option<MissedWrite> {
-        lock(&self.missed).get(data).cloned()
-    }
-
     /// Compacts the logs, forgets files that are gone or no longer queried, and stops devices without files.
     pub fn maintain(&self, now: SystemTime) {
         lock(&self.failures).retain(|data, _| data.exists());
-        lock(&self.missed).retain(|data, _| data.exists());
         let devices = lock(&self.devices).clone();
         for (device, slot) in devices {
             let mut running = lock(&slot);

@@ -23,7 +23,6 @@ mod invariants;
 mod kubelet;
 mod log;
 mod manifests;
-mod placement;
 mod process;
 mod rng;
 mod run;
@@ -37,7 +36,6 @@ mod worker;
 
 pub use fencing::simulate_fencing;
 pub use log::{Failure, Outcome};
-pub use placement::simulate_placement;
 pub use run::{RunLength, simulate, simulate_broken, simulate_verbose};
 pub use sabotage::Sabotage;
 

@@ -9,9 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use simulator::{
-    Failure, Outcome, RunLength, simulate, simulate_fencing, simulate_placement, simulate_verbose,
-};
+use simulator::{Failure, Outcome, RunLength, simulate, simulate_fencing, simulate_verbose};
 
 /// The interval between progress reports.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,9 +102,9 @@ fn main() -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Also runs the simulations of fencing and volume placement with the outcome's seed.
+/// Also runs the simulation of fencing with the outcome's seed.
 fn with_protocols(mut outcome: Outcome) -> Outcome {
-    if let Err(message) = simulate_fencing(outcome.seed).and_then(|()| simulate_placement(outcome.seed)) {
+    if let Err(message) = simulate_fencing(outcome.seed) {
         outcome.failure.get_or_insert(Failure { message, lines: Vec::new() });
     }
     outcome

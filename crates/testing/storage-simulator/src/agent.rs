@@ -1,14 +1,14 @@
-//! A node agent without containers. It takes the real agent's decisions, and runs the real code on its disk.
+//! A node agent without containers. It takes the real agent's decisions, and runs its real storage services.
 
+mod bugs;
 mod pods;
 mod services;
 mod shutdown;
 mod snapshots;
 
-use std::collections::BTreeMap;
 use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
@@ -17,6 +17,7 @@ use apimachinery::time::{format_micros, format_seconds};
 use client::{Executor, Informers, Recorder, send_json};
 use http::Method;
 use jiff::Timestamp;
+use node_storage::Storage;
 use planner::Action;
 use planner::fencing::{FENCE_AFTER, FENCED_ANNOTATION};
 use planner::objects::annotation;
@@ -26,12 +27,11 @@ use planner::world::to_value;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
-use tunnel::freeze;
 use volumes::{VolumeSpec, Volumes};
 
+use crate::clock;
 use crate::network::Link;
 use crate::script::{SERVER, Set};
-use crate::{clock, lock};
 
 pub(crate) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// The `--fence-after` of the workers.
@@ -43,18 +43,14 @@ pub(crate) struct Agent {
     pub(crate) link: Link,
     pub(crate) name: &'static str,
     volumes: Volumes,
-    exports: Mutex<Vec<volumes::Export>>,
+    storage: Storage,
+    changed: Arc<Notify>,
     client: kube::Client,
     informers: Arc<Informers>,
     executor: Executor,
     recorder: Recorder,
     is_registered: AtomicBool,
     is_shutting_down: AtomicBool,
-    /// The latest placement session of each volume.
-    sessions: Mutex<BTreeMap<String, Weak<services::Session>>>,
-    freezes: Mutex<Vec<Weak<freeze::Request>>>,
-    /// Held during a command, so that the next one sees its whole effect.
-    disk_lock: tokio::sync::Mutex<()>,
 }
 
 impl Agent {
@@ -68,15 +64,13 @@ impl Agent {
             recorder,
             link,
             name,
+            storage: Storage::new(name, Arc::clone(&informers), Arc::new(volumes.clone())),
             volumes,
-            exports: Mutex::default(),
+            changed: Arc::default(),
             client,
             informers,
             is_registered: AtomicBool::default(),
             is_shutting_down: AtomicBool::default(),
-            sessions: Mutex::default(),
-            freezes: Mutex::default(),
-            disk_lock: tokio::sync::Mutex::default(),
         });
         agent.link.spawn(Arc::clone(&agent).run());
         agent
@@ -86,23 +80,16 @@ impl Agent {
         self.is_registered.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn is_frozen(&self, set: Set) -> bool {
-        let mut freezes = lock(&self.freezes);
-        freezes.retain(|request| request.strong_count() > 0);
-        let mut requests = freezes.iter().filter_map(Weak::upgrade);
-        requests.any(|request| set.claims().iter().any(|claim| request.claims.contains(*claim)))
-    }
-
     async fn run(self: Arc<Self>) {
-        let (changed, mut renew_at) = (Arc::new(Notify::new()), Instant::now());
-        let notify = Arc::clone(&changed);
+        let mut renew_at = Instant::now();
+        let notify = Arc::clone(&self.changed);
         self.informers.on_change(move |_, _| notify.notify_one());
         self.informers.synced().await;
         loop {
             if let Err(error) = self.reconcile(&mut renew_at).await {
                 self.link.site.sim.report().detail(&format!("    node {}: {error:#}", self.name));
             }
-            timeout(RETRY_INTERVAL, changed.notified()).await.ok();
+            timeout(RETRY_INTERVAL, self.changed.notified()).await.ok();
         }
     }
 

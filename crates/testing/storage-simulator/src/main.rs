@@ -1,15 +1,18 @@
 //! Simulates backups, snapshots, restores, moves, failovers and recoveries together, with a fault at any step.
 //!
-//! The API server, the planners, the storage controller, `stead backup restore`, and the code that reads and writes
-//! volumes and repositories are real; their files are on a tmpfs. The clock, the network, the node agents and the pods
-//! are simulated. [`report::Rule`] lists the checks. A power cut never interrupts or undoes a disk command.
+//! The API server, the planners, the storage controller, `stead backup restore`, the nodes' storage services, and the
+//! code that reads and writes volumes and repositories are real; their files are on a tmpfs. The network, the pods and
+//! the rest of the node agents are simulated. [`report::Rule`] lists the checks. A power cut never interrupts or undoes
+//! a disk command, and a tmpfs has no change tracking.
 //!
-//! A seed determines the script and its faults, and the speed of the host affects no timer. **The order of threads
-//! within one tick is not controlled**, so a fault may hit a neighbouring step when a seed is repeated.
+//! **A seed determines the script, its faults and the order of threads ([`host`]), so it replays exactly** in a process
+//! of its own. Within one process, state that an earlier run has initialized can change that order.
 
 mod agent;
 mod clock;
 mod disk;
+mod harm;
+mod host;
 mod monitor;
 mod network;
 mod operator;
@@ -22,11 +25,13 @@ mod site;
 #[cfg(test)]
 mod tests;
 
-use std::process::ExitCode;
+use std::hash::Hasher;
+use std::process::{Command, ExitCode};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use clap::Parser;
 
+use crate::report::Report;
 use crate::script::Script;
 
 #[global_allocator]
@@ -44,21 +49,44 @@ struct Args {
     /// Run only this seed and print every step
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
     seed: Option<u64>,
+    /// With --seed, print only the result
+    #[arg(long, requires = "seed")]
+    quiet: bool,
 }
 
-fn main() -> ExitCode {
-    let (args, mut failed) = (Args::parse(), Vec::new());
-    for seed in args.seed.map_or(args.from..args.from + args.seeds, |seed| seed..seed + 1) {
-        let report = sim::run(Script { is_verbose: args.seed.is_some(), ..Script::random(seed) });
-        if report.violation.is_some() {
-            println!("seed {seed} failed:\n{report}\n");
+fn main() -> std::io::Result<ExitCode> {
+    let args = Args::parse();
+    if let Some(seed) = args.seed {
+        return Ok(ExitCode::from(u8::from(!run_seed(seed, !args.quiet))));
+    }
+    let mut failed = Vec::new();
+    for seed in args.from..args.from + args.seeds {
+        if !Command::new(std::env::current_exe()?)
+            .args(["--quiet", "--seed", &seed.to_string()])
+            .status()?
+            .success()
+        {
             failed.push(seed);
-        } else {
-            println!("seed {seed} passed: {} operations, {} faults", report.ended.len(), report.faults);
         }
     }
     println!("seeds that failed: {failed:?}");
-    ExitCode::from(u8::from(!failed.is_empty()))
+    Ok(ExitCode::from(u8::from(!failed.is_empty())))
+}
+
+/// Prints the result of a seed, and returns whether it has passed.
+fn run_seed(seed: u64, is_verbose: bool) -> bool {
+    let report = sim::run(Script { is_verbose, ..Script::random(seed) });
+    if report.violation.is_some() {
+        println!("seed {seed} failed:\n{report}\n");
+        return false;
+    }
+    let Report { ended, faults, steps, .. } = &report;
+    println!(
+        "seed {seed} passed: {} operations, {faults} faults, order of steps {:016x}",
+        ended.len(),
+        steps.finish()
+    );
+    true
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

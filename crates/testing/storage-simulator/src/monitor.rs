@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use anyhow::Result;
 use tokio::time::Instant;
 
+use crate::harm::exempt;
 use crate::report::Rule;
 use crate::script::{Bug, NODES, Set};
 use crate::site::Site;
@@ -35,8 +36,11 @@ pub(crate) fn on_idle(site: &Site) -> Result<()> {
     let mut copies = Vec::new();
     for node in NODES {
         if let Some(volumes) = &site.machine(node).disk {
-            copies.extend(disk::survey(node, volumes)?);
+            copies.extend(exempt(|| disk::survey(node, volumes))?);
         }
+    }
+    if sim.bug == Some(Bug::ChecksumsAreLost) {
+        copies.iter().try_for_each(|copy| volumes::Checksums::discard(&copy.dir))?;
     }
     let mut oracle = sim.oracle();
     let backups =

@@ -10,6 +10,7 @@ use apiserver::UserInfo;
 use futures::future::{BoxFuture, FutureExt};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, Full};
+use node_rpc::services;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +18,7 @@ use tower::Service;
 use tunnel::node_streams::NodeStreams;
 use tunnel::service::{NodeServices, ServiceStream};
 
-use crate::script::{Fault, SERVER};
+use crate::script::{Fault, SERVER, Set};
 use crate::site::Site;
 use crate::{clock, lock};
 
@@ -74,17 +75,22 @@ impl Link {
         if self.process.is_cancelled() {
             return pending().await;
         }
-        let label = || format!("{} {path} {:.200}", parts.method, String::from_utf8_lossy(&body));
-        let fault = if is_step { self.begin_step(&label())? } else { None };
+        let begin =
+            || self.begin_step(SERVER, &format!("{} {path}", parts.method), &String::from_utf8_lossy(&body));
+        let fault = if is_step { begin()? } else { None };
         let api = self.site.server().api.clone().ok_or(ErrorKind::ConnectionRefused)?;
         let Ok(response) = api.service(user).call(Request::from_parts(parts, Full::new(body))).await;
         self.end_step(fault, SERVER).map(|()| response)
     }
 
     /// Lets the pods write, as they may between any two steps. Returns the fault that follows the step.
-    fn begin_step(&self, label: &str) -> io::Result<Option<Fault>> {
+    fn begin_step(&self, receiver: &str, step: &str, content: &str) -> io::Result<Option<Fault>> {
         let sim = &self.site.sim;
+        let label = format!("{step} {content:.200}");
         self.site.write();
+        self.site.write_unscheduled();
+        let writes = sim.oracle().writes();
+        sim.report().add_step(step, writes);
         sim.is_dirty.store(true, Ordering::Relaxed);
         sim.report().detail(&format!("    {label}"));
         let mut next = lock(&sim.fault);
@@ -94,7 +100,14 @@ impl Link {
         };
         sim.report().trace(&format!("  {fault:?} at {label}"));
         sim.report().faults += 1;
-        if fault == Fault::LostRequest { Err(ErrorKind::ConnectionReset.into()) } else { Ok(Some(fault)) }
+        drop(next);
+        match fault {
+            Fault::LostRequest => return Err(ErrorKind::ConnectionReset.into()),
+            Fault::Damage(role, harm) => sim.require(self.site.harm(Set::Db, role, harm)),
+            Fault::FullDisk => self.site.fill_disk(receiver),
+            _ => return Ok(Some(fault)),
+        }
+        Ok(None)
     }
 
     fn end_step(&self, fault: Option<Fault>, receiver: &'static str) -> io::Result<()> {
@@ -107,7 +120,12 @@ impl Link {
                 site.sim.oracle().on_failure(receiver);
                 tokio::spawn(sleep(POWER_CUT).map(move |()| site.boot(receiver)));
             }
-            Some(Fault::LostResponse | Fault::LostRequest) => {}
+            Some(Fault::RevertedDisk) => {
+                self.site.power_off(receiver);
+                self.site.sim.oracle().on_failure(receiver);
+                *lock(&self.site.sim.reverted) = Some(receiver);
+            }
+            Some(Fault::LostResponse | Fault::LostRequest | Fault::Damage(..) | Fault::FullDisk) => {}
         }
         Err(ErrorKind::ConnectionReset.into())
     }
@@ -139,7 +157,9 @@ impl Link {
                     if step.is_none() {
                         let text = request.iter().take(160).filter(|byte| byte.is_ascii_graphic());
                         let text: String = text.copied().map(char::from).collect();
-                        step = Some(self.begin_step(&format!("{service} on {name}: {text}"))?);
+                        step = Some(self.begin_step(name, &format!("{service} on {name}:"), &text)?);
+                        self.site.sim.oracle().is_standby_verified |=
+                            service == services::REPLICA_CHECK || text.contains(r#"{"Describe":"Content"}"#);
                     }
                     node.write_all(&request).await?;
                     request.clear();

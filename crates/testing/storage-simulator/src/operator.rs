@@ -101,6 +101,10 @@ impl Operator {
             Event::CancelRestores => self.cancel_restores().await?,
             Event::Move(set, node) => self.start_move(set, json!({"toNode": node})).await?,
             Event::Promote(set) => self.start_move(set, json!({"promote": true})).await?,
+            Event::MoveToStandby(set) => self.move_to_standby(set).await?,
+            Event::BypassScheduler(set) => *lock(&self.sim.unscheduled) = Some(set),
+            Event::Damage(set, role, harm) => self.site.harm(set, role, harm)?,
+            Event::LimitSpace(place) => self.limit_space(self.locate(place).await),
             Event::CancelMoves => self.cancel_moves().await?,
             Event::Drain(place) => self.drain(self.locate(place).await).await?,
             Event::Remove(place) => self.remove(self.locate(place).await).await?,
@@ -129,6 +133,11 @@ impl Operator {
         let deadline = Instant::now() + limit;
         while Instant::now() < deadline && !is_done(self) {
             self.tick().await;
+            let reverted = lock(&self.sim.reverted).take();
+            if let Some(node) = reverted {
+                let result = self.revert_disk(node).await;
+                self.sim.require(result);
+            }
         }
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct History {
     pub(crate) is_restored: bool,
     /// How often a pod has started on older data.
     pub(crate) forks: usize,
+    /// The writes from which on the table may be damaged without a fault of stead.
+    tainted: Vec<Write>,
 }
 
 #[derive(Debug, Default)]
@@ -38,11 +40,35 @@ pub(crate) struct Oracle {
     protected: BTreeSet<(&'static str, Write)>,
     pub(crate) copies: Vec<DiskCopy>,
     pub(crate) backups: Vec<Stored>,
+    /// Whether a move or a promotion has checked the standby copy. Later damage to that counts as damage to the volume.
+    pub(crate) is_standby_verified: bool,
+    pub(crate) has_damage: bool,
 }
 
 impl Oracle {
     pub(crate) fn history(&mut self, set: Set) -> &mut History {
         self.histories.entry(set).or_default()
+    }
+
+    pub(crate) fn writes(&self) -> usize {
+        self.parents.len()
+    }
+
+    pub(crate) fn on_harm(&mut self, set: Set, copy: &DiskCopy) {
+        self.has_damage = true;
+        if copy.role == Role::Live || copy.role == Role::Standby && self.is_standby_verified {
+            self.history(set).tainted.push(copy.last);
+        }
+    }
+
+    /// Checks a pod that starts after the write `last`, with a damaged table.
+    pub(crate) fn check_damage(&mut self, set: Set, last: Write, is_reported: bool) -> Result<(), Violation> {
+        let tainted = self.history(set).tainted.clone();
+        if !is_reported && !tainted.iter().any(|write| self.includes(last, *write)) {
+            return Err((Rule::Corrupted, format!("{set:?} starts after write {last} with a damaged table")));
+        }
+        self.history(set).tainted.push(last);
+        Ok(())
     }
 
     /// Returns a new write.
@@ -187,6 +213,7 @@ impl Oracle {
                 format!("{set:?} starts after write {last}, without write {required}"),
             ));
         }
+        self.is_standby_verified &= set != Set::Db;
         let history = self.history(set);
         if std::mem::take(&mut history.is_restored) && !may_fail_over && !history.named.contains(&last) {
             return Err((Rule::FalseSuccess, format!("{set:?} was restored, but starts after write {last}")));

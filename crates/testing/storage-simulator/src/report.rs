@@ -1,8 +1,9 @@
 //! The trace and the result of a run.
 
 use std::fmt;
+use std::hash::{DefaultHasher, Hash};
 
-use crate::clock;
+use crate::host;
 use crate::script::Set;
 
 /// The number of trace lines in the report of a failure.
@@ -18,6 +19,8 @@ pub(crate) enum Rule {
     TwoWriters,
     /// A pod started on volumes from different instants.
     Inconsistent,
+    /// A pod started on data that a damaged copy had passed on without a report.
+    Corrupted,
     /// An operation reported success without having done everything.
     FalseSuccess,
     /// An operation or a pod neither finished nor named a way out.
@@ -38,6 +41,8 @@ pub(crate) struct Report {
     pub(crate) violation: Option<Violation>,
     /// The number of faults that were injected.
     pub(crate) faults: usize,
+    /// A hash of all steps, with their times and the number of writes before each.
+    pub(crate) steps: DefaultHasher,
     /// The name and the final phase of each operation that has ended.
     pub(crate) ended: Vec<(String, String)>,
     /// The sets that run at the end, with their nodes.
@@ -52,14 +57,19 @@ impl Report {
     pub(crate) fn trace(&mut self, line: &str) {
         self.detail(line);
         if self.violation.is_none() {
-            self.lines.push(format!("{:7.1} {line}", clock::elapsed()));
+            self.lines.push(format!("{:7.1} {line}", host::elapsed().as_secs_f64()));
         }
+    }
+
+    /// Records a step, given without its content, which has real paths and times of files.
+    pub(crate) fn add_step(&mut self, step: &str, writes: usize) {
+        (host::elapsed(), step, writes).hash(&mut self.steps);
     }
 
     /// Prints a line in a verbose run.
     pub(crate) fn detail(&self, line: &str) {
         if self.is_verbose && self.violation.is_none() {
-            println!("{:7.1} {line}", clock::elapsed());
+            println!("{:7.1} {line}", host::elapsed().as_secs_f64());
         }
     }
 }

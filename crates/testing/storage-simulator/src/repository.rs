@@ -62,7 +62,7 @@ fn read(repository: &Repository, backup: &restic_repo::Backup, is_from_drill: bo
     let (contents, mut claims) = (repository.contents(backup)?, BTreeMap::new());
     for volume in contents.list_dir(VOLUMES_PATH.as_ref())?.iter().filter(|name| disk::is_volume(name)) {
         let dir = Path::new(VOLUMES_PATH).join(volume).join("data");
-        for claim in contents.list_dir(&dir)? {
+        for claim in contents.list_dir(&dir)?.into_iter().filter(|name| name != disk::DIRECTORY) {
             let text = String::from_utf8(contents.read(&dir.join(&claim))?)?;
             if !backup.missing().contains(&&*format!("default/{claim}")) {
                 claims.insert(claim, disk::writes(&text).next().unwrap_or(0));

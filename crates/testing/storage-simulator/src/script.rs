@@ -2,9 +2,13 @@
 
 use apimachinery::inject::Random;
 
+use crate::disk::Role;
+
 /// The only server, which also has the repository mounted.
 pub(crate) const SERVER: &str = "a";
 pub(crate) const NODES: [&str; 3] = [SERVER, "b", "c"];
+/// The scripts of this seed and the following ones also have faults of disks.
+pub(crate) const FIRST_SEED_WITH_DISK_FAULTS: u64 = 200;
 
 /// A StatefulSet with one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,20 +52,44 @@ pub(crate) enum Fault {
     LostRequest,
     /// The step takes effect, and its receiver loses power for a few seconds.
     PowerCut,
+    /// The step takes effect, and its receiver reboots from the last image of its disk.
+    RevertedDisk,
+    /// The receiver's disk is full from before the step, for a few seconds.
+    FullDisk,
+    /// The copies of [`Set::Db`] with this role are damaged before the step.
+    Damage(Role, Harm),
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 4] =
+    pub(crate) const OF_PROCESSES: [Self; 4] =
         [Self::LeaderCrash, Self::LostResponse, Self::LostRequest, Self::PowerCut];
+}
+
+/// Damage to one block of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Harm {
+    FlippedBit,
+    /// It reads as zeros.
+    LostBlock,
+    /// It cannot be read until it is written. In a live volume, that lasts only a few seconds.
+    ReadError,
+}
+
+impl Harm {
+    pub(crate) const ALL: [Self; 3] = [Self::FlippedBit, Self::LostBlock, Self::ReadError];
 }
 
 /// A deliberate bug, which the checks must detect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(test), expect(dead_code, reason = "only tests inject bugs"))]
 pub(crate) enum Bug {
     SupersededCopyIsDeleted,
     PruneRemovesEverything,
     NodeIgnoresPlacement,
     NodeIgnoresFence,
+    SourceIsNotLocked,
+    RestoreIsNotVerified,
+    ChecksumsAreLost,
     CommitIsSkipped,
     CommitSkipsOneVolume,
     SnapshotIsNeverDeleted,
@@ -99,6 +127,10 @@ pub(crate) enum Event {
     /// Deletes all Restores as soon as data is staged, and checks that none stays outside the trash.
     CancelRestores,
     Move(Set, NodeOrSet),
+    /// Moves a set to the node of its standby copies.
+    MoveToStandby(Set),
+    /// From now on, a pod of the set writes on any node that would mount its volumes while it has no other.
+    BypassScheduler(Set),
     CancelMoves,
     Drain(NodeOrSet),
     Promote(Set),
@@ -120,6 +152,10 @@ pub(crate) enum Event {
     SaveDisk(NodeOrSet),
     /// Reboots a machine from that image.
     RevertDisk(NodeOrSet),
+    /// Damages the copies of a set's first volume that have a role.
+    Damage(Set, Role, Harm),
+    /// Leaves a machine's disk with less space than a copy of a volume needs.
+    LimitSpace(NodeOrSet),
     /// Deletes the files of the only set on a machine, whose pod then starts again.
     Empty(Set),
     /// Runs `stead node off` for the machines without power.
@@ -152,7 +188,9 @@ impl Script {
         events.extend([Event::BackUp, Event::Snapshot(Set::Db), Event::Settle, Event::SaveState]);
         for _ in 0..6 + random.below(10) {
             if random.below(3) == 0 {
-                events.push(Event::Inject(pick(&random, &Fault::ALL), random.below(40)));
+                events.push(Event::Inject(pick(&random, &Fault::OF_PROCESSES), random.below(40)));
+            } else if seed >= FIRST_SEED_WITH_DISK_FAULTS {
+                events.push(random_disk_event(&random));
             }
             events.push(random_event(&random));
             events.push(Event::Write(pick(&random, &[0, 1, 2, 4, 10, 15, 70])));
@@ -187,6 +225,18 @@ fn random_event(random: &Random) -> Event {
         26 => Event::SaveState,
         27 => Event::RestoreState,
         _ => Event::Return,
+    }
+}
+
+fn random_disk_event(random: &Random) -> Event {
+    let role = pick(random, &[Role::Live, Role::Standby, Role::Snapshot, Role::Snapshot]);
+    let harm = pick(random, &Harm::ALL);
+    match random.below(8) {
+        0..2 => Event::Damage(Set::Db, role, harm),
+        2..4 => Event::Inject(Fault::Damage(role, harm), random.below(40)),
+        4..6 => Event::Inject(Fault::FullDisk, random.below(40)),
+        6 => Event::SaveDisk(pick(random, &NODES)),
+        _ => Event::Inject(Fault::RevertedDisk, random.below(40)),
     }
 }
 

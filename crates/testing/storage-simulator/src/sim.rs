@@ -1,6 +1,6 @@
 //! The state that the clusters of a run share, and the run itself.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, Once};
 
@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 use crate::operator::Operator;
 use crate::oracle::Oracle;
 use crate::report::{Report, Rule, Violation};
-use crate::script::{Bug, Fault, Script};
+use crate::script::{Bug, Fault, Script, Set};
 use crate::site::Site;
-use crate::{clock, lock};
+use crate::{clock, host, lock};
 
 /// The first panic of any thread since the start of the run. Controllers catch theirs.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
@@ -24,6 +24,10 @@ pub(crate) struct Sim {
     pub(crate) bug: Option<Bug>,
     /// The next fault, and the number of steps before it.
     pub(crate) fault: Mutex<Option<(Fault, u64)>>,
+    /// A machine that a fault has powered off, and whose disk the operator reverts.
+    pub(crate) reverted: Mutex<Option<&'static str>>,
+    /// A set whose pods bypass the scheduler.
+    pub(crate) unscheduled: Mutex<Option<Set>>,
     /// Whether a disk may have changed since the last check.
     pub(crate) is_dirty: AtomicBool,
     pub(crate) is_drilling: AtomicBool,
@@ -59,7 +63,7 @@ impl Sim {
     }
 }
 
-/// Runs a script, and lets the cluster settle. Runs in one process take turns, because they share its clock.
+/// Runs a script, and lets the cluster settle. Runs in one process take turns, because they share its locks.
 pub(crate) fn run(script: Script) -> Report {
     static TURN: Mutex<()> = Mutex::new(());
     static HOOK: Once = Once::new();
@@ -73,8 +77,14 @@ pub(crate) fn run(script: Script) -> Report {
     });
     *lock(&PANIC) = None;
     let dir = tempfile::tempdir_in("/dev/shm").expect("/dev/shm is writable");
+    host::run(script.seed, || run_in(dir.path(), script))
+}
+
+fn run_in(dir: &Path, script: Script) -> Report {
     let sim = Arc::new(Sim {
-        dir: dir.path().to_owned(),
+        dir: dir.to_owned(),
+        reverted: Mutex::default(),
+        unscheduled: Mutex::default(),
         random: Random::seeded(script.seed),
         bug: script.bug,
         fault: Mutex::default(),

@@ -9,13 +9,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use anyhow::Result;
 use apiserver::{ApiServer, UserInfo};
 use client::{Clients, Informers};
+use node_storage::FrozenPod;
 use store::Memory;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use volumes::Volumes;
 
 use crate::agent::Agent;
 use crate::disk::{self, Write};
+use crate::harm::exempt;
 use crate::network::Link;
 use crate::script::{NODES, SERVER, Set};
 use crate::sim::Sim;
@@ -26,6 +29,19 @@ pub(crate) struct Writer {
     pub(crate) uid: String,
     pub(crate) files: Vec<PathBuf>,
     pub(crate) last: Write,
+    /// Each freeze holds a receiver, and ends when the pod does.
+    freezes: watch::Sender<()>,
+}
+
+impl Writer {
+    pub(crate) fn new(uid: &str, files: Vec<PathBuf>, last: Write) -> Self {
+        Self { uid: uid.to_owned(), files, last, freezes: watch::Sender::new(()) }
+    }
+
+    pub(crate) fn freeze(&self) -> FrozenPod {
+        let mut freeze = self.freezes.subscribe();
+        Box::pin(async move { drop(freeze.changed().await) })
+    }
 }
 
 #[derive(Default)]
@@ -125,16 +141,27 @@ impl Site {
         NODES.into_iter().for_each(|node| self.power_off(node));
     }
 
+    /// Lets a pod that bypasses the scheduler start, write and end on each node that allows it.
+    pub(crate) fn write_unscheduled(&self) {
+        let Some(set) = lock(&self.sim.unscheduled).filter(|set| self.node_of(*set).is_none()) else {
+            return;
+        };
+        for agent in NODES.into_iter().filter_map(|node| self.agent(node)) {
+            if agent.start_writer(set, "unscheduled").is_ok() {
+                self.machine(agent.name).pods.remove(&set);
+            }
+        }
+    }
+
     /// Lets each pod that is not frozen write to all of its volumes.
     pub(crate) fn write(&self) {
         for node in NODES {
-            let Machine { agent, pods, .. } = &mut *self.machine(node);
-            for (set, pod) in pods {
-                if agent.as_ref().is_some_and(|agent| agent.is_frozen(*set)) {
+            for (set, pod) in &mut self.machine(node).pods {
+                if pod.freezes.receiver_count() > 0 {
                     continue;
                 }
                 pod.last = self.sim.oracle().after(pod.last);
-                let written = pod.files.iter().try_for_each(|file| disk::append(file, pod.last));
+                let written = exempt(|| pod.files.iter().try_for_each(|file| disk::append(file, pod.last)));
                 self.sim.require(anyhow::Context::context(written, "a running pod has lost its volume"));
                 if !self.is_drill {
                     self.sim.oracle().acknowledge(*set, pod.last);

@@ -1,13 +1,15 @@
 mod bugs;
+mod damage;
 mod predictions;
 mod scenarios;
 mod steps;
 mod undo;
 
 use std::ops::Range;
+use std::process::Command;
 
 use crate::report::Report;
-use crate::script::{Event, Script};
+use crate::script::{Event, FIRST_SEED_WITH_DISK_FAULTS, Script};
 use crate::sim;
 
 /// Runs a script that must violate no rule.
@@ -18,28 +20,44 @@ fn check(events: &[Event]) -> Report {
     report
 }
 
+/// Has [`first_seed_violates_no_rule`] run another seed.
+const SEED_VARIABLE: &str = "STORAGE_SIMULATOR_SEED";
+
+/// Runs a seed in a process of its own, as `--seed` does. Returns the line with its result, if it has passed.
+fn run_in_process(seed: u64) -> Option<String> {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args(["--exact", "tests::first_seed_violates_no_rule", "--nocapture"]);
+    let output = command.env(SEED_VARIABLE, seed.to_string()).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    println!("{text}{}", String::from_utf8_lossy(&output.stderr));
+    text.lines().find(|line| line.contains(" passed: ")).map(str::to_owned)
+}
+
 fn check_seeds(seeds: Range<u64>) {
-    let mut failed = Vec::new();
-    for seed in seeds {
-        let report = sim::run(Script::random(seed));
-        println!("seed {seed}:\n{report}\n");
-        failed.extend(report.violation.map(|(rule, _)| (seed, rule)));
-    }
-    assert_eq!(failed, [], "to see every step: cargo xtask simulate --storage --seed SEED");
+    let failed: Vec<u64> = seeds.filter(|seed| run_in_process(*seed).is_none()).collect();
+    assert_eq!(failed, [0; 0], "to see every step: cargo xtask simulate --storage --seed SEED");
 }
 
 #[test]
-fn random_scripts_violate_no_rule() {
-    check_seeds(0..1);
+fn first_seed_violates_no_rule() {
+    let seed = std::env::var(SEED_VARIABLE).map_or(0, |seed| seed.parse().unwrap());
+    assert!(crate::run_seed(seed, false));
 }
 
 #[test]
-fn full_size_random_scripts_violate_no_rule() {
-    check_seeds(1..2);
+fn full_size_seed_with_disk_faults_replays_exactly() {
+    let first = run_in_process(FIRST_SEED_WITH_DISK_FAULTS).expect("the seed passes");
+    assert_eq!(run_in_process(FIRST_SEED_WITH_DISK_FAULTS), Some(first));
 }
 
 #[test]
 #[ignore = "needs /dev/shm"]
 fn nightly_random_scripts_violate_no_rule() {
-    check_seeds(2..200);
+    check_seeds(1..FIRST_SEED_WITH_DISK_FAULTS);
+}
+
+#[test]
+#[ignore = "needs /dev/shm"]
+fn nightly_random_scripts_with_disk_faults_violate_no_rule() {
+    check_seeds(FIRST_SEED_WITH_DISK_FAULTS..FIRST_SEED_WITH_DISK_FAULTS + 100);
 }

@@ -27,6 +27,12 @@ pub enum Phase {
 }
 
 impl Phase {
+    /// Returns the phase with exactly this name. Deserialization instead treats an unknown one as failed.
+    pub fn parse(name: &str) -> Option<Self> {
+        let all = [Self::Pending, Self::Running, Self::Completed, Self::Partial, Self::Failed];
+        all.into_iter().find(|phase| serde_json::json!(phase) == name)
+    }
+
     /// Returns whether the phase is final.
     pub fn is_finished(self) -> bool {
         !matches!(self, Self::Pending | Self::Running)

@@ -61,7 +61,8 @@ impl ApiAddress {
 
     /// Waits for the first election, and returns a warning if the address cannot be announced.
     pub(super) fn first_problem(&self) -> impl Future<Output = Option<String>> + use<> {
-        let (address, mut states) = (self.address, self.announcer.states());
+        let address = self.address;
+        let mut states = self.announcer.states();
         async move {
             let decided =
                 states.wait_for(|states| states.values().any(|state| *state != AddressState::Standby));

@@ -88,7 +88,8 @@ fn check_version(ours: &str, server: &str) -> Result<()> {
         let mut numbers = version.split(['.', '-']).map(|part| part.parse::<u32>().unwrap_or_default());
         (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default())
     };
-    let (local, remote) = (release(ours), release(theirs));
+    let local = release(ours);
+    let remote = release(theirs);
     if local.0 == remote.0 && (local.1 == remote.1 || local.1 + 1 == remote.1) {
         return Ok(());
     }

@@ -243,17 +243,16 @@ pub async fn local_first_client(instance: &Instance) -> Result<Client> {
 pub fn witnesses(kubeconfig: PathBuf) -> Witnesses {
     Witnesses::new(move |address, is_server| {
         let tls_name = if is_server { TLS_SERVER_NAME } else { Witness::TLS_NAME };
-        let (kubeconfig, server) = (
-            kubeconfig.clone(),
-            Servers { preamble: &[Witness::PREAMBLE], tls_name, ..Servers::new(vec![address]) },
-        );
+        let kubeconfig = kubeconfig.clone();
+        let server = Servers { preamble: &[Witness::PREAMBLE], tls_name, ..Servers::new(vec![address]) };
         Box::pin(async move { load(&kubeconfig, &server).await.ok() })
     })
 }
 
 /// Returns a client that impersonates `user`.
 pub fn impersonate(admin: &Client, user: &str) -> Client {
-    let (admin, user) = (admin.clone(), HeaderValue::from_str(user).ok());
+    let admin = admin.clone();
+    let user = HeaderValue::from_str(user).ok();
     let service = tower::service_fn(move |mut request: Request<Body>| {
         request
             .headers_mut()

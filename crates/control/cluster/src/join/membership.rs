@@ -96,12 +96,15 @@ impl Membership {
         let node = user
             .strip_prefix("system:node:")
             .with_context(|| format!("{} is not a node kubeconfig", path.display()))?;
-        let (node, config) = (node.to_owned(), client_config(config).await?);
+        let node = node.to_owned();
+        let config = client_config(config).await?;
         let server = Address(config.cluster_url.clone());
-        let (removed, skew) = (CancellationToken::new(), watch::Sender::default());
+        let removed = CancellationToken::new();
+        let skew = watch::Sender::default();
         let client = connector::reloading_client(&path, &servers).await?;
         let client = responses::observe(client, removed.clone(), skew.clone());
-        let (informers, purge_advice) = (OnceLock::new(), instance.purge_advice());
+        let informers = OnceLock::new();
+        let purge_advice = instance.purge_advice();
         Ok(Self { node, server, client, removed, servers, skew, informers, path, purge_advice })
     }
 

@@ -89,7 +89,8 @@ pub async fn is_rejoin(instance: &Instance, config: &JoinConfig) -> bool {
 ///
 /// Fails if the data directory is in use or cannot be written.
 pub fn switch_server(instance: &Instance, config: &JoinConfig) -> Result<()> {
-    let (_lock, address) = (instance.lock()?, address(config));
+    let _lock = instance.lock()?;
+    let address = address(config);
     if instance.has_joined() {
         let path = instance.kubeconfig();
         let text = std::fs::read_to_string(&path)?.replace(&kubeconfig_address(&path)?, &address);

@@ -20,7 +20,9 @@ pub(super) fn observe(
     skew: watch::Sender<Option<Skew>>,
 ) -> Client {
     let service = tower::service_fn(move |request: Request<Body>| {
-        let (client, removed, skew) = (client.clone(), removed.clone(), skew.clone());
+        let client = client.clone();
+        let removed = removed.clone();
+        let skew = skew.clone();
         async move {
             let response = client.send(request).await?;
             if let Some(date) = response.headers().get(DATE).and_then(|date| date.to_str().ok()) {
@@ -75,7 +77,8 @@ mod tests {
                 let response = Response::builder().status(401).header(DATE, "Thu, 01 Jan 1970 00:00:00 GMT");
                 response.body(Body::from(status.to_string().into_bytes()))
             });
-            let (removed, skew) = (CancellationToken::new(), watch::Sender::default());
+            let removed = CancellationToken::new();
+            let skew = watch::Sender::default();
             let client = observe(Client::new(server, "default"), removed.clone(), skew.clone());
             client::send_json(&client, Method::GET, "/version", &Value::Null).await.unwrap_err();
             assert_eq!(removed.is_cancelled(), is_removal, "{reason:?}");

@@ -24,7 +24,9 @@ impl Server {
         let TestApi { api, pki, admin, dir } = TestApi::start().await;
         let listener = apiserver::bind(([127, 0, 0, 1], 0).into()).await.expect("a free port");
         let address = format!("https://{}", listener.local_addr().expect("bound"));
-        let (server, signer, certificates) = (api.clone(), api.clone(), Arc::clone(&pki));
+        let server = api.clone();
+        let signer = api.clone();
+        let certificates = Arc::clone(&pki);
         tokio::spawn(async move { signer.sign_certificates(&certificates).await });
         let ca_hash = ca_discovery::hash_of_pem(&pki.ca_pem());
         tokio::spawn(async move { server.serve(listener, &pki, std::future::pending()).await });
@@ -97,9 +99,10 @@ async fn node_joins_renews_certificate_and_is_rejected_after_removal() {
 
 #[tokio::test]
 async fn token_of_another_cluster_is_rejected_unless_it_replaces_the_nodes_server() {
-    let (own, other) = (Server::start().await, Server::start().await);
-    let (own_token, other_token) =
-        (own.create_token("abcdef", 60).await, other.create_token("abcdef", 60).await);
+    let own = Server::start().await;
+    let other = Server::start().await;
+    let own_token = own.create_token("abcdef", 60).await;
+    let other_token = other.create_token("abcdef", 60).await;
     let (_dir, instance) = new_instance();
     assert!(!needs_new_credentials(&instance, &other_token).await.expect("not a member yet"));
     bootstrap_node(&own_token, "b", &instance).await.expect("joined");

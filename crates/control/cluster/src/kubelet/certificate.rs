@@ -142,7 +142,8 @@ mod tests {
             ("backoff", 101, 2, true, false),
             ("retry", 110, 2, true, true),
         ] {
-            let (address, mut is_requested) = (IpAddr::from([192, 0, 2, host]), false);
+            let address = IpAddr::from([192, 0, 2, host]);
+            let mut is_requested = false;
             let issue = async {
                 is_requested = true;
                 anyhow::ensure!(is_granted, "denied");

@@ -66,7 +66,8 @@ impl ActivityTracker {
     }
 
     fn record(&self, side: Side) {
-        let (mut last, now) = (self.lock(), Instant::now());
+        let mut last = self.lock();
+        let now = Instant::now();
         let since = if last.side == side { last.since } else { now };
         let server_at = if side == Side::Server { now } else { last.server_at };
         *last = Activity { side, since, last_sent_at: now, server_at };
@@ -115,7 +116,8 @@ mod tests {
     /// Returns the data that a client receives during shutdown, if the leader sends `preamble` immediately and its
     /// response later.
     async fn received_by_client(tracker: ActivityTracker, preamble: &str) -> String {
-        let ((mut client, downstream), (upstream, mut leader)) = (duplex(64), duplex(64));
+        let (mut client, downstream) = duplex(64);
+        let (upstream, mut leader) = duplex(64);
         let stop = CancellationToken::new();
         let [mut downstream, mut upstream] = tracker.wrap(downstream, upstream);
         client.write_all(b"question").await.unwrap();

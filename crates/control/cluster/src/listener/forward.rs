@@ -77,7 +77,9 @@ impl Upstream {
         address: String,
         mut header: Vec<u8>,
     ) -> io::Result<(Self, u8)> {
-        let (mut hello, mut reply, mut peeked) = (vec![0; MAX_HELLO_BYTES], [0], 0);
+        let mut hello = vec![0; MAX_HELLO_BYTES];
+        let mut reply = [0];
+        let mut peeked = 0;
         while peeked < MAX_HELLO_BYTES {
             let more = async {
                 if peeked > 0 {
@@ -115,7 +117,8 @@ impl Upstream {
     ) -> io::Result<()> {
         client.set_nodelay(true)?;
         client.read_exact(&mut vec![0; self.peeked]).await?;
-        let (activity, local) = (ActivityTracker::default(), self.stream.local_addr()?);
+        let activity = ActivityTracker::default();
+        let local = self.stream.local_addr()?;
         let [mut client, mut leader] = activity.wrap(KeepAlive::new(client), KeepAlive::new(self.stream));
         let abandoned = async {
             replaced.await;

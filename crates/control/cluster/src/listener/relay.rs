@@ -107,8 +107,10 @@ mod tests {
     async fn connection_is_relayed_once_and_abandoned_with_its_client() {
         let bind = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
-        let (local, third) = (bind().await, bind().await);
-        let (others, leader) = (vec![address(&third)], address(&bind().await));
+        let local = bind().await;
+        let third = bind().await;
+        let others = vec![address(&third)];
+        let leader = address(&bind().await);
         let relays = Relays::new(move || others.clone());
         let mut client = TcpStream::connect(address(&local)).await.unwrap();
         client.write_all(&[7; 64]).await.unwrap();

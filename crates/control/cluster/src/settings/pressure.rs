@@ -28,7 +28,8 @@ fn percent() -> clap::builder::RangedI64ValueParser<u8> {
 impl Pressure {
     /// Validates the flags before anything is created.
     pub fn check(&self) -> Result<()> {
-        let (high, low) = (self.image_gc_high_threshold, self.image_gc_low_threshold);
+        let high = self.image_gc_high_threshold;
+        let low = self.image_gc_low_threshold;
         if low > high {
             bail!(
                 "--image-gc-low-threshold is {low}: it must not be above --image-gc-high-threshold, {high}"

@@ -126,14 +126,16 @@ impl ManagedEtcd {
         once_with: Option<&str>,
     ) -> Result<Self> {
         etcd_version::check_installed(&instance.etcd_data(), peers.is_some())?;
-        let (data, run) = (instance.etcd_data(), instance.run_dir().join("etcd"));
+        let data = instance.etcd_data();
+        let run = instance.run_dir().join("etcd");
         for dir in [&data, &run] {
             let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
             created.with_context(|| format!("cannot create {}", dir.display()))?;
         }
         let name = peers.map_or_else(|| socket_name(STANDALONE_SOCKET), |peers| peers.socket.clone());
         let process = Arc::new(Mutex::new(Process::default()));
-        let (shared, mut args) = (Arc::clone(&process), etcd_args(&data, &name, peers));
+        let shared = Arc::clone(&process);
+        let mut args = etcd_args(&data, &name, peers);
         args.extend(once_with.map(OsString::from));
         let launch = Launch {
             data,
@@ -243,7 +245,8 @@ fn supervise(
     on_first: impl FnOnce(Result<()>),
     warn: impl Fn(&str),
 ) {
-    let (mut on_first, mut crashes) = (Some(on_first), 0);
+    let mut on_first = Some(on_first);
+    let mut crashes = 0;
     while !lock(process).is_stopping {
         let start = Instant::now();
         // A package upgrade may have replaced etcd since the first start.
@@ -295,7 +298,8 @@ fn supervise(
 fn monitor(mut child: Child, process: &Mutex<Process>, launch: &Launch) -> String {
     let fatal_error = child.stderr.take().and_then(|output| etcd_log::forward(output, launch.runs_once).ok());
     if let Ok(pidfd) = pidfd_open(Pid::from_child(&child), PidfdFlags::empty()) {
-        let (socket, mut backoff) = (launch.dir.join(format!("{}:0", launch.socket)), VERSION_BACKOFF);
+        let socket = launch.dir.join(format!("{}:0", launch.socket));
+        let mut backoff = VERSION_BACKOFF;
         while !exits_within(&pidfd, backoff.next_delay()) {
             match etcd_version::record(&socket, &launch.data) {
                 Ok(true) => break,
@@ -454,7 +458,8 @@ mod tests {
         let data = dir.path().join("data");
         std::fs::create_dir_all(data.join("member/snap")).unwrap();
         std::fs::write(data.join("member/snap/db"), "this is no database").unwrap();
-        let (process, args) = (Mutex::new(Process::default()), etcd_args(&data, "client", None));
+        let process = Mutex::new(Process::default());
+        let args = etcd_args(&data, "client", None);
         let warnings = Mutex::new(Vec::new());
         let warn = |args: &str| {
             warnings.lock().unwrap().push(args.to_owned());

@@ -243,7 +243,8 @@ impl StoreConnection {
                 wants_to_join: join_requests.contains_key(&server.name),
             })
         });
-        let (list, servers) = (members.list().await?, servers.collect::<Vec<_>>());
+        let list = members.list().await?;
+        let servers = servers.collect::<Vec<_>>();
         let votes = |server: &&Server| list.iter().any(|member| !member.is_learner && server.matches(member));
         let voters = servers.iter().filter(votes).map(|server| server.name.clone()).collect();
         voters_tx.send_if_modified(|current| std::mem::replace(current, voters) != *current);

@@ -23,7 +23,8 @@ pub use self::rejoin::{Standing, rejoin_if_superseded, wait_until_superseded};
 
 /// Returns the values with which a restore of `snapshot` replaces the `current` state. The simulator calls this.
 pub fn rolled_back(snapshot: store::Page, current: store::Page) -> Vec<(String, bytes::Bytes)> {
-    let (mut contents, epoch) = (snapshot.into(), current.revision + planner::state_restore::REVISION_BUMP);
+    let mut contents = snapshot.into();
+    let epoch = current.revision + planner::state_restore::REVISION_BUMP;
     plan::roll_back(&mut contents, &plan::Latest { contents: current.into(), is_current: true }, epoch);
     contents.values.into_iter().collect()
 }

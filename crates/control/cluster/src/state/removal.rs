@@ -65,7 +65,8 @@ async fn is_released(instance: &Instance, membership: &Membership, server: Socke
     }
     // A server that has become standalone has neither this endpoint nor an etcd port.
     let admin = join::reloading_client(&instance.kubeconfig(), &membership.servers).await.ok()?;
-    let (path, request) = (format!("/servers/{STORE_LOCATION}"), json!({"name": membership.node}));
+    let path = format!("/servers/{STORE_LOCATION}");
+    let request = json!({"name": membership.node});
     let response = client::send_json(&admin, Method::POST, &path, &request).await;
     if matches!(response, Err(kube::Error::Api(status)) if status.code == 404) {
         return Some(true);

@@ -204,7 +204,8 @@ impl StoreTracker {
     pub async fn adopt(self: &Arc<Self>, info: &StoreJoinInfo) -> Result<()> {
         let guard = Arc::clone(&self.migration_lock).lock_owned().await;
         let previous = self.active();
-        let (instance, name) = (&previous.instance, info.name());
+        let instance = &previous.instance;
+        let name = info.name();
         if previous.config.name == name {
             return Ok(());
         }
@@ -327,7 +328,9 @@ impl State {
         config.location.tls = target.files.save(instance, &config.name)?;
         // Record the target for cleanup in case the migration is interrupted.
         StoreRecord::update(instance, |record| record.remnants.push(config.clone()))?;
-        let (mut next, mut is_committed, mut servers) = (None, false, 0);
+        let mut next = None;
+        let mut is_committed = false;
+        let mut servers = 0;
         let moved = self.store.relocate(async |from: Arc<dyn Store>| {
             let OpenStore::Etcd { store: previous, term: Some(term), .. } = &*opened else {
                 bail!("this server is not the leader");

@@ -146,8 +146,8 @@ impl WitnessMember {
             return Ok(());
         }
         let Ok(credentials) = MemberCredentials::load(&self.instance) else { return Ok(()) };
-        let (MemberCredentials { state, certificate, endpoints, .. }, local) =
-            (credentials, self.instance.witness());
+        let MemberCredentials { state, certificate, endpoints, .. } = credentials;
+        let local = self.instance.witness();
         let record = StoreRecord::read(&local)?.filter(|record| record.state.name == state.name);
         let mut shared = record.and_then(|record| record.shared).unwrap_or_default();
         if shared.member.is_none() {
@@ -164,7 +164,8 @@ impl WitnessMember {
         let connection =
             StoreConnection::connect(&local, &self.candidate, state, mode, self.election_timeout).await?;
         connection.start_member_reconciler()?;
-        let (mut tasks, socket) = (JoinSet::new(), connection.options.endpoints.current()[0].clone());
+        let mut tasks = JoinSet::new();
+        let socket = connection.options.endpoints.current()[0].clone();
         tasks.spawn(decline_leadership(
             Members::new(&connection.options)?,
             socket,
@@ -232,7 +233,8 @@ async fn decline_leadership(members: Members, local: Endpoint, name: String) {
 
 /// Returns another voter that responds. etcd drops writes for as long as it attempts a transfer.
 async fn find_successor(members: &Members, name: &str) -> Option<Member> {
-    let (list, mut probes) = (members.list().await.ok()?, FuturesUnordered::new());
+    let list = members.list().await.ok()?;
+    let mut probes = FuturesUnordered::new();
     for member in list {
         if !member.is_learner && member.name != name {
             probes.push(async move {

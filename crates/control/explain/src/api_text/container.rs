@@ -3,13 +3,14 @@
 use jiff::SignedDuration;
 
 /// The reason why a container's command could not be executed.
-pub(crate) enum StartFailure {
+#[derive(Debug)]
+pub enum StartFailure {
     NotFound,
     NotExecutable,
 }
 
 /// Classifies the message of a start error.
-pub(crate) fn start_failure(error: &str) -> Option<StartFailure> {
+pub fn start_failure(error: &str) -> Option<StartFailure> {
     if error.contains("executable file not found") || error.contains(": stat /") {
         Some(StartFailure::NotFound)
     } else if error.starts_with("exec: ") && error.ends_with(": permission denied") {
@@ -20,12 +21,12 @@ pub(crate) fn start_failure(error: &str) -> Option<StartFailure> {
 }
 
 /// Returns whether `runAsNonRoot` prevents the container's creation.
-pub(crate) fn violates_run_as_non_root(error: &str) -> bool {
-    error.contains("runAsNonRoot")
+pub fn violates_run_as_non_root(error: &str) -> bool {
+    contains_any(error, &["runAsNonRoot", "runAsUser breaks non-root policy"])
 }
 
 /// Splits an error about a missing feature or a failed mount into the problem and the advice.
-pub(crate) fn unsupported_feature(error: &str) -> Option<(&str, &str)> {
+pub fn unsupported_feature(error: &str) -> Option<(&str, &str)> {
     error.rsplit_once("; ").filter(|_| {
         contains_any(
             error,
@@ -41,13 +42,13 @@ pub(crate) fn unsupported_feature(error: &str) -> Option<(&str, &str)> {
 }
 
 /// Parses the delay in `back-off 40s restarting failed …`.
-pub(crate) fn restart_backoff(message: &str) -> Option<SignedDuration> {
+pub fn restart_backoff(message: &str) -> Option<SignedDuration> {
     message.strip_prefix("back-off ")?.split(' ').next()?.parse().ok()
 }
 
 /// The reason why a probe failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeFailure {
+pub enum ProbeFailure {
     UnknownPort,
     Timeout,
     ConnectionRefused,
@@ -55,7 +56,7 @@ pub(crate) enum ProbeFailure {
 }
 
 /// Classifies a failed probe's output.
-pub(crate) fn probe_failure(output: &str) -> ProbeFailure {
+pub fn probe_failure(output: &str) -> ProbeFailure {
     let output = output.to_lowercase();
     if output.contains("no port named") {
         ProbeFailure::UnknownPort
@@ -69,18 +70,19 @@ pub(crate) fn probe_failure(output: &str) -> ProbeFailure {
 }
 
 /// Returns whether an `Unhealthy` event is about this probe type, such as `readiness`.
-pub(crate) fn is_about_probe(message: &str, probe_type: &str) -> bool {
+pub fn is_about_probe(message: &str, probe_type: &str) -> bool {
     message.to_lowercase().starts_with(probe_type)
 }
 
 /// Strips the probe type prefix from a failure message.
-pub(crate) fn probe_output(output: &str) -> &str {
+pub fn probe_output(output: &str) -> &str {
     let output = output.split_once(": ").map_or(output, |(_, rest)| rest);
     output.trim_end().trim_end_matches(':')
 }
 
 /// The failure for which a node killed a container.
-pub(crate) enum KillReason {
+#[derive(Debug)]
+pub enum KillReason {
     PostStartHook,
     /// The `startup` or `liveness` probe.
     Probe(&'static str),
@@ -88,7 +90,7 @@ pub(crate) enum KillReason {
 }
 
 /// Classifies a `Killing` event. Returns `None` unless it reports a failure of this container.
-pub(crate) fn kill_reason(message: &str, container: &str) -> Option<KillReason> {
+pub fn kill_reason(message: &str, container: &str) -> Option<KillReason> {
     let failed = message.strip_prefix(&format!("Container {container} failed "))?;
     if failed.starts_with("its postStart hook") {
         return Some(KillReason::PostStartHook);
@@ -98,7 +100,7 @@ pub(crate) fn kill_reason(message: &str, container: &str) -> Option<KillReason> 
 }
 
 /// Returns the hook's output if a `FailedPostStartHook` event is about this container.
-pub(crate) fn hook_output<'m>(message: &'m str, container: &str) -> Option<&'m str> {
+pub fn hook_output<'m>(message: &'m str, container: &str) -> Option<&'m str> {
     message.strip_prefix(&format!("PostStartHook failed: container {container}: "))
 }
 

@@ -1,8 +1,8 @@
 //! Image pull errors.
 
 /// The kind of pull failure, derived from the node's error message.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PullFailure {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullFailure {
     /// The image name cannot be parsed.
     InvalidName,
     /// The registry does not have the image.
@@ -54,7 +54,7 @@ const ERROR_PATTERNS: &[(&str, PullFailure)] = &[
 ];
 
 /// Classifies a pull failure by the container's waiting reason and message.
-pub(crate) fn classify(reason: &str, error: &str) -> PullFailure {
+pub fn classify(reason: &str, error: &str) -> PullFailure {
     match reason {
         "InvalidImageName" => return PullFailure::InvalidName,
         "ErrImageNeverPull" => return PullFailure::NeverPull,
@@ -68,7 +68,7 @@ pub(crate) fn classify(reason: &str, error: &str) -> PullFailure {
 }
 
 /// Strips the generic "Failed to pull image" or back-off prefix from an error.
-pub(crate) fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
+pub fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
     let mut error = error.trim();
     for preamble in ["Back-off pulling image", "Failed to pull image"] {
         let rest = error.strip_prefix(&format!("{preamble} \"{image}\""));
@@ -78,16 +78,16 @@ pub(crate) fn without_preamble<'s>(error: &'s str, image: &str) -> &'s str {
 }
 
 /// Strips the advice that stead's node appends to an error.
-pub(crate) fn without_advice(error: &str) -> &str {
+pub fn without_advice(error: &str) -> &str {
     error.split("; check ").next().unwrap_or(error)
 }
 
 /// Returns whether an error is about this image.
-pub(crate) fn names_image(error: &str, image: &str) -> bool {
+pub fn names_image(error: &str, image: &str) -> bool {
     error.contains(&format!("\"{image}\""))
 }
 
 /// Returns the image that a `Pulling` event is about.
-pub(crate) fn image_of(message: &str) -> Option<&str> {
+pub fn image_of(message: &str) -> Option<&str> {
     message.split('"').nth(1)
 }

@@ -5,14 +5,15 @@
 const UNNAMED_PREFIXES: [&str; 2] = ["Error creating", "Created "];
 
 /// Returns whether an event about a write applies to the named object. An empty name matches every event.
-pub(crate) fn applies_to(message: &str, object: &str) -> bool {
+pub fn applies_to(message: &str, object: &str) -> bool {
     UNNAMED_PREFIXES.iter().any(|start| message.starts_with(start))
         || object.is_empty()
         || message.split([' ', ':']).any(|word| word == object)
 }
 
 /// The reason why the API server rejected a write.
-pub(crate) enum Rejection<'m> {
+#[derive(Debug)]
+pub enum Rejection<'m> {
     /// The named ServiceAccount does not exist.
     MissingServiceAccount(&'m str),
     /// The named ResourceQuota is exhausted.
@@ -27,7 +28,7 @@ pub(crate) enum Rejection<'m> {
 }
 
 /// Classifies the API error in an event's message.
-pub(crate) fn classify(message: &str) -> Option<Rejection<'_>> {
+pub fn classify(message: &str) -> Option<Rejection<'_>> {
     let quota = |marker: &str| message.split_once(marker)?.1.split([',', ':']).next();
     let violates_limit = |kind: &str| {
         message.contains(&format!(" usage per {kind} is "))

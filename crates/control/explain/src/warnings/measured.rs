@@ -41,7 +41,7 @@ fn keep_unmeasured(inputs: &Inputs<'_>, found: &mut Evaluation) {
             }
             Some(AlertName::DiskFilling) => is_node && node.is_none_or(|node| node.is_partial),
             Some(AlertName::ClockWrong) => is_node && node.is_none_or(|node| node.clock.is_none()),
-            Some(name @ (AlertName::LongFreeze | AlertName::MissedWrite)) => {
+            Some(name @ (AlertName::LongFreeze | AlertName::MissedWrite | AlertName::CopyDamaged)) => {
                 tracking::is_unknown(inputs, alert, name)
             }
             _ => false,

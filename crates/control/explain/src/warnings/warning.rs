@@ -37,6 +37,8 @@ pub enum AlertName {
     WorkloadDegraded,
     /// A scrub found a change to a volume that change tracking had not reported.
     MissedWrite,
+    /// A snapshot or a standby copy has failed its checksums.
+    CopyDamaged,
     /// The latest backup, scheduled snapshot, rehearsal, verification or prune failed.
     BackupFailed,
     /// The latest backup lacks volumes.
@@ -49,7 +51,7 @@ pub enum AlertName {
     ProtectionLost,
     /// A copy that may have writes that its volume lacks is set aside.
     VolumeCopyKept,
-    /// Copies of a volume without change tracking freeze its pods for long.
+    /// Copies of a volume freeze its pods for long.
     LongFreeze,
     /// A Job failed.
     JobFailed,
@@ -75,6 +77,7 @@ impl AlertName {
             self,
             Self::CertificateExpiring
                 | Self::ClockWrong
+                | Self::CopyDamaged
                 | Self::DiskFilling
                 | Self::LongFreeze
                 | Self::MissedWrite
@@ -101,6 +104,7 @@ impl AlertName {
             Self::VolumeCopyKept => "copy",
             Self::LongFreeze => "freeze",
             Self::MissedWrite => "scrub",
+            Self::CopyDamaged => "damage",
             Self::JobFailed => "job",
             Self::Stuck => "stuck",
             Self::CertificateExpiring => "certificate",

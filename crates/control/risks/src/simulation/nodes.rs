@@ -2,14 +2,14 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use planner::objects::{annotation, label, name, namespace};
+use planner::objects::{label, name, namespace};
 use planner::pods::{claim_names, container_statuses, is_ready, is_terminal, node_name, ready_since};
 use planner::volume_binder::provisioner::{self, HOSTNAME_LABEL, VolumeAction, disk};
 use planner::volume_binder::volume_of;
 use planner::world::{object_ref, to_value};
 use planner::{Key, World};
 use serde_json::json;
-use storage_plan::placement::{Copies, LocalCopy, PROMOTION, Replica, home};
+use storage_plan::placement::{Copies, LocalCopy, Location, PROMOTION, Replica, home};
 use storage_plan::standby;
 use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveSpec, next_step, promotion};
 
@@ -98,7 +98,7 @@ impl Simulation<'_> {
         self.execute(promotion::plan(&self.world, current, &copies, self.now).actions);
         for moved in &current.status.volumes {
             let volume = self.world.volumes.get("", &moved.volume);
-            if volume.is_some_and(|volume| annotation(&volume.metadata, PROMOTION).is_some()) {
+            if volume.is_some_and(|volume| Location::of(volume).promotion.is_some()) {
                 self.relocate(&moved.volume, &current.status.target_node);
             }
         }

@@ -123,7 +123,7 @@ impl Node {
             if usage.is_directory {
                 (space.capacity, space.inodes) = (usage.claim.size, 0);
             }
-            let tracking = crate::freeze::tracking_report(&self.host, &usage.claim.uid);
+            let tracking = self.host.storage.tracking_report(&usage.claim.uid, &usage.claim.volume);
             report.claims.push(ClaimReport { uid: usage.claim.uid, size: usage.claim.size, space, tracking });
         }
         report

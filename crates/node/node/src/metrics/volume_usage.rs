@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use node_storage::static_volume_path;
 use planner::Key;
 use planner::objects::{name, namespace, uid};
 use planner::pods::claim_names;
@@ -19,14 +20,13 @@ use volumes::{FsStats, VolumeUsage, Volumes};
 use super::disk_cache::{DiskCache, DiskState, Reading, lock};
 use crate::host::Host;
 use crate::manager::Manager;
-use crate::volume_plan::static_volume_path;
 use crate::volume_plugin;
 
 /// A PVC as it was before a measurement.
 #[derive(Clone)]
 pub(super) struct Claim {
     key: Key,
-    volume: String,
+    pub(super) volume: String,
     pub(super) uid: String,
     pub(super) size: u64,
 }

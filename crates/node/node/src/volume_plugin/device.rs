@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use node_storage::static_volume_path;
 use planner::volume_binder::provisioner::is_on_node;
 use volumes::{BlockDevice, DeviceError};
 
 use super::Spec;
 use crate::host::Host;
-use crate::volume_plan::static_volume_path;
 
 /// Returns the device whose file system the volume refers to, if any.
 pub(super) fn find(spec: &Spec) -> Option<BlockDevice> {
@@ -87,4 +87,25 @@ fn volume_at(host: &Host, path: &Path) -> Option<Spec> {
         volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
     })?;
     Some(Spec::Persistent(Arc::clone(volume)))
+}
+
+#[cfg(test)]
+mod tests {
+    use explain::api_text::container::unsupported_feature;
+
+    use super::*;
+
+    #[test]
+    fn stead_why_finds_the_advice_in_each_error() {
+        for error in [
+            DeviceError::NotBlank("LVM2_member".into()),
+            DeviceError::Blank,
+            DeviceError::WrongType { found: "xfs".into(), requested: "ext4".into() },
+            DeviceError::UnsupportedType("zfs".into()),
+            DeviceError::Mount(std::io::ErrorKind::InvalidInput.into()),
+        ] {
+            let message = error_message(&BlockDevice::default(), &error);
+            assert!(unsupported_feature(&message).is_some(), "{message}");
+        }
+    }
 }

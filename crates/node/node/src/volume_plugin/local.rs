@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use node_storage::static_volume_path;
 use planner::volume_binder::provisioner::{disk, is_provisioned_by_stead};
 use volumes::{FsStats, VolumeError};
 
 use super::{Mounted, SetUpRequest, Spec, VolumePlugin, device};
 use crate::host::Host;
-use crate::volume_plan::static_volume_path;
 use crate::work::blocking;
 
 pub(super) struct LocalPlugin;

@@ -60,8 +60,7 @@ impl VolumePlugin for NfsPlugin {
         let source = source(request.spec).ok_or("the volume has no nfs source")?;
         let read_only = request.read_only || source.read_only == Some(true);
         let mounted = ensure_mounted(host, request, source, read_only).await;
-        let path = mounted
-            .map_err(|error| format!("cannot mount NFS export {}:{}: {error}", source.server, source.path))?;
+        let path = mounted.map_err(|error| error_message(&source.server, &source.path, &error))?;
         // As upstream: other clients share the files, and servers usually deny root.
         Ok(Mounted { path, read_only, supports_fs_group: false })
     }
@@ -237,4 +236,33 @@ async fn on_own_thread<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'sta
     let (sender, result) = oneshot::channel();
     std::thread::Builder::new().name("nfs".to_owned()).spawn(move || drop(sender.send(call())))?;
     result.await.map_err(io::Error::other)
+}
+
+fn error_message(server: &str, path: &str, error: &dyn std::fmt::Display) -> String {
+    format!("cannot mount NFS export {server}:{path}: {error}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind;
+
+    use explain::api_text::container::unsupported_feature;
+    use volumes::nfs::NfsError;
+
+    use super::*;
+
+    #[test]
+    fn stead_why_finds_the_advice_in_each_error() {
+        for error in [
+            NfsError::InvalidServer("-".into()),
+            NfsError::Resolve(ErrorKind::NotFound.into()),
+            NfsError::NoKernelSupport,
+            NfsError::NeedsStatd,
+            NfsError::Version4(ErrorKind::NotFound.into()),
+            NfsError::Failed("access denied".into()),
+        ] {
+            let message = error_message("nas", "/data", &error);
+            assert!(unsupported_feature(&message).is_some(), "{message}");
+        }
+    }
 }

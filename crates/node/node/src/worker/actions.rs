@@ -53,7 +53,7 @@ impl Worker {
             matches!(state.sandbox, SandboxPhase::Alive { .. }) && state.mount_failure.is_none()
         };
         let check_writable =
-            || if is_running { Ok(()) } else { crate::placement::check_writable(&self.host, &pod) };
+            || if is_running { Ok(()) } else { crate::claims::check_writable(&self.host, &pod) };
         let outcome = match pvc_check.and_then(|()| check_writable()) {
             Ok(()) => pod_volumes::prepare(&self.host, &self.handle, in_use).await,
             Err(missing) => Err(missing.into()),

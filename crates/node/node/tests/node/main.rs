@@ -7,6 +7,7 @@ mod files;
 mod fixture;
 mod flaky;
 mod freeze;
+mod messages;
 mod pressure;
 mod restarts;
 mod setup;

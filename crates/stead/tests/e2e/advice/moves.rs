@@ -2,7 +2,7 @@
 
 use explain::Remedy;
 use serde_json::json;
-use storage_plan::placement::{COMPARING, RECOVERED, UNVERIFIED};
+use storage_plan::placement::{Doubt, RECOVERED, UNVERIFIED};
 
 use super::case::{Case, CaseSpec, claim, mounts_data, object, pod, run, set};
 use crate::harness::{Hosts, kill_daemon_and_pods, until};
@@ -52,7 +52,10 @@ pub(super) fn lost_volume(case: &Case<'_>) {
 pub(super) fn silent_node(case: &Case<'_>) {
     let volume = format!("pv/{}", case.stead.field("pvc/data-db-0", ".spec.volumeName"));
     case.apply(&object("v1", "Node", "silent", json!({})));
-    case.patch(&volume, &json!({"metadata": {"annotations": {RECOVERED: "{}", UNVERIFIED: COMPARING}}}));
+    case.patch(
+        &volume,
+        &json!({"metadata": {"annotations": {RECOVERED: "{}", UNVERIFIED: Doubt::Comparing.as_str()}}}),
+    );
     case.paste("sts/db -n default", Remedy::ChooseCopy);
     until("the volume is located", || !case.field(&volume, ".metadata.annotations").contains(UNVERIFIED));
 

@@ -1,19 +1,24 @@
 //! Stores the last known extents of a file, each with the query that first found it.
 //!
 //! Queries of the live file and of older snapshots may alternate: a range that differs between two of them differs
-//! between two consecutive ones. A map need not be durable, because it is valid for one mount only.
+//! between two consecutive ones. A map need not be durable, because it is valid for one mount only. A second
+//! file has the nonces of the earlier marks.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::SystemTime;
 
-use super::random;
 use super::trees::word;
-use crate::{Changes, Mark};
+use crate::{Changes, Mark, nonce};
 
+/// Increase it when the meaning of a map changes. An upgrade then invalidates all marks.
+pub(super) const FORMAT: u32 = 2;
+/// A mark expires after this many later ones, which takes over a week at a sync every two seconds.
+const MAX_MARKS: u64 = 1 << 20;
 /// A map consists of records of three words: the mount with the latest mark, and then the spans.
 const RECORD_BYTES: usize = 24;
 
@@ -32,17 +37,36 @@ pub(super) struct Span {
 /// Records the current spans, and returns the changes since a mark.
 pub(super) fn update(path: &Path, mount: u64, current: &[Span], since: Option<Mark>) -> io::Result<Changes> {
     let _updating = UPDATING.lock();
-    let (mut mark, known) =
-        load(path, mount).unwrap_or((Mark { history: random(), sequence: 0 }, Vec::new()));
-    let since = since.filter(|since| since.history == mark.history && since.sequence <= mark.sequence);
+    let first = || (Mark { history: nonce(), sequence: 0 }, Vec::new());
+    let (mut mark, known) = load(path, mount).unwrap_or_else(first);
+    let since =
+        since.filter(|since| *since == mark || since.sequence < mark.sequence && was_issued(path, *since));
     let spans = merge(&known, current, mark.sequence + 1);
     if spans == known {
         File::open(path)?.set_modified(SystemTime::now())?;
     } else {
-        mark.sequence += 1;
+        record_issued(path, mark)?;
+        mark = Mark { history: nonce(), sequence: mark.sequence + 1 };
         store(path, mount, mark, &spans)?;
     }
     Ok(Changes { ranges: since.map(|since| changed_after(&spans, since.sequence)), mark: Some(mark) })
+}
+
+fn nonce_offset(mark: Mark) -> u64 {
+    mark.sequence % MAX_MARKS * size_of::<u64>() as u64
+}
+
+fn record_issued(map: &Path, mark: Mark) -> io::Result<()> {
+    let nonces =
+        File::options().write(true).create(true).truncate(false).open(map.with_extension("marks"))?;
+    nonces.write_all_at(&mark.history.to_le_bytes(), nonce_offset(mark))
+}
+
+fn was_issued(map: &Path, mark: Mark) -> bool {
+    let mut found = [0; size_of::<u64>()];
+    let nonces = File::open(map.with_extension("marks"));
+    let read = nonces.and_then(|nonces| nonces.read_exact_at(&mut found, nonce_offset(mark)));
+    read.is_ok() && found == mark.history.to_le_bytes()
 }
 
 /// Removes maps, which invalidates their marks.
@@ -67,7 +91,8 @@ fn merge(mut known: &[Span], mut current: &[Span], sequence: u64) -> Vec<Span> {
 }
 
 fn changed_after(spans: &[Span], sequence: u64) -> Vec<Range<u64>> {
-    let (mut ranges, mut start) = (Vec::<Range<u64>>::new(), 0);
+    let mut ranges = Vec::<Range<u64>>::new();
+    let mut start = 0;
     for span in spans {
         if span.changed_in > sequence {
             let adjacent = ranges.pop_if(|last| last.end == start);
@@ -95,4 +120,27 @@ fn store(path: &Path, mount: u64, mark: Mark, spans: &[Span]) -> io::Result<()> 
     }
     out.flush()?;
     fs::rename(partial, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mark_is_rejected_after_its_history_was_reverted() {
+        let dir = tempfile::tempdir().unwrap();
+        let map = dir.path().join("map");
+        let query = |identities: [u64; 2], since| {
+            let spans = [0, 1].map(|at| Span { end: at as u64 + 1, identity: identities[at], changed_in: 0 });
+            update(&map, 1, &spans, since).unwrap()
+        };
+        let common = query([1, 1], None).mark;
+        let saved = fs::read(&map).unwrap();
+        let lost = query([2, 1], common).mark;
+        fs::write(&map, saved).unwrap();
+        for identity in [3, 4] {
+            assert_eq!(query([1, identity], lost).ranges, None);
+            assert_eq!(query([1, identity], common).ranges, Some(vec![Range { start: 1, end: 2 }]));
+        }
+    }
 }

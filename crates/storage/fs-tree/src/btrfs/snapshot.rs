@@ -10,11 +10,10 @@ use std::path::Path;
 
 use rustix::fs::fstatvfs;
 
-use super::random;
 use super::trees::{SUBVOLUME_INODE, has_nested_subvolume};
-use crate::Root;
 use crate::beneath::{fd_path, names};
 use crate::sys::{BtrfsRequest, btrfs, descriptor};
+use crate::{Root, nonce};
 
 /// While a snapshot exists, every overwritten block needs new space.
 const MIN_FREE_PERCENT: u64 = 10;
@@ -26,7 +25,8 @@ pub(super) fn take(data: &Path, dir: &Path) -> io::Result<Option<Root>> {
     // The top directory of a deleted subvolume cannot be listed, so `data` itself does not qualify.
     let top = data.ancestors().skip(1).find(|path| identity(path) == Some((original.dev(), SUBVOLUME_INODE)));
     let Some(top) = top.filter(|_| original.is_dir()) else { return Ok(None) };
-    let (subvolume, relative) = (File::open(top)?, data.strip_prefix(top).map_err(io::Error::other)?);
+    let subvolume = File::open(top)?;
+    let relative = data.strip_prefix(top).map_err(io::Error::other)?;
     let space = fstatvfs(&subvolume)?;
     // A snapshot has empty directories in place of nested subvolumes.
     if space.f_bavail * 100 < space.f_blocks * MIN_FREE_PERCENT
@@ -34,7 +34,8 @@ pub(super) fn take(data: &Path, dir: &Path) -> io::Result<Option<Root>> {
     {
         return Ok(None);
     }
-    let (parent, name) = (File::open(dir)?, format!("{:016x}", random()));
+    let parent = File::open(dir)?;
+    let name = format!("{:016x}", nonce());
     parent.lock_shared()?;
     // This fails with an active swap file, an exceeded quota, or `dir` on another file system.
     if btrfs(&parent, BtrfsRequest::CreateSnapshot, &[descriptor(&subvolume)], name.as_bytes()).is_err() {

@@ -60,8 +60,10 @@ fn open_direct(file: &File) -> File {
 
 fn mutate(file: &File, seed: u64) {
     let [kind, offset, length, source] = [0, 1, 2, 3].map(|field| hash((seed, field)));
-    let (offset, length) = (offset % SIZE, length % (16 * BLOCK) + 1);
-    let (mut aligned, blocks) = (offset / BLOCK * BLOCK, length.next_multiple_of(BLOCK) as usize);
+    let offset = offset % SIZE;
+    let length = length % (16 * BLOCK) + 1;
+    let mut aligned = offset / BLOCK * BLOCK;
+    let blocks = length.next_multiple_of(BLOCK) as usize;
     let bytes = vec![seed as u8; blocks + BLOCK as usize];
     let allocate = |flags| fallocate(file, flags, offset, length).unwrap();
     match kind % 10 {
@@ -107,7 +109,8 @@ fn incremental_copies_equal_their_source() {
 #[ignore = "needs root"]
 fn only_written_blocks_are_read_unless_there_is_doubt() {
     for options in ["rw", "nodatacow", "compress-force=lzo"] {
-        let ((disk, file), mut replica) = (disk(options), Replica::default());
+        let (disk, file) = disk(options);
+        let mut replica = Replica::default();
         assert_eq!(replica.update(&snapshot(&disk), || ()), SIZE);
         for expected in [BLOCK, BLOCK, 0] {
             file.write_all_at(&vec![7; expected as usize], 99 * BLOCK).unwrap();
@@ -125,11 +128,13 @@ fn only_written_blocks_are_read_unless_there_is_doubt() {
 #[ignore = "needs root"]
 fn query_reports_a_direct_write_in_flight() {
     let (disk, file) = disk("rw");
-    let (root, writer) = (open(&disk), open_direct(&file));
+    let root = open(&disk);
+    let writer = open_direct(&file);
     let key = FileKey { device: 0, inode: file.metadata().unwrap().ino() };
     let file = OpenFile::new(file, PathBuf::new(), SIZE);
     let query = |since| root.tracker().changes(&file, key, since, false);
-    let (mark, throttle) = (query(None).mark, disk.throttle("write", 512 << 10));
+    let mark = query(None).mark;
+    let throttle = disk.throttle("write", 512 << 10);
     let changes = sys::during_write(&writer, 256 << 10, || {
         throttle.leave();
         query(mark)
@@ -144,9 +149,11 @@ fn snapshot_is_complete_and_leaves_nothing_behind() {
     let versions = |root: &Root| {
         Vec::from_iter(root.scan(false).unwrap().files().map(|file| (file.entry.key, file.entry.version)))
     };
-    let (listed, expected) = (versions(&open(&disk)), content(&disk));
+    let listed = versions(&open(&disk));
+    let expected = content(&disk);
     shell(&disk.mount, "btrfs subvolume snapshot . state/snapshots/killed; btrfs subvolume create data2");
-    let (snapshot, mut replica) = (snapshot(&disk), Replica::default());
+    let snapshot = snapshot(&disk);
+    let mut replica = Replica::default();
     assert_eq!(shell(&disk.mount, "ls state/snapshots"), "");
     // This wakes the thread that frees deleted subvolumes.
     shell(&disk.mount, "rm data/f; btrfs filesystem sync .; btrfs filesystem sync .");

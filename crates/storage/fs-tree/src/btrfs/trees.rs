@@ -46,15 +46,18 @@ fn search(
     loop {
         let key = [tree, object, object, next, u64::MAX, 0, u64::MAX, kind | kind << 32, u32::MAX.into()];
         let found = btrfs(file, BtrfsRequest::SearchTree, &key, b"")?;
-        let (count, mut items) = (word(&found, 64) as u32, &found[SEARCH_KEY_BYTES..]);
+        let count = word(&found, 64) as u32;
+        let mut items = &found[SEARCH_KEY_BYTES..];
         if count == 0 {
             return Ok(());
         }
         for _ in 0..count {
-            let (offset, length) = (word(items, 16), word(items, 24) >> 32);
+            let offset = word(items, 16);
+            let length = word(items, 24) >> 32;
             let (item, rest) = items[SEARCH_HEADER_BYTES..].split_at(length as usize);
             visit(offset, item)?;
-            (items, next) = (rest, offset + 1);
+            items = rest;
+            next = offset + 1;
         }
     }
 }
@@ -95,7 +98,8 @@ pub(super) fn last_snapshot(file: &File) -> io::Result<u64> {
 
 /// Returns whether there is another subvolume below a path, which is relative to `subvolume`.
 pub(super) fn has_nested_subvolume(subvolume: &File, path: &Path) -> io::Result<bool> {
-    let (mut parents, mut is_found) = (BTreeSet::new(), false);
+    let mut parents = BTreeSet::new();
+    let mut is_found = false;
     search(subvolume, (ROOT_TREE, subvolume_id(subvolume)?, ROOT_REF), |_, item| {
         if parents.insert(word(item, 0)) {
             let found = btrfs(subvolume, BtrfsRequest::LookUpInode, &[OWN_TREE, word(item, 0)], b"")?;

@@ -12,10 +12,12 @@ fn open_direct(path: &Path) -> File {
 
 /// Checks that a frozen pass reads a write that was in flight, and leaves the version unchanged.
 fn assert_write_is_read(disk: &Disk, writer: &File, root: &Path) {
-    let (root, throttle) = (Root::open(root).unwrap(), disk.throttle("write", RATE));
+    let root = Root::open(root).unwrap();
+    let throttle = disk.throttle("write", RATE);
     let read = || {
         throttle.leave();
-        let (listing, mut content) = (root.scan(false).unwrap(), vec![0; BYTES]);
+        let listing = root.scan(false).unwrap();
+        let mut content = vec![0; BYTES];
         let listed = listing.files().next().unwrap();
         let file = root.open_file(listed).unwrap();
         file.read_at(&mut content, 0).unwrap();
@@ -42,7 +44,8 @@ fn files_are_read_after_their_direct_writes() {
 fn wait_outlasts_the_writes_to_a_device() {
     let disk = Disk::new("ext4", "rw");
     let path = shell(&disk.mount, "truncate -s 1M f; losetup -f --show --direct-io=on f");
-    let (device, image) = (open_direct(Path::new(&path)), File::open(disk.mount.join("f")).unwrap());
+    let device = open_direct(Path::new(&path));
+    let image = File::open(disk.mount.join("f")).unwrap();
     shell(&disk.mount, &format!("losetup -d {path}"));
     let _throttle = disk.throttle("write", RATE);
     let written = || wait_for_direct_writes(&device).map(|()| seek(&image, SeekFrom::Hole(0)));
@@ -53,7 +56,8 @@ fn wait_outlasts_the_writes_to_a_device() {
 #[ignore = "needs root"]
 fn self_test_rejects_a_call_that_does_not_wait() {
     let disk = Disk::new("ext4", "rw");
-    let (dir, _throttle) = (File::open(&disk.mount).unwrap(), disk.throttle("write", 4 * RATE));
+    let dir = File::open(&disk.mount).unwrap();
+    let _throttle = disk.throttle("write", 4 * RATE);
     assert!(!self_test(&dir, |_| Ok(())).unwrap());
     assert!(self_test(&dir, wait_on_ext4).unwrap());
 }
@@ -63,7 +67,8 @@ fn self_test_rejects_a_call_that_does_not_wait() {
 fn file_with_a_writer_does_not_settle_where_no_call_waits() {
     let disk = Disk::new("xfs -m reflink=0", "rw");
     shell(&disk.mount, "echo 1 > closed; echo 1 > open");
-    let (root, _writer) = (Root::open(&disk.mount).unwrap(), open_direct(&disk.mount.join("open")));
+    let root = Root::open(&disk.mount).unwrap();
+    let _writer = open_direct(&disk.mount.join("open"));
     let listing = root.scan(true).unwrap();
     assert_eq!(root.settle(&Vec::from_iter(listing.files())).unwrap(), [true, false]);
 }
@@ -77,7 +82,8 @@ fn file_system_that_rejects_the_call_gets_no_self_test() {
         let counters = fs::read_to_string("/proc/thread-self/io").unwrap();
         counters.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<usize>().ok()).unwrap()
     };
-    let (file, before) = (open_direct(&disk.mount.join("open")), written());
+    let file = open_direct(&disk.mount.join("open"));
+    let before = written();
     assert!(wait_for_direct_writes(&file).is_err());
     assert!(written() - before < SELF_TEST_BYTES);
 }

@@ -36,7 +36,8 @@ impl HttpConnector for Connector {
         let Some(credentials) = self.credentials.clone() else {
             return Ok(HttpClient::new(RoleClient(transport)));
         };
-        let (configured_region, region) = (self.region.clone(), Mutex::new(self.region.clone()));
+        let configured_region = self.region.clone();
+        let region = Mutex::new(self.region.clone());
         Ok(HttpClient::new(Client { transport, credentials, configured_region, region }))
     }
 }
@@ -132,7 +133,8 @@ pub(super) fn regional_url(url: &Uri, configured: &str, region: &str) -> String 
 }
 
 async fn content_md5(request: &HttpRequest) -> Result<HeaderValue, HttpError> {
-    let (mut body, mut checksum) = (request.body().clone(), Md5::new());
+    let mut body = request.body().clone();
+    let mut checksum = Md5::new();
     while let Some(frame) = body.frame().await {
         frame?.data_ref().into_iter().for_each(|bytes| checksum.update(bytes));
     }

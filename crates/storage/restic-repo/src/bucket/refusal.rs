@@ -31,7 +31,8 @@ pub(super) fn region(response: &Response<Bytes>) -> Option<String> {
 
 /// Describes an error response. A missing object is not a fault.
 pub(super) fn fault(response: &Response<Bytes>) -> Option<Fault> {
-    let (status, Body { code, message, .. }) = (response.status(), parse(response)?);
+    let status = response.status();
+    let Body { code, message, .. } = parse(response)?;
     let advice = match &*code {
         "NoSuchBucket" => ": create the bucket, or correct its name",
         _ if status == StatusCode::NOT_FOUND => return None,

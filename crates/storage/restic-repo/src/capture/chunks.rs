@@ -34,7 +34,8 @@ impl Pipeline<'_> {
         crate::until_error(move || {
             buffer
                 .reserve((range.end - range.start).min(fixed_bytes.unwrap_or(TYPICAL_CHUNK_BYTES)) as usize);
-            let (offset, mut searched) = (range.start - buffer.len() as u64, 0);
+            let offset = range.start - buffer.len() as u64;
+            let mut searched = 0;
             loop {
                 let length = match fixed_bytes {
                     Some(_) => (!buffer.is_empty()).then_some(buffer.len()),

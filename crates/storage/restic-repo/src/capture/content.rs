@@ -129,7 +129,9 @@ impl Content {
         written: Option<&Ranges>,
         due: &Ranges,
     ) -> Result<Vec<Range<u64>>, Error> {
-        let (split, unexplained, pass) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()), reader.pass);
+        let split = Mutex::new(Vec::new());
+        let unexplained = Mutex::new(Vec::new());
+        let pass = reader.pass;
         let visited = self.chunks.iter_mut().filter(|chunk| chunk.is_in(written) || chunk.is_in(Some(due)));
         for_each(reader.threads, visited, |chunk| {
             (pass.pipeline.checkpoint)()?;
@@ -137,7 +139,8 @@ impl Content {
             if reader.patch(chunk, written, &self.staged)? {
                 return Ok(());
             }
-            let (old, bytes) = (*chunk, reader.read(chunk.start..chunk.end)?);
+            let old = *chunk;
+            let bytes = reader.read(chunk.start..chunk.end)?;
             let splits = reader.file.size >= LARGE_FILE_BYTES && old.length() > pass.fixed_bytes;
             chunk.fingerprint = fingerprint(&bytes);
             let is_same = match old.fingerprint {
@@ -176,7 +179,8 @@ impl Content {
         end: u64,
         fixed_bytes: Option<u64>,
     ) -> Result<(), Error> {
-        let (pipeline, count) = (&reader.pass.pipeline, self.chunks.len());
+        let pipeline = &reader.pass.pipeline;
+        let count = self.chunks.len();
         let pieces =
             pipeline.cut(self.size()..end, fixed_bytes, |buffer, at| Ok(reader.file.read_at(buffer, at)?));
         let chunks = Mutex::new(&mut self.chunks);

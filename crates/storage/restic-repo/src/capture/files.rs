@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use fs_tree::{DirEntry, FileKey, ListedFile, Listing, Mark, Reflink, Version};
+use fs_tree::{DirEntry, FileKey, ListedFile, Listing, Mark, Proof, Reflink, Version};
 
 use super::LARGE_FILE_BYTES;
 use super::content::{Chunk, Content};
@@ -46,6 +46,10 @@ impl FileState {
         })
     }
 
+    pub(super) fn proof(&self, entry: &DirEntry<'_>) -> Proof {
+        Proof { is_current: self.is_settled && self.version == entry.version, mark: self.mark }
+    }
+
     pub(super) fn to_parent(&self, listed: ListedFile<'_>) -> ParentFile {
         let layout = Layout {
             path: path_id(listed),
@@ -53,7 +57,8 @@ impl FileState {
             mark: self.mark.map(|mark| (mark.history, mark.sequence)),
             is_settled: self.is_settled,
         };
-        let (key, content) = (listed.entry.key, self.content.ids());
+        let key = listed.entry.key;
+        let content = self.content.ids();
         ParentFile { key, version: self.version, xattrs: self.xattrs.clone(), content, layout: Some(layout) }
     }
 }
@@ -63,8 +68,8 @@ fn path_id(listed: ListedFile<'_>) -> u64 {
 }
 
 fn record_key(key: FileKey, Version { size, mtime, ctime }: Version) -> Vec<u8> {
-    let (numbers, times) =
-        ([key.device, key.inode, size].map(u64::to_ne_bytes), [mtime, ctime].map(i128::to_ne_bytes));
+    let numbers = [key.device, key.inode, size].map(u64::to_ne_bytes);
+    let times = [mtime, ctime].map(i128::to_ne_bytes);
     [numbers.as_flattened(), times.as_flattened()].concat()
 }
 
@@ -80,7 +85,8 @@ pub(super) struct Files {
 
 impl Files {
     pub(super) fn new(scratch_dir: &Path) -> Self {
-        let (small, xattrs) = (Table::new(scratch_dir, RECORD_BYTES), Log::new(scratch_dir));
+        let small = Table::new(scratch_dir, RECORD_BYTES);
+        let xattrs = Log::new(scratch_dir);
         Self { states: HashMap::new(), inherited: HashMap::new(), small, xattrs }
     }
 
@@ -88,12 +94,13 @@ impl Files {
         let mut state = FileState::new(file.version);
         state.xattrs = file.xattrs;
         let Some(Layout { path, lengths, mark, is_settled }) = file.layout else {
-            (state.is_settled, state.is_opaque) = (true, true);
+            state.is_settled = true;
+            state.is_opaque = true;
             state.content = Content::new(file.content, std::iter::repeat(0));
             return self.insert(file.key, state);
         };
-        (state.is_settled, state.mark) =
-            (is_settled, mark.map(|(history, sequence)| Mark { history, sequence }));
+        state.is_settled = is_settled;
+        state.mark = mark.map(|(history, sequence)| Mark { history, sequence });
         state.content = Content::new(file.content, lengths.into_iter());
         self.inherited.insert(path, (file.key, state));
         Ok(())
@@ -108,7 +115,8 @@ impl Files {
         for listed in listing.files().filter(|listed| listed.entry.version.size >= LARGE_FILE_BYTES) {
             if let Some((key, mut state)) = inherited.remove(&path_id(listed)) {
                 if key != listed.entry.key {
-                    (state.is_settled, state.mark) = (false, None);
+                    state.is_settled = false;
+                    state.mark = None;
                 }
                 self.states.insert(listed.entry.key, state);
             }
@@ -126,7 +134,8 @@ impl Files {
             self.states.insert(key, state);
             return Ok(());
         }
-        let (id, start) = (content.chunks.first().map_or(NO_ID, |chunk| chunk.id), self.xattrs.size());
+        let id = content.chunks.first().map_or(NO_ID, |chunk| chunk.id);
+        let start = self.xattrs.size();
         if !xattrs.is_empty() {
             self.xattrs.push(&serde_json::to_vec(xattrs).map_err(Error::node)?);
         }
@@ -142,13 +151,19 @@ impl Files {
         Ok(self.small.find(&record_key(key, version))?.pop().map(|(_, record)| record))
     }
 
-    /// Returns whether a pass can skip a file. The first one opens all large files, to start tracking them.
-    pub(super) fn is_current(&self, entry: &DirEntry<'_>, is_first_pass: bool) -> Result<bool, Error> {
+    /// Returns whether a pass can skip a file.
+    pub(super) fn is_current(&self, entry: &DirEntry<'_>, is_live: bool) -> Result<bool, Error> {
         let Some(state) = self.states.get(&entry.key) else {
             return Ok(self.record(entry.key, entry.version)?.is_some());
         };
-        let is_complete = state.is_opaque || !is_first_pass && state.content.size() == entry.version.size;
-        Ok(state.is_settled && state.version == entry.version && is_complete)
+        let size = entry.version.size;
+        let proof = state.proof(entry);
+        // Tracking cannot help with chunks whose lengths are unknown.
+        Ok(if state.is_opaque {
+            proof.is_current
+        } else {
+            state.content.size() == size && proof.is_sufficient(size, is_live)
+        })
     }
 
     /// Returns the state of a current file that is not in `states`.
@@ -156,7 +171,8 @@ impl Files {
         let record =
             self.record(entry.key, entry.version)?.expect("the last pass has visited every listed file");
         let [start, end] = [32, 40].map(|offset| u64::from_ne_bytes(field(&record, KEY_BYTES + offset)));
-        let (mut state, id) = (FileState::new(entry.version), Id(field(&record, KEY_BYTES)));
+        let mut state = FileState::new(entry.version);
+        let id = Id(field(&record, KEY_BYTES));
         state.is_settled = true;
         state.content = Content::new(vec![id], (id != NO_ID).then_some(entry.version.size).into_iter());
         if start < end {

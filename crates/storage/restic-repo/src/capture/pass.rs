@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::os::unix::fs::MetadataExt;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use fs_tree::entry::split_time;
 use fs_tree::scrub::{self, Scrub};
-use fs_tree::{Changes, ListedFile, Listing, OpenFile, Root, Stage, Time, for_each, threads};
+use fs_tree::{
+    Changes, ListedFile, Listing, OpenFile, Proof, Root, Stage, Time, Unproven, for_each, threads,
+};
 use jiff::Timestamp;
 use rustix::fs::{Advice, fadvise};
 
@@ -81,6 +81,8 @@ pub(super) struct Pass<'a> {
 struct Job<'l> {
     listed: ListedFile<'l>,
     state: Box<FileState>,
+    /// The evidence for the content that the state had.
+    proof: Proof,
     changes: Changes,
     /// The ranges to scrub.
     due: Vec<Range<u64>>,
@@ -89,8 +91,11 @@ struct Job<'l> {
 }
 
 impl<'l> Job<'l> {
-    fn new(listed: ListedFile<'l>, state: Box<FileState>) -> Self {
-        Self { listed, state, changes: Changes::default(), due: Vec::new(), bytes: 0 }
+    fn new(listed: ListedFile<'l>, mut state: Box<FileState>) -> Self {
+        let proof = state.proof(&listed.entry);
+        state.version = listed.entry.version;
+        state.is_settled = proof.is_current;
+        Self { listed, state, proof, changes: Changes::default(), due: Vec::new(), bytes: 0 }
     }
 
     fn is_large(&self) -> bool {
@@ -98,21 +103,39 @@ impl<'l> Job<'l> {
     }
 }
 
+/// Returns the size of fixed chunks, given that of all large files.
+pub(super) fn fixed_bytes_for_total(total: u64) -> u64 {
+    (total / MAX_FIXED_CHUNKS).next_power_of_two().clamp(MIN_FIXED_BYTES, MAX_FIXED_BYTES)
+}
+
+/// Returns the size of fixed chunks in a tree.
+pub(super) fn fixed_bytes_for_tree(listing: &Listing) -> u64 {
+    let mut seen = HashSet::new();
+    let large = listing
+        .files()
+        .filter(|file| file.entry.version.size >= LARGE_FILE_BYTES && seen.insert(file.entry.key));
+    fixed_bytes_for_total(large.map(|file| file.entry.version.size).fold(0, u64::saturating_add))
+}
+
+/// Returns whether a file is cut into fixed chunks.
+pub(super) fn has_fixed_chunks(size: u64) -> bool {
+    size >= LARGE_FILE_BYTES && size.is_multiple_of(PAGE_BYTES)
+}
+
+/// The result of a pass that was not postponed.
+pub(super) struct Completed {
+    pub(super) changed_bytes: u64,
+    pub(super) unproven: Unproven,
+}
+
 impl<'a> Pass<'a> {
     pub(super) fn new(
         root: &'a Root,
-        listing: &Listing,
+        fixed_bytes: u64,
         mode: Mode<'a>,
         pipeline: Pipeline<'a>,
         has_layouts: bool,
     ) -> Self {
-        let mut seen = HashSet::new();
-        let large = listing
-            .files()
-            .filter(|file| file.entry.version.size >= LARGE_FILE_BYTES && seen.insert(file.entry.key));
-        let total = large.map(|file| file.entry.version.size).fold(0, u64::saturating_add);
-        let fixed_bytes =
-            (total / MAX_FIXED_CHUNKS).next_power_of_two().clamp(MIN_FIXED_BYTES, MAX_FIXED_BYTES);
         Self {
             root,
             mode,
@@ -134,25 +157,28 @@ impl<'a> Pass<'a> {
         self.changed_bytes.fetch_add(bytes, Relaxed);
     }
 
-    /// Returns the number of changed bytes, or `None` if the pass was postponed.
-    pub(super) fn run(&self, listing: &Listing, files: &mut Files) -> Result<Option<u64>, Error> {
+    /// Returns `None` if the pass was postponed.
+    pub(super) fn run(&self, listing: &Listing, files: &mut Files) -> Result<Option<Completed>, Error> {
         let mut remaining = listing.files();
+        let mut unproven = Unproven::default();
         loop {
-            let (mut jobs, mut taken) = (Vec::new(), HashSet::new());
+            let mut jobs = Vec::new();
+            let mut taken = HashSet::new();
             while jobs.len() < MAX_BATCH_FILES
                 && let Some(listed) = remaining.next()
             {
                 let entry = &listed.entry;
-                if !files.is_current(entry, self.mode.is_first())? && taken.insert(entry.key) {
+                if !files.is_current(entry, self.mode.is_live())? && taken.insert(entry.key) {
                     let state = files.states.remove(&entry.key).filter(|state| !state.is_opaque);
                     let state = state.unwrap_or_else(|| FileState::new(entry.version));
                     jobs.push(Job::new(listed, state));
                 }
             }
             if jobs.is_empty() {
-                return Ok(Some(self.changed_bytes.load(Relaxed)));
+                return Ok(Some(Completed { changed_bytes: self.changed_bytes.load(Relaxed), unproven }));
             }
             let is_done = self.run_batch(&mut jobs)?;
+            jobs.iter().filter(|job| !job.state.is_settled).for_each(|job| unproven.insert(job.listed));
             jobs.into_iter().try_for_each(|job| files.insert(job.listed.entry.key, job.state))?;
             if !is_done {
                 return Ok(None);
@@ -161,11 +187,12 @@ impl<'a> Pass<'a> {
     }
 
     fn run_batch(&self, jobs: &mut [Job<'_>]) -> Result<bool, Error> {
-        // Queries and random reads mostly wait for the disk, so they use more threads than there may be CPUs.
-        for_each(MAX_THREADS, jobs.iter_mut(), |job| self.query(job).and_then(|()| self.plan(job)))?;
         if self.mode.is_live() {
             self.settle(jobs)?;
-        } else if matches!(self.mode, Mode::Frozen { may_postpone: true, .. })
+        }
+        // Queries and random reads mostly wait for the disk, so they use more threads than there may be CPUs.
+        for_each(MAX_THREADS, jobs.iter_mut(), |job| self.query(job).and_then(|()| self.plan(job)))?;
+        if matches!(self.mode, Mode::Frozen { may_postpone: true, .. })
             && self.avoidable_bytes.load(Relaxed) > MAX_AVOIDABLE_BYTES
         {
             return Ok(false);
@@ -194,24 +221,14 @@ impl<'a> Pass<'a> {
     }
 
     fn query(&self, job: &mut Job<'_>) -> Result<(), Error> {
-        let (key, version) = (job.listed.entry.key, job.listed.entry.version);
-        let is_unchanged = std::mem::take(&mut job.state.is_settled) && job.state.version == version;
-        (job.state.version, job.state.clone) = (version, None);
+        let entry = job.listed.entry;
+        job.state.clone = None;
         if job.is_large()
             && let Some(file) = self.open(job)?
         {
-            job.changes = self.root.tracker().changes(&file, key, job.state.mark, self.mode.is_live());
-            // The new mark does not cover a write between the listing and the query.
-            if is_unchanged
-                && file
-                    .file
-                    .metadata()
-                    .is_ok_and(|now| (now.ctime(), now.ctime_nsec()) == split_time(version.ctime))
-            {
-                (job.changes.ranges, job.state.is_settled) = (Some(Vec::new()), job.changes.mark.is_none());
-            }
+            job.changes = self.root.changes(&file, &entry, job.proof, self.mode.is_live());
             if let (Mode::First(scrub, _), Some(_)) = (self.mode, job.state.mark) {
-                job.due = scrub.due(key, version.size);
+                job.due = scrub.due(entry.key, entry.version.size);
             }
             // The image of a block volume must not share blocks, because its space is guaranteed.
             if let Mode::Frozen { stage, .. } = self.mode
@@ -226,8 +243,7 @@ impl<'a> Pass<'a> {
 
     /// Returns the size of a file's new chunks, unless their content defines them.
     fn fixed_bytes_for(&self, size: u64) -> Option<u64> {
-        (self.has_layouts && size >= LARGE_FILE_BYTES && size.is_multiple_of(PAGE_BYTES))
-            .then_some(self.fixed_bytes)
+        (self.has_layouts && has_fixed_chunks(size)).then_some(self.fixed_bytes)
     }
 
     /// Drops the chunks that cannot be updated, and counts the bytes to read.
@@ -235,8 +251,9 @@ impl<'a> Pass<'a> {
         if job.state.clone.is_some() {
             return Ok(());
         }
-        let (size, written, content) =
-            (job.state.version.size, job.changes.ranges.as_deref(), &mut job.state.content);
+        let size = job.state.version.size;
+        let written = job.changes.ranges.as_deref();
+        let content = &mut job.state.content;
         if size != content.size() {
             content.resize(size, self.fixed_bytes);
             // The data of a rewritten file may have shifted.
@@ -247,7 +264,8 @@ impl<'a> Pass<'a> {
                 *content = Content::default();
             }
         }
-        let (growth, is_tracked) = (size - content.size(), job.state.mark.or(job.changes.mark).is_some());
+        let growth = size - content.size();
+        let is_tracked = job.state.mark.or(job.changes.mark).is_some();
         if self.new_bytes.fetch_add(growth, Relaxed).saturating_add(growth) > MAX_NEW_BYTES {
             return Err(Error::Source("its new data exceeds the limit of 16Ti, counting holes".to_owned()));
         }
@@ -257,10 +275,10 @@ impl<'a> Pass<'a> {
         Ok(())
     }
 
-    /// Settles the files that are not tracked.
     fn settle(&self, jobs: &mut [Job<'_>]) -> Result<(), Error> {
-        let has_tracking = jobs.iter().any(|job| job.changes.mark.is_some());
-        let mut jobs: Vec<_> = jobs.iter_mut().filter(|job| job.changes == Changes::default()).collect();
+        let has_tracking = jobs.iter().any(|job| job.proof.mark.is_some());
+        let mut jobs: Vec<_> =
+            jobs.iter_mut().filter(|job| job.proof.needs_settling(&job.state.version)).collect();
         let now = Timestamp::now().as_nanosecond();
         let is_busy = |job: &Job<'_>| !job.is_large() && now - job.state.version.ctime < JUST_WRITTEN;
         if has_tracking && jobs.iter().filter(|job| is_busy(job)).count() <= MAX_UNSETTLED_FILES {
@@ -296,16 +314,16 @@ impl<'a> Pass<'a> {
     }
 
     fn read_from(&self, file: &OpenFile, job: &mut Job<'_>, threads: usize) -> Result<(), Error> {
-        let (reader, state, written) =
-            (Reader { pass: self, file, threads }, &mut job.state, job.changes.ranges.as_deref());
+        let reader = Reader { pass: self, file, threads };
+        let state = &mut job.state;
+        let written = job.changes.ranges.as_deref();
         // Readahead would multiply the cost of scattered chunks.
         let advise = |advice| _ = written.map(|_| fadvise(&file.file, 0, None, advice));
         advise(Advice::Random);
         let unexplained = state.content.update(&reader, written, &job.due)?;
         advise(Advice::Normal);
-        if let Some(since) = std::mem::replace(&mut state.mark, job.changes.mark) {
-            scrub::confirm(self.root.tracker(), file, job.listed.entry.key, since, &unexplained);
-        }
+        state.mark = job.changes.mark;
+        scrub::confirm(self.root.tracker(), file, &job.listed.entry, job.proof, &unexplained);
         let fixed_bytes = self.fixed_bytes_for(file.size);
         let step = fixed_bytes.map_or(file.size, |bytes| (file.size / MAX_REPORTS).next_multiple_of(bytes));
         while let start = state.content.size()

@@ -38,7 +38,8 @@ pub(super) fn store(
     cursor: Cursor,
     pipeline: &Pipeline<'_>,
 ) -> Result<Captured, Error> {
-    let (mut totals, mut marks) = (Totals::default(), Vec::new());
+    let mut totals = Totals::default();
+    let mut marks = Vec::new();
     let mut to_node = |dir: &Path, entry: &DirEntry, subtrees: &mut HashMap<&Path, Id>| {
         let path = || dir.join(entry.name);
         let mut node = attributes::to_node(entry).map_err(|reason| Error::file("read", &path())(reason))?;
@@ -61,7 +62,8 @@ pub(super) fn store(
             totals.bytes += node.size;
         }
         if node.links > 1 || node.ctime.is_some() || mark.is_some() {
-            (node.inode, node.device_id) = (entry.key.inode, entry.key.device ^ device_id);
+            node.inode = entry.key.inode;
+            node.device_id = entry.key.device ^ device_id;
             marks.extend(mark.map(|mark| ((node.device_id, node.inode), (mark.history, mark.sequence))));
         }
         Ok::<_, Error>(node)

@@ -18,7 +18,8 @@ impl Id {
 
     /// Computes the ID of concatenated parts. ring has SIMD code for CPUs without SHA instructions, unlike `sha2`.
     pub(crate) fn digest_all(parts: &[impl AsRef<[u8]>]) -> Self {
-        let (mut context, mut id) = (Context::new(&SHA256), [0; 32]);
+        let mut context = Context::new(&SHA256);
+        let mut id = [0; 32];
         parts.iter().for_each(|part| context.update(part.as_ref()));
         id.copy_from_slice(context.finish().as_ref());
         Self(id)

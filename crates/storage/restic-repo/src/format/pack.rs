@@ -69,7 +69,9 @@ pub(crate) fn trailer_length(last: [u8; 4]) -> u64 {
 pub(crate) fn parse_trailer(trailer: &[u8], length: u64, key: &Key) -> Result<Vec<Blob>, FormatError> {
     let damaged = || FormatError("cannot parse a pack's blob list".to_owned());
     let list = key.decrypt(trailer.split_last_chunk::<LENGTH_FIELD_BYTES>().ok_or_else(damaged)?.0)?;
-    let (mut blobs, mut rest, mut offset) = (Vec::new(), &*list, 0_u32);
+    let mut blobs = Vec::new();
+    let mut rest = &*list;
+    let mut offset = 0_u32;
     while let Some((first, after)) = rest.split_first() {
         let number = |bytes: &mut &[u8]| {
             let (number, after) = bytes.split_first_chunk()?;

@@ -28,7 +28,8 @@ pub(super) struct Plan {
 }
 
 pub(super) fn plan(index: &Index, usage: &Usage) -> Result<Plan, ScratchError> {
-    let (Index { table, damage, .. }, mut packs) = (index, Vec::new());
+    let Index { table, damage, .. } = index;
+    let mut packs = Vec::new();
     for pack in &index.packs {
         packs.push((unused_permille(pack, pack::length(&usage.blobs.select(table, pack)?)), pack));
     }
@@ -36,10 +37,12 @@ pub(super) fn plan(index: &Index, usage: &Usage) -> Result<Plan, ScratchError> {
     packs.sort_unstable_by_key(|(unused, pack)| (*unused, pack.id));
 
     let mut plan = Plan { needed: Numbers::new(table), ..Plan::default() };
-    let (mut candidates, mut used_bytes) = (Vec::new(), 0);
+    let mut candidates = Vec::new();
+    let mut used_bytes = 0;
     let mut relies_on: HashSet<(Id, Id)> = HashSet::new();
     for (_, pack) in packs {
-        let (mut needed, blobs) = (Vec::new(), pack.numbers.clone().zip(table.load(pack)?.blobs));
+        let mut needed = Vec::new();
+        let blobs = pack.numbers.clone().zip(table.load(pack)?.blobs);
         for (number, blob) in blobs.filter(|(number, _)| usage.blobs.contains(*number)) {
             let is_owner = |copy: &BlobCopy| copy.pack != pack.id && plan.needed.contains(copy.number);
             if usage.duplicates.contains(number)
@@ -118,12 +121,13 @@ mod tests {
             damaged in vec(hash_set(0_u8..20, 0..6), 0..3),
             used in hash_set(0_u8..20, 0..14),
         ) {
-            let (packs, damage) = (packs(contents), Damage::new(packs(damaged).iter()));
+            let damage = Damage::new(packs(damaged).iter()); let packs = packs(contents);
             let used: HashSet<_> = used.into_iter().map(|number| key(&blob(number))).collect();
             let before: Vec<&Pack> = packs.iter().collect();
             let table = BlobTable::new(&std::env::temp_dir());
             let index = Index::new(&table, packs.iter().map(|pack| table.add(pack).unwrap()), damage);
-            let (mut usage, damage) = (Usage::new(&index), &index.damage);
+            let mut usage = Usage::new(&index);
+            let damage = &index.damage;
             used.iter().for_each(|(kind, id)| _ = usage.add(&index, *kind, id).unwrap());
             let plan = plan(&index, &usage).unwrap();
             let copy = |pack: &PackRef| Pack { id: pack.id, blobs: plan.needed.select(&table, pack).unwrap() };

@@ -61,7 +61,8 @@ impl Repository {
         expired.iter().for_each(|backup| _ = roots.remove(&backup.snapshot));
         let inventory = Inventory::read(&self.files).and_then(|inventory| inventory.repair(&self.files));
         let inventory = inventory.map_err(self.map_error())?;
-        let (progress, result) = (Progress::new(observer), Pruned::default());
+        let progress = Progress::new(observer);
+        let result = Pruned::default();
         let mut prune =
             Prune { files: &self.files, lock, inventory, progress, result, protected: HashSet::new() };
         prune.run(roots, &expired, dry_run).map_err(self.map_error())?;
@@ -102,18 +103,21 @@ impl Prune<'_> {
         let before = inventory::pack_lengths(self.files)?;
         self.lock.check()?;
         self.files.storage.remove_partial_packs()?;
-        let (indexed, bytes_before) = (self.indexed(), before.values().sum::<u64>());
+        let indexed = self.indexed();
+        let bytes_before = before.values().sum::<u64>();
         plan.delete.extend(before.into_keys().filter(move |id| !indexed.contains(id)));
         self.replace(&plan.delete, Vec::new())?;
 
         self.progress.total += plan.rewrite.iter().map(|(_, length)| length).sum::<u64>();
-        let (mut remaining, mut batch_size) = (&*plan.rewrite, FIRST_BATCH);
+        let mut remaining = &*plan.rewrite;
+        let mut batch_size = FIRST_BATCH;
         // While the bucket refuses deletions, rewriting would only add data.
         while !remaining.is_empty() && self.protected.is_empty() {
             let (batch, rest) = remaining.split_at(batch_size.min(remaining.len()));
             let copies = self.copy(batch, &plan.needed)?;
             self.replace(&batch.iter().map(|(pack, _)| pack.id).collect(), copies)?;
-            (remaining, batch_size) = (rest, MAX_BATCH.min(batch_size * 2));
+            remaining = rest;
+            batch_size = MAX_BATCH.min(batch_size * 2);
         }
         let after = inventory::pack_lengths(self.files)?;
         self.result.bytes_freed = bytes_before.saturating_sub(after.values().sum());

@@ -116,7 +116,8 @@ fn check_killed_prunes(stride: usize) {
     let mut checked_writes = 0;
     for limit in (0..).step_by(stride) {
         let (files, repository) = history();
-        let (requests, writes) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
+        let requests = AtomicUsize::new(0);
+        let writes = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&writes);
         let killed = location(&files, move |access, _| {
             if requests.fetch_add(1, Ordering::SeqCst) >= limit {
@@ -148,7 +149,9 @@ fn check_killed_prunes(stride: usize) {
 fn prune_that_is_paused_and_loses_its_lock_harms_no_later_backup() {
     for limit in 0.. {
         let (files, repository) = history();
-        let (requests, successor, shared) = (AtomicUsize::new(0), repository.clone(), Arc::clone(&files));
+        let requests = AtomicUsize::new(0);
+        let successor = repository.clone();
+        let shared = Arc::clone(&files);
         let paused = location(&files, move |access, kind| {
             if access != Access::Read
                 && kind != Kind::Lock
@@ -191,7 +194,8 @@ fn backup_that_loses_its_lock_is_not_stored() {
 #[test]
 #[ignore = "needs restic"]
 fn file_with_the_bytes_of_a_directory_listing_survives_with_that_directory() {
-    let ((files, repository), empty) = (history(), tempfile::tempdir().unwrap());
+    let (files, repository) = history();
+    let empty = tempfile::tempdir().unwrap();
     repository.store("node", "", [part("/dir", Content::Disk(empty.path().to_owned()))]).unwrap();
     let listing = b"{\"nodes\":[]}\n";
     repository.store("node", "", [part("/file", Content::Bytes(listing.to_vec()))]).unwrap();
@@ -259,7 +263,8 @@ fn damage_is_reported_blocks_pruning_and_is_healed_by_the_next_backup() {
 fn prune_keeps_the_intact_copy_of_a_duplicate() {
     let (files, repository) = history();
     // The new copy is alone in its pack, so the plan prefers it.
-    let (storage, (pack, blob)) = (&repository.files.storage, copies(&repository, 'a')[0]);
+    let storage = &repository.files.storage;
+    let (pack, blob) = copies(&repository, 'a')[0];
     let mut bytes =
         storage.read_range(Kind::Pack, &pack, blob.offset.into(), blob.length.into()).unwrap().to_vec();
     let blob = Blob { offset: 0, ..blob };

@@ -82,8 +82,11 @@ pub(super) fn find(
     progress: &mut Progress<'_>,
 ) -> Result<Usage, StorageError> {
     // The trees that lack a blob, and each pair of a tree and its parent, by their numbers.
-    let (mut usage, mut broken, mut parents) = (Usage::new(index), Vec::new(), Vec::new());
-    let (mut level, mut root_numbers) = (Vec::new(), Vec::new());
+    let mut usage = Usage::new(index);
+    let mut broken = Vec::new();
+    let mut parents = Vec::new();
+    let mut level = Vec::new();
+    let mut root_numbers = Vec::new();
     for tree in roots.values() {
         let found = usage.add(index, Kind::Tree, tree)?;
         root_numbers.push(found.map(|(copy, _)| copy.number));
@@ -127,7 +130,8 @@ fn read_trees(
     files: &EncryptedFiles,
     copies: &[BlobCopy],
 ) -> Result<impl Iterator<Item = (u32, Option<Tree>)>, StorageError> {
-    let (pack, blobs) = (copies[0].pack, copies.iter().map(|copy| &copy.blob));
+    let pack = copies[0].pack;
+    let blobs = copies.iter().map(|copy| &copy.blob);
     let start = blobs.clone().map(|blob| blob.offset).min().unwrap_or(0);
     let length = blobs.map(|blob| u64::from(blob.offset - start) + u64::from(blob.length)).max();
     let bytes = files.storage.read_range(storage::Kind::Pack, &pack, start.into(), length.unwrap_or(0))?;

@@ -88,7 +88,8 @@ impl Check<'_> {
     fn run(&self, progress: &mut Progress<'_>) -> Result<Verified, StorageError> {
         let files = self.files;
         let inventory = Inventory::read(files)?;
-        let (lengths, known) = (inventory::pack_lengths(files)?, inventory.damage());
+        let lengths = inventory::pack_lengths(files)?;
+        let known = inventory.damage();
         let (present, lost): (Vec<&PackRef>, Vec<&PackRef>) =
             inventory.packs().partition(|pack| inventory::is_present(pack, &lengths));
         let mut index = Index::new(&inventory.table, present.iter().copied().cloned(), inventory.damage());

@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use blocks::chunker::Chunker;
-use fs_tree::{FullScan, Root, Stage, Tracker, for_each};
+use fs_tree::{FullScan, Root, Stage, StoredTree, Tracker, for_each};
 use serde_json::Value;
 
 use super::connection::Connection;
 use super::message::{DOES_NOT_FIT, ImportedImages, Outcome, Reply, Request, Source, Step};
 use super::restore;
-use crate::capture::{BlobStore, Capture, Pipeline};
+use crate::capture::snapshot::{self, KnownChunks};
+use crate::capture::{BlobStore, Capture, Captured, Pipeline};
 use crate::error::Error;
 use crate::format::blob::{self, Encoded};
 use crate::format::id::Id;
@@ -30,13 +31,20 @@ pub type Fill<'a> = &'a dyn Fn(&Path, u64) -> Result<(), Error>;
 /// Like [`Fill`], with the file in which it records its progress.
 pub type Resume<'a> = &'a dyn Fn(&Path, u64, Option<&Path>) -> Result<(), Error>;
 
+/// The content of a snapshot, and its record.
+pub type Snapshot = (Box<dyn StoredTree>, Option<Value>);
+
 /// A node's volumes and images. Errors are reported to the user as text.
 pub trait NodeStorage: Sync {
     /// Returns the names of the volumes and snapshots.
     fn list_volumes(&self) -> Result<Vec<String>, Error>;
     /// Returns the imported images.
     fn list_images(&self) -> Result<ImportedImages, Error>;
-    /// Returns the path of a source, and its record if it has one.
+    /// Opens a source if it is a snapshot.
+    fn open_snapshot(&self, _source: &Source) -> Result<Option<Snapshot>, Error> {
+        Ok(None)
+    }
+    /// Returns the path of any other source, and its record if it has one.
     fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error>;
     /// Returns the tracker for a source at `path`.
     fn tracker(&self, _source: &Source, _path: &Path) -> Arc<dyn Tracker> {
@@ -111,6 +119,7 @@ struct Agent<'a> {
     stage: Stage,
     /// The blobs that the peer has.
     known: Mutex<BlobSet>,
+    snapshot_chunks: KnownChunks,
     scratch_dir: PathBuf,
 }
 
@@ -120,8 +129,12 @@ struct OpenSource<'a> {
     source: &'a Source,
     device_id: u64,
     spec: Option<Value>,
-    /// `None` once it is finished.
+    /// `None` for a snapshot, and once it is finished.
     capture: Option<Capture>,
+    /// It stays open, because the identities of its blocks are valid only that long.
+    snapshot: Option<Box<dyn StoredTree>>,
+    /// The snapshot, once the first step has stored it.
+    stored: Option<Captured>,
 }
 
 impl<'a> Agent<'a> {
@@ -134,6 +147,7 @@ impl<'a> Agent<'a> {
             chunker,
             stage: Stage::new(&dir, headroom),
             known: Mutex::new(BlobSet::new(&dir)),
+            snapshot_chunks: KnownChunks::default(),
             scratch_dir: dir,
         })
     }
@@ -141,10 +155,26 @@ impl<'a> Agent<'a> {
     /// Runs steps on request, and returns the reply to the last one.
     fn capture(&self, sources: &[(Source, u64)], has_layouts: bool) -> Result<Reply, Error> {
         let opened = sources.iter().enumerate().map(|(number, (source, device_id))| {
+            let device_id = *device_id;
+            let closed = OpenSource {
+                number,
+                source,
+                device_id,
+                spec: None,
+                capture: None,
+                snapshot: None,
+                stored: None,
+            };
+            if let Some((snapshot, spec)) = self.storage.open_snapshot(source)? {
+                return Ok(OpenSource { spec, snapshot: Some(snapshot), ..closed });
+            }
             let (path, spec) = self.storage.locate(source)?;
             let root = Root::open(&path)?.with_tracker(self.storage.tracker(source, &path));
-            let capture = Some(Capture::new(root, &self.scratch_dir, has_layouts));
-            Ok(OpenSource { number, source, device_id: *device_id, spec, capture })
+            Ok(OpenSource {
+                spec,
+                capture: Some(Capture::new(root, &self.scratch_dir, has_layouts)),
+                ..closed
+            })
         });
         let mut sources: Vec<_> = opened.map(|open| open.map_err(|error: Error| error.to_string())).collect();
         let mut is_first = true;
@@ -203,6 +233,17 @@ impl<'a> Agent<'a> {
         };
         checkpoint()?;
         let pipeline = Pipeline { blobs: self, chunker: &self.chunker, progress, checkpoint: &checkpoint };
+        if let Some(tree) = &open.snapshot {
+            let stored = match open.stored.take() {
+                Some(stored) => stored,
+                None => snapshot::store(&**tree, open.device_id, &self.snapshot_chunks, &pipeline)?,
+            };
+            if matches!(step, Step::Finish) {
+                return Ok(Outcome::Finished { tree: Box::new(stored), spec: open.spec.take() });
+            }
+            open.stored = Some(stored);
+            return Ok(if matches!(step, Step::Live) { Outcome::Changed(0) } else { Outcome::Staged });
+        }
         let capture = open.capture.take().ok_or_else(Error::unexpected_message)?;
         match step {
             Step::Live => {

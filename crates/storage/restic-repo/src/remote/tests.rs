@@ -121,7 +121,8 @@ impl Fixture {
     }
 
     fn node(&self) -> DirectoryNode {
-        let (dir, tracker) = (self.dir.clone(), Arc::clone(&self.tracker));
+        let dir = self.dir.clone();
+        let tracker = Arc::clone(&self.tracker);
         DirectoryNode { dir, tracker, headroom: self.headroom, resumes: self.resumes }
     }
 
@@ -165,7 +166,8 @@ impl Fixture {
     }
 
     fn restore(&self, backup: &Backup) -> Result<PathBuf, Error> {
-        let (contents, progress) = (self.repository.contents(backup)?, Progress::default());
+        let contents = self.repository.contents(backup)?;
+        let progress = Progress::default();
         let path = contents.restore_on_node(&self.connect(), "/data".as_ref(), Value::Null, &progress)?;
         assert_eq!(progress.done(), progress.total());
         Ok(path)
@@ -175,7 +177,8 @@ impl Fixture {
     fn assert_restores(&self, backup: &Backup, expected: &str) {
         fs::rename(self.restore(backup).unwrap(), self.dir.join("restored")).unwrap();
         let list = |dir: &str| format!("find {dir} -printf '%P %M %n %U %T@ %l\\n' | sort");
-        let (wanted, actual) = (list(expected), list("restored"));
+        let wanted = list(expected);
+        let actual = list("restored");
         shell(&self.dir, &format!("{wanted} > list; {actual} | diff list -"));
         shell(&self.dir, &format!("diff -rq --no-dereference {expected} restored; rm -r restored"));
     }

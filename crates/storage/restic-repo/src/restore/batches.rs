@@ -73,7 +73,8 @@ impl<'a> Walk<'a> {
 impl Contents {
     /// Returns the size of the files below a path.
     pub(crate) fn size(&self, from: &Path, cancel: &CancellationToken) -> Result<u64, Error> {
-        let (mut walk, mut size) = (Walk::new(self, from)?, 0_u64);
+        let mut walk = Walk::new(self, from)?;
+        let mut size = 0_u64;
         while let Some(entry) = walk.next_entry()? {
             if cancel.is_cancelled() {
                 return Err(Error::Cancelled);
@@ -89,7 +90,8 @@ impl Contents {
     ///
     /// Fails if the path is missing, or the repository is corrupt.
     pub fn data_size(&self, from: &Path) -> Result<u64, Error> {
-        let (mut walk, mut size) = (Walk::new(self, from)?, 0_u64);
+        let mut walk = Walk::new(self, from)?;
+        let mut size = 0_u64;
         while let Some(mut entry) = walk.next_entry()? {
             for chunk in self.take_chunks(&mut entry, from) {
                 size = size.saturating_add(chunk?.blob.size());
@@ -105,9 +107,13 @@ impl Contents {
         target: &dyn Target,
         skip: &(dyn Fn(u64, u64) -> bool + Sync),
     ) -> Result<(), Error> {
-        let (mut walk, mut planned, mut file, mut count) = (Walk::new(self, from)?, None, None, 0);
+        let mut walk = Walk::new(self, from)?;
+        let mut planned = None;
+        let mut file = None;
+        let mut count = 0;
         let next_batch = || {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while bytes < BATCH_BYTES && batch.len() < MAX_BATCH_CHUNKS {
                 let next: Option<Result<_, Error>> = planned.as_mut().and_then(Iterator::next);
                 if let Some(write) = next {
@@ -143,14 +149,18 @@ impl Contents {
         let content = entry.node.content.take().filter(|_| has_data(entry)).unwrap_or_default();
         entry.hole_bytes = content.iter().filter_map(zero_size).sum();
         let size = if has_data(entry) { entry.node.size } else { 0 };
-        let (path, mut content, mut end) = (entry.path.clone(), content.into_iter(), 0);
+        let path = entry.path.clone();
+        let mut content = content.into_iter();
+        let mut end = 0;
         crate::until_error(move || {
             let failed = |error| self.error_at(&path.below(from))(error);
             for id in content.by_ref() {
-                let (blob, offset) = (self.index.locate(pack::Kind::Data, &id).map_err(failed)?, end);
+                let blob = self.index.locate(pack::Kind::Data, &id).map_err(failed)?;
+                let offset = end;
                 end += blob.size();
                 if end <= size && zero_size(&id).is_none() {
-                    let (path, bytes) = (path.clone(), Bytes::new());
+                    let path = path.clone();
+                    let bytes = Bytes::new();
                     return Ok(Some(PlannedWrite { blob, path, offset, number: 0, file: None, bytes }));
                 }
             }
@@ -172,7 +182,8 @@ impl Contents {
         let runs = batch
             .chunk_by_mut(|a, b| a.blob.pack == b.blob.pack && b.blob.offset <= a.blob.end() + MAX_GAP_BYTES);
         for_each(REQUESTS_PER_BATCH, Vec::from_iter(runs).into_iter(), |run| {
-            let (first, end) = (run[0].blob, run[run.len() - 1].blob.end());
+            let first = run[0].blob;
+            let end = run[run.len() - 1].blob.end();
             let bytes = self.files.storage.read_range(
                 storage::Kind::Pack,
                 &first.pack,
@@ -190,7 +201,8 @@ impl Contents {
         let mut chunks = Vec::with_capacity(batch.iter().map(|write| write.bytes.len()).sum());
         let writes = batch.into_iter().map(|PlannedWrite { blob, path, offset, number, file, bytes }| {
             chunks.extend_from_slice(&bytes);
-            let (PackedBlob { id, uncompressed_length, .. }, file) = (blob, file.map(|node| *node));
+            let PackedBlob { id, uncompressed_length, .. } = blob;
+            let file = file.map(|node| *node);
             Write { path, offset, id, length: bytes.len(), uncompressed_length, file, number }
         });
         target.write(writes.collect(), chunks.into())

@@ -189,7 +189,8 @@ impl<'a> Extractor<'a> {
 
     /// A backup does not record holes, so every block of zeros becomes one.
     fn write_chunk(&self, write: &Write, bytes: &[u8]) -> io::Result<()> {
-        let (tree, path) = (self.tree()?, &write.path.0);
+        let tree = self.tree()?;
+        let path = &write.path.0;
         if let Some(node) = &write.file {
             let file = self
                 .create_entry(path, &EntryKind::File(node.size))?
@@ -230,7 +231,8 @@ impl Target for Extractor<'_> {
         for run in
             writes.chunk_by(|a, b| a.path == b.path && a.offset.checked_add(a.size()) == Some(b.offset))
         {
-            let (path, mut plain) = (run[0].path.below(self.root), Vec::new());
+            let path = run[0].path.below(self.root);
+            let mut plain = Vec::new();
             for write in run {
                 let bytes = chunks.split_to(write.length.min(chunks.len()));
                 let chunk =

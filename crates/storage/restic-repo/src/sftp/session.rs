@@ -100,7 +100,8 @@ impl Session {
                 responses.read_in_one_packet().await.map_err(io::Error::other)?;
             }
         }));
-        let (can_sync, permits) = (extensions.contains(Extensions::FSYNC), Semaphore::new(MAX_REQUESTS));
+        let can_sync = extensions.contains(Extensions::FSYNC);
+        let permits = Semaphore::new(MAX_REQUESTS);
         Ok(Self { requests, can_sync, permits, closed, _process: process, _tasks: [writer, reader] })
     }
 
@@ -178,7 +179,8 @@ impl Session {
     async fn read_chunk(&self, handle: &Handle, offset: u64, length: usize) -> Result<Vec<u8>> {
         let mut chunk = Vec::with_capacity(length);
         while chunk.len() < length {
-            let (offset, left) = (offset + chunk.len() as u64, (length - chunk.len()) as u32);
+            let offset = offset + chunk.len() as u64;
+            let left = (length - chunk.len()) as u32;
             let data = self.call(|sftp, id| {
                 Ok(sftp.send_read_request(id, Borrowed(handle), offset, left, None)?.wait())
             });

@@ -197,7 +197,8 @@ fn failed_backup_does_not_affect_concurrent_one() {
     let repository = Repository::create(&world.location(), "secret").unwrap();
     // Simulates another host with the same name.
     let other = Repository::open(&world.location(), "secret").unwrap();
-    let (half, missing) = (part("/half", &tree), part("/x", &world.path("gone")));
+    let half = part("/half", &tree);
+    let missing = part("/x", &world.path("gone"));
     let complete = std::iter::once_with(move || {
         other.store("node", "", [half, missing]).unwrap_err();
         part("/whole", &tree)

@@ -31,11 +31,13 @@ impl Sshd {
         let port = listener.local_addr().unwrap().port();
         let host_key = fs::read_to_string(dir.join("host.pub")).unwrap();
         fs::write(dir.join("known_hosts"), format!("[127.0.0.1]:{port} {host_key}")).unwrap();
-        let ((sender, connections), dir) = (channel(), dir.to_owned());
+        let (sender, connections) = channel();
+        let dir = dir.to_owned();
         thread::spawn(move || {
             for stream in listener.incoming().map(Result::unwrap) {
                 stream.set_nodelay(true).unwrap();
-                let (mut command, copy) = (sshd(&dir), || stream.try_clone().unwrap());
+                let mut command = sshd(&dir);
+                let copy = || stream.try_clone().unwrap();
                 command.stdin(OwnedFd::from(copy())).stdout(OwnedFd::from(copy()));
                 if sender.send(copy()).is_ok() {
                     thread::spawn(move || command.status().and(stream.shutdown(Shutdown::Both)));

@@ -21,7 +21,8 @@ fn create(world: &TestEnv, url: &str, settings: &[(&str, &str)]) -> Result<Repos
 /// Stores and restores two backups.
 fn round_trips(world: &TestEnv, repository: &Repository, interrupt: impl Fn()) {
     for seed in [1, 2] {
-        let (content, restored) = (random_bytes(FILE_BYTES, seed), world.path(&format!("restored-{seed}")));
+        let content = random_bytes(FILE_BYTES, seed);
+        let restored = world.path(&format!("restored-{seed}"));
         let parts = [part("/data", &world.tree(&[("file", &content)]))];
         let backup = repository.store("node", "", parts.into_iter().inspect(|_| interrupt())).unwrap();
         let contents = repository.contents(&backup).unwrap();
@@ -42,9 +43,10 @@ fn prune_oldest(repository: &Repository) -> Pruned {
 fn sftp_verifies_the_host_key_and_survives_lost_connections() {
     let world = TestEnv::new();
     let server = Sshd::start(world.dir.path());
-    let (url, read) =
-        (server.url(&world.path("repository")), |name| fs::read_to_string(world.path(name)).unwrap());
-    let (key, known_hosts) = (read("key"), read("known_hosts"));
+    let url = server.url(&world.path("repository"));
+    let read = |name| fs::read_to_string(world.path(name)).unwrap();
+    let key = read("key");
+    let known_hosts = read("known_hosts");
     for (key, known_hosts, expected) in [
         (&key, &String::new(), "host key of 127.0.0.1 is not known"),
         (&key, &format!("other {}", read("host.pub")), "host key of 127.0.0.1 is not known"),
@@ -99,7 +101,8 @@ fn append_only_rest_server_keeps_every_backup() {
 #[test]
 #[ignore = "needs restic"]
 fn password_file_is_read_as_restic_reads_it() {
-    let (world, text) = (TestEnv::new(), "\u{feff} sécret\t \r\n");
+    let world = TestEnv::new();
+    let text = "\u{feff} sécret\t \r\n";
     let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
     let password = settings::decode(text.as_bytes()).unwrap();
     for bytes in [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {

@@ -49,7 +49,8 @@ impl Job {
     }
 
     async fn find_or_write(&self, may_repeat: bool, transfer: Transfer) -> Result<Stored> {
-        let (mut origin, scope) = (self.origin(), self.backup.scope());
+        let mut origin = self.origin();
+        let scope = self.backup.scope();
         let repository = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository).await?;
         let (repository, mut earlier) =
             blocking(move || repository.list().map(|all| (repository, all))).await?;

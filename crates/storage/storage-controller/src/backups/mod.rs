@@ -47,8 +47,8 @@ impl Execute for Backup {
             bytes_per_second: limit.map(|limit| limit.value().unsigned_abs()),
             ..Transfer::default()
         };
-        let (counters, _cancel_on_drop) =
-            (Arc::clone(&transfer.progress), transfer.cancel.clone().drop_guard());
+        let counters = Arc::clone(&transfer.progress);
+        let _cancel_on_drop = transfer.cancel.clone().drop_guard();
         let stored = cx.with_progress(&**self, job.attempt(step.may_repeat, transfer), |status, elapsed| {
             let progress = Progress::new(counters.done(), counters.total(), elapsed);
             status.progress = (progress.bytes_total > 0).then_some(progress);
@@ -68,13 +68,18 @@ impl Job {
         let Stored { backup, gaps, annotated, frozen } = stored;
         let finish = |phase, reason, message: &str| {
             finish(&self.cx.latest(&self.backup), phase, reason, message, self.cx.now(), |status| {
-                (status.id, status.message) = (backup.id.clone(), backup.description.clone());
-                (status.size, status.added) = (backup.size, backup.added_bytes);
-                (status.gaps, status.frozen_milliseconds) = (gaps.clone(), milliseconds(frozen));
+                status.id = backup.id.clone();
+                status.message = backup.description.clone();
+                status.size = backup.size;
+                status.added = backup.added_bytes;
+                status.gaps = gaps.clone();
+                status.frozen_milliseconds = milliseconds(frozen);
             })
         };
         for target in annotated {
-            let (uid, id, repository) = (target.uid.clone(), backup.id.clone(), self.repository.clone());
+            let uid = target.uid.clone();
+            let id = backup.id.clone();
+            let repository = self.repository.clone();
             let last = json!(LastBackup { uid, id, time: backup.started_at, repository }).to_string();
             let patch =
                 json!({"metadata": {"uid": target.uid, "annotations": {LAST_BACKUP_ANNOTATION: last}}});

@@ -66,7 +66,8 @@ pub(super) fn annotated(lines: &[u8]) -> Vec<ObjectRef> {
 }
 
 async fn list_at_one_revision(client: &Client, scope: Option<&str>) -> kube::Result<Objects> {
-    let (mut objects, mut custom) = (Objects::default(), Catalogue::default());
+    let mut objects = Objects::default();
+    let mut custom = Catalogue::default();
     // Namespaces are the first kind, so those of rehearsals are known before their contents.
     for kind in KINDS.iter().copied().filter(|kind| !kind.ephemeral) {
         for object in list_kind(client, kind, scope, &mut objects.revision).await? {

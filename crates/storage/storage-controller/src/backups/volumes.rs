@@ -22,6 +22,9 @@ use crate::data::{self, Member};
 use crate::layout::{Catalog, VOLUMES_PATH};
 use crate::{Error, Result, blocking, csi};
 
+/// The number of snapshots that a node opens at once. Each takes up to three descriptors.
+const MAX_OPEN_SNAPSHOTS: usize = 64;
+
 /// The names of the volumes on each node, or the reason why the node is unavailable.
 type Inventory = BTreeMap<String, Result<Vec<String>>>;
 
@@ -37,7 +40,8 @@ pub(super) fn find_previous(
     let sources =
         selection::select(listed, None).into_iter().flatten().filter(|source| source.is_external(listed));
     let mut wanted: BTreeMap<_, _> = sources.map(|source| (source.volume.clone(), source)).collect();
-    let (mut catalog, mut previous) = (Catalog::new(repository), Previous::new());
+    let mut catalog = Catalog::new(repository);
+    let mut previous = Previous::new();
     for backup in newest_first {
         if wanted.is_empty() {
             break;
@@ -77,7 +81,8 @@ impl Job {
         previous: &Previous,
         may_repeat: bool,
     ) -> Result<Captured> {
-        let (mut captured, scope) = (Captured::default(), self.backup.scope());
+        let mut captured = Captured::default();
+        let scope = self.backup.scope();
         let selected = selection::select(listed, scope);
         let all_nodes = planner::nodes::workload_nodes(listed)
             .filter(|_| scope.is_none())
@@ -89,7 +94,7 @@ impl Job {
         let inventory: Inventory = nodes.clone().into_iter().zip(join_all(listings).await).collect();
         self.report("", "").await;
         let groups = self.plan_groups(selected, listed, &inventory, &mut captured.gaps);
-        for group in groups {
+        for group in Self::merge_snapshots(writer, groups, &mut captured).await? {
             let interruption = self.capture_group(writer, listed, previous, &group, &mut captured).await?;
             if let Some(message) = interruption.filter(|_| may_repeat) {
                 return Err(Error::Classified(Reason::Interrupted, message));
@@ -106,6 +111,31 @@ impl Job {
         Ok(captured)
     }
 
+    /// Takes the snapshots that an earlier backup has from there, because they never change. Merges the others into one
+    /// group for each node, which then reads their shared blocks once.
+    async fn merge_snapshots(
+        writer: &Arc<Writer>,
+        mut groups: Vec<Vec<Source>>,
+        captured: &mut Captured,
+    ) -> Result<Vec<Vec<Source>>> {
+        let is_snapshot = |group: &mut Vec<Source>| matches!(&group[..], [only] if only.is_snapshot());
+        let snapshots: Vec<Source> = groups.extract_if(.., is_snapshot).flatten().collect();
+        let mut by_node = BTreeMap::<String, Vec<Source>>::new();
+        for source in snapshots {
+            let writer = Arc::clone(writer);
+            let path = Path::new(VOLUMES_PATH).join(&source.volume);
+            if blocking(move || writer.reuse(&path)).await? {
+                captured.volumes += 1;
+            } else {
+                by_node.entry(source.node.clone()).or_default().push(source);
+            }
+        }
+        groups.extend(
+            by_node.values().flat_map(|sources| sources.chunks(MAX_OPEN_SNAPSHOTS)).map(<[_]>::to_vec),
+        );
+        Ok(groups)
+    }
+
     /// Adds a group to `captured`, and returns the interruption if there was one.
     async fn capture_group(
         &self,
@@ -115,16 +145,6 @@ impl Job {
         group: &[Source],
         captured: &mut Captured,
     ) -> Result<Option<String>> {
-        // A snapshot never changes, and its node might have to unpack it.
-        if let [source] = group
-            && source.is_snapshot()
-        {
-            let (writer, path) = (Arc::clone(writer), Path::new(VOLUMES_PATH).join(&source.volume));
-            if blocking(move || writer.reuse(&path)).await? {
-                captured.volumes += 1;
-                return Ok(None);
-            }
-        }
         let members = group.iter().map(|source| member(listed, source, previous)).collect();
         for source in group.iter().filter(|source| source.is_csi) {
             if is_unused(&self.cx.informers.world(), source) {
@@ -149,9 +169,17 @@ impl Job {
         for source in group.iter().filter(|source| source.is_csi && restored.is_none()) {
             csi::mount_on(&self.cx, &source.volume, None).await;
         }
-        let data::GroupResult { volumes, frozen, lost_node } = result?;
+        let data::GroupResult { volumes, frozen, mut lost_node } = result?;
         captured.frozen = captured.frozen.max(frozen);
         for (source, outcome) in group.iter().zip(volumes) {
+            // A node of release 0.3 unpacks all snapshots of a group at once, and may have space for only one.
+            if outcome.is_err() && source.is_snapshot() && group.len() > 1 && lost_node.is_none() {
+                let alone = std::slice::from_ref(source);
+                lost_node = Box::pin(self.capture_group(writer, listed, previous, alone, captured))
+                    .await?
+                    .map(|_| source.node.clone());
+                continue;
+            }
             let read = outcome.as_ref().map(drop).map_err(ToString::to_string);
             match source.check(&self.cx.informers.world(), restored.clone().map_or(read, Err)) {
                 Ok(()) => {
@@ -172,7 +200,8 @@ impl Job {
         inventory: &Inventory,
         gaps: &mut Vec<Gap>,
     ) -> Vec<Vec<Source>> {
-        let (world, mut sources) = (self.cx.informers.world(), Vec::new());
+        let world = self.cx.informers.world();
+        let mut sources = Vec::new();
         for entry in selected {
             match entry
                 .and_then(|source| source.check(&world, find_on_node(inventory, &source)).map(|()| source))
@@ -216,8 +245,8 @@ fn find_on_node(inventory: &Inventory, source: &Source) -> Result<(), String> {
 }
 
 fn member(world: &World, source: &Source, previous: &Previous) -> Member {
-    let (entry, previous) =
-        (StoredVolume::new(world, source, Version::default()), previous.get(&source.volume).cloned());
+    let entry = StoredVolume::new(world, source, Version::default());
+    let previous = previous.get(&source.volume).cloned();
     let Source { volume: name, node, claim, local_path, .. } = source.clone();
     let volume = world.volumes.get("", &name);
     let pv = volume.and_then(|volume| volume.spec.clone()).unwrap_or_default();

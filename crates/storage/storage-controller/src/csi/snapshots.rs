@@ -75,7 +75,8 @@ pub(crate) fn delete_copies(cx: &Arc<Context>, is_selected: impl Fn(&str) -> boo
     let actions = delete_temporary_copies(&cx.informers.world(), is_selected);
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
     for action in actions {
-        let (cx, mut backoff) = (Arc::clone(cx), DELETE_BACKOFF);
+        let cx = Arc::clone(cx);
+        let mut backoff = DELETE_BACKOFF;
         runtime.spawn(async move {
             for _ in 0..DELETE_ATTEMPTS {
                 match cx.executor.execute_action(&action).await {
@@ -104,8 +105,10 @@ impl Drop for Copies<'_> {
 
 impl<'a> Copies<'a> {
     fn plan(cx: &'a Arc<Context>, members: &[Member]) -> Option<Self> {
-        let (world, mut claims, mut copies, mut is_in_use) =
-            (cx.informers.world(), Vec::new(), Vec::new(), false);
+        let world = cx.informers.world();
+        let mut claims = Vec::new();
+        let mut copies = Vec::new();
+        let mut is_in_use = false;
         for member in members {
             let claim =
                 member.claim.as_ref().and_then(|(namespace, name)| world.claims.get(namespace, name))?;
@@ -127,7 +130,8 @@ impl<'a> Copies<'a> {
             members.iter().zip(&self.claims).map(|(member, claim)| (member.node.clone(), claim.name.clone()));
         let claims: Vec<_> = claims.collect();
         let pods = freeze::freeze_with(self.cx, self.namespace(), &claims, true).await?;
-        let (time, taking) = (self.cx.now(), Vec::from_iter(self.copies.iter().map(|copy| self.take(copy))));
+        let time = self.cx.now();
+        let taking = Vec::from_iter(self.copies.iter().map(|copy| self.take(copy)));
         // A failure must not cancel the other requests, whose objects the cleanup would then miss.
         let taken = timeout(SNAPSHOT_TIMEOUT, join_all(taking)).await;
         *frozen = pods.thaw().await?;
@@ -170,7 +174,8 @@ impl<'a> Copies<'a> {
         };
         let volume = self.cx.wait_for(bound).await.ok_or(SnapshotError::Lost)?;
         super::mount_on(self.cx, &volume, Some(&member.node)).await;
-        (member.source, member.spec.time) = (Source::Csi(volume), Some(time));
+        member.source = Source::Csi(volume);
+        member.spec.time = Some(time);
         Ok(member)
     }
 

@@ -12,6 +12,7 @@ use restic_repo::{Content, Error, Source, Writer};
 use serde::Deserialize;
 use storage_plan::backup::stored::{REPLACED_ANNOTATION, Replaced, Root, StoredVolume};
 use storage_plan::copies::Version;
+use storage_plan::passes::{self, Pass};
 use tunnel::freeze::{FreezeError, FreezeErrorKind};
 use volumes::VolumeSpec;
 
@@ -19,10 +20,6 @@ use super::{data_name, start_session};
 use crate::layout::{SPEC_FILE, VOLUMES_PATH};
 use crate::{Context, blocking, freeze};
 
-/// The maximum number of live passes before a freeze.
-const MAX_LIVE_PASSES: usize = 8;
-/// The freeze follows a pass that found fewer changed bytes than this.
-const FINAL_PASS_BYTES: u64 = 16 << 20;
 const QUICK_PASS: Duration = Duration::from_millis(300);
 const MAX_FREEZES: usize = 3;
 
@@ -123,6 +120,15 @@ impl Member {
     }
 }
 
+/// The outcome of a pass with frozen pods.
+enum FrozenPass {
+    Staged,
+    /// A node needs another live pass first.
+    Postponed,
+    /// The pods were not frozen throughout.
+    NotFrozen(FreezeError),
+}
+
 /// The outcome of [`capture_group`].
 pub(crate) struct GroupResult {
     /// For each member, its copy or the reason why there is none.
@@ -218,9 +224,9 @@ impl Group {
         for attempt in 1..=MAX_FREEZES {
             self.copy_live().await?;
             match self.copy_frozen(cx, members, attempt < MAX_FREEZES).await? {
-                Ok(true) => return Ok(()),
-                Ok(false) => reason = "a node did not stage its changes".to_owned(),
-                Err(error) => {
+                FrozenPass::Staged => return Ok(()),
+                FrozenPass::Postponed => reason = "a node did not stage its changes".to_owned(),
+                FrozenPass::NotFrozen(error) => {
                     reason = error.to_string();
                     if error.kind == FreezeErrorKind::Unreachable {
                         self.fail(&error.node, error.message);
@@ -237,29 +243,30 @@ impl Group {
 
     /// Runs live passes until the changes are few or stop shrinking.
     async fn copy_live(&mut self) -> Result<(), Error> {
-        let (mut previous, started) = (u64::MAX, tokio::time::Instant::now());
-        for pass in 0..MAX_LIVE_PASSES {
-            let changed = self.step(Session::copy_live).await?.into_values().max().unwrap_or(0);
-            // The first pass is throttled and waits for the repository, so many more changes may follow it.
-            if pass == 0 && started.elapsed() > QUICK_PASS {
-                continue;
-            }
-            if changed < FINAL_PASS_BYTES || changed >= previous {
-                break;
-            }
-            previous = changed;
+        let first = self.live_pass().await?;
+        // The first pass is throttled and waits for the repository, so many more changes may follow it.
+        let mut passes = Vec::from_iter((first.duration <= QUICK_PASS).then_some(first));
+        while passes::BACKUP.needs_another(&passes) {
+            passes.push(self.live_pass().await?);
         }
         Ok(())
     }
 
-    /// Freezes the pods while the nodes stage their changes. Returns `false` if a node postponed that.
+    async fn live_pass(&mut self) -> Result<Pass, Error> {
+        let started = tokio::time::Instant::now();
+        let bytes = self.step(Session::copy_live).await?.into_values().max().unwrap_or(0);
+        Ok(Pass { bytes, duration: started.elapsed() })
+    }
+
+    /// Freezes the pods while the nodes stage their changes.
     async fn copy_frozen(
         &mut self,
         cx: &Arc<Context>,
         members: &[Member],
         may_postpone: bool,
-    ) -> Result<Result<bool, FreezeError>, Error> {
-        let (mut namespace, mut claims) = ("", Vec::new());
+    ) -> Result<FrozenPass, Error> {
+        let mut namespace = "";
+        let mut claims = Vec::new();
         for member in members {
             if let Some(claim) = &member.claim
                 && member.spec.time.is_none()
@@ -271,15 +278,16 @@ impl Group {
         }
         let frozen = match freeze::freeze(cx, namespace, &claims).await {
             Ok(frozen) => frozen,
-            Err(error) => return Ok(Err(error)),
+            Err(error) => return Ok(FrozenPass::NotFrozen(error)),
         };
         self.frozen_at = cx.now();
         let staged = self.step(move |session| session.copy_frozen(may_postpone)).await?;
-        Ok(frozen.thaw().await.map(|duration| {
-            if !claims.is_empty() {
-                self.frozen = self.frozen.max(duration);
-            }
-            staged.into_values().all(|is_staged| is_staged)
-        }))
+        match frozen.thaw().await {
+            Err(error) => return Ok(FrozenPass::NotFrozen(error)),
+            Ok(duration) if !claims.is_empty() => self.frozen = self.frozen.max(duration),
+            Ok(_) => {}
+        }
+        let is_staged = staged.into_values().all(|is_staged| is_staged);
+        Ok(if is_staged { FrozenPass::Staged } else { FrozenPass::Postponed })
     }
 }

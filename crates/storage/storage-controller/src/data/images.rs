@@ -42,7 +42,8 @@ pub(crate) async fn capture_images(
     writer: &Arc<Writer>,
     nodes: &[String],
 ) -> Result<Vec<(String, String)>, Error> {
-    let (mut stored, mut failures) = (Stored::default(), Vec::new());
+    let mut stored = Stored::default();
+    let mut failures = Vec::new();
     // The first node that has a name or a layer supplies it, so a worker cannot replace the leader's.
     let mut nodes: Vec<&String> = nodes.iter().collect();
     nodes.sort_by_key(|node| (**node != cx.host, *node));
@@ -53,7 +54,8 @@ pub(crate) async fn capture_images(
         }
     }
     if !stored.paths.is_empty() {
-        let (writer, refs) = (Arc::clone(writer), format!("{:#}", json!({"names": stored.names})));
+        let writer = Arc::clone(writer);
+        let refs = format!("{:#}", json!({"names": stored.names}));
         blocking(move || writer.add(&Path::new(IMAGES_PATH).join("refs.json"), Content::Bytes(refs.into())))
             .await?;
     }

@@ -54,7 +54,8 @@ impl<'r> Catalog<'r> {
 
 /// Returns the objects of a backup that this release can decode.
 pub(crate) fn world_of(contents: &Contents) -> Result<World, Error> {
-    let (lines, mut world) = (contents.read(OBJECTS_PATH.as_ref())?, World::default());
+    let lines = contents.read(OBJECTS_PATH.as_ref())?;
+    let mut world = World::default();
     for object in serde_json::Deserializer::from_slice(&lines).into_iter::<Value>().map_while(Result::ok) {
         if let Some(kind) =
             World::KINDS.iter().find(|kind| object["apiVersion"] == kind.0 && object["kind"] == kind.1)
@@ -71,8 +72,9 @@ fn read(contents: &Contents, backup: &Backup) -> Result<Vec<StoredVolume>, Error
     {
         return Ok(volumes);
     }
-    let (world, names, missing) =
-        (world_of(contents)?, contents.list_dir(VOLUMES_PATH.as_ref())?, backup.missing());
+    let world = world_of(contents)?;
+    let names = contents.list_dir(VOLUMES_PATH.as_ref())?;
+    let missing = backup.missing();
     // The backup of a namespace has no Nodes, so the selection reports some stored volumes as gaps.
     let selected = selection::select(&world, None).into_iter();
     let mut sources: Vec<Source> = selected.map(|entry| entry.unwrap_or_else(Source::from)).collect();
@@ -102,8 +104,8 @@ mod tests {
 
     #[test]
     fn volumes_of_a_backup_without_a_catalog_derive_from_its_objects() {
-        let (runtime, [dir, blank]) =
-            (tokio::runtime::Runtime::new().unwrap(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let [dir, blank] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let location = RepositoryLocation::prepare(dir.path().to_str().unwrap(), runtime.handle()).unwrap();
         let repository = Repository::create(&location, "secret").unwrap();
         let objects = [("a", "one"), ("b", "two"), ("c", "two")].map(|(name, group)| {

@@ -54,7 +54,8 @@ pub fn execute(
     };
     let share = spec.since.as_ref().map_or(Share::All, |since| Share::Due(since.0, clock.now()));
     let found = repository.verify(is_visible, share, observer)?;
-    let (location, files) = (repository.location(), abbreviate(&found.damaged_files));
+    let location = repository.location();
+    let files = abbreviate(&found.damaged_files);
     let files = if files.is_empty() { files } else { format!(" (corrupt or missing: {files})") };
     Ok(if !found.damaged_backups.is_empty() {
         let ids = abbreviate(&found.damaged_backups);
@@ -81,7 +82,9 @@ fn prune(
     clock: &Clock,
     observer: Observer<'_>,
 ) -> Result<Status> {
-    let (mut considered, mut foreign, mut newest) = (0, 0, String::new());
+    let mut considered = 0;
+    let mut foreign = 0;
+    let mut newest = String::new();
     let refused = |message| Error::Classified(Reason::RemovalRefused, message);
     let select = |backups: Vec<Backup>| {
         let mut catalog = Catalog::new(repository);
@@ -110,7 +113,8 @@ fn prune(
             format!("{location} was not pruned, because these backups are damaged: {ids}; {REPAIR_ADVICE}");
         return Ok(damaged(message, pruned.damaged_backups));
     }
-    let (removed, kept) = (count(pruned.removed.len()), considered - pruned.removed.len());
+    let removed = count(pruned.removed.len());
+    let kept = considered - pruned.removed.len();
     let freed = format_bytes(pruned.bytes_freed);
     let mut message = match spec.dry_run {
         true => format!("would remove {removed} from {location}, keep {kept} and free about {freed}"),
@@ -170,7 +174,8 @@ fn listed(backup: Backup, viewer: &str) -> ListedBackup {
     let is_visible = |name: &&str| viewer == SYSTEM_NAMESPACE || name.starts_with(&format!("{viewer}/"));
     let visible =
         |names: Vec<&str>| names.into_iter().filter(is_visible).map(str::to_owned).collect::<Vec<_>>();
-    let (mut missing, skipped) = (visible(backup.missing()), visible(backup.skipped()));
+    let mut missing = visible(backup.missing());
+    let skipped = visible(backup.skipped());
     if missing.len() < backup.missing().len() {
         missing.push("other volumes".to_owned());
     }

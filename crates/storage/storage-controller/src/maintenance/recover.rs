@@ -9,7 +9,7 @@ use restic_repo::{Contents, Transfer};
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus, RecoverSpec};
 use storage_plan::backup::recovery::is_awaited;
-use storage_plan::placement::{Recovered, home, is_comparing};
+use storage_plan::placement::{Location, home};
 use storage_plan::restore::{held_by, release_claim};
 use tokio_util::sync::CancellationToken;
 use volumes::VolumeSpec;
@@ -56,7 +56,7 @@ pub(super) async fn run(
 /// Returns whether a volume or snapshot is restored on `node`, or `None` while its copies are being compared.
 fn belongs_on(world: &World, volume: &str, node: &str) -> Option<bool> {
     let Some(volume) = world.volumes.get("", volume) else { return Some(true) };
-    (!is_comparing(volume)).then(|| home(world, volume) == node)
+    (!Location::of(volume).is_comparing()).then(|| home(world, volume) == node)
 }
 
 async fn restore(
@@ -65,7 +65,8 @@ async fn restore(
     spec: &RecoverSpec,
     transfer: &Transfer,
 ) -> Result<()> {
-    let (mut outcome, mut left) = (Ok(()), Vec::from_iter(spec.volumes.iter().map(String::as_str)));
+    let mut outcome = Ok(());
+    let mut left = Vec::from_iter(spec.volumes.iter().map(String::as_str));
     while !left.is_empty() {
         let decide = |world: &World| {
             let all =
@@ -127,11 +128,14 @@ async fn restore_volume(
     node: &str,
     transfer: &Transfer,
 ) -> Result<()> {
-    let (reader, name) = (Arc::clone(contents), volume.to_owned());
+    let reader = Arc::clone(contents);
+    let name = volume.to_owned();
     let mut spec = VolumeSpec { name: name.clone(), ..blocking(move || read_spec(&reader, &name)).await? };
-    let recovered = cx.informers.world().volumes.get("", volume).and_then(|volume| Recovered::of(volume));
+    let recovered =
+        cx.informers.world().volumes.get("", volume).and_then(|volume| Location::of(volume).recovered);
     if let Some(recovered) = recovered {
-        (spec.lineage, spec.time) = (recovered.lineage(), None);
+        spec.lineage = recovered.lineage();
+        spec.time = None;
     }
     data::restore_volume(cx, Arc::clone(contents), volume, node, &spec, transfer.clone()).await?;
     Ok(())

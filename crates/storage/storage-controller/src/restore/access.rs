@@ -98,7 +98,8 @@ impl Job {
         if self.restore.spec.rehearsal.is_none() || (!has_quota && self.is_admin().await?) {
             return Ok(());
         }
-        let (path, mut added) = (format!("/api/v1/namespaces/{source}/pods?dryRun=All"), Vec::new());
+        let path = format!("/api/v1/namespaces/{source}/pods?dryRun=All");
+        let mut added = Vec::new();
         for object in objects {
             if adapt::kind(object) == adapt::CLAIM {
                 added.push((QuotaItem::read("persistentvolumeclaims", object.clone())?, 1));

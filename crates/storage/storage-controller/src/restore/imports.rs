@@ -40,7 +40,8 @@ impl Job {
                 continue;
             }
             if !exists(&key) {
-                let (image, namespace) = (image.to_owned(), self.namespace.clone());
+                let image = image.to_owned();
+                let namespace = self.namespace.clone();
                 let rejection = match self.restore.spec.rehearsal {
                     Some(_) => Rejection::RehearsalLacksImage(image),
                     None => Rejection::CopyLacksImage { image, namespace },

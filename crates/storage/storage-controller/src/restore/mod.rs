@@ -52,7 +52,8 @@ impl Execute for Restore {
         cache: &mut Cache,
         cancel: &CancellationToken,
     ) -> Result<Plan> {
-        let (namespace, requester) = (self.target_namespace(), Requester::new(cx, self));
+        let namespace = self.target_namespace();
+        let requester = Requester::new(cx, self);
         let job = Job {
             cx: Arc::clone(cx),
             restore: Arc::clone(self),

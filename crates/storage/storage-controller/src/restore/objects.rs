@@ -113,7 +113,8 @@ impl Job {
 
     /// Creates the target namespace, isolates it if it receives a copy, and limits a rehearsal.
     pub(super) async fn prepare_namespace(&self, source: &Source) -> Result<()> {
-        let (restore, mut objects) = (&self.restore, Vec::new());
+        let restore = &self.restore;
+        let mut objects = Vec::new();
         {
             let world = self.cx.informers.world();
             objects.push(adapt::namespace(&world, restore, &source.namespace));
@@ -126,7 +127,8 @@ impl Job {
             let ranges = self.get_if_served(format!("/api/v1/namespaces/{original}/limitranges")).await?;
             let mut limits = ranges["items"].as_array().cloned().unwrap_or_default();
             for range in &mut limits {
-                (range["apiVersion"], range["kind"]) = ("v1".into(), "LimitRange".into());
+                range["apiVersion"] = "v1".into();
+                range["kind"] = "LimitRange".into();
             }
             limits.extend(quota::unused(&self.cx.informers.world(), original, self.cx.now()));
             objects.extend(limits.iter().map(|limit| adapt::adapt(limit, &self.namespace)));
@@ -144,7 +146,8 @@ impl Job {
         };
         let mut claim = claim.clone();
         {
-            let (world, workloads) = (self.cx.informers.world(), selection::world_of(&source.objects));
+            let world = self.cx.informers.world();
+            let workloads = selection::world_of(&source.objects);
             let typed = workloads.claims.get(&self.namespace, claim_name).context("cannot decode the PVC")?;
             let workloads = if workloads.stateful_sets.is_empty() { &*world } else { &workloads };
             let pods =
@@ -209,7 +212,8 @@ impl Job {
 
     /// Creates the missing objects and reverts the planned ones. One rejected object does not stop the others.
     pub(super) async fn restore_objects(&self, source: &Source) -> Result<()> {
-        let (restore, mut result) = (self.current(), Ok(()));
+        let restore = self.current();
+        let mut result = Ok(());
         let reverter = Reverter::new(&self.cx.informers.world(), &restore, &source.selected());
         for object in &source.objects {
             let written = if kind(object) == CLAIM && source.data.contains_key(object.name()) {

@@ -60,7 +60,8 @@ impl Job {
 }
 
 async fn read_tail(output: Option<Output>) -> String {
-    let (mut tail, mut buffer) = (Vec::new(), [0; MAX_OUTPUT]);
+    let mut tail = Vec::new();
+    let mut buffer = [0; MAX_OUTPUT];
     let Some(mut output) = output else { return String::new() };
     while let Ok(count @ 1..) = output.read(&mut buffer).await {
         tail.extend_from_slice(&buffer[..count]);

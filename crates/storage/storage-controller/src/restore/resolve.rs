@@ -38,7 +38,8 @@ impl Job {
         self.check_is_recovered(source)?;
         self.check_is_newest(source).await?;
         let (volumes, planned) = check::plan(&self.cx.informers.world(), &self.restore, &source.selected())?;
-        let (mut warnings, mut reverted) = ([source.warnings.clone(), planned].concat(), Vec::new());
+        let mut warnings = [source.warnings.clone(), planned].concat();
+        let mut reverted = Vec::new();
         if self.restore.spec.rehearsal.is_none() {
             reverted = self.plan_objects(source, &mut warnings).await?;
             warnings.extend(self.find_omitted(source).await?);
@@ -51,8 +52,10 @@ impl Job {
             && !check::is_in_use(&self.cx.informers.world(), &self.namespace);
         let backup = source.backup.as_ref().map(|(backup, _)| (backup.id.clone(), Time(backup.started_at)));
         self.update_status(|status| {
-            (status.volumes, status.reverted) = (volumes, reverted);
-            (status.warnings, status.isolated) = (warnings, isolated);
+            status.volumes = volumes;
+            status.reverted = reverted;
+            status.warnings = warnings;
+            status.isolated = isolated;
             (status.backup, status.backup_time) = backup.unzip();
         })
         .await?;
@@ -67,7 +70,8 @@ impl Job {
     /// Checks the permissions to write the objects, and returns those that are reverted.
     async fn plan_objects(&self, source: &Source, warnings: &mut Vec<String>) -> Result<Vec<String>> {
         let reverter = Reverter::new(&self.cx.informers.world(), &self.restore, &source.selected());
-        let (mut reverted, mut permissions) = (Vec::new(), BTreeSet::new());
+        let mut reverted = Vec::new();
+        let mut permissions = BTreeSet::new();
         for object in &source.objects {
             let Some(live) = self.get(object).await? else {
                 permissions.insert(("create", self.resource(object)?));
@@ -133,11 +137,13 @@ impl Job {
 
     /// Fails if a PVC is too small for its data, and returns a warning for each that may be.
     async fn check_capacity(&self, source: &Source) -> Result<Vec<String>> {
-        let (mut warnings, created) = (Vec::new(), selection::world_of(&source.objects));
+        let mut warnings = Vec::new();
+        let created = selection::world_of(&source.objects);
         for (claim, data) in &source.data {
             let saved = match data {
                 Data::Backup { contents, volume, .. } => {
-                    let (contents, volume) = (Arc::clone(contents), volume.clone());
+                    let contents = Arc::clone(contents);
+                    let volume = volume.clone();
                     blocking(move || measure(&contents, &volume)).await?
                 }
                 Data::Snapshot(_, saved) => *saved,
@@ -155,7 +161,8 @@ impl Job {
 }
 
 fn measure(contents: &Contents, volume: &str) -> Result<SavedVolume> {
-    let (spec, dir) = (read_spec(contents, volume)?, Path::new(VOLUMES_PATH).join(volume));
+    let spec = read_spec(contents, volume)?;
+    let dir = Path::new(VOLUMES_PATH).join(volume);
     Ok(SavedVolume {
         capacity: spec.capacity_bytes,
         is_limited: spec.backing == Backing::Image || spec.enforce_size,

@@ -75,7 +75,8 @@ struct SelectedBackup {
 
 impl Search {
     fn run(&self, repository: &Repository) -> Result<SelectedBackup> {
-        let (spec, ns) = (&self.restore.spec, self.restore.source_namespace());
+        let spec = &self.restore.spec;
+        let ns = self.restore.source_namespace();
         let subject =
             if spec.only.is_empty() { String::new() } else { format!("{} of ", spec.only.join(" and ")) };
         if let Some(id) = self.restore.status.backup.as_deref().or(spec.backup.as_deref()) {
@@ -120,7 +121,8 @@ impl Search {
         newest_first: &[Backup],
         any_uid: bool,
     ) -> Result<Option<SelectedBackup>> {
-        let (mut latest, mut copies) = (None, Vec::new());
+        let mut latest = None;
+        let mut copies = Vec::new();
         // The selected PVCs that later backups lacked, so that a long outage does not have all its backups read.
         let mut lacked = BTreeSet::new();
         for backup in newest_first {
@@ -144,9 +146,12 @@ impl Search {
     /// Reads a backup if it has the selection. A namespace with the same name but another uid may have had another
     /// owner, so it matches only with `any_uid`.
     fn read(&self, repository: &Repository, backup: Backup, any_uid: bool) -> Result<Option<SelectedBackup>> {
-        let (contents, ns) = (Arc::new(repository.contents(&backup)?), self.restore.source_namespace());
+        let contents = Arc::new(repository.contents(&backup)?);
+        let ns = self.restore.source_namespace();
         let stored = contents.list_dir(VOLUMES_PATH.as_ref())?;
-        let (mut namespace, mut objects, mut volumes) = (Value::Null, Vec::new(), Vec::new());
+        let mut namespace = Value::Null;
+        let mut objects = Vec::new();
+        let mut volumes = Vec::new();
         for object in serde_json::Deserializer::from_slice(&contents.read(OBJECTS_PATH.as_ref())?).into_iter()
         {
             let object: Value = object?;
@@ -252,7 +257,8 @@ impl SelectedBackup {
     }
 
     fn into_source(self, world: &World, restore: &Restore, lock: Option<Lock>) -> Result<Source> {
-        let (mut source, target) = (Source::default(), restore.target_namespace());
+        let mut source = Source::default();
+        let target = restore.target_namespace();
         for object in &self.selected {
             // A revision names the original's objects, which `helm uninstall` in the copy would delete.
             if restore.is_copy() && adapt::is_helm_revision(object) {
@@ -331,9 +337,10 @@ impl Job {
     }
 
     async fn load_backup(&self) -> Result<Source> {
-        let (restore, is_admin) = (self.current(), self.is_admin().await?);
-        let (own, reference) =
-            (namespace(&restore.metadata), restore.spec.repository.as_deref().unwrap_or_default());
+        let restore = self.current();
+        let is_admin = self.is_admin().await?;
+        let own = namespace(&restore.metadata);
+        let reference = restore.spec.repository.as_deref().unwrap_or_default();
         let is_shared =
             storage_plan::backup::resolve_repository(&self.cx.informers.world(), own, reference).is_ok();
         let scope = if is_admin && !is_shared { SYSTEM_NAMESPACE } else { own };

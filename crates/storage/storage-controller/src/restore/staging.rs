@@ -9,7 +9,7 @@ use planner::objects::{name, uid};
 use restic_repo::Transfer;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
-use storage_plan::placement::is_unsettled;
+use storage_plan::placement::Location;
 use storage_plan::restore::{RestoredVolume, placement};
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
 
@@ -68,9 +68,12 @@ impl Job {
     /// Fails while a recovery or a promotion may still switch a volume to another copy, which would revert this
     /// restore.
     pub(super) fn check_is_recovered(&self, source: &Source) -> Result<()> {
-        let (world, namespace) = (self.cx.informers.world(), &self.namespace);
+        let world = self.cx.informers.world();
+        let namespace = &self.namespace;
         for claim in source.data.keys() {
-            if placement::locate(&world, namespace, claim).is_ok_and(|(volume, _)| is_unsettled(volume)) {
+            if placement::locate(&world, namespace, claim)
+                .is_ok_and(|(volume, _)| Location::of(volume).is_unsettled())
+            {
                 return Err(Error::Other(format!(
                     "stead is still choosing among the copies of pvc/{claim}: \
                      see `stead why pvc/{claim} -n {namespace}`"
@@ -99,7 +102,8 @@ impl Job {
     pub(super) async fn stage(&self, source: &Source) -> Result<()> {
         let transfer = Transfer { cancel: self.cancel.child_token(), ..Transfer::default() };
         let _stop_transfers = transfer.cancel.clone().drop_guard();
-        let (mut volumes, mut work) = (self.current().status.volumes.clone(), Vec::new());
+        let mut volumes = self.current().status.volumes.clone();
+        let mut work = Vec::new();
         for volume in &mut volumes {
             let data = source.data.get(&volume.claim);
             let data =
@@ -127,7 +131,8 @@ impl Job {
         let staging = self.cx.with_progress(&*self.restore, staging, |status, elapsed| {
             let progress = Progress::new(transfer.progress.done(), transfer.progress.total(), elapsed);
             if progress.bytes_done > 0 {
-                (status.progress, status.message) = (progress.to_string(), String::new());
+                status.progress = progress.to_string();
+                status.message = String::new();
             }
         });
         staging.await?;
@@ -144,7 +149,8 @@ impl Job {
         let context = format!("cannot restore pvc/{}", target.staged.claim);
         let step = match data {
             Data::Backup { contents, volume, .. } => {
-                let (reader, name) = (Arc::clone(contents), volume.clone());
+                let reader = Arc::clone(contents);
+                let name = volume.clone();
                 let VolumeSpec { lineage, time: stored, .. } =
                     blocking(move || read_spec(&reader, &name)).await?;
                 let staged = VolumeSpec { lineage, time: stored.or(time), ..target.staged.clone() };

@@ -49,7 +49,8 @@ impl Job {
         copy.staged.name = format!("{}.replaced-{}", entry.volume, self.restore.short_uid());
         let nodes = Vec::from_iter(self.cx.informers.world().nodes.iter().cloned());
         for node in nodes.iter().filter(|node| is_ready(node)) {
-            (entry.node, copy.node) = (name(&node.metadata).to_owned(), name(&node.metadata).to_owned());
+            entry.node = name(&node.metadata).to_owned();
+            copy.node = name(&node.metadata).to_owned();
             discard_copy(&self.cx, &entry.staged.name, &entry.node).await;
             self.discard(&entry, ReplaceStep::Trash).await;
             self.discard(&copy, ReplaceStep::Trash).await;

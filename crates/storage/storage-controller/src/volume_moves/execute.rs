@@ -10,7 +10,7 @@ use planner::world::object_ref;
 use planner::{ObjectRef, Plan, World};
 use serde_json::json;
 use storage_plan::operation::HasStatus;
-use storage_plan::placement::{generation, home};
+use storage_plan::placement::{Location, home};
 use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveExt, next_step, target_volume};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -92,7 +92,11 @@ impl Task<'_> {
             let new = target_volume(&world, &self.reference.namespace, moved, target)
                 .map_err(|error| Error::Rejected(error.to_string()))?;
             let node = home(&world, volume).to_owned();
-            Ok(Source { node, generation: generation(volume), replica: VolumeSpec::from_volume(&new) })
+            Ok(Source {
+                node,
+                generation: Location::of(volume).generation,
+                replica: VolumeSpec::from_volume(&new),
+            })
         });
         sources.collect()
     }
@@ -113,7 +117,8 @@ impl Task<'_> {
     /// Checks that quotas and admission policies allow the PVC to have its new StorageClass.
     async fn check_new_class(&self, current: &VolumeMove) -> Result<()> {
         let Some(class) = &current.spec.storage_class_name else { return Ok(()) };
-        let (ns, claim) = (&self.reference.namespace, &current.spec.claim_name);
+        let ns = &self.reference.namespace;
+        let claim = &current.spec.claim_name;
         let path = format!("/api/v1/namespaces/{ns}/persistentvolumeclaims/{claim}?dryRun=All");
         match send_json(
             &self.cx.moves.client,
@@ -138,7 +143,7 @@ impl Task<'_> {
         let _permit = self.cx.moves.first_copies.acquire().await.expect("the semaphore is never closed");
         let start = Instant::now();
         let mut transfers = self.resume(current).await?;
-        transfers.precopy(self.cx, current).await?;
+        transfers.copy_and_verify(self.cx, current).await?;
         transfers.keep();
         self.cx
             .update_status(current, |status| status.copy_milliseconds = Some(milliseconds(start.elapsed())))
@@ -147,6 +152,7 @@ impl Task<'_> {
 
     async fn catch_up(&self, current: &VolumeMove) -> Result<()> {
         let mut transfers = self.resume(current).await?;
+        transfers.ensure_verified(self.cx, current).await?;
         transfers.catch_up(self.cx, current).await?;
         let next = self.plan(&self.cx.informers.world());
         if let Some((Step::CatchUp(plan), _)) = next {

@@ -37,7 +37,8 @@ pub(super) enum Error {
 
 /// Returns once the target of a move has the images of its pods.
 pub(super) async fn fetch_for_move(cx: &Context, current: &VolumeMove) -> Result<(), Error> {
-    let (ns, target) = (namespace(&current.metadata), &current.status.target_node);
+    let ns = namespace(&current.metadata);
+    let target = &current.status.target_node;
     let requests = prefetches(&cx.informers.world(), ns, &current.spec.claim_name, target);
     let mut fetching = std::pin::pin!(fetch(cx, target, &requests));
     if let Ok(fetched) = timeout(REPORT_DELAY, &mut fetching).await {
@@ -51,9 +52,12 @@ pub(super) async fn fetch_for_move(cx: &Context, current: &VolumeMove) -> Result
 
 /// Keeps the images on the node of a standby copy, because their only source may be lost together with the volume.
 pub(super) async fn fetch_for_standby(cx: &Context, copy: &StandbyCopy) -> ! {
-    let (ns, claim) = (namespace(&copy.metadata), name(&copy.metadata));
-    let (mut node, mut requests) = (String::new(), Vec::<Prefetch>::new());
-    let (mut backoff, mut due) = (STANDBY_BACKOFF, Instant::now());
+    let ns = namespace(&copy.metadata);
+    let claim = name(&copy.metadata);
+    let mut node = String::new();
+    let mut requests = Vec::<Prefetch>::new();
+    let mut backoff = STANDBY_BACKOFF;
+    let mut due = Instant::now();
     loop {
         let synced = cx.wait_for(|world| {
             let current = world.standby_copies.get(ns, claim).filter(|copy| copy.sync_time().is_some())?;
@@ -67,7 +71,8 @@ pub(super) async fn fetch_for_standby(cx: &Context, copy: &StandbyCopy) -> ! {
             if new_requests.is_empty() && !node.is_empty() {
                 report(cx, copy, false, String::new()).await;
             }
-            (node, requests) = (new_node, new_requests);
+            node = new_node;
+            requests = new_requests;
             backoff.reset();
         }
         if !requests.is_empty() && (has_changed || Instant::now() >= due) {

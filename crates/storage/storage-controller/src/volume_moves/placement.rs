@@ -45,7 +45,8 @@ impl<'a> Session<'a> {
         let _exclusive = cx.moves.placements.get(volume.to_owned()).lock_owned().await;
         let opened =
             join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, open_node(cx, volume, node)))).await;
-        let (mut copies, mut streams) = (Copies::new(), BTreeMap::new());
+        let mut copies = Copies::new();
+        let mut streams = BTreeMap::new();
         for (node, opened) in nodes.iter().zip(opened) {
             let stream = opened
                 .unwrap_or_else(|_| Err(Error::Other("the request timed out".to_owned())))

@@ -13,7 +13,7 @@ use planner::world::object_ref;
 use planner::{ObjectRef, Plan, World};
 use storage_plan::group::freeze_limit;
 use storage_plan::operation::HasStatus;
-use storage_plan::placement::generation;
+use storage_plan::placement::Location;
 use storage_plan::standby::schedule::{BLOCKED_DELAY, Trigger, next_sync, record_space, record_sync};
 use storage_plan::standby::{StandbyCopy, StandbyCopyStatus, sync_group};
 use tokio::time::Instant;
@@ -56,7 +56,7 @@ impl Job {
         let group = sync_group(world, copy)?;
         let source = |volume: &PersistentVolume| Source {
             node: group.source.to_owned(),
-            generation: generation(volume),
+            generation: Location::of(volume).generation,
             replica: VolumeSpec::from_volume(volume),
         };
         Some(Self {
@@ -152,7 +152,8 @@ impl Job {
         if matches!(result, Err(Error::Transfer(volume_sync::Error::LiveVolume { .. }))) {
             cx.moves.survey_needed.notify_one();
         }
-        let (full, now) = (result.as_ref().err().and_then(lack_of_space), cx.now());
+        let full = result.as_ref().err().and_then(lack_of_space);
+        let now = cx.now();
         let summary = result.as_ref().map(|time| (*time, self.shutdown.clone())).map_err(Error::to_string);
         self.report(cx, |status| {
             record_sync(status, summary.clone(), *frozen);
@@ -188,7 +189,9 @@ impl Execute for StandbyCopy {
         _: &CancellationToken,
     ) -> Result<Plan> {
         let job = Job::plan(&cx.informers.world(), &object_ref(&**self));
-        let (start, mut frozen, mut delay) = (Instant::now(), Duration::ZERO, BLOCKED_DELAY);
+        let start = Instant::now();
+        let mut frozen = Duration::ZERO;
+        let mut delay = BLOCKED_DELAY;
         if let Some(job) = job
             && job.sync(cx, self, last.as_ref(), &mut frozen).await?
         {

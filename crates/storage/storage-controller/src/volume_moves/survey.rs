@@ -14,9 +14,7 @@ use planner::state_restore::UNCONFIRMED;
 use planner::{Change, Object, World};
 use storage_plan::placement::kept::{self, Listings};
 use storage_plan::placement::protocol::{Listed, Request};
-use storage_plan::placement::{
-    LOCATION_UNKNOWN, PROMOTION, RECOVERED, UNVERIFIED, after_survey, is_stranded, is_unsettled, next_repair,
-};
+use storage_plan::placement::{LOCATION_UNKNOWN, Location, after_survey, is_stranded, next_repair};
 use storage_plan::{standby, volume_move};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -76,10 +74,7 @@ fn needs_survey(world: &World, change: &Change, tracked: &BTreeSet<String>) -> b
             tracked.contains(name(&volume.metadata))
         }
         (Some(Object::PersistentVolume(old)), Some(Object::PersistentVolume(new))) => {
-            [PROMOTION, RECOVERED, UNVERIFIED]
-                .iter()
-                .any(|key| annotation(&old.metadata, key) != annotation(&new.metadata, key))
-                || is_stranded(world, new)
+            Location::of(old) != Location::of(new) || is_stranded(world, new)
         }
         _ => false,
     }
@@ -89,7 +84,8 @@ fn needs_survey(world: &World, change: &Change, tracked: &BTreeSet<String>) -> b
 async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool {
     let nodes: Vec<Arc<Node>> = cx.informers.world().nodes.iter().cloned().collect();
     let responses = join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, list(cx, node)))).await;
-    let (mut listings, mut is_done) = (Listings::new(), true);
+    let mut listings = Listings::new();
+    let mut is_done = true;
     for (node, response) in nodes.iter().zip(responses) {
         match response {
             Ok(Ok(listing)) => drop(listings.insert(name(&node.metadata).to_owned(), listing)),
@@ -139,7 +135,7 @@ async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
 
 /// The listings are not from one instant, so they only select the volumes whose state is then read exclusively.
 fn in_need_of_repair(world: &World, listings: &Listings) -> BTreeSet<String> {
-    let unsettled = world.volumes.iter().filter(|volume| is_unsettled(volume));
+    let unsettled = world.volumes.iter().filter(|volume| Location::of(volume).is_unsettled());
     let mut volumes: BTreeSet<String> = unsettled.map(|volume| name(&volume.metadata).to_owned()).collect();
     for (volume, listed) in listings.values().flatten() {
         let copy_in =

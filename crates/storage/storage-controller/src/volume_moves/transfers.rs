@@ -9,8 +9,8 @@ use planner::world::object_ref;
 use planner::{EventType, ObjectRef, World};
 use storage_plan::backup::Progress;
 use storage_plan::operation::HasStatus;
+use storage_plan::passes;
 use storage_plan::standby::StandbyCopy;
-use storage_plan::standby::schedule::needs_another_pass;
 use storage_plan::volume_move::VolumeMove;
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
@@ -99,7 +99,8 @@ impl Transfers {
         sources: &[Source],
         target: &str,
     ) -> Result<Self> {
-        let (mut slots, mut idle) = (Vec::new(), Vec::new());
+        let mut slots = Vec::new();
+        let mut idle = Vec::new();
         for source in sources {
             let mut slot =
                 cx.moves.transfers.get((source.replica.name.clone(), target.to_owned())).lock_owned().await;
@@ -108,7 +109,8 @@ impl Transfers {
         }
         // A new transfer discards the changes that its predecessor had prepared.
         if sources.len() > 1 && idle.iter().any(Option::is_none) {
-            let (mut replicas, node) = (Vec::new(), BTreeSet::from([target.to_owned()]));
+            let mut replicas = Vec::new();
+            let node = BTreeSet::from([target.to_owned()]);
             for source in sources {
                 replicas.push(placement::Session::open(cx, &source.replica.name, &node).await);
             }
@@ -141,26 +143,60 @@ impl Transfers {
     }
 
     /// Copies the changes once, while the pods run.
-    pub(super) async fn precopy<O: Owner>(&mut self, cx: &Context, owner: &O) -> Result<Vec<Pass>> {
-        let meters: Vec<_> = self.active.iter().map(|transfer| transfer.session.progress()).collect();
+    pub(super) async fn precopy(&mut self, cx: &Context, owner: &impl Owner) -> Result<Vec<Pass>> {
+        let meters = self.meters();
+        let passes = try_join_all(self.sessions().into_iter().map(Session::precopy));
+        Self::follow(cx, owner, &meters, passes).await
+    }
+
+    /// Copies the volumes, and then compares all of their content with the replicas' disks.
+    pub(super) async fn copy_and_verify(&mut self, cx: &Context, owner: &impl Owner) -> Result<()> {
+        // A verification also sends the changes since a commit.
+        if self.active.iter().any(|transfer| !transfer.session.has_commit()) {
+            self.precopy(cx, owner).await?;
+        }
+        let meters = self.meters();
+        let passes = try_join_all(self.sessions().into_iter().map(Session::verify));
+        Self::follow(cx, owner, &meters, passes).await.map(drop)
+    }
+
+    /// Like [`Transfers::copy_and_verify`], unless that has been done. A transfer that starts again loses its repairs.
+    pub(super) async fn ensure_verified(&mut self, cx: &Context, owner: &impl Owner) -> Result<()> {
+        if self.active.iter().all(|transfer| transfer.session.is_verified()) {
+            return Ok(());
+        }
+        self.copy_and_verify(cx, owner).await
+    }
+
+    fn meters(&self) -> Vec<volume_sync::Progress> {
+        self.active.iter().map(|transfer| transfer.session.progress()).collect()
+    }
+
+    /// Reports the progress of `passes`.
+    async fn follow<O: Owner>(
+        cx: &Context,
+        owner: &O,
+        meters: &[volume_sync::Progress],
+        passes: impl Future<Output = Result<Vec<Pass>, volume_sync::Error>> + Send,
+    ) -> Result<Vec<Pass>> {
         let report = |status: &mut O::Status, elapsed| {
             let done = meters.iter().map(volume_sync::Progress::done_bytes).fold(0, u64::saturating_add);
             let total = meters.iter().map(volume_sync::Progress::total_bytes).fold(0, u64::saturating_add);
             *O::progress(status) = Some(Progress::new(done, total, elapsed));
         };
-        let passes = try_join_all(self.sessions().into_iter().map(Session::precopy));
         Ok(cx.with_progress(owner, passes, report).await?)
     }
 
     /// Repeats precopies while that shortens the capture. Returns whether nothing has changed since the last commit.
     pub(super) async fn catch_up(&mut self, cx: &Context, owner: &impl Owner) -> Result<bool> {
         self.connect(cx, owner, RECONNECT_INTERVAL).await?;
-        let mut durations = Vec::new();
+        let mut history = Vec::new();
         loop {
-            let (start, passes) = (Instant::now(), self.precopy(cx, owner).await?);
-            durations.push(start.elapsed());
-            let sent_bytes = passes.iter().map(|pass| pass.sent_bytes).fold(0, u64::saturating_add);
-            if !needs_another_pass(&durations, sent_bytes) {
+            let start = Instant::now();
+            let passes = self.precopy(cx, owner).await?;
+            let bytes = passes.iter().map(|pass| pass.sent_bytes).fold(0, u64::saturating_add);
+            history.push(passes::Pass { bytes, duration: start.elapsed() });
+            if !passes::SYNC.needs_another(&history) {
                 return Ok(passes.iter().all(|pass| pass.is_unchanged));
             }
         }

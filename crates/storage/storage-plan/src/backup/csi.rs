@@ -113,8 +113,10 @@ pub struct TemporaryCopy {
 impl TemporaryCopy {
     /// Plans the copy of a PVC for `node`, if its driver has snapshots and deleting the objects frees their storage.
     pub fn plan(world: &World, claim: &PersistentVolumeClaim, node: &str, now: Timestamp) -> Option<Self> {
-        let (meta, volume) = (&claim.metadata, volume_of(world, claim)?);
-        let (driver, spec) = (&source(volume)?.driver, volume.spec.as_ref()?);
+        let meta = &claim.metadata;
+        let volume = volume_of(world, claim)?;
+        let driver = &source(volume)?.driver;
+        let spec = volume.spec.as_ref()?;
         let storage_class = external_class(world, claim).filter(|class| {
             class.provisioner == *driver && class.reclaim_policy.as_deref() != Some("Retain")
         })?;

@@ -95,7 +95,8 @@ impl Planner for BackupPlanner {
                     BackupWait::Failed { error: status.message.clone() },
                 );
             }
-            let (repository, all_namespaces) = (status.repository.clone(), backup.spec.all_namespaces);
+            let repository = status.repository.clone();
+            let all_namespaces = backup.spec.all_namespaces;
             plan.suggest_fix(SuggestedFix::CreateBackup { repository, all_namespaces });
         } else if is_expired(backup, world) && !is_terminating(&backup.metadata) {
             plan.actions.push(delete(backup));

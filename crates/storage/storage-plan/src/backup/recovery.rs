@@ -182,7 +182,7 @@ impl Recovery {
             let annotations = &mut volume["metadata"]["annotations"];
             annotations[placement::RECOVERED] = json!(recovered).to_string().into();
             if compares {
-                annotations[placement::UNVERIFIED] = placement::COMPARING.into();
+                annotations[placement::UNVERIFIED] = placement::Doubt::Comparing.as_str().into();
             }
         }
     }

@@ -3,7 +3,7 @@
 use apimachinery::schedule::Schedule;
 use apimachinery::time::human_age;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use planner::cause::BackupWait;
 use planner::objects::{
     annotation, controller_ref, guarded_patch, is_self_or_namespace_terminating, name, namespace,
@@ -14,8 +14,8 @@ use planner::{Action, Plan, Planner, SuggestedFix};
 use serde_json::json;
 
 use super::{
-    API_VERSION, Backup, BackupSchedule, Phase, SCHEDULE_LABEL, SUSPENDED_BY_RESTORE, USER, reasons,
-    resolve_repository,
+    API_VERSION, Backup, BackupSchedule, BackupSpec, Phase, SCHEDULE_LABEL, SUSPENDED_BY_RESTORE, USER,
+    reasons, resolve_repository,
 };
 use crate::backup::BackupExt;
 
@@ -53,7 +53,8 @@ impl Planner for BackupSchedulePlanner {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         let Some(schedule) = world.backup_schedules.get(&key.namespace, &key.name) else { return plan };
-        let (schedule, meta) = (&**schedule, &schedule.metadata);
+        let schedule = &**schedule;
+        let meta = &schedule.metadata;
         if is_self_or_namespace_terminating(world, meta) {
             return plan;
         }
@@ -106,7 +107,9 @@ fn start_due_backup(
     now: Timestamp,
     plan: &mut Plan,
 ) -> Option<Timestamp> {
-    let (cron, meta, spec) = (cron(schedule)?, &schedule.metadata, &schedule.spec);
+    let cron = cron(schedule)?;
+    let meta = &schedule.metadata;
+    let spec = &schedule.spec;
     let last = schedule.status.last_schedule_time.as_ref().or(meta.creation_timestamp.as_ref())?.0;
     // A time that was recorded while the clock was far ahead must not stop backups until then.
     let due = if last.duration_since(now) > OVERDUE_AFTER {
@@ -122,13 +125,19 @@ fn start_due_backup(
         if is_running(world, schedule) {
             return None;
         }
-        plan.actions.push(Action::Create(json!({
-            "apiVersion": API_VERSION, "kind": "Backup",
-            "metadata": {"name": backup_name, "namespace": namespace(meta), "labels": {SCHEDULE_LABEL: name(meta)},
-                "ownerReferences": [controller_ref(schedule)]},
-            "spec": {"repository": spec.repository, "allNamespaces": spec.all_namespaces,
-                "bandwidthLimit": spec.bandwidth_limit},
-        })));
+        let metadata = ObjectMeta {
+            name: Some(backup_name),
+            namespace: meta.namespace.clone(),
+            labels: Some([(SCHEDULE_LABEL.to_owned(), name(meta).to_owned())].into()),
+            owner_references: Some(vec![controller_ref(schedule)]),
+            ..ObjectMeta::default()
+        };
+        let spec = BackupSpec {
+            repository: spec.repository.clone(),
+            all_namespaces: spec.all_namespaces,
+            bandwidth_limit: spec.bandwidth_limit.clone(),
+        };
+        plan.actions.push(Action::Create(Backup::manifest(&metadata, &spec)));
     }
     due
 }
@@ -142,7 +151,8 @@ fn report_problems(world: &World, schedule: &BackupSchedule, now: Timestamp, pla
         } else {
             plan.wait(schedule, schedule, reasons::OVERDUE, BackupWait::Overdue { due });
             if failed.is_none() && !is_running(world, schedule) {
-                let (repository, all_namespaces) = (spec.repository.clone(), spec.all_namespaces);
+                let repository = spec.repository.clone();
+                let all_namespaces = spec.all_namespaces;
                 plan.suggest_fix(SuggestedFix::CreateBackup { repository, all_namespaces });
             }
         }
@@ -162,7 +172,8 @@ fn report_problems(world: &World, schedule: &BackupSchedule, now: Timestamp, pla
 
 /// Returns the Backups with the schedule's scope and repository, including manual ones.
 fn backups<'w>(world: &'w World, schedule: &'w BackupSchedule) -> impl Iterator<Item = &'w Backup> {
-    let (spec, namespace) = (&schedule.spec, namespace(&schedule.metadata));
+    let spec = &schedule.spec;
+    let namespace = namespace(&schedule.metadata);
     let resolved =
         resolve_repository(world, namespace, &spec.repository).ok().map(|found| name(&found.metadata));
     world.backups.in_namespace(namespace).map(|backup| &**backup).filter(move |backup| {
@@ -179,8 +190,10 @@ fn last_success(world: &World, schedule: &BackupSchedule) -> Option<Timestamp> {
 
 /// Returns the first scheduled time after the last complete backup, and the time at which that backup is overdue.
 fn next_deadline(world: &World, schedule: &BackupSchedule) -> Option<(Timestamp, Timestamp)> {
-    let (cron, created) = (cron(schedule)?, schedule.metadata.creation_timestamp.as_ref()?.0);
+    let cron = cron(schedule)?;
+    let created = schedule.metadata.creation_timestamp.as_ref()?.0;
     let due = cron.next(last_success(world, schedule).unwrap_or(created).max(created))?;
-    let (following, limit) = (cron.next(due)?, due.checked_add(OVERDUE_AFTER).ok()?);
+    let following = cron.next(due)?;
+    let limit = due.checked_add(OVERDUE_AFTER).ok()?;
     Some((due, if is_running(world, schedule) { following } else { following.min(limit) }))
 }

@@ -69,8 +69,10 @@ impl Source {
         if claim.is_some_and(|claim| crate::restore::held_by(claim).is_some()) {
             return Err(self.gap(GapKind::Missing, "it is being restored"));
         }
-        let moved =
-            world.volumes.get("", &self.volume).filter(|volume| crate::placement::generation(volume) > 0);
+        let moved = world
+            .volumes
+            .get("", &self.volume)
+            .filter(|volume| crate::placement::Location::of(volume).generation > 0);
         if moved.is_some_and(|volume| crate::placement::home(world, volume) != self.node) {
             return Err(self.gap(GapKind::Missing, "it moved to another node during the backup"));
         }
@@ -165,7 +167,8 @@ pub fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Resu
 
 /// Returns a PV that keeps its data without a PVC.
 fn retained_source(world: &World, volume: &PersistentVolume) -> Option<Result<Source, Gap>> {
-    let (spec, name) = (volume.spec.as_ref()?, name(&volume.metadata));
+    let spec = volume.spec.as_ref()?;
+    let name = name(&volume.metadata);
     let has_data = is_provisioned_by_stead(volume) || spec.local.is_some() && spec.claim_ref.is_some();
     let is_retained = spec.persistent_volume_reclaim_policy.as_deref() != Some("Delete");
     let claim = bound_claim(world, name).and_then(|(namespace, claim)| world.claims.get(&namespace, &claim));
@@ -185,7 +188,8 @@ fn snapshot_source(world: &World, content: &VolumeSnapshotContent) -> Option<Res
         return None;
     }
     let reference = &content.spec.volume_snapshot_ref;
-    let (namespace, name) = (reference.namespace.as_deref()?, reference.name.as_deref()?);
+    let namespace = reference.namespace.as_deref()?;
+    let name = reference.name.as_deref()?;
     let source = Source {
         label: format!("volumesnapshot:{namespace}/{name}"),
         volume: work::handle(content),

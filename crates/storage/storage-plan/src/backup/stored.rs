@@ -142,7 +142,8 @@ fn lacks_any(gaps: &[Gap], namespace: &str, claims: &BTreeSet<String>) -> bool {
 /// Returns whether a backup with these gaps is complete for a StatefulSet or PVC: it lacks nothing of its group, and
 /// has not skipped all of its data.
 pub fn is_complete_for(world: &World, target: &ObjectRef, gaps: &[Gap]) -> bool {
-    let (namespace, is_set) = (&*target.namespace, &*target.kind == "StatefulSet");
+    let namespace = &*target.namespace;
+    let is_set = &*target.kind == "StatefulSet";
     let group = match is_set {
         true => crate::group::of_stateful_set(world, namespace, &target.name),
         false => crate::group::groups(world, namespace)

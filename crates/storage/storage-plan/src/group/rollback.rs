@@ -75,7 +75,8 @@ pub fn select_for_set(world: &World, request: Request<'_>, set: &str) -> Result<
         .filter(|(group, time)| request.matches(name(&group.metadata), *time))
         .max_by_key(|(group, time)| (*time, group.status.completion_time.clone()))
         .ok_or_else(|| request.not_found(format!("statefulset/{set}"), "groupsnapshots"))?;
-    let (group_name, covered) = (name(&group.metadata), covered_claims(world, group)?);
+    let group_name = name(&group.metadata);
+    let covered = covered_claims(world, group)?;
     let is_replica = |claim: &str| {
         let mut sets = sets.iter().filter_map(|set| world.stateful_sets.get(namespace, set));
         sets.any(|set| ordinal_of_claim(set, claim).is_some())

@@ -123,7 +123,9 @@ fn start_due_snapshot(
     now: Timestamp,
     plan: &mut Plan,
 ) -> Option<Timestamp> {
-    let (cron, meta, set) = (cron(schedule)?, &schedule.metadata, &schedule.spec.stateful_set);
+    let cron = cron(schedule)?;
+    let meta = &schedule.metadata;
+    let set = &schedule.spec.stateful_set;
     let last = schedule.status.last_schedule_time.as_ref().or(meta.creation_timestamp.as_ref())?.0;
     let due = if last.duration_since(now) > MAX_CLOCK_STEP {
         Timestamp::from_second(now.as_second()).ok()

@@ -113,7 +113,8 @@ impl Planner for GroupSnapshotPlanner {
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         let Some(group) = world.group_snapshots.get(&key.namespace, &key.name) else { return plan };
-        let (group, status) = (&**group, &group.status);
+        let group = &**group;
+        let status = &group.status;
         for member in world.snapshots.owned_by(&group.metadata) {
             let is_current = status.snapshots.iter().any(|current| current == name(&member.metadata));
             if !is_current && !is_terminating(&member.metadata) {

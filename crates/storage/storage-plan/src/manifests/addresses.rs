@@ -91,7 +91,8 @@ pub(crate) fn is_fixed(service: &Value, field: &str) -> bool {
 
 /// Returns a warning if `recreated` lacks a family, a fixed cluster IP or a node port of `original`.
 pub fn warning(original: &Value, recreated: &Value) -> Option<String> {
-    let (before, after) = (&original["spec"], &recreated["spec"]);
+    let before = &original["spec"];
+    let after = &recreated["spec"];
     let addresses = cluster_ips(before).zip(ADDRESS_FIELDS).filter(|(address, field)| {
         is_fixed(original, field) && cluster_ips(after).all(|kept| kept != *address)
     });

@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn defaulted_fields_are_ignored() {
-        let (desired, actual) = (json!({"a": [{"b": 1}]}), json!({"a": [{"b": 1, "c": 2}], "d": 3}));
+        let desired = json!({"a": [{"b": 1}]});
+        let actual = json!({"a": [{"b": 1, "c": 2}], "d": 3});
         assert!(is_subset(&desired, &actual) && !is_subset(&actual, &desired));
         assert!(!is_subset(&desired, &json!({"a": [{"b": 2}]})));
     }

@@ -157,7 +157,8 @@ fn selects(selector: &Value, labels: Option<&Map<String, Value>>) -> bool {
 
 /// Returns the dependencies of `set` among the objects of its namespace, in the order of [`KINDS`].
 pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
-    let (template, set_name) = (&set["spec"]["template"], set.name());
+    let template = &set["spec"]["template"];
+    let set_name = set.name();
     let labels = template.meta_map("labels");
     let names = referenced_names(set, objects);
     let binds = |object: &&Value| {
@@ -166,7 +167,8 @@ pub fn dependencies<'o>(set: &Value, objects: &'o [Value]) -> Vec<&'o Value> {
     let roles = objects.iter().filter(binds).filter(|binding| binding["roleRef"]["kind"] == "Role");
     let roles: BTreeSet<&str> = roles.map(|binding| text(&binding["roleRef"]["name"])).collect();
     let is_dependency = |object: &&Value| {
-        let (kind, spec) = (text(&object["kind"]), &object["spec"]);
+        let kind = text(&object["kind"]);
+        let spec = &object["spec"];
         let is_referenced = names.contains(&(kind, object.name()));
         let targets_set = match kind {
             "Service" => {

@@ -46,7 +46,8 @@ impl Operation for Backup {
     }
 
     fn next_step(&self, world: &World, now: Timestamp) -> Next<Attempt> {
-        let (status, retries) = (&self.status, self.status.retries.unwrap_or_default());
+        let status = &self.status;
+        let retries = self.status.retries.unwrap_or_default();
         let repository = match resolve_repository(world, namespace(&self.metadata), &self.spec.repository) {
             _ if !status.repository.is_empty() => status.repository.clone(),
             Ok(found) => name(&found.metadata).to_owned(),
@@ -68,15 +69,17 @@ impl Operation for Backup {
             return Next::Fail(Reason::Rejected, message);
         }
         let start = self.update(|status| {
-            (status.phase, status.attempts, status.repository) =
-                (Phase::Running, attempts, repository.clone());
+            status.phase = Phase::Running;
+            status.attempts = attempts;
+            status.repository = repository.clone();
             status.start_time.get_or_insert(Time(now));
         });
         Next::Run(Attempt { start, repository, may_repeat: retries.interruptions < MAX_INTERRUPTIONS })
     }
 
     fn after_failure(&self, _world: &World, failure: &Failure, now: Timestamp) -> Plan {
-        let (reason, message) = (failure.reason, &failure.message);
+        let reason = failure.reason;
+        let message = &failure.message;
         let mut retries = self.status.retries.unwrap_or_default();
         match reason {
             Reason::Queued => _ = failure.charge(&mut retries.queued_milliseconds, RESTORE_TIMEOUT),
@@ -100,7 +103,9 @@ impl Operation for Backup {
 
 fn report(backup: &Backup, reason: Reason, message: String, retries: Option<Retries>) -> Plan {
     backup.update(|status| {
-        (status.reason, status.message, status.retries) = (reason.as_str().to_owned(), message, retries);
+        status.reason = reason.as_str().to_owned();
+        status.message = message;
+        status.retries = retries;
     })
 }
 
@@ -114,8 +119,12 @@ pub fn finish(
     result: impl FnOnce(&mut BackupStatus),
 ) -> Plan {
     let mut plan = backup.update(|status| {
-        (status.phase, status.reason, status.message) = (phase, reason.to_owned(), message.to_owned());
-        (status.completion_time, status.progress, status.retries) = (Some(MicroTime(now)), None, None);
+        status.phase = phase;
+        status.reason = reason.to_owned();
+        status.message = message.to_owned();
+        status.completion_time = Some(MicroTime(now));
+        status.progress = None;
+        status.retries = None;
         result(status);
     });
     let event_type = if phase == Phase::Completed { EventType::Normal } else { EventType::Warning };

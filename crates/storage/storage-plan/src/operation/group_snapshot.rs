@@ -37,9 +37,11 @@ impl Operation for GroupSnapshot {
     fn after_failure(&self, _world: &World, failure: &Failure, now: Timestamp) -> Plan {
         let may_retry = failure.reason == Reason::Interrupted && self.status.attempts < MAX_ATTEMPTS;
         let mut plan = self.update(|status| {
-            (status.message, status.snapshots) = (failure.message.clone(), Vec::new());
+            status.message = failure.message.clone();
+            status.snapshots = Vec::new();
             if !may_retry {
-                (status.phase, status.completion_time) = (Phase::Failed, Some(MicroTime(now)));
+                status.phase = Phase::Failed;
+                status.completion_time = Some(MicroTime(now));
             }
         });
         if may_retry {
@@ -53,8 +55,10 @@ impl Operation for GroupSnapshot {
 /// Returns the write that completes a snapshot of the instant `time`.
 pub fn complete(group: &GroupSnapshot, time: Timestamp, frozen: Duration, now: Timestamp) -> Plan {
     group.update(|status| {
-        (status.phase, status.completion_time) = (Phase::Completed, Some(MicroTime(now)));
-        (status.snapshot_time, status.frozen_milliseconds) = (Some(Time(time)), milliseconds(frozen));
+        status.phase = Phase::Completed;
+        status.completion_time = Some(MicroTime(now));
+        status.snapshot_time = Some(Time(time));
+        status.frozen_milliseconds = milliseconds(frozen);
         status.message.clear();
     })
 }

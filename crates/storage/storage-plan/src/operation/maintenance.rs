@@ -39,7 +39,9 @@ impl Operation for BackupMaintenance {
     }
 
     fn after_failure(&self, _world: &World, failure: &Failure, now: Timestamp) -> Plan {
-        let (reason, message, mut retries) = (failure.reason, failure.message.clone(), self.status.retries);
+        let reason = failure.reason;
+        let message = failure.message.clone();
+        let mut retries = self.status.retries;
         let is_scheduled = label(&self.metadata, SCHEDULE_LABEL).is_some();
         let timeout = if is_scheduled { SCHEDULED_RETRY_TIMEOUT } else { MANUAL_RETRY_TIMEOUT };
         let may_pass = reason.is_transient() || reason == Reason::Locked;
@@ -66,7 +68,8 @@ impl Operation for BackupMaintenance {
 /// Returns the writes that end the operation with `result`.
 pub fn finish(run: &BackupMaintenance, mut result: Status, now: Timestamp) -> Plan {
     result.backups.drain(..result.backups.len().saturating_sub(MAX_LISTED_BACKUPS));
-    (result.start_time, result.completion_time) = (run.status.start_time.clone(), Some(Time(now)));
+    result.start_time = run.status.start_time.clone();
+    result.completion_time = Some(Time(now));
     result.conditions.clone_from(&run.status.conditions);
     let mut plan = run.update(|status| status.clone_from(&result));
     if let Some(reason) = result.reason.filter(|_| !run.spec.is_query()) {

@@ -86,7 +86,8 @@ pub trait HasStatus: Resource + Metadata<Ty = ObjectMeta> + Send + Sync + Sized 
 
     /// Returns a merge patch of the fields that `change` modifies, or no write if it modifies none.
     fn update(&self, change: impl FnOnce(&mut Self::Status)) -> Plan {
-        let (old, mut new) = (self.status(), self.status().clone());
+        let old = self.status();
+        let mut new = self.status().clone();
         change(&mut new);
         let write = (new != *old).then(|| status_patch(self, &merge::diff(&json!(old), &json!(new))));
         Plan { actions: Vec::from_iter(write), ..Plan::default() }

@@ -39,7 +39,8 @@ impl Operation for Restore {
             // The message has the result, which an error of the cleanup must not replace.
             return failure.retry(&BACKOFF, Plan::default());
         }
-        let (message, mut retries) = (failure.message.clone(), self.status.retries);
+        let message = failure.message.clone();
+        let mut retries = self.status.retries;
         let may_retry = match (failure.reason, self.status.phase) {
             (reason, _) if is_fatal(reason) => false,
             (Reason::Locked, _) | (_, RestorePhase::Replacing | RestorePhase::Starting) => true,
@@ -93,7 +94,8 @@ pub fn is_fatal(reason: Reason) -> bool {
 }
 
 fn set_phase(status: &mut RestoreStatus, phase: RestorePhase, now: Timestamp) {
-    (status.phase, status.last_transition_time) = (phase, Some(Time(now)));
+    status.phase = phase;
+    status.last_transition_time = Some(Time(now));
     (status.message, status.progress, status.retries) = Default::default();
 }
 
@@ -119,7 +121,8 @@ pub fn finish(restore: &Restore, error: Option<String>, now: Timestamp) -> Plan 
     };
     let mut plan = restore.update(|status| {
         set_phase(status, phase, now);
-        (status.message, status.duration_seconds) = (error.clone().unwrap_or_default(), Some(seconds));
+        status.message = error.clone().unwrap_or_default();
+        status.duration_seconds = Some(seconds);
     });
     if !restore.spec.dry_run {
         let message = error.unwrap_or_else(|| format!("completed in {seconds} s"));

@@ -23,7 +23,8 @@ struct Run<O> {
 impl<O: Operation + Serialize + DeserializeOwned> Run<O> {
     fn new(mut object: Value) -> Self {
         merge::apply(&mut object, &json!({"metadata": {"name": "x", "namespace": "ns", "uid": "x"}}));
-        let (object, mut world) = (serde_json::from_value(object).unwrap(), World::default());
+        let object = serde_json::from_value(object).unwrap();
+        let mut world = World::default();
         world.apply((API_VERSION, "BackupRepository"), json!({"metadata": {"name": "repo"}})).unwrap();
         Self { object, world, streak: Streak::default(), clock: Duration::ZERO }
     }
@@ -62,7 +63,8 @@ impl<O: Operation + Serialize + DeserializeOwned> Run<O> {
     }
 
     fn change_leader(&mut self) {
-        (self.streak, self.clock) = (Streak::default(), self.clock + Duration::from_hours(24));
+        self.streak = Streak::default();
+        self.clock += Duration::from_hours(24);
     }
 }
 
@@ -156,7 +158,8 @@ fn progress_starts_a_new_retry_period() {
 
 #[test]
 fn backup_waits_for_its_turn_and_ten_minutes_for_a_restore() {
-    let (mut run, meta) = (Run::<Backup>::new(json!({})), json!({"name": "a", "namespace": "ns"}));
+    let mut run = Run::<Backup>::new(json!({}));
+    let meta = json!({"name": "a", "namespace": "ns"});
     let idle = run.world.clone();
     run.world.apply((API_VERSION, "Backup"), json!({"metadata": meta})).unwrap();
     let Next::Write(plan) = run.next() else { panic!("not queued") };
@@ -256,7 +259,8 @@ fn only_a_backup_waits_for_a_node_that_is_not_ready() {
     for (ready, seconds, expected) in
         [("True", 19, [true; 2]), ("True", 20, [false; 2]), ("False", 0, [true, false])]
     {
-        let (mut world, elapsed) = (World::default(), Duration::from_secs(seconds));
+        let mut world = World::default();
+        let elapsed = Duration::from_secs(seconds);
         let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
         world.apply(("v1", "Node"), json!({"metadata": {"name": "a"}, "status": status})).unwrap();
         let backup = Backup::default().waits_for_node(&world, "a", elapsed);

@@ -4,16 +4,15 @@
 //! mount its copy. Only complete replicas are activated, and never over a volume. A copy goes to the trash only if it
 //! was handed over, and the copy that a PV points at is never removed.
 
-use planner::objects::annotation;
 use planner::world::World;
 
-use crate::placement::{Copies, DiskStep, LocalCopy, PROMOTION, Repair, UNVERIFIED, home};
+use crate::placement::{Copies, DiskStep, LocalCopy, Location, Repair, home};
 
 /// Returns the invariants that a step for the named volume would violate; empty if it is safe to execute.
 pub fn violations(world: &World, volume: &str, copies: &Copies, repair: &Repair) -> Vec<String> {
     let Some(volume) = world.volumes.get("", volume) else { return Vec::new() };
     let home = home(world, volume);
-    let is_blocked = [PROMOTION, UNVERIFIED].iter().any(|key| annotation(&volume.metadata, key).is_some());
+    let is_blocked = Location::of(volume).is_unsettled();
     let record = copies.get(home).and_then(|copy| copy.placement.as_ref());
     let is_writable =
         !is_blocked && record.is_none_or(|record| record.node == home && record.replica.is_none());

@@ -16,7 +16,7 @@ use planner::{Action, Key, Object, Plan, Planner, World};
 use serde_json::json;
 
 use super::kept::{self, Listings};
-use super::{GENERATION, MOVED_AT, PROMOTION, USER, generation, home, is_unsettled};
+use super::{GENERATION, Location, MOVED_AT, PROMOTION, USER, home};
 
 /// The scheduling gate of a restored pod that no controller would replace if its volumes turned out to be elsewhere.
 pub const LOCATION_GATE: &str = "stead.dev/volume-location";
@@ -52,7 +52,8 @@ pub fn update_claim(
     claim: &PersistentVolumeClaim,
     volume: &PersistentVolume,
 ) -> Option<Action> {
-    let (node, class) = (home(world, volume), volume.spec.as_ref()?.storage_class_name.as_deref());
+    let node = home(world, volume);
+    let class = volume.spec.as_ref()?.storage_class_name.as_deref();
     let mut patch = json!({});
     if annotation(&claim.metadata, SELECTED_NODE).is_some_and(|selected| selected != node) {
         patch["metadata"]["annotations"][SELECTED_NODE] = node.into();
@@ -60,7 +61,7 @@ pub fn update_claim(
     if class.is_some() && class != class_name(claim) {
         patch["spec"]["storageClassName"] = class.into();
     }
-    (generation(volume) > 0 && !is_unsettled(volume) && patch != json!({}))
+    (Location::of(volume).generation > 0 && !Location::of(volume).is_unsettled() && patch != json!({}))
         .then(|| guarded_patch(claim, patch))
 }
 
@@ -71,7 +72,7 @@ pub fn is_stranded(world: &World, volume: &PersistentVolume) -> bool {
             == Some("Delete")
         && is_provisioned_by_stead(volume)
         && !is_terminating(&volume.metadata)
-        && !is_unsettled(volume)
+        && !Location::of(volume).is_unsettled()
         && world.nodes.get("", home(world, volume)).is_none()
 }
 
@@ -84,7 +85,7 @@ pub fn after_survey(world: &World, listings: &Listings) -> Plan {
         let (own, others): (Vec<_>, Vec<_>) = gates.partition(|gate| gate.name == LOCATION_GATE);
         let mut volumes = claim_names(pod)
             .filter_map(|claim| volume_of(world, world.claims.get(namespace(&pod.metadata), &claim)?));
-        if !own.is_empty() && !volumes.any(is_unsettled) {
+        if !own.is_empty() && !volumes.any(|volume| Location::of(volume).is_unsettled()) {
             plan.actions.push(guarded_patch(pod, json!({"spec": {"schedulingGates": others}})));
         }
     }
@@ -154,5 +155,5 @@ fn moved_volume<'w>(
 ) -> Option<(&'w PersistentVolumeClaim, &'w PersistentVolume, Timestamp)> {
     let claim = world.claims.get(&key.namespace, &key.name)?;
     let volume = volume_of(world, claim)?;
-    Some((claim, volume, annotation(&volume.metadata, MOVED_AT)?.parse().ok()?))
+    Some((claim, volume, Location::of(volume).moved_at?))
 }

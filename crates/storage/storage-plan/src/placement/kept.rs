@@ -10,7 +10,7 @@ use planner::{EventType, Plan, World};
 use serde_json::json;
 
 use super::protocol::Listed;
-use super::{Newest, Recovered};
+use super::{Location, Newest};
 use crate::copies::Lineage;
 
 /// The PVC annotation with `NODE/NAME` of each copy, separated by commas.
@@ -42,7 +42,8 @@ pub fn message((node, copy): (&str, &str)) -> String {
 pub(super) fn do_plan(world: &World, listings: &Listings, plan: &mut Plan) {
     for claim in world.claims.iter().map(|claim| &**claim) {
         let Some(volume) = volume_of(world, claim) else { continue };
-        let (old, prefix) = (of(claim).collect::<BTreeSet<_>>(), format!("{}-", name(&volume.metadata)));
+        let old = of(claim).collect::<BTreeSet<_>>();
+        let prefix = format!("{}-", name(&volume.metadata));
         let mut new = old.clone();
         new.retain(|(node, _)| !listings.contains_key(*node) && world.nodes.get("", node).is_some());
         for (node, listing) in listings {
@@ -72,7 +73,7 @@ pub(super) fn do_plan(world: &World, listings: &Listings, plan: &mut Plan) {
 
 /// Returns whether a disaster recovery restored this data, and then found a newer copy.
 fn is_unused_backup(volume: &PersistentVolume, lineage: Option<&Lineage>) -> bool {
-    Recovered::of(volume).is_some_and(|recovered| {
+    Location::of(volume).recovered.is_some_and(|recovered| {
         lineage == Some(&recovered.lineage())
             && recovered.newest.is_some_and(|newest| newest != Newest::InPlace)
     })

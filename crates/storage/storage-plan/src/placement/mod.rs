@@ -16,6 +16,7 @@
 pub mod check;
 mod dependents;
 pub mod kept;
+mod location;
 mod newest;
 pub mod protocol;
 mod recovered;
@@ -30,30 +31,21 @@ use std::fmt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::World;
-use planner::objects::{annotation, name};
+use planner::objects::name;
 use planner::scheduler::node_of_volume;
 use planner::volume_binder::provisioner;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use dependents::{LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, update_claim};
+pub use location::{Doubt, GENERATION, Location, MOVED_AT, PROMOTION, Promotion, RECOVERED, UNVERIFIED};
 pub use newest::{History, passed_over, preserve_replica};
-pub use recovered::{COMPARING, Newest, RECOVERED, Recovered, USE_BACKUP, USE_NEWEST, is_comparing};
+pub use recovered::{Newest, Recovered};
 pub use repair::{Obstacle, Repair, commit_interrupted, next_repair, superseded_name};
 pub use stead_api::volume_move::USER;
 
 use crate::copies::Lineage;
 
-/// The PV annotation with the [`Placement::generation`] of the copy that the PV points at.
-pub const GENERATION: &str = "stead.dev/volume-generation";
-/// The PV annotation with the time at which the PV was last pointed at another copy.
-pub const MOVED_AT: &str = "stead.dev/moved-at";
-/// The PV annotation with the handoff of a promotion that has not completed.
-pub const PROMOTION: &str = "stead.dev/promoting";
-/// The annotation of a PV from a restored state, until the nodes' records have confirmed its location.
-pub const UNVERIFIED: &str = "stead.dev/unverified-location";
-/// The value of [`UNVERIFIED`] for a volume that is known to have changed hands since the snapshot.
-pub const KNOWN_TO_HAVE_MOVED: &str = "moved";
 /// The phrase in a pod's FailedMount event if its node does not have the writable copy.
 pub const NOT_WRITABLE: &str = "is not writable on this node";
 /// The phrase in the errors of a node that lacks a volume's data.
@@ -91,7 +83,7 @@ impl Placement {
         now: Timestamp,
     ) -> Self {
         let involved = [home(world, volume), target].into_iter().filter_map(|node| copies.get(node));
-        let latest = involved.map(LocalCopy::generation).fold(generation(volume), u64::max);
+        let latest = involved.map(LocalCopy::generation).fold(Location::of(volume).generation, u64::max);
         let generation = latest.saturating_add(1).max(u64::try_from(now.as_second()).unwrap_or(0));
         Self { generation, node: target.to_owned(), replica: Some(replica) }
     }
@@ -183,16 +175,6 @@ pub fn home<'w>(world: &'w World, volume: &'w PersistentVolume) -> &'w str {
     provisioner::node_of(world, volume).or_else(|| node_of_volume(volume)).unwrap_or_default()
 }
 
-/// Returns the generation of the copy that a PV points at: 0 if the volume has never moved.
-pub fn generation(volume: &PersistentVolume) -> u64 {
-    annotation(&volume.metadata, GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0)
-}
-
-/// Returns whether the PV may be about to point at another copy.
-pub fn is_unsettled(volume: &PersistentVolume) -> bool {
-    [PROMOTION, UNVERIFIED].iter().any(|key| annotation(&volume.metadata, key).is_some())
-}
-
 /// Marks a PV from a snapshot of the state, if it is one that may have moved since. A promotion continues only if it is
 /// in progress in `current`, the PV before the restore, which is null if unknown.
 pub fn mark_unverified(volume: &mut Value, current: &Value) {
@@ -203,15 +185,16 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
         let promotion = current["metadata"]["annotations"].get(PROMOTION);
         annotations.extend(promotion.map(|handoff| (PROMOTION.to_owned(), handoff.clone())));
         let known = &current["metadata"]["annotations"];
+        let doubt = known[UNVERIFIED].as_str().map(Doubt::parse);
         let has_moved =
-            known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION))
-                || known[UNVERIFIED] == KNOWN_TO_HAVE_MOVED;
-        let state = match has_moved {
-            _ if known[UNVERIFIED] == COMPARING && promotion.is_none() && !has_moved => COMPARING,
-            true => KNOWN_TO_HAVE_MOVED,
-            false => "true",
+            known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION));
+        let doubt = match doubt {
+            _ if has_moved => Doubt::Moved,
+            Some(Doubt::Moved) => Doubt::Moved,
+            Some(Doubt::Comparing) if promotion.is_none() => Doubt::Comparing,
+            _ => Doubt::Restored,
         };
-        annotations.insert(UNVERIFIED.to_owned(), state.into());
+        annotations.insert(UNVERIFIED.to_owned(), doubt.as_str().into());
     }
 }
 
@@ -244,14 +227,15 @@ pub fn check_mount(
     placement: Option<&Placement>,
 ) -> Result<(), MountError> {
     let name = name(&volume.metadata).to_owned();
+    let location = Location::of(volume);
     Err(match placement {
         Some(placement) if placement.node != node => {
             MountError::HandedOver { volume: name, node: placement.node.clone() }
         }
         Some(placement) if placement.replica.is_some() => MountError::Moving(name),
-        _ if annotation(&volume.metadata, PROMOTION).is_some() => MountError::Promoting(name),
-        _ if is_comparing(volume) => MountError::Comparing(name),
-        _ if is_unsettled(volume) => MountError::Unverified(name),
+        _ if location.promotion.is_some() => MountError::Promoting(name),
+        _ if location.is_comparing() => MountError::Comparing(name),
+        _ if location.is_unsettled() => MountError::Unverified(name),
         _ => return Ok(()),
     })
 }

@@ -9,7 +9,7 @@ use planner::objects::name;
 use serde::{Deserialize, Serialize};
 
 use super::reverts::{SyncMarks, reverted_to};
-use super::{Copies, DiskStep, LocalCopy, Placement, Recovered, generation, home};
+use super::{Copies, DiskStep, LocalCopy, Location, Placement, home};
 use crate::copies::{Lineage, StoredCopy, Version, compare, from_nanoseconds};
 
 /// The lineages of a node's copies of a volume.
@@ -62,7 +62,7 @@ pub(super) fn is_redundant(
         return false;
     }
     let Some(own) = live.lineage() else {
-        let assumed = Recovered::of(volume).map(|recovered| recovered.lineage()).unwrap_or_default();
+        let assumed = Location::of(volume).recovered.map(|recovered| recovered.lineage()).unwrap_or_default();
         return compare(&assumed.head(), &assumed.as_of(time)).covers();
     };
     let replaced = live.trash().filter(|entry| entry.is_replaced()).map(|entry| &entry.version.lineage);
@@ -77,7 +77,8 @@ pub fn preserve_replica(
     copies: &Copies,
     node: &str,
 ) -> Option<Vec<DiskStep>> {
-    let (home, copy) = (home(world, volume), copies.get(node)?);
+    let home = home(world, volume);
+    let copy = copies.get(node)?;
     let Some(time) = copy.replica_time() else { return Some(Vec::new()) };
     let live = copies.get(home).filter(|live| live.has_volume)?;
     let lineage = copy.history.as_ref().map(|history| &history.replica);
@@ -87,7 +88,8 @@ pub fn preserve_replica(
         return Some(Vec::new());
     }
     // The record keeps pods from the data while that has the volume's name.
-    let current = Placement { generation: generation(volume), node: home.to_owned(), replica: None };
+    let current =
+        Placement { generation: Location::of(volume).generation, node: home.to_owned(), replica: None };
     let kept = DiskStep::SetAside(kept_name(name(&volume.metadata), time));
     (!copy.has_volume).then(|| vec![DiskStep::Record(current), DiskStep::ActivateReplica(time), kept])
 }

@@ -5,25 +5,17 @@
 
 use apimachinery::time::format_seconds;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::PersistentVolume;
-use planner::objects::{annotation, guarded_patch, name};
+use planner::objects::{guarded_patch, name};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::newest::version;
 use super::repair::Situation;
-use super::{DiskStep, LocalCopy, Obstacle, PROMOTION, Placement, Repair, UNVERIFIED, generation};
+use super::{
+    DiskStep, Doubt, LocalCopy, Location, Obstacle, PROMOTION, Placement, RECOVERED, Repair, UNVERIFIED,
+};
 use crate::copies::{Lineage, Version, by_recency, from_nanoseconds};
 use crate::volume_move::Unit;
-
-/// The annotation of a PV from a backup, with a [`Recovered`].
-pub const RECOVERED: &str = "stead.dev/recovered";
-/// The value of [`UNVERIFIED`] while the nodes' copies are compared with the backup.
-pub const COMPARING: &str = "recovered";
-/// The value with which the user chooses the newest copy on the nodes that respond, regardless of other volumes.
-pub const USE_NEWEST: &str = "use-newest";
-/// The value with which the user chooses the backup, unless the PV's own node still has the volume.
-pub const USE_BACKUP: &str = "use-backup";
 
 /// The state of a volume's disaster recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,20 +46,10 @@ pub enum Newest {
 }
 
 impl Recovered {
-    /// Reads the annotation.
-    pub fn of(volume: &PersistentVolume) -> Option<Self> {
-        serde_json::from_str(annotation(&volume.metadata, RECOVERED)?).ok()
-    }
-
     /// Returns the lineage of the volume if it continues from the backup.
     pub fn lineage(&self) -> Lineage {
         self.backup.fork(self.at)
     }
-}
-
-/// Returns whether the PV still waits for the choice between its backup and the nodes' copies.
-pub fn is_comparing(volume: &PersistentVolume) -> bool {
-    matches!(annotation(&volume.metadata, UNVERIFIED), Some(COMPARING | USE_NEWEST | USE_BACKUP))
 }
 
 struct Candidate<'a> {
@@ -79,13 +61,13 @@ struct Candidate<'a> {
 }
 
 impl Situation<'_> {
-    /// Returns the next step for a PV that [`is_comparing`].
+    /// Returns the next step for a PV that [`Location::is_comparing`].
     pub(super) fn recover(&self, recovered: &Recovered) -> Repair {
-        if generation(self.volume) > recovered.generation {
+        if self.location.generation > recovered.generation {
             return self.remove_annotation(UNVERIFIED);
         }
-        let choice = annotation(&self.volume.metadata, UNVERIFIED);
-        let best = self.newest(recovered).filter(|_| choice != Some(USE_BACKUP));
+        let choice = self.location.doubt;
+        let best = self.newest(recovered).filter(|_| choice != Some(Doubt::UseBackup));
         let (newest, trashed) = best.map_or((Newest::InPlace, None), |best| (best.location, best.trashed));
         if recovered.newest.as_ref() != Some(&newest) {
             return self.annotate(
@@ -93,7 +75,7 @@ impl Situation<'_> {
                 &json!(Recovered { newest: Some(newest), ..recovered.clone() }).to_string(),
             );
         }
-        if let Some(repair) = self.agree(&newest).filter(|_| choice == Some(COMPARING)) {
+        if let Some(repair) = self.agree(&newest).filter(|_| choice == Some(Doubt::Comparing)) {
             return repair;
         }
         let latest = self.copies.values().map(LocalCopy::generation).fold(recovered.generation, u64::max);
@@ -126,7 +108,8 @@ impl Situation<'_> {
     fn newest(&self, recovered: &Recovered) -> Option<Candidate<'_>> {
         let histories = self.copies.values().filter_map(|copy| copy.history.as_ref());
         let lineages = histories.map(|history| &history.replica).chain([&recovered.backup.lineage]);
-        let (assumed, mut found) = (lineages.max_by_key(|lineage| lineage.forked_at())?, Vec::new());
+        let assumed = lineages.max_by_key(|lineage| lineage.forked_at())?;
+        let mut found = Vec::new();
         for (node, copy) in self.copies {
             let is_home = node == self.home;
             let location = if is_home { Newest::InPlace } else { Newest::Volume(node.clone()) };
@@ -161,9 +144,9 @@ impl Situation<'_> {
         let mut obstacle = None;
         for (sibling, (_, volume)) in &unit.volumes {
             // An excluded PVC has a new volume.
-            let Some(recovered) = Recovered::of(volume) else { continue };
+            let Some(recovered) = Location::of(volume).recovered else { continue };
             let other = match recovered.newest {
-                None if is_comparing(volume) => {
+                None if Location::of(volume).is_comparing() => {
                     return Some(Repair::Wait(Obstacle::Sibling(name(&volume.metadata).to_owned())));
                 }
                 other => other.unwrap_or(Newest::InPlace),

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use planner::fencing::is_lost;
 use planner::nodes::is_ready;
-use planner::objects::{annotation, guarded_patch, name};
+use planner::objects::{guarded_patch, name};
 use planner::state_restore::unconfirmed_nodes;
 use planner::volume_binder::provisioner::is_provisioned_by_stead;
 use planner::{Action, World};
@@ -14,8 +14,8 @@ use serde_json::json;
 
 use super::newest::{hold_moved, is_redundant, kept_name, version};
 use super::{
-    Copies, DiskStep, KNOWN_TO_HAVE_MOVED, LocalCopy, Newest, PROMOTION, Placement, Recovered, UNVERIFIED,
-    USE_BACKUP, USE_NEWEST, generation, home, is_comparing, preserve_replica,
+    Copies, DiskStep, Doubt, LocalCopy, Location, Newest, PROMOTION, Placement, Promotion, UNVERIFIED, home,
+    preserve_replica,
 };
 use crate::copies::{Lineage, compare, from_nanoseconds};
 use crate::{standby, volume_move};
@@ -46,6 +46,8 @@ pub enum Obstacle {
     Sibling(String),
     /// The volume's newest copy does not match that of this other PVC of the same pod.
     Inconsistent(Newest, String, Newest),
+    /// The next step would violate this invariant.
+    Unsafe(String),
 }
 
 impl fmt::Display for Obstacle {
@@ -63,8 +65,12 @@ impl fmt::Display for Obstacle {
             Self::Disputed(node) => write!(
                 f,
                 "node {node} reports a newer copy: if you trust it, set the PV's annotation {UNVERIFIED} to \
-                 \"{KNOWN_TO_HAVE_MOVED}\""
+                 {:?}",
+                Doubt::Moved.as_str()
             ),
+            Self::Unsafe(violation) => {
+                write!(f, "stead has refused its own next step, which is a bug to report: {violation}")
+            }
             Self::NoResponse(node) => {
                 write!(f, "node {node} may have the latest copy, and has not responded")
             }
@@ -79,12 +85,22 @@ impl fmt::Display for Obstacle {
 pub fn next_repair(world: &World, volume_name: &str, copies: &Copies) -> Option<Repair> {
     let repair = match world.volumes.get("", volume_name) {
         Some(volume) if is_provisioned_by_stead(volume) => {
-            Situation { world, volume, copies, home: home(world, volume) }.next()?
+            Situation { world, volume, location: Location::of(volume), copies, home: home(world, volume) }
+                .next()?
         }
         _ => clean_up_orphan(volume_name, copies)?,
     };
-    debug_assert_eq!(super::check::violations(world, volume_name, copies, &repair), Vec::<String>::new());
-    Some(repair)
+    let checked = refuse_violation(world, volume_name, copies, repair);
+    debug_assert!(!matches!(checked, Repair::Wait(Obstacle::Unsafe(_))), "{checked:?}");
+    Some(checked)
+}
+
+/// Replaces a step that would violate an invariant. Waiting keeps every copy.
+pub(super) fn refuse_violation(world: &World, volume: &str, copies: &Copies, repair: Repair) -> Repair {
+    match super::check::violations(world, volume, copies, &repair).into_iter().next() {
+        Some(violation) => Repair::Wait(Obstacle::Unsafe(violation)),
+        None => repair,
+    }
 }
 
 /// Returns the name under which the copy of a generation is kept after a promotion has replaced it.
@@ -129,6 +145,7 @@ fn clean_up_orphan(volume: &str, copies: &Copies) -> Option<Repair> {
 pub(super) struct Situation<'a> {
     pub(super) world: &'a World,
     pub(super) volume: &'a PersistentVolume,
+    pub(super) location: Location,
     pub(super) copies: &'a Copies,
     /// The node that the PV points at.
     pub(super) home: &'a str,
@@ -139,15 +156,13 @@ impl Situation<'_> {
         if let Some(node) = self.awaited_node() {
             return Some(Repair::Wait(Obstacle::NoResponse(node.to_owned())));
         }
-        if let Some(promotion) = annotation(&self.volume.metadata, PROMOTION) {
-            let Some(handoff) = Placement::parse(promotion) else {
-                return Some(self.remove_annotation(PROMOTION));
-            };
+        if let Some(promotion) = &self.location.promotion {
+            let Promotion::To(handoff) = promotion else { return Some(self.remove_annotation(PROMOTION)) };
             // A promotion is never taken back, because the pod's other volumes may have completed theirs.
-            return self.complete(&handoff).or(Some(Repair::Wait(Obstacle::CopyLost(handoff.node))));
+            return self.complete(handoff).or(Some(Repair::Wait(Obstacle::CopyLost(handoff.node.clone()))));
         }
-        if let Some(recovered) = Recovered::of(self.volume).filter(|_| is_comparing(self.volume)) {
-            return Some(self.recover(&recovered));
+        if let Some(recovered) = self.location.recovered.as_ref().filter(|_| self.location.is_comparing()) {
+            return Some(self.recover(recovered));
         }
         if let Some(placement) = self.newer_placement() {
             return Some(self.follow(placement));
@@ -157,7 +172,7 @@ impl Situation<'_> {
         }
         let at_home = self.copies.get(self.home)?;
         if self.is_unverified() {
-            return Some(match self.latest_after(at_home.generation().max(generation(self.volume))) {
+            return Some(match self.latest_after(at_home.generation().max(self.location.generation)) {
                 Some(claimed) => Repair::Wait(Obstacle::Disputed(claimed.node.clone())),
                 None => self.remove_annotation(UNVERIFIED),
             });
@@ -184,15 +199,14 @@ impl Situation<'_> {
     }
 
     fn is_unverified(&self) -> bool {
-        annotation(&self.volume.metadata, UNVERIFIED).is_some()
+        self.location.doubt.is_some()
     }
 
     /// After a restore, any node may have the latest copy, or a pod that still writes to it.
     fn awaited_node(&self) -> Option<&str> {
         let nodes = planner::nodes::workload_nodes(self.world).map(|node| name(&node.metadata));
         let silent = nodes.filter(|node| !self.copies.contains_key(*node) && !is_lost(self.world, node));
-        let has_chosen =
-            matches!(annotation(&self.volume.metadata, UNVERIFIED), Some(USE_BACKUP | USE_NEWEST));
+        let has_chosen = matches!(self.location.doubt, Some(Doubt::UseBackup | Doubt::UseNewest));
         let silent = silent.filter(|node| !has_chosen || *node == self.home);
         unconfirmed_nodes(self.world).chain(silent).next().filter(|_| self.is_unverified())
     }
@@ -204,13 +218,13 @@ impl Situation<'_> {
     fn newer_placement(&self) -> Option<&Placement> {
         let at_home = self.copies.get(self.home);
         let has_data = at_home.is_some_and(|copy| copy.has_volume);
-        let known = at_home.map_or(0, LocalCopy::generation).max(generation(self.volume));
-        let has_moved = annotation(&self.volume.metadata, UNVERIFIED) == Some(KNOWN_TO_HAVE_MOVED);
+        let known = at_home.map_or(0, LocalCopy::generation).max(self.location.generation);
+        let has_moved = self.location.doubt == Some(Doubt::Moved);
         let trusts_others = self.is_unverified()
             && (has_moved || !has_data || standby::interval(self.world, self.volume).is_some());
         self.latest_after(known).filter(|_| trusts_others).or_else(|| {
             let own = at_home?.placement.as_ref()?;
-            (!own.is_owned_by(self.home) || (has_data && own.generation > generation(self.volume)))
+            (!own.is_owned_by(self.home) || (has_data && own.generation > self.location.generation))
                 .then_some(own)
         })
     }
@@ -264,7 +278,7 @@ impl Situation<'_> {
 
     /// A promoted replica continues without the later writes of its source. The generation is the promotion's time.
     fn fork(&self, copy: &LocalCopy, handoff: &Placement) -> Option<DiskStep> {
-        annotation(&self.volume.metadata, PROMOTION)?;
+        self.location.promotion.as_ref()?;
         let replica = copy.replica_version(&copy.history.as_ref()?.replica)?;
         let at = Timestamp::from_second(handoff.generation.try_into().ok()?).ok()?;
         let is_repeated = replica.lineage.0.last().is_some_and(|fork| fork.from == replica.time);
@@ -295,9 +309,9 @@ impl Situation<'_> {
     /// Returns the steps that remove an outdated copy or an unused replica from a node.
     fn clean_up(&self, node: &str, copy: &LocalCopy) -> Option<Vec<DiskStep>> {
         let current =
-            Placement { generation: generation(self.volume), node: self.home.to_owned(), replica: None };
+            Placement { generation: self.location.generation, node: self.home.to_owned(), replica: None };
         let has_changed_hands =
-            || current.generation > 0 || copy.placement.is_some() || Recovered::of(self.volume).is_some();
+            || current.generation > 0 || copy.placement.is_some() || self.location.recovered.is_some();
         if copy.has_volume && node != self.home && has_changed_hands() {
             return Some(vec![self.retire(copy), DiskStep::Record(current)]);
         }
@@ -313,7 +327,7 @@ impl Situation<'_> {
     /// A copy that was handed over has no data that its successor lacks. Any other may have, and is kept.
     fn retire(&self, copy: &LocalCopy) -> DiskStep {
         let volume = name(&self.volume.metadata);
-        let latest = self.latest_after(0).map_or(0, |latest| latest.generation).max(generation(self.volume));
+        let latest = self.latest_after(0).map_or(0, |latest| latest.generation).max(self.location.generation);
         match &copy.placement {
             Some(Placement { generation, replica: Some(time), .. })
                 if *generation == latest && self.is_redundant(copy.lineage(), from_nanoseconds(*time)) =>

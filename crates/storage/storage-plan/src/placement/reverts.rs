@@ -10,7 +10,7 @@ use planner::World;
 use planner::volume_binder::inventory::bound_claim;
 use serde::{Deserialize, Serialize};
 
-use super::{Copies, LocalCopy, generation, home, kept};
+use super::{Copies, LocalCopy, Location, home, kept};
 use crate::copies::{Lineage, Version, from_nanoseconds};
 
 /// The number of kept copies from which emptying a volume counts as a write. A spool does that all the time.
@@ -76,7 +76,7 @@ fn same_lineage<'c>(
 pub fn reverted_to(world: &World, volume: &str, copies: &Copies, node: &str) -> Option<Timestamp> {
     let (live, _) = same_lineage(world, volume, copies, node)?;
     let (sent, is_emptied) = live.marks()?.sent.get(node).copied().unwrap_or_default();
-    let current = generation(world.volumes.get("", volume)?);
+    let current = Location::of(world.volumes.get("", volume)?).generation;
     // A volume that changes hands leaves its marks behind.
     let received = copies.get(node)?.marks()?.received.filter(|mark| mark.generation >= current)?;
     let claim = bound_claim(world, volume).and_then(|(ns, claim)| world.claims.get(&ns, &claim));

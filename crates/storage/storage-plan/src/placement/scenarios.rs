@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use planner::Action;
+use planner::objects::annotation;
 use planner::volume_binder::BIND_COMPLETED;
 use planner::volume_binder::adoption::OrphanedVolume;
 use planner::world::to_value;
@@ -122,27 +123,42 @@ fn recovery_continues_with_the_newest_copy() {
         (Some(moved), "PointAt"),
         (Some(with_trash(LocalCopy::default(), "-moved-150")), "Undelete"),
     ] {
-        check(world(Some(COMPARING)), Some(&live(recovered().lineage())), [on_b.as_ref(); 2], expected);
+        check(
+            world(Some(Doubt::Comparing.as_str())),
+            Some(&live(recovered().lineage())),
+            [on_b.as_ref(); 2],
+            expected,
+        );
     }
 }
 
 #[test]
 fn volumes_of_a_pod_continue_from_one_instant_unless_the_user_chooses() {
-    let (restored, newer, none) = (live(recovered().lineage()), standby(200), LocalCopy::default());
-    for (choice, expected) in
-        [(COMPARING, "Inconsistent"), (USE_NEWEST, "ForkReplica"), (USE_BACKUP, "SetAside")]
-    {
+    let restored = live(recovered().lineage());
+    let newer = standby(200);
+    let none = LocalCopy::default();
+    for (choice, expected) in [
+        (Doubt::Comparing.as_str(), "Inconsistent"),
+        (Doubt::UseNewest.as_str(), "ForkReplica"),
+        (Doubt::UseBackup.as_str(), "SetAside"),
+    ] {
         check(world(Some(choice)), Some(&restored), [Some(&newer), Some(&none)], expected);
     }
-    check(world(Some(USE_NEWEST)), Some(&restored), [None; 2], "done");
+    check(world(Some(Doubt::UseNewest.as_str())), Some(&restored), [None; 2], "done");
     let mut interrupted = standby(190);
     interrupted.replica.as_mut().unwrap().prepared = newer.replica_time();
-    check(world(Some(COMPARING)), Some(&restored), [Some(&interrupted), Some(&newer)], "CommitReplica");
+    check(
+        world(Some(Doubt::Comparing.as_str())),
+        Some(&restored),
+        [Some(&interrupted), Some(&newer)],
+        "CommitReplica",
+    );
 }
 
 #[test]
 fn only_redundant_copies_are_removed() {
-    let (original, restored) = (live(Lineage::default()), live(recovered().lineage()));
+    let original = live(Lineage::default());
+    let restored = live(recovered().lineage());
     let old_release = |copy: &LocalCopy| LocalCopy { history: None, ..copy.clone() };
     let handoff = Some(Placement { generation: 200, node: "a".to_owned(), replica: Some(200 * SECOND) });
     for (on_a, on_b, expected) in [
@@ -165,7 +181,8 @@ fn only_redundant_copies_are_removed() {
 
 #[test]
 fn last_copy_does_not_expire() {
-    let (none, replica) = (LocalCopy::default(), standby(200));
+    let none = LocalCopy::default();
+    let replica = standby(200);
     check(World::default(), Some(&none), [Some(&replica); 2], "SetAside");
     check(World::default(), Some(&with_trash(none.clone(), "")), [Some(&replica); 2], "Trash");
     let mut source = with_trash(none.clone(), "-moved-150");
@@ -213,7 +230,8 @@ fn volume_that_lost_writes_diverges_from_its_replica_together_with_its_siblings(
 
 #[test]
 fn moves_spools_and_clock_steps_are_no_reverts() {
-    let (mut cluster, emptied) = (Cluster::new(&["x"]), marked(Some(200), true));
+    let mut cluster = Cluster::new(&["x"]);
+    let emptied = marked(Some(200), true);
     let is_reverted =
         |cluster: &Cluster, copies| reverts::reverted_to(&cluster.world(), "x", copies, "b").is_some();
     let unmarked = marked(None, false);
@@ -263,7 +281,7 @@ fn gate_is_removed_once_the_volume_is_located() {
     let spec = json!({"schedulingGates": [{"name": LOCATION_GATE}, {"name": "other"}],
         "volumes": [{"name": "x", "persistentVolumeClaim": {"claimName": "x"}}]});
     cluster.put("Pod", "p", json!({"spec": spec}));
-    for (state, first) in [(Some(COMPARING), LOCATION_GATE), (None, "other")] {
+    for (state, first) in [(Some(Doubt::Comparing.as_str()), LOCATION_GATE), (None, "other")] {
         cluster.put("PersistentVolume", "x", json!({"metadata": {"annotations": {UNVERIFIED: state}}}));
         cluster.execute(after_survey(&cluster.world(), &kept::Listings::new()));
         let pod = to_value(&**cluster.world().pods.get("ns", "p").unwrap());
@@ -286,4 +304,15 @@ fn released_volume_of_a_removed_node_is_deleted_unless_it_is_retained() {
         cluster.put("PersistentVolume", "x", json!({"spec": spec, "status": {"phase": phase}}));
         assert_eq!(after_survey(&cluster.world(), &kept::Listings::new()).actions.len(), deletes);
     }
+}
+
+#[test]
+fn step_that_violates_an_invariant_is_refused() {
+    let copies = Copies::from([("a".to_owned(), live(Lineage::default()))]);
+    let checked = |step| {
+        repair::refuse_violation(&world(None), VOLUMES[0], &copies, Repair::Disk("a".into(), vec![step]))
+    };
+    let Repair::Wait(obstacle) = checked(DiskStep::Trash("old".into())) else { panic!("not refused") };
+    assert!(obstacle.to_string().ends_with("removes the writable copy"), "{obstacle}");
+    assert!(matches!(checked(DiskStep::CommitReplica), Repair::Disk(..)));
 }

@@ -116,7 +116,8 @@ fn unpublish(spec: &mut Value) {
 /// Returns a pod like those of a StatefulSet or Deployment.
 pub fn pod_of(workload: &Value) -> Option<Value> {
     let mut pod = workload.pointer("/spec/template")?.clone();
-    (pod["apiVersion"], pod["kind"]) = ("v1".into(), "Pod".into());
+    pod["apiVersion"] = "v1".into();
+    pod["kind"] = "Pod".into();
     remove(&mut pod["metadata"], &["name", "namespace"]);
     pod["metadata"]["generateName"] = format!("{}-", workload.name()).into();
     let mut volumes = pod["spec"]["volumes"].as_array().cloned().unwrap_or_default();

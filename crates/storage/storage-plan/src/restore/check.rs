@@ -73,7 +73,8 @@ pub fn plan(
 ///
 /// Fails if it cannot be undone.
 pub fn find_undone<'w>(world: &'w World, undo: &Restore, named: &str) -> Result<&'w Arc<Restore>, Rejection> {
-    let (own, target) = (planner::objects::namespace(&undo.metadata), undo.target_namespace());
+    let own = planner::objects::namespace(&undo.metadata);
+    let target = undo.target_namespace();
     let Some(undone) = world.restores.get(own, named) else {
         return Err(Rejection::RestoreMissing(named.to_owned(), own.to_owned()));
     };
@@ -180,7 +181,8 @@ fn plan_volume(
 
 /// Returns a warning for each difference between `original` and the object that a restore creates from it.
 pub fn creation_warnings(world: &World, original: &Value, object: &Value) -> Vec<String> {
-    let (mut warnings, subject) = (Vec::from_iter(accounts::token_warning(object)), id(object));
+    let mut warnings = Vec::from_iter(accounts::token_warning(object));
+    let subject = id(object);
     if kind(object) == "Service" {
         warnings.extend(addresses::warning(original, &addresses::without_unavailable(world, object)));
     }

@@ -32,7 +32,9 @@ pub(super) fn find<'o>(objects: &'o [Value], entry: &str) -> Option<&'o Value> {
 
 /// Returns `root`, the objects that it owns directly or indirectly, and the Secrets that its spec names.
 pub(super) fn members<'o>(objects: &'o [Value], root: &'o Value) -> Vec<&'o Value> {
-    let (mut found, mut seen, mut pending) = (Vec::new(), BTreeSet::from([root.uid()]), vec![root]);
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::from([root.uid()]);
+    let mut pending = vec![root];
     while let Some(owner) = pending.pop() {
         found.push(owner);
         let is_owned = |object: &Value| object.owner_references().iter().any(|to| to["uid"] == owner.uid());

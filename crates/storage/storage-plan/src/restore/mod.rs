@@ -79,7 +79,8 @@ impl Planner for RestorePlanner {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         let Some(restore) = world.restores.get(&key.namespace, &key.name) else { return plan };
-        let (restore, RestoreStatus { phase, message, progress, .. }) = (&**restore, restore.status.clone());
+        let restore = &**restore;
+        let RestoreStatus { phase, message, progress, .. } = restore.status.clone();
         if restore.spec.dry_run {
             let created = restore.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
             match DRY_RUN_TTL - now.duration_since(created) {

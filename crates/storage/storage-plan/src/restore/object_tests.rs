@@ -88,7 +88,8 @@ fn writable_network_volumes_defeat_isolation() {
 
 #[test]
 fn replicas_are_not_reverted_if_that_would_delete_claims() {
-    let (saved, mut live) = (set("db", "a"), set("db", "a"));
+    let saved = set("db", "a");
+    let mut live = set("db", "a");
     live["spec"]["replicas"] = 3.into();
     assert_eq!(Reverter::default().revert(&live, &saved).reverted.as_ref(), Some(&saved));
     live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] = "Delete".into();
@@ -97,7 +98,8 @@ fn replicas_are_not_reverted_if_that_would_delete_claims() {
 
 #[test]
 fn generated_database_gets_the_members_and_the_revision_of_the_backup() {
-    let (mut saved, mut live) = (set("db", "a"), set("db", "a"));
+    let mut saved = set("db", "a");
+    let mut live = set("db", "a");
     saved["metadata"]["annotations"] = json!({"stead.dev/members": "1"});
     live["metadata"]["annotations"] = json!({"stead.dev/members": "3", "stead.dev/template-revision": "2"});
     live["spec"]["replicas"] = 3.into();
@@ -155,7 +157,8 @@ fn entries(only: &str) -> Vec<String> {
 fn a_newer_claim_of_a_custom_resource_is_kept_and_fails_only_a_restore_of_that_resource() {
     let saved = [cluster("pg"), owned_by_pg(set("db", "a")), claim("data-db-0")];
     let restore = |newer: &Value, only: &str| {
-        let (world, only) = (world_of(saved.iter().chain([newer])), entries(only));
+        let world = world_of(saved.iter().chain([newer]));
+        let only = entries(only);
         let objects = select(&saved, &only).unwrap();
         let claims = newer_replicas(&world, "ns", &objects).into_iter().chain(["data-db-0"]).collect();
         let source = Selected { objects: &objects, claims };
@@ -203,8 +206,8 @@ fn a_shared_object_keeps_the_keys_of_other_workloads() {
         let sets = [reading("db", &["own", "both"]), reading("web", &["both", "changed", "added"])];
         let mut restore = Restore::default();
         restore.metadata.namespace = Some("ns".into());
-        let (mut saved, mut live) =
-            (object(kind, "shared", &Value::Null), object(kind, "shared", &Value::Null));
+        let mut saved = object(kind, "shared", &Value::Null);
+        let mut live = object(kind, "shared", &Value::Null);
         saved["data"] = json!({"own": "old", "both": "old", "changed": "old"});
         live["data"] =
             json!({"own": "new", "both": "new", "changed": "new", "added": "new", "unused": "new"});
@@ -250,7 +253,8 @@ fn skipped_objects_are_reported_unless_a_controller_recreates_them() {
 
 #[test]
 fn the_pods_of_a_copy_do_not_preempt_in_a_namespace_that_allows_it() {
-    let (key, pod) = (apimachinery::annotations::POD_PRIORITY, json!({"spec": {"containers": []}}));
+    let key = apimachinery::annotations::POD_PRIORITY;
+    let pod = json!({"spec": {"containers": []}});
     let job = object("CronJob", "j", &json!({"jobTemplate": {"spec": {"template": pod}}}));
     let workloads = [
         (set("db", "a"), "/spec/template"),
@@ -297,7 +301,8 @@ fn tls_secret(name: &str, chain: &str) -> Value {
 
 #[test]
 fn only_a_certificate_of_the_user_replaces_an_ordered_one() {
-    let (issued, replaced) = (tls_secret("tls", "YWJj"), tls_secret("tls", "b3du"));
+    let issued = tls_secret("tls", "YWJj");
+    let replaced = tls_secret("tls", "b3du");
     let mut own = replaced.clone();
     own["metadata"]["annotations"].take();
     for saved in [own, replaced] {

@@ -25,7 +25,8 @@ pub fn select_node<'w>(
     original: Option<&str>,
     workloads: &World,
 ) -> Result<&'w str, Rejection> {
-    let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+    let ns = namespace(&claim.metadata);
+    let claim_name = name(&claim.metadata);
     let node_for = |claim: &'w PersistentVolumeClaim| assigned_node(world, claim);
     let mut sets = workloads.stateful_sets.in_namespace(ns);
     let replica = sets.find_map(|set| Some((set, ordinal_of_claim(set, claim_name)?)));
@@ -94,8 +95,7 @@ pub fn trash_left_behind<'w>(world: &'w World, undo: &Restore, claim: &str) -> O
     let undone = world.restores.get(namespace(&undo.metadata), undo.spec.undo.as_ref()?)?;
     let replaced = undone.status.volumes.iter().find(|volume| volume.claim == claim)?;
     let (volume, node) = locate(world, &undo.target_namespace(), claim).ok()?;
-    let moved_at: Option<jiff::Timestamp> =
-        annotation(&volume.metadata, crate::placement::MOVED_AT).and_then(|time| time.parse().ok());
+    let moved_at = crate::placement::Location::of(volume).moved_at;
     let has_moved = moved_at > undone.metadata.creation_timestamp.as_ref().map(|time| time.0);
     if !replaced.node.is_empty() {
         return (has_moved || replaced.node != node).then(|| vec![&*replaced.node]);
@@ -116,7 +116,8 @@ pub fn trash_left_behind<'w>(world: &'w World, undo: &Restore, claim: &str) -> O
 ///
 /// Fails if the node has been removed or is not Ready.
 pub fn check_trash_node(world: &World, claim: &str, node: &str) -> Result<(), Rejection> {
-    let (claim, node) = (claim.to_owned(), node.to_owned());
+    let claim = claim.to_owned();
+    let node = node.to_owned();
     match world.nodes.get("", &node) {
         Some(found) if nodes::is_ready(found) => Ok(()),
         Some(_) => Err(Rejection::TrashUnreachable { claim, node }),

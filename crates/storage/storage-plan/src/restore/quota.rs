@@ -44,7 +44,8 @@ pub fn check(
 
 /// Returns the namespace's quotas, reduced by the usage of its pods and PVCs.
 pub fn unused(world: &World, namespace: &str, now: Timestamp) -> Vec<Value> {
-    let (existing, mut quotas) = (pods_and_claims(world, namespace), Vec::new());
+    let existing = pods_and_claims(world, namespace);
+    let mut quotas = Vec::new();
     for quota in world.resource_quotas.in_namespace(namespace) {
         let mut reduced = to_value(&**quota);
         for (resource, used) in QuotaTracker::compute(quota, &existing).used(now) {

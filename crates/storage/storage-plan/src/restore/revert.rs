@@ -78,7 +78,8 @@ impl Reverter {
 
     /// Gives `live` the contents of `saved` that must match the restored data.
     pub fn revert(&self, live: &Value, saved: &Value) -> Outcome {
-        let (mut reverted, mut warnings) = (live.clone(), Vec::new());
+        let mut reverted = live.clone();
+        let mut warnings = Vec::new();
         match kind(saved) {
             _ if !is_built_in(saved) => {}
             CLAIM | "Pod" => return Outcome::default(),
@@ -127,8 +128,10 @@ impl Reverter {
         let is_used =
             |workloads: &[Value], key: Option<&str>| workloads.iter().any(|workload| uses(workload, key));
         let knows_own_keys = !self.has_operator && is_used(&self.own, None);
-        let (mut reverted, mut kept, mut removed, mut shared) =
-            (live.clone(), Vec::new(), Vec::new(), Vec::new());
+        let mut reverted = live.clone();
+        let mut kept = Vec::new();
+        let mut removed = Vec::new();
+        let mut shared = Vec::new();
         for field in DATA_FIELDS {
             let mut data = saved[field].as_object().cloned().unwrap_or_default();
             let current = live[field].as_object().into_iter().flatten();

@@ -62,7 +62,8 @@ pub fn next_step(world: &World, restore: &Restore) -> Step {
 
 /// Returns a step unless all PVCs exist, are bound, and are held if they must be.
 fn prepare_claims(world: &World, restore: &Restore, namespace: &str) -> Option<Step> {
-    let (phase, mut wait) = (restore.status.phase, None);
+    let phase = restore.status.phase;
+    let mut wait = None;
     for volume in &restore.status.volumes {
         let claim = match world.claims.get(namespace, &volume.claim) {
             Some(claim) if !is_terminating(&claim.metadata) => &**claim,
@@ -91,7 +92,8 @@ fn holds(restore: &Restore, claim: &PersistentVolumeClaim) -> bool {
 fn hold(world: &World, restore: &Restore, claim: &PersistentVolumeClaim) -> Step {
     let holder = held_by(claim).and_then(|key| world.restores.get(&key.namespace, &key.name));
     if let Some(other) = holder.filter(|other| other.is_running()) {
-        let (claim, other) = (name(&claim.metadata), name(&other.metadata));
+        let claim = name(&claim.metadata);
+        let other = name(&other.metadata);
         return Step::Fail(format!("restore/{other} is restoring pvc/{claim}: wait for it, or delete it"));
     }
     let mut annotations = json!({HOLD: restore.hold_value()});

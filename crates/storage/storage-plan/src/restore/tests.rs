@@ -19,7 +19,8 @@ fn world(holder: &str, mut pod: Value) -> World {
     world.apply((backup::API_VERSION, "Restore"), restore("running", "Stopping", false)).unwrap();
     world.apply((backup::API_VERSION, "Restore"), restore("failed", "Failed", true)).unwrap();
     if pod.is_object() {
-        (pod["name"], pod["namespace"]) = ("p".into(), "ns".into());
+        pod["name"] = "p".into();
+        pod["namespace"] = "ns".into();
         let pod = json!({"metadata": pod, "status": {"podIP": "10.0.0.2"}, "spec": {"nodeName": "a", "containers": [],
             "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]}});
         world.apply(("v1", "Pod"), pod).unwrap();

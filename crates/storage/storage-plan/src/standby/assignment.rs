@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::{Relocation, RelocationPhase, StandbyCopy, interval, is_relocated, next_node_of, of_volume};
 use crate::backup;
-use crate::placement::{home, is_unsettled};
+use crate::placement::{Location, home};
 use crate::volume_move::{Obstacle, Selection, Unit, holder, moves_of};
 
 /// The time after which a node that lacked space is considered again.
@@ -59,7 +59,7 @@ fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, now: Timestamp, plan: 
             )
         };
         source.is_some_and(|node| is_ready(node) && has_disk(node))
-            && !is_unsettled(volume)
+            && !Location::of(volume).is_unsettled()
             && holder(world, claim).is_none()
     });
     let volumes = unit.volumes.values().map(|(_, volume)| *volume);

@@ -10,7 +10,7 @@ use planner::{Action, EventType, Plan, World};
 use serde_json::json;
 
 use crate::backup;
-use crate::placement::{generation, home};
+use crate::placement::{Location, home};
 use crate::volume_move::{MovePhase, Unit, moves_of};
 
 /// The part of a PVC's name that fits into the name of its promotion.
@@ -32,8 +32,9 @@ pub fn replication_warning(set: &StatefulSet) -> Option<String> {
 pub(super) fn do_plan_promotions(world: &World, ns: &str, plan: &mut Plan) {
     for copy in world.standby_copies.in_namespace(ns) {
         let Some(volume) = world.volumes.get("", &copy.spec.volume_name) else { continue };
-        let (claim_name, source) = (name(&copy.metadata), home(world, volume));
-        let promotion = format!("promote-{claim_name:.MAX_PREFIX_LEN$}-{}", generation(volume));
+        let claim_name = name(&copy.metadata);
+        let source = home(world, volume);
+        let promotion = format!("promote-{claim_name:.MAX_PREFIX_LEN$}-{}", Location::of(volume).generation);
         let existing = world.volume_moves.get(ns, &promotion);
         // The deletion of a Node does not prove that its pods have stopped.
         if !is_lost(world, source) || world.nodes.get("", source).is_none() {

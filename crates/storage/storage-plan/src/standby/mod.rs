@@ -95,8 +95,8 @@ pub struct SyncGroup<'w> {
 /// Returns the group that is synced together with `copy`. Returns `None` if another member stands for the group, or if
 /// the volumes are being moved, restored or promoted, or their node is stopping its pods.
 pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGroup<'w>> {
-    let (target, unit) =
-        (&*copy.spec.node_name, Unit::of(world, namespace(&copy.metadata), name(&copy.metadata)));
+    let target = &*copy.spec.node_name;
+    let unit = Unit::of(world, namespace(&copy.metadata), name(&copy.metadata));
     let source = home(world, unit.volumes.get(name(&copy.metadata))?.1);
     let state = Some(Source::of(world, copy)).filter(|state| *state != Source::StoppingPods)?;
     let mut members = Vec::new();
@@ -108,7 +108,7 @@ pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGro
             || of_volume(world, volume).is_some_and(is_relocated)
             || holder(world, claim).is_some()
             || held_by(claim).is_some()
-            || placement::is_unsettled(volume)
+            || placement::Location::of(volume).is_unsettled()
         {
             return None;
         }
@@ -229,7 +229,8 @@ pub trait StandbyCopyExt {
 
 impl StandbyCopyExt for StandbyCopy {
     fn problem(&self, world: &World, now: Timestamp) -> Option<StandbyWait> {
-        let (error, ns) = (self.status.message.clone(), namespace(&self.metadata));
+        let error = self.status.message.clone();
+        let ns = namespace(&self.metadata);
         if self.spec.node_name.is_empty() {
             return Some(StandbyWait::NoNode);
         }

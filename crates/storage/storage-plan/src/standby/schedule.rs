@@ -20,11 +20,6 @@ pub const BLOCKED_DELAY: Duration = Duration::from_secs(1);
 const MIN_RUN_PER_FREEZE: u32 = 10;
 /// The longest delay before a final sync is retried, because a machine is waiting for it.
 const FINAL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The limit of passes before a capture, which a load that exceeds the bandwidth would otherwise delay forever.
-const MAX_PASSES: usize = 5;
-/// A pass that is shorter, or sends less, leaves few enough changes for a capture.
-const SHORT_PASS: Duration = Duration::from_millis(500);
-const SMALL_PASS_BYTES: u64 = 1 << 20;
 
 /// The state whose change makes a sync due at once. It is cheap to compute.
 #[derive(Clone, Debug, PartialEq)]
@@ -73,26 +68,18 @@ pub fn next_sync(delay: Duration, frozen: Duration) -> Plan {
     Plan { requeue_after: delay.max(frozen * MIN_RUN_PER_FREEZE).try_into().ok(), ..Plan::default() }
 }
 
-/// Returns whether another pass would shorten the capture of a sync or move, given the durations of the passes so far
-/// and the size of the last.
-pub fn needs_another_pass(passes: &[Duration], sent_bytes: u64) -> bool {
-    let converges = !matches!(passes, [.., previous, last] if *last > *previous / 4 * 3);
-    converges
-        && passes.len() < MAX_PASSES
-        && passes.last() >= Some(&SHORT_PASS)
-        && sent_bytes >= SMALL_PASS_BYTES
-}
-
 /// Records the end of a sync: its time and its shutdown, or the message of its error.
 pub fn record_sync(
     status: &mut StandbyCopyStatus,
     result: Result<(Timestamp, Option<String>), String>,
     frozen: Duration,
 ) {
-    (status.progress, status.frozen_milliseconds) = (None, milliseconds(frozen));
+    status.progress = None;
+    status.frozen_milliseconds = milliseconds(frozen);
     match result {
         Ok((time, shutdown)) => {
-            (status.sync_time, status.final_sync) = (Some(MicroTime(time)), shutdown);
+            status.sync_time = Some(MicroTime(time));
+            status.final_sync = shutdown;
             status.message.clear();
         }
         Err(message) => status.message = message,
@@ -114,22 +101,9 @@ mod tests {
     use crate::volume_move::tests::{Cluster, NOW};
 
     #[test]
-    fn passes_end_under_any_constant_load() {
-        // The load is a share of the bandwidth, so each pass takes that share of the previous one's time.
-        for (load, sent_bytes, expected) in
-            [(0.001, 8 << 20, 2), (0.7, 8 << 20, 5), (2.0, 8 << 20, 2), (1.0, 100, 1)]
-        {
-            let mut passes = vec![Duration::from_secs(60)];
-            while needs_another_pass(&passes, sent_bytes) {
-                passes.push(passes[passes.len() - 1].mul_f64(load));
-            }
-            assert_eq!(passes.len(), expected, "{load}");
-        }
-    }
-
-    #[test]
     fn failed_sync_is_retried_within_the_interval_unless_it_froze_the_pods_for_long() {
-        let (world, mut copy) = (Cluster::new(&["data"]).world(), StandbyCopy::default());
+        let world = Cluster::new(&["data"]).world();
+        let mut copy = StandbyCopy::default();
         copy.spec.interval_seconds = 5;
         for (count, frozen, expected) in [(0, 0, 250), (20, 250, 5000), (0, 2000, 20_000)] {
             record_sync(&mut copy.status, Err(String::new()), Duration::from_millis(frozen));

@@ -127,7 +127,8 @@ fn copy_is_promoted_after_a_shutdown_only_with_its_final_sync() {
         }
         let taint = json!({"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"});
         cluster.put("Node", "a", json!({"spec": {"taints": [taint]}}));
-        let ([_, copy], world) = (settle(&mut cluster), cluster.world());
+        let [_, copy] = settle(&mut cluster);
+        let world = cluster.world();
         assert_eq!(world.volume_moves.iter().count(), usize::from(is_promoted), "{events}");
         assert_eq!(
             copy.problem(&world, NOW),

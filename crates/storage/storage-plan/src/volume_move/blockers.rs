@@ -34,7 +34,8 @@ pub(super) fn earlier_move<'w>(
             &found.metadata.name,
         )
     };
-    let (ns, is_up) = (namespace(&current.metadata), unit.pods.iter().any(|pod| is_ready(pod)));
+    let ns = namespace(&current.metadata);
+    let is_up = unit.pods.iter().any(|pod| is_ready(pod));
     let others = world.volume_moves.in_namespace(ns).map(|other| &**other);
     others.filter(|other| other.is_running()).find(|other| {
         let other_unit = Unit::of(world, ns, &other.spec.claim_name);
@@ -94,7 +95,8 @@ pub(super) fn before_stopping(world: &World, current: &VolumeMove, unit: &Unit<'
 
 /// Returns an operation that reads or replaces the PVC's data on its current node.
 fn operation_on(world: &World, claim: &PersistentVolumeClaim) -> Option<ObjectRef> {
-    let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+    let ns = namespace(&claim.metadata);
+    let claim_name = name(&claim.metadata);
     let restores = world.restores.iter().filter(|restore| {
         restore.has_work()
             && restore.target_namespace() == ns
@@ -139,7 +141,8 @@ pub(super) fn check_budgets(world: &World, current: &VolumeMove, unit: &Unit<'_>
         let covered = unit.pods.iter().filter(|pod| stays_up(pod) && covers(budget, &pod.metadata));
         let needed = covered.count().min(count(status.expected_pods));
         if (1..needed).contains(&allowed) {
-            let (claim, budget) = (current.spec.claim_name.clone(), name(&budget.metadata).to_owned());
+            let claim = current.spec.claim_name.clone();
+            let budget = name(&budget.metadata).to_owned();
             return Err(MoveError::BudgetTooSmall { claim, budget, needed, allowed });
         }
     }

@@ -58,6 +58,12 @@ pub enum MoveError {
     #[error("the standby copy of pvc/{claim} on node {node} is missing or incomplete")]
     StandbyIncomplete { claim: String, node: String },
     #[error(
+        "a standby copy on node {node} is damaged at byte {offset} of {:?}: start the lost node, restore a backup, or \
+         run `stead volume promote {claim} -n {namespace} --accept-damage`",
+        .file.chars().take(200).collect::<String>()
+    )]
+    StandbyDamaged { namespace: String, claim: String, node: String, file: String, offset: u64 },
+    #[error(
         "the volume of pvc/{0} is not lost: move it instead, which loses no writes, or unmount its disk if that has \
          failed"
     )]

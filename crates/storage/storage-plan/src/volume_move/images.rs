@@ -27,7 +27,8 @@ pub fn prefetches(world: &World, ns: &str, claim: &str, target: &str) -> Vec<Pre
     let requests =
         pods.filter(|pod| phase(pod) == "Running" && node_name(pod) != Some(target)).filter_map(|pod| {
             let mut spec = pod.spec.clone()?;
-            (spec.node_name, spec.ephemeral_containers) = (Some(target.to_owned()), None);
+            spec.node_name = Some(target.to_owned());
+            spec.ephemeral_containers = None;
             let names = spec.image_pull_secrets.iter().flatten();
             let secrets =
                 names.filter_map(|secret| world.secrets.get(namespace(&pod.metadata), &secret.name));
@@ -47,7 +48,8 @@ pub fn standby_prefetches(world: &World, ns: &str, claim: &str, target: &str) ->
     for Prefetch { pod, secrets } in &mut requests {
         secrets.retain(|secret| annotation(&secret.metadata, SHARE_WITH_STANDBY) == Some("true"));
         // Status updates must not make the request look new.
-        (pod.metadata.resource_version, pod.metadata.managed_fields) = (None, None);
+        pod.metadata.resource_version = None;
+        pod.metadata.managed_fields = None;
         let Some(spec) = &mut pod.spec else { continue };
         let containers = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
         let volumes = spec.volumes.iter_mut().flatten().filter_map(|volume| volume.image.as_mut());

@@ -87,7 +87,8 @@ impl Planner for VolumeMovePlanner {
         let mut plan = Plan::default();
         let found = world.volume_moves.get(&key.namespace, &key.name).map(|found| &**found);
         let Some(found) = found.filter(|found| !is_terminating(&found.metadata)) else { return plan };
-        let (waiter, since) = (object_ref(found), found.phase_start());
+        let waiter = object_ref(found);
+        let since = found.phase_start();
         let reported = MoveWait::Reported(found.summary());
         if found.is_running() {
             let is_visible = !world.is_hidden("PersistentVolume") && !world.is_hidden("Node");
@@ -96,7 +97,8 @@ impl Planner for VolumeMovePlanner {
                 _ => (waiter.clone(), reported),
             };
             let is_stuck = !found.status.message.is_empty() && found.status.phase <= MovePhase::Copying;
-            let (cause, fix) = (WaitCause::Move(wait), is_stuck.then_some(SuggestedFix::CancelMove));
+            let cause = WaitCause::Move(wait);
+            let fix = is_stuck.then_some(SuggestedFix::CancelMove);
             plan.waiting_on.push(Waiting { waiter, blocker, reason: reasons::MOVING, cause, since, fix });
             return plan;
         }
@@ -149,9 +151,7 @@ impl VolumeMoveExt for VolumeMove {
     }
 
     fn is_past_return(&self, world: &World) -> bool {
-        let is_promoted = |volume: &PersistentVolume| {
-            planner::objects::annotation(&volume.metadata, placement::PROMOTION).is_some()
-        };
+        let is_promoted = |volume: &PersistentVolume| placement::Location::of(volume).promotion.is_some();
         self.remaining(world).filter(|(_, volume)| !is_promoted(volume)).count() < self.status.volumes.len()
     }
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use planner::fencing::{confirm_lost, fence_timeout_of, is_lost};
 use planner::nodes::{is_out_of_service, is_ready};
-use planner::objects::{annotation, guarded_patch, name, namespace};
+use planner::objects::{guarded_patch, name, namespace};
 use planner::volume_binder::volume_of;
 use planner::world::object_ref;
 use planner::{Plan, World};
@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::{MoveError, MovePhase, MoveWait, MovedVolume, Step, Unit, VolumeMove, enter, fail, start};
 use crate::copies::{Lineage, Relation, Version, compare};
-use crate::placement::{Copies, PROMOTION, Placement, generation, home, superseded_name};
+use crate::placement::{Copies, Location, PROMOTION, Placement, home, superseded_name};
 use crate::standby;
 use crate::volume_move::VolumeMoveExt;
 
@@ -47,7 +47,8 @@ pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Res
     if let Some(other) = started.find(|other| other.includes(&current.spec.claim_name)) {
         return Ok(Step::Wait(object_ref(&**other), MoveWait::VolumeBusy));
     }
-    let (source, target) = (home(world, volume), target(world, current, unit)?);
+    let source = home(world, volume);
+    let target = target(world, current, unit)?;
     match world.nodes.get("", source).filter(|_| !is_lost(world, source)) {
         Some(node) if !is_ready(node) && planner::nodes::is_rebooting(node) => {
             return Ok(Step::Wait(object_ref(&**node), MoveWait::Rebooting));
@@ -143,11 +144,14 @@ fn try_plan(
     let unit = unit(world, current);
     let assigned = target(world, current, &unit)?;
     let target = newer_target(world, current, &unit, copies, assigned).unwrap_or(assigned);
-    let (mut plan, mut moved, mut times) = (Plan::default(), Vec::new(), BTreeSet::new());
+    let mut plan = Plan::default();
+    let mut moved = Vec::new();
+    let mut times = BTreeSet::new();
     let mut is_justified = current.is_past_return(world);
     for (claim, (_, volume)) in &unit.volumes {
-        let (source, volume_name) = (home(world, volume), name(&volume.metadata));
-        if source == target || annotation(&volume.metadata, PROMOTION).is_some() {
+        let source = home(world, volume);
+        let volume_name = name(&volume.metadata);
+        if source == target || Location::of(volume).promotion.is_some() {
             continue;
         }
         let incomplete =
@@ -171,7 +175,7 @@ fn try_plan(
             volume: volume_name.to_owned(),
             source_node: source.to_owned(),
             storage_class_name: None,
-            kept_as: Some(superseded_name(volume_name, generation(volume))),
+            kept_as: Some(superseded_name(volume_name, Location::of(volume).generation)),
         });
     }
     let claim = &current.spec.claim_name;
@@ -189,7 +193,9 @@ fn try_plan(
     let reported = world.standby_copies.get(ns, claim).and_then(|copy| copy.sync_time());
     let sync_time = captured.max(reported).map(MicroTime);
     Ok(enter(current, MovePhase::Stopping, now, |status| {
-        (status.target_node, status.volumes) = (target.to_owned(), moved);
-        (status.sync_time, status.awaits_pods) = (sync_time, true);
+        status.target_node = target.to_owned();
+        status.volumes = moved;
+        status.sync_time = sync_time;
+        status.awaits_pods = true;
     }))
 }

@@ -24,7 +24,7 @@ use serde_json::json;
 
 use super::{MovePhase, Obstacle, Selection, Unit, VolumeMove, VolumeMoveExt, is_superseded};
 use crate::backup::API_VERSION;
-use crate::placement::{self, generation, home};
+use crate::placement::{self, Location, home};
 
 /// The annotation with the drained node: of a PVC that will return there, and of the moves in both directions.
 pub const RETURN_TO: &str = "stead.dev/return-to";
@@ -69,7 +69,8 @@ impl<'w> Return<'w> {
 
     /// Returns the state of the return.
     pub fn state(&self, world: &World) -> State {
-        let (ns, unit) = (namespace(&self.claim.metadata), &self.unit);
+        let ns = namespace(&self.claim.metadata);
+        let unit = &self.unit;
         let found = unit.volumes.get(name(&self.claim.metadata)).zip(world.nodes.get("", self.node));
         let Some(((_, volume), node)) = found else { return State::Obsolete };
         let source = home(world, volume);
@@ -103,9 +104,10 @@ impl<'w> Return<'w> {
 
     /// Creates the move, or first deletes a finished one that has its name.
     fn do_plan_move(&self, world: &World, plan: &mut Plan) {
-        let (ns, claim) = (namespace(&self.claim.metadata), name(&self.claim.metadata));
+        let ns = namespace(&self.claim.metadata);
+        let claim = name(&self.claim.metadata);
         let Some((_, volume)) = self.unit.volumes.get(claim) else { return };
-        let move_name = format!("return-{claim:.200}-{}", generation(volume));
+        let move_name = format!("return-{claim:.200}-{}", Location::of(volume).generation);
         if let Some(finished) = world.volume_moves.get(ns, &move_name) {
             return plan.actions.push(delete(&**finished));
         }
@@ -155,7 +157,8 @@ fn workload<'w>(unit: &Unit<'w>) -> Option<&'w str> {
 
 /// Returns the pods of the other replicas.
 fn peers<'w>(world: &'w World, ns: &'w str, unit: &Unit<'_>) -> Vec<&'w Pod> {
-    let (workload, pods) = (workload(unit), world.pods.in_namespace(ns).map(|pod| &**pod));
+    let workload = workload(unit);
+    let pods = world.pods.in_namespace(ns).map(|pod| &**pod);
     pods.filter(|pod| controller_of(&pod.metadata).is_some_and(|owner| Some(&*owner.uid) == workload))
         .filter(|pod| !is_terminal(pod) && !unit.pods.iter().any(|own| std::ptr::eq(*own, *pod)))
         .collect()
@@ -191,7 +194,8 @@ fn unavailable_node<'n>(world: &World, source: &'n str, target: &'n str) -> Opti
 /// Removes the PVC's annotation once the move exists. If a node leaves service before the pods stop, or makes the move
 /// fail, turns the move back into the annotation.
 fn do_plan_exchange(world: &World, found: &VolumeMove, plan: &mut Plan) {
-    let (ns, claim_name) = (namespace(&found.metadata), &*found.spec.claim_name);
+    let ns = namespace(&found.metadata);
+    let claim_name = &*found.spec.claim_name;
     let Some((node, claim)) = destination(found).zip(world.claims.get(ns, claim_name)) else { return };
     let Some(volume) = super::unit::local_volume(world, ns, claim_name) else { return };
     let can_postpone = match found.status.phase {
@@ -247,7 +251,8 @@ impl Planner for ReturnPlanner {
     }
 
     fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
-        let (ns, mut plan) = (&*key.namespace, Plan::default());
+        let ns = &*key.namespace;
+        let mut plan = Plan::default();
         if !key.name.is_empty() || is_namespace_terminating(world, ns) {
             return plan;
         }

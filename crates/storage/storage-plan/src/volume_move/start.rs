@@ -31,10 +31,13 @@ pub(super) fn start(
     if let Some(earlier) = blockers::earlier_move(world, current, unit) {
         return Ok(Step::Wait(object_ref(earlier), MoveWait::Queued));
     }
-    if let Some((_, volume)) = unit.volumes.values().find(|(_, volume)| placement::is_unsettled(volume)) {
+    if let Some((_, volume)) =
+        unit.volumes.values().find(|(_, volume)| placement::Location::of(volume).is_unsettled())
+    {
         return Ok(Step::Wait(object_ref(*volume), MoveWait::LocationUnconfirmed));
     }
-    let (spec, source) = (&current.spec, home(world, volume));
+    let spec = &current.spec;
+    let source = home(world, volume);
     let target = match (&spec.to_node, &spec.from_node) {
         (Some(node), _) => node,
         (None, Some(node)) if node == source => select_target(world, current, unit, volume)?,
@@ -59,7 +62,8 @@ pub(super) fn start(
         .map_err(|problem| MoveError::Storage(target.to_owned(), problem))?;
     blockers::check_budgets(world, current, unit)?;
     let mut plan = enter(current, MovePhase::Copying, now, |status| {
-        (status.target_node, status.volumes) = (target.to_owned(), volumes);
+        status.target_node = target.to_owned();
+        status.volumes = volumes;
     });
     plan.actions.splice(..0, returns::before_move(world, current, unit));
     Ok(Step::Write(plan))
@@ -71,7 +75,8 @@ pub(super) fn named_volume<'w>(
     current: &VolumeMove,
     unit: &Unit<'w>,
 ) -> Result<BoundVolume<'w>, MoveError> {
-    let (ns, claim_name) = (namespace(&current.metadata), &*current.spec.claim_name);
+    let ns = namespace(&current.metadata);
+    let claim_name = &*current.spec.claim_name;
     unit.volumes.get(claim_name).copied().ok_or_else(|| match world.claims.get(ns, claim_name) {
         None => MoveError::NoClaim { namespace: ns.to_owned(), claim: claim_name.to_owned() },
         Some(claim) if is_ephemeral_claim(claim) => MoveError::Ephemeral(claim_name.to_owned()),
@@ -170,7 +175,8 @@ fn target_of_sibling<'w>(
     unit: &Unit<'_>,
     source: &str,
 ) -> Option<&'w str> {
-    let (ns, owner) = (namespace(&current.metadata), unit.custom_owner().filter(|_| unit.pods.is_empty())?);
+    let ns = namespace(&current.metadata);
+    let owner = unit.custom_owner().filter(|_| unit.pods.is_empty())?;
     let siblings = world.volume_moves.iter().filter(|other| {
         let is_sibling = |other: Unit<'_>| other.pods.is_empty() && other.workloads().contains(&*owner.uid);
         namespace(&other.metadata) == ns
@@ -207,7 +213,8 @@ fn select_target<'w>(
     unit: &Unit<'_>,
     volume: &PersistentVolume,
 ) -> Result<&'w str, MoveError> {
-    let (source, claim) = (home(world, volume), current.spec.claim_name.clone());
+    let source = home(world, volume);
+    let claim = current.spec.claim_name.clone();
     let Some(other) = planner::nodes::workload_nodes(world).find(|node| name(&node.metadata) != source)
     else {
         return Err(MoveError::NoTarget { claim, obstacles: Vec::new() });

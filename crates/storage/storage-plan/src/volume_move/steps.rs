@@ -72,7 +72,8 @@ pub fn enter(
     change: impl FnOnce(&mut VolumeMoveStatus),
 ) -> Plan {
     current.update(|status| {
-        (status.phase, status.last_transition_time) = (phase, Some(MicroTime(now)));
+        status.phase = phase;
+        status.last_transition_time = Some(MicroTime(now));
         status.message.clear();
         change(status);
     })
@@ -90,7 +91,8 @@ pub fn reject_target(current: &VolumeMove, message: &str, now: Timestamp) -> Pla
     if !start::has_choice(current) {
         return fail(current, message, now);
     }
-    let (name, mut rejected) = (current.status.target_node.clone(), current.status.rejected_nodes.clone());
+    let name = current.status.target_node.clone();
+    let mut rejected = current.status.rejected_nodes.clone();
     rejected.push(RejectedNode { name, message: message.to_owned(), time: Some(MicroTime(now)) });
     select_again(current, &rejected, now)
 }
@@ -145,7 +147,7 @@ fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp)
             return Ok(Step::Wait(object_ref(&**node), MoveWait::NodeNotReady));
         }
         if let Some((_, volume)) =
-            current.remaining(world).find(|(_, volume)| placement::is_unsettled(volume))
+            current.remaining(world).find(|(_, volume)| placement::Location::of(volume).is_unsettled())
         {
             return Ok(Step::Wait(object_ref(volume), MoveWait::LocationUnconfirmed));
         }
@@ -239,7 +241,8 @@ fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) 
     let mut plan = enter(current, MovePhase::Completed, now, |_| ());
     for moved in &current.status.volumes {
         let Some((claim, _)) = unit.volumes.get(&*moved.claim) else { continue };
-        let (claim, source) = (object_ref(*claim), &moved.source_node);
+        let claim = object_ref(*claim);
+        let source = &moved.source_node;
         match &moved.kept_as {
             Some(old) => {
                 let text = format!(

@@ -122,7 +122,8 @@ pub(super) fn check_disks<'v>(
     volumes: impl IntoIterator<Item = &'v PersistentVolume>,
     node: &Node,
 ) -> Result<(), StorageError> {
-    let (candidate, mut reserved) = (name(&node.metadata), BTreeMap::<_, u64>::new());
+    let candidate = name(&node.metadata);
+    let mut reserved = BTreeMap::<_, u64>::new();
     for volume in volumes {
         if let Some(class) = class_of(volume).and_then(|class| world.storage_classes.get("", class))
             && provisioner::allowed_nodes(world, class).all(|allowed| name(&allowed.metadata) != candidate)
@@ -137,8 +138,8 @@ pub(super) fn check_disks<'v>(
             ];
             class_of(stored) == class_of(volume) && copies.contains(&Some(candidate))
         });
-        let (parameters, bytes) =
-            (Parameters::of_volume(volume), reserved.entry(provisioner::disk(volume)).or_default());
+        let parameters = Parameters::of_volume(volume);
+        let bytes = reserved.entry(provisioner::disk(volume)).or_default();
         if !has_space && (parameters.backing == Backing::Image || parameters.enforce_size) {
             *bytes = bytes.saturating_add(size(volume));
         }

@@ -37,7 +37,8 @@ impl Cluster {
 
     /// Creates or patches an object.
     pub(crate) fn put(&mut self, kind: &str, name: &str, mut patch: Value) {
-        (patch["metadata"]["name"], patch["metadata"]["uid"]) = (name.into(), name.into());
+        patch["metadata"]["name"] = name.into();
+        patch["metadata"]["uid"] = name.into();
         if !["Node", "PersistentVolume", "StorageClass"].contains(&kind) {
             patch["metadata"]["namespace"] = "ns".into();
         }
@@ -122,7 +123,8 @@ fn volumes_of_a_workload_without_pods_move_together() {
 
 #[test]
 fn target_suits_the_next_pod_of_a_cron_job() {
-    let (mut cluster, mut job) = (Cluster::new(&["x"]), cron_job(&["x"]));
+    let mut cluster = Cluster::new(&["x"]);
+    let mut job = cron_job(&["x"]);
     job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["nodeSelector"] =
         json!({"kubernetes.io/hostname": "c"});
     cluster.put("CronJob", "w", job);
@@ -151,7 +153,8 @@ fn drain_tries_each_node_once_and_a_small_disk_last() {
 #[test]
 fn budget_that_never_lets_the_pods_stop_together_fails_the_move() {
     for (desired, phase) in [(0, MovePhase::Copying), (1, MovePhase::Failed), (2, MovePhase::Copying)] {
-        let (mut cluster, mut pod) = (Cluster::new(&["x"]), template(&["x"]));
+        let mut cluster = Cluster::new(&["x"]);
+        let mut pod = template(&["x"]);
         pod["metadata"]["ownerReferences"] =
             json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "controller": true}]);
         pod["status"] = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
@@ -176,7 +179,8 @@ fn promotion_prefers_newer_replicas_on_a_node_that_a_move_has_chosen() {
         (Some(5), [5, 5], true, false, "b"),
         (None, [3, 3], false, false, "c"),
     ] {
-        let (mut cluster, mut copies) = (Cluster::new(&["x", "y"]), promotion::CopiesByVolume::new());
+        let mut cluster = Cluster::new(&["x", "y"]);
+        let mut copies = promotion::CopiesByVolume::new();
         for (claim, on_c) in ["x", "y"].into_iter().zip(on_c) {
             cluster.put("StandbyCopy", claim, json!({"spec": {"volumeName": claim, "nodeName": "b"}}));
             let replicas = [("a", None), ("b", on_b), ("c", Some(on_c))].map(|(node, committed)| {

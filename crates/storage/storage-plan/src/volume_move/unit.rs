@@ -53,7 +53,9 @@ impl<'w> Unit<'w> {
     /// `follows` selects the PVCs that a template adds to the unit.
     fn collect(world: &'w World, namespace: &'w str, claim: &str, follows: impl Fn(&str) -> bool) -> Self {
         let mut templates = Template::all(world, namespace);
-        let (mut unit, mut seen, mut queue) = (Self::default(), BTreeSet::new(), vec![claim.to_owned()]);
+        let mut unit = Self::default();
+        let mut seen = BTreeSet::new();
+        let mut queue = vec![claim.to_owned()];
         while let Some(next) = queue.pop() {
             let claim = world.claims.get(namespace, &next).filter(|claim| !is_ephemeral_claim(claim));
             let Some(claim) = claim.filter(|_| seen.insert(next.clone())) else { continue };
@@ -170,7 +172,8 @@ impl<'w> Unit<'w> {
     /// Checks that the pods will be recreated after an eviction, and will then wait for the scheduler.
     pub(super) fn check_recreated(&self, world: &World) -> Result<(), MoveError> {
         for pod in self.pods.iter().filter(|pod| !is_terminating(&pod.metadata)) {
-            let (namespace, pod_name) = (planner::objects::namespace(&pod.metadata), name(&pod.metadata));
+            let namespace = planner::objects::namespace(&pod.metadata);
+            let pod_name = name(&pod.metadata);
             let Some(owner) = controller_of(&pod.metadata) else {
                 if planner::pods::node_name(pod).is_none() {
                     continue;

@@ -173,11 +173,12 @@ struct Page {
 
 impl Page {
     fn pack(entries: Vec<(Key, Indexed)>) -> Self {
-        let (mut bytes, mut large_files, mut previous) =
-            (Vec::with_capacity(8 << 10), Vec::new(), Key::new());
+        let mut bytes = Vec::with_capacity(8 << 10);
+        let mut large_files = Vec::new();
+        let mut previous = Key::new();
         for (key, Indexed { kind, size, hash, blocks, origin, created_in, listed_in }) in entries {
-            let (shared, count) =
-                (key.iter().zip(&previous).take_while(|(a, b)| a == b).count(), blocks.values().len());
+            let shared = key.iter().zip(&previous).take_while(|(a, b)| a == b).count();
+            let count = blocks.values().len();
             let lengths = [shared, key.len() - shared, blocks.block_bytes() >> 10, count];
             put_numbers(&mut bytes, lengths.map(|length| length as u64));
             put_numbers(&mut bytes, [kind, size, hash, created_in, listed_in]);
@@ -194,8 +195,9 @@ impl Page {
     }
 
     fn unpack(self, seed: u64) -> Vec<(Key, Indexed)> {
-        let (mut bytes, mut large_files, mut key) =
-            (&self.bytes[..], self.large_files.into_iter(), Key::new());
+        let mut bytes = &self.bytes[..];
+        let mut large_files = self.large_files.into_iter();
+        let mut key = Key::new();
         std::iter::from_fn(|| {
             let [shared, rest, block_kib, count] =
                 take_numbers(&mut bytes).ok()?.map(|length| length as usize);
@@ -226,7 +228,9 @@ mod tests {
 
     #[test]
     fn index_behaves_like_a_map_in_traversal_order() {
-        let (mut index, mut model, mut rng) = (Index::new(1), BTreeMap::new(), StdRng::seed_from_u64(1));
+        let mut index = Index::new(1);
+        let mut model = BTreeMap::new();
+        let mut rng = StdRng::seed_from_u64(1);
         let summary = |entry: &Indexed| (entry.hash, entry.blocks.values().to_vec());
         for step in 1..=1500_u64 {
             let path =

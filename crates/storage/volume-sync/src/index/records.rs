@@ -30,6 +30,11 @@ pub(crate) struct Sample {
     pub(crate) content: u64,
 }
 
+impl Sample {
+    /// The content of a segment that fails its checksums, or cannot be read.
+    pub(crate) const DAMAGED: u64 = 0;
+}
+
 pub(crate) fn write_entry(out: &mut Vec<u8>, entry: &Entry, tree_bytes: u64) -> io::Result<()> {
     write_varint(out, ENTRY)?;
     entry::encode(entry, out)?;
@@ -66,17 +71,26 @@ pub(super) fn take_fingerprints<'a>(
 pub(crate) struct IndexDecoder {
     pub(crate) index: Index,
     pub(crate) samples: Vec<Sample>,
+    /// The path and the offset of the first block that the target has found damaged.
+    pub(crate) damage: Option<(Vec<u8>, u64)>,
     last_path: Vec<u8>,
     memory_bytes: usize,
 }
 
 impl IndexDecoder {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { index: Index::new(seed), samples: Vec::new(), last_path: Vec::new(), memory_bytes: 0 }
+        Self {
+            index: Index::new(seed),
+            samples: Vec::new(),
+            damage: None,
+            last_path: Vec::new(),
+            memory_bytes: 0,
+        }
     }
 
     pub(crate) fn feed(&mut self, mut records: &[u8]) -> io::Result<()> {
-        let (seed, invalid) = (self.index.seed, || corrupt_stream("invalid index record"));
+        let seed = self.index.seed;
+        let invalid = || corrupt_stream("invalid index record");
         self.memory_bytes += records.len();
         while !records.is_empty() {
             self.memory_bytes += size_of::<Sample>();
@@ -91,7 +105,14 @@ impl IndexDecoder {
                 FINGERPRINTS => {
                     let count = read_varint(&mut records)? as usize;
                     let values = take_fingerprints(&mut records, count).ok_or_else(invalid)?;
-                    self.index.get(&self.last_path).ok_or_else(invalid)?.blocks.extend(values);
+                    let blocks = &mut self.index.get(&self.last_path).ok_or_else(invalid)?.blocks;
+                    let first = blocks.values().len();
+                    blocks.extend(values);
+                    let mut offsets =
+                        (first..first + count).map(|number| (number * blocks.block_bytes()) as u64);
+                    if let Some(offset) = offsets.find(|offset| blocks.is_damaged(*offset)) {
+                        self.damage.get_or_insert_with(|| (self.last_path.clone(), offset));
+                    }
                 }
                 ORIGIN => {
                     self.index.get(&self.last_path).ok_or_else(invalid)?.origin =

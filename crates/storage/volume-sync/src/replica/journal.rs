@@ -11,8 +11,9 @@ use blocks::hash::Hash;
 use fs_tree::Root;
 use move_agent::change::Decoder;
 use serde::{Deserialize, Serialize};
-use volumes::Replica;
+use volumes::{Checksums, Replica};
 
+use super::differences::Keeper;
 use super::origins;
 use super::writer::Writer;
 use crate::{Error, tree};
@@ -31,6 +32,8 @@ pub(crate) struct State {
     digest: Hash,
     /// The scrub's cursor.
     pub(crate) scrubbed_until: u64,
+    /// Whether the data has been checked for an activation, in or after the last session.
+    pub(crate) is_checked: bool,
 }
 
 pub(crate) struct Journal {
@@ -67,6 +70,23 @@ impl Journal {
         self.save(State { prepared_at: Some(captured_at), digest, ..self.state })
     }
 
+    /// Saves the pages that the journal will replace.
+    pub(crate) fn keep_replaced(&self, id: i64) -> Result<(), Error> {
+        let mut keeper = Keeper::new(&self.replica, id)?;
+        for path in self.passes()? {
+            let mut decoder = Decoder::new(tree::FORMAT);
+            let mut records = BufReader::new(File::open(&path)?);
+            while !records.fill_buf()?.is_empty() {
+                keeper.visit(&decoder.decode(&mut records)?)?;
+            }
+        }
+        keeper.finish()
+    }
+
+    pub(crate) fn set_checked(&mut self, is_checked: bool) -> Result<(), Error> {
+        self.save(State { is_checked, ..self.state })
+    }
+
     /// Withdraws the prepared instant, before the data or the journal changes.
     pub(crate) fn unprepare(&mut self) -> Result<(), Error> {
         self.save(State { prepared_at: None, ..self.state })
@@ -96,7 +116,8 @@ impl Journal {
             return Ok(());
         }
         for path in self.passes()? {
-            let (mut writer, mut decoder) = (Writer::open(&self.replica)?, Decoder::new(tree::FORMAT));
+            let mut writer = Writer::open(&self.replica)?;
+            let mut decoder = Decoder::new(tree::FORMAT);
             let mut records = BufReader::new(File::open(&path)?);
             while !records.fill_buf()?.is_empty() {
                 match decoder.decode(&mut records).and_then(|change| writer.apply(&change)) {
@@ -117,7 +138,8 @@ impl Journal {
     /// Removes the passes, unless they are prepared or committed.
     pub(crate) fn remove_unused(&self) -> Result<(), Error> {
         // A write of the state that has failed may still have taken effect.
-        let (state, passes) = (Self::open(self.replica.clone())?.state, self.passes()?);
+        let state = Self::open(self.replica.clone())?.state;
+        let passes = self.passes()?;
         if !passes.is_empty() && state.prepared_at.is_none() && !state.is_replaying {
             passes.iter().try_for_each(fs::remove_file)?;
             self.sync_dir()?;
@@ -136,6 +158,7 @@ impl Journal {
     /// Marks the replica as incomplete, and fails.
     fn invalidate(&mut self, reason: &str) -> Result<(), Error> {
         origins::remove(&self.replica.dir)?;
+        Checksums::discard(&self.replica.dir)?;
         self.save(State::default())?;
         Err(Error::Failed(format!(
             "the copy of volume {} failed verification: {reason}",
@@ -180,5 +203,6 @@ fn is_damage(error: &io::Error) -> bool {
 pub(super) fn clean_up(volume_dir: &Path) {
     let _ = fs::remove_file(volume_dir.join(STATE_FILE));
     let _ = origins::remove(volume_dir);
+    let _ = Checksums::discard(volume_dir);
     let _ = fs::remove_dir_all(volume_dir.join(JOURNAL_DIR));
 }

@@ -37,7 +37,8 @@ fn listed_key(entry: &DirEntry<'_>) -> u64 {
 }
 
 fn encode(key: u64, origin: &Origin) -> Record {
-    let (mut record, mut bytes) = ([0; RECORD_BYTES], key.to_le_bytes().to_vec());
+    let mut record = [0; RECORD_BYTES];
+    let mut bytes = key.to_le_bytes().to_vec();
     origin.encode(&mut bytes);
     record[8..][..bytes.len()].copy_from_slice(&bytes);
     let checksum = fingerprint(0, &record[8..]);
@@ -93,7 +94,8 @@ pub(crate) fn compact(dir: &Path, listing: &Listing) -> io::Result<impl Iterator
                 positions[slot].1 = position;
             }
         }
-        let (mut new_log, mut record) = (BufWriter::new(File::create(&new_path)?), [0; RECORD_BYTES]);
+        let mut new_log = BufWriter::new(File::create(&new_path)?);
+        let mut record = [0; RECORD_BYTES];
         for entry in listing.items().filter(fs_tree::Item::is_file).map(|item| item.listed.entry) {
             let key = listed_key(&entry);
             let found = last.filter(|(inode, _)| *inode == entry.key.inode).or_else(|| {
@@ -114,6 +116,7 @@ pub(crate) fn compact(dir: &Path, listing: &Listing) -> io::Result<impl Iterator
 
 /// Returns the records up to the end or the first error.
 fn records(log: impl Read) -> impl Iterator<Item = Record> {
-    let (mut log, mut record) = (BufReader::new(log), [0; RECORD_BYTES]);
+    let mut log = BufReader::new(log);
+    let mut record = [0; RECORD_BYTES];
     std::iter::from_fn(move || log.read_exact(&mut record).ok().map(|()| record))
 }

@@ -1,4 +1,4 @@
-//! Applies one pass to a replica's data, and syncs it.
+//! Applies one pass to a replica's data and its checksums, and syncs it.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -6,10 +6,10 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use fs_tree::entry::{EntryKind, parent};
+use fs_tree::entry::{Entry, EntryKind, parent};
 use move_agent::change::Change;
 use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
-use volumes::Replica;
+use volumes::{Checksums, Replica};
 
 use super::origins;
 use crate::Error;
@@ -29,7 +29,10 @@ pub(crate) struct Writer {
     /// The paths to sync, or `None` for the whole file system.
     changed: Option<BTreeSet<Vec<u8>>>,
     dir: PathBuf,
-    is_in_file: bool,
+    /// The path of the file that is being written.
+    open_file: Option<Vec<u8>>,
+    /// The changes to the checksums of data that is not durable yet.
+    checksums: Option<Checksums>,
     /// The origins of data that is not durable yet.
     origins: Vec<origins::Record>,
     unsaved_bytes: usize,
@@ -37,14 +40,16 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn open(replica: &Replica) -> Result<Self, Error> {
-        let (path, is_device) = (replica.data_path()?, replica.spec.is_device());
+        let path = replica.data_path()?;
+        let is_device = replica.spec.is_device();
         let root = OpenOptions::new().read(true).write(is_device).open(&path)?;
         Ok(Self {
             root,
             tree: (!is_device).then(|| fs_tree::Writer::open(&path)).transpose()?,
             changed: Some(BTreeSet::new()),
             dir: replica.dir.clone(),
-            is_in_file: false,
+            open_file: None,
+            checksums: None,
             origins: Vec::new(),
             unsaved_bytes: 0,
         })
@@ -54,10 +59,39 @@ impl Writer {
         match change {
             Change::Note(path, origin) => return self.add_origin(path, &Origin::decode(&mut &origin[..])?),
             Change::Block { data, .. } => self.unsaved_bytes += data.len(),
-            Change::Entry { entry, .. } => self.is_in_file = matches!(entry.kind, EntryKind::File(_)),
-            Change::EndOfFile => self.is_in_file = false,
+            Change::Entry { entry, .. } => {
+                self.open_file = matches!(entry.kind, EntryKind::File(_)).then(|| entry.path.clone());
+            }
+            Change::EndOfFile => self.open_file = None,
             _ => {}
         }
+        self.write(change)?;
+        self.update_checksums(change);
+        Ok(())
+    }
+
+    fn update_checksums(&mut self, change: &Change) {
+        let checksums = self.checksums.get_or_insert_with(|| Checksums::open(&self.dir));
+        match change {
+            Change::Remove(path) | Change::Entry { entry: Entry { path, .. }, is_new: true } => {
+                checksums.remove(path);
+            }
+            Change::Rename(from, to) => checksums.rename(from, to),
+            // The image of a block volume keeps its size.
+            Change::Truncate(path, size)
+            | Change::Entry { entry: Entry { path, kind: EntryKind::File(size), .. }, .. }
+                if self.tree.is_some() =>
+            {
+                checksums.truncate(path, *size);
+            }
+            Change::Block { offset, data, .. } => {
+                checksums.set(self.open_file.as_deref().unwrap_or_default(), *offset, data);
+            }
+            _ => {}
+        }
+    }
+
+    fn write(&mut self, change: &Change) -> io::Result<()> {
         let Some(tree) = &mut self.tree else {
             if let Change::Block { offset, data, .. } = change {
                 self.root.write_all_at(data, *offset)?;
@@ -84,7 +118,7 @@ impl Writer {
         let file = self.tree.as_ref().map(|tree| tree.target().handle(path)).transpose()?;
         self.origins.push(origins::record(
             &file.as_ref().unwrap_or(&self.root).metadata()?,
-            !self.is_in_file,
+            self.open_file.is_none(),
             origin,
         ));
         if self.origins.len() >= MAX_UNSAVED_ORIGINS || self.unsaved_bytes >= MAX_UNSAVED_BYTES {
@@ -98,11 +132,14 @@ impl Writer {
         Ok(self.save()?)
     }
 
-    /// Syncs the data so far, and then records its origins.
+    /// Syncs the data so far, and then records its checksums and origins.
     pub(crate) fn save(&mut self) -> io::Result<()> {
         let records = std::mem::take(&mut self.origins);
         self.unsaved_bytes = 0;
-        self.sync().and_then(|()| origins::append(&self.dir, &records))
+        self.sync()?;
+        // A full disk must not stop a replay.
+        self.checksums.take().map_or(Ok(()), Checksums::commit_or_discard)?;
+        origins::append(&self.dir, &records)
     }
 
     fn sync(&self) -> io::Result<()> {

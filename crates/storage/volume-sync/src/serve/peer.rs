@@ -42,8 +42,10 @@ pub(super) struct Queues {
 
 impl Peer {
     pub(super) fn new() -> (Self, Queues) {
-        let ((incoming, input), (output, outgoing)) = (mpsc::channel(QUEUE_SIZE), mpsc::channel(QUEUE_SIZE));
-        let (input, role) = (Mutex::new(input), Mutex::new(Role::None));
+        let (incoming, input) = mpsc::channel(QUEUE_SIZE);
+        let (output, outgoing) = mpsc::channel(QUEUE_SIZE);
+        let input = Mutex::new(input);
+        let role = Mutex::new(Role::None);
         (Self { input, output, role, received_bytes: Mutex::default() }, Queues { incoming, outgoing })
     }
 
@@ -69,6 +71,7 @@ impl Peer {
     /// Ends the current request, and completes its outcome.
     pub(super) fn finish(&self, outcome: &mut Outcome) -> Result<(), Error> {
         outcome.can_connect = true;
+        outcome.can_verify = true;
         outcome.received_bytes = std::mem::take(&mut *lock(&self.received_bytes));
         let role = std::mem::replace(&mut *lock(&self.role), Role::None);
         if role == Role::Sender {
@@ -84,14 +87,17 @@ pub(super) async fn connect(
     mut requests: mpsc::Receiver<Introduction>,
     leader: mpsc::WeakSender<Frame>,
 ) -> Option<ServiceStream> {
-    let (mut key, mut listener, mut stream) = (None, None, None);
+    let mut key = None;
+    let mut listener = None;
+    let mut stream = None;
     while stream.is_none() {
         let request = requests.recv().await?;
         let response = async {
             stream = Some(match request {
                 Introduction::Identify => {
                     let (new, identity) = Key::generate()?;
-                    (key, listener) = (Some(new), None);
+                    key = Some(new);
+                    listener = None;
                     return Ok(Message::Identity(identity));
                 }
                 Introduction::Listen(peer) => {
@@ -125,8 +131,8 @@ impl Queues {
             }
         };
         let writing = async {
-            let (mut writer, heartbeat) =
-                (BufWriter::new(writer), |_| Some(Frame::Message(Message::Heartbeat)));
+            let mut writer = BufWriter::new(writer);
+            let heartbeat = |_| Some(Frame::Message(Message::Heartbeat));
             while let Some(frame) =
                 timeout(HEARTBEAT_INTERVAL, self.outgoing.recv()).await.unwrap_or_else(heartbeat)
             {

@@ -30,7 +30,9 @@ impl Session {
         if phase == Phase::Broken {
             return Err(Error::aborted());
         }
-        let (mut client, mut server, mut reasons) = (&mut self.source, &mut self.target, Vec::new());
+        let mut client = &mut self.source;
+        let mut server = &mut self.target;
+        let mut reasons = Vec::new();
         while !self.is_direct && reasons.len() < 2 {
             let route = match address_of(&server.name) {
                 Some(address) => introduce(client, server, address).await?,
@@ -40,7 +42,7 @@ impl Session {
                 Route::Direct => self.is_direct = true,
                 Route::Relayed(reason) => reasons.push(reason),
             }
-            (client, server) = (server, client);
+            std::mem::swap(&mut client, &mut server);
         }
         self.phase = phase;
         Ok(if self.is_direct { Route::Direct } else { Route::Relayed(reasons.join(", and ")) })

@@ -7,13 +7,13 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use fs_tree::entry::{EntryKind, parent};
-use fs_tree::{Fingerprints, Item, Listing, OpenFile, Root, split};
+use fs_tree::{Fingerprints, Item, Listing, OpenFile, Root, Unproven, split};
 use move_agent::change::{write_remove, write_rename, write_truncate};
 
+use super::compare::Check;
 use super::output::Output;
 use super::plan::{Plan, Read, total_bytes};
 use crate::Error;
-use crate::index::records::Sample;
 use crate::index::{Index, Indexed, hash_entry};
 use crate::origin::{Origin, file_id, stamp};
 use crate::tree::Measures;
@@ -30,49 +30,70 @@ pub(super) struct Diff<'a, 'o> {
     pub(super) measures: Measures,
     pub(super) index: &'a mut Index,
     pub(super) output: &'a mut Output<'o>,
-    /// Sorted.
-    pub(super) samples: &'a [Sample],
+    pub(super) check: Check<'a>,
     /// The number of this pass, from 2. The number before it belongs to its renames.
     pub(super) pass: u64,
     /// Identifies the source's copy of the volume.
     pub(super) tree: u64,
     pub(super) is_live: bool,
+    pub(super) unproven: Unproven,
+    /// The path and the offset of the first sample in which the replica is damaged.
+    pub(super) damage: Option<(Vec<u8>, u64)>,
 }
 
 /// The entries that free space in the replica.
 pub(super) struct Shrinkage {
-    has_removals: bool,
+    /// In traversal order.
+    missing: Vec<Vec<u8>>,
     has_truncations: bool,
 }
 
+fn components(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    path.split(|byte| *byte == b'/')
+}
+
 impl Diff<'_, '_> {
-    /// Marks the listed entries in the index, and follows renames.
-    pub(super) fn match_paths(&mut self) -> Result<Shrinkage, Error> {
-        let (mut matched, mut has_additions, mut has_truncations) = (0, false, false);
+    /// Marks the listed entries in the index, and follows renames. If the listing has only the changed entries,
+    /// `removed` has the paths that no longer exist.
+    pub(super) fn match_paths(&mut self, removed: Option<&[Vec<u8>]>) -> Result<Shrinkage, Error> {
+        let mut matched = 0;
+        let mut has_additions = false;
+        let mut has_truncations = false;
+        let mut missing = removed.unwrap_or_default().to_vec();
         for item in self.listing.items() {
-            if let Some(known) = self.index.get(&item.path).filter(|known| known.has_type(&item.kind)) {
-                known.listed_in = self.pass;
-                has_truncations |= item.listed.entry.version.size < known.size;
-                matched += 1;
-            } else {
-                has_additions = true;
+            match self.index.get(&item.path) {
+                Some(known) if known.has_type(&item.kind) => {
+                    known.listed_in = self.pass;
+                    has_truncations |= item.listed.entry.version.size < known.size;
+                    matched += 1;
+                }
+                known => {
+                    has_additions = true;
+                    missing.extend(known.and(removed).map(|_| item.path));
+                }
             }
         }
-        let has_removals = matched < self.index.len();
-        has_truncations |= has_removals && has_additions && self.rename_files()?;
-        Ok(Shrinkage { has_removals, has_truncations })
+        if removed.is_some() {
+            missing.sort_unstable_by(|a, b| components(a).cmp(components(b)));
+            missing.dedup();
+            missing.retain(|path| self.index.get(path).is_some_and(|known| known.listed_in != self.pass));
+        } else if matched < self.index.len() {
+            self.index.retain(|path, known| {
+                missing.extend((known.listed_in != self.pass).then_some(path));
+                Ok::<_, Error>(true)
+            })?;
+        }
+        has_truncations |= !missing.is_empty() && has_additions && self.rename_files(&missing)?;
+        Ok(Shrinkage { missing, has_truncations })
     }
 
     /// Follows renamed files, such as the WAL segments that PostgreSQL recycles, and returns whether any has shrunk.
     /// The renames are a separate pass, which can be repeated because no path appears twice.
-    fn rename_files(&mut self) -> Result<bool, Error> {
-        let (mut missing, mut renames, mut has_truncations) = (HashMap::new(), Vec::new(), false);
-        self.index.retain(|path, known| {
-            if known.listed_in != self.pass && known.origin.file != 0 && missing.len() < MAX_RENAMES {
-                missing.insert(known.origin.file, path);
-            }
-            Ok::<_, Error>(true)
-        })?;
+    fn rename_files(&mut self, missing: &[Vec<u8>]) -> Result<bool, Error> {
+        let files = missing.iter().filter_map(|path| Some((self.index.get(path)?.origin.file, path.clone())));
+        let mut missing: HashMap<_, _> = files.filter(|(file, _)| *file != 0).take(MAX_RENAMES).collect();
+        let mut renames = Vec::new();
+        let mut has_truncations = false;
         for item in self.listing.items().filter(Item::is_file) {
             if let Some(from) = missing.remove(&file_id(item.listed.entry.key))
                 && self.index.get(&item.path).is_none()
@@ -84,8 +105,10 @@ impl Diff<'_, '_> {
         self.output.begin_pass(self.measures.usage);
         for (from, to, size) in renames {
             let Some(mut known) = self.index.remove(&from) else { continue };
-            (known.hash, known.origin.stamp, known.created_in, known.listed_in) =
-                (0, 0, self.pass - 1, self.pass);
+            known.hash = 0;
+            known.origin.stamp = 0;
+            known.created_in = self.pass - 1;
+            known.listed_in = self.pass;
             has_truncations |= size < known.size;
             self.index.insert(&to, known);
             for path in [&from, &to] {
@@ -103,14 +126,14 @@ impl Diff<'_, '_> {
     }
 
     /// Writes the pass. Truncations and removals come first, so that a nearly full replica has space for the rest.
-    pub(super) fn write(mut self, shrinkage: &Shrinkage, mut plan: Plan) -> Result<(), Error> {
+    pub(super) fn write(&mut self, shrinkage: &Shrinkage, mut plan: Plan) -> Result<(), Error> {
         self.output.leader.start_progress(plan.read_bytes)?;
         self.output.begin_pass(self.measures.usage);
         if self.root.is_dir() && shrinkage.has_truncations {
             self.truncate_files()?;
         }
-        if self.root.is_dir() && shrinkage.has_removals {
-            self.remove_entries()?;
+        if self.root.is_dir() {
+            self.remove_entries(&shrinkage.missing)?;
         }
         let mut reads = plan.reads.into_iter();
         for item in self.listing.items() {
@@ -129,23 +152,26 @@ impl Diff<'_, '_> {
             let size = item.listed.entry.version.size;
             if let Some(known) = self.index.get(&item.path).filter(|known| size < known.size) {
                 known.blocks.truncate(size);
-                (known.size, known.hash, known.origin.copied) = (size, 0, known.origin.copied.min(size));
+                known.size = size;
+                known.hash = 0;
+                known.origin.copied = known.origin.copied.min(size);
                 self.output.record(|out| write_truncate(out, &item.path, size))?;
             }
         }
         Ok(())
     }
 
-    fn remove_entries(&mut self) -> Result<(), Error> {
-        let (mut dirs, mut removed_prefix) = (BTreeSet::new(), b"/".to_vec());
-        self.index.retain(|path, known| {
-            if known.listed_in != self.pass && !path.starts_with(&removed_prefix) {
-                self.output.record(|out| write_remove(out, &path))?;
-                dirs.extend(parent(&path).map(<[u8]>::to_vec));
+    fn remove_entries(&mut self, missing: &[Vec<u8>]) -> Result<(), Error> {
+        let mut dirs = BTreeSet::new();
+        let mut removed_prefix = b"/".to_vec();
+        for path in missing {
+            // A file that has been renamed is no longer in the index.
+            if self.index.remove(path).is_some() && !path.starts_with(&removed_prefix) {
+                self.output.record(|out| write_remove(out, path))?;
+                dirs.extend(parent(path).map(<[u8]>::to_vec));
                 removed_prefix = [&path[..], b"/"].concat();
             }
-            Ok::<_, Error>(known.listed_in == self.pass)
-        })?;
+        }
         for path in dirs {
             if let Some(dir) = self.index.get(&path) {
                 dir.hash = 0;
@@ -155,13 +181,16 @@ impl Diff<'_, '_> {
     }
 
     fn compare_entry(&mut self, item: &Item<'_>) -> Result<(), Error> {
-        let (entry, seed, mut created_in) = (item.entry(), self.index.seed, 0);
+        let entry = item.entry();
+        let seed = self.index.seed;
+        let mut created_in = 0;
         if let EntryKind::HardLink(first) = &entry.kind {
             // The first name is missing if it disappeared after the scan.
             let Some(first) = self.index.get(first) else { return Ok(()) };
             created_in = first.created_in;
         }
-        let (hash, is_link) = (hash_entry(seed, &entry)?, matches!(entry.kind, EntryKind::HardLink(_)));
+        let hash = hash_entry(seed, &entry)?;
+        let is_link = matches!(entry.kind, EntryKind::HardLink(_));
         let known = self.index.get(&item.path);
         let is_current =
             known.is_some_and(|known| known.hash == hash && (!is_link || known.created_in == created_in));
@@ -174,9 +203,12 @@ impl Diff<'_, '_> {
     }
 
     /// Returns `None` if a running writer has replaced the file.
-    pub(super) fn open(&self, item: &Item<'_>) -> Result<Option<OpenFile>, Error> {
+    pub(super) fn open(&mut self, item: &Item<'_>) -> Result<Option<OpenFile>, Error> {
         match self.root.open_file(item.listed) {
-            Err(fs_tree::Error::Replaced(_)) if self.is_live => Ok(None),
+            Err(fs_tree::Error::Replaced(_)) if self.is_live => {
+                self.unproven.insert(item.listed);
+                Ok(None)
+            }
             file => Ok(Some(file?)),
         }
     }
@@ -188,9 +220,11 @@ impl Diff<'_, '_> {
         parts: Option<(Vec<Range<u64>>, Origin)>,
     ) -> Result<(), Error> {
         let Some(file) = self.open(item)? else { return Ok(()) };
-        let (entry, listed, seed) = (item.file_entry(&file)?, item.listed.entry, self.index.seed);
-        let (hash, no_blocks) =
-            (hash_entry(seed, &entry)?, Fingerprints::new(seed, self.measures.apparent_bytes));
+        let entry = item.file_entry(&file)?;
+        let listed = item.listed.entry;
+        let seed = self.index.seed;
+        let hash = hash_entry(seed, &entry)?;
+        let no_blocks = Fingerprints::new(seed, self.measures.apparent_bytes);
         let known = self.index.remove(&item.path);
         let mut known =
             known.unwrap_or_else(|| Indexed::new(&EntryKind::File(0), 0, no_blocks.clone(), self.pass));
@@ -201,9 +235,13 @@ impl Diff<'_, '_> {
         let copied = if parts.is_some() { known.origin.copied.min(file.size) } else { 0 };
         let (mut ranges, origin) = parts.unwrap_or_else(|| {
             // The plan may be hours old, and a later mark leaves less for the next pass.
-            let changes = (read == Read::Tracked)
+            let changes = matches!(read, Read::Whole { is_tracked: true, .. })
                 .then(|| self.root.tracker().changes(&file, listed.key, None, self.is_live));
-            let stamp = if read == Read::Settled { stamp(self.tree, &listed) } else { 0 };
+            let stamp = if matches!(read, Read::Whole { is_settled: true, .. }) {
+                stamp(self.tree, &listed)
+            } else {
+                0
+            };
             let mark = changes.and_then(|changes| changes.mark);
             (Vec::new(), Origin { file: file_id(listed.key), stamp, mark, copied: file.size })
         });
@@ -216,7 +254,7 @@ impl Diff<'_, '_> {
         let step = (file.size / MAX_CHECKPOINTS).next_power_of_two().max(CHECKPOINT_BYTES);
         let mut rest = split(copied..file.size, step).filter(|part| !part.is_empty());
         // The image of a block volume must not share blocks, because its space is guaranteed.
-        let may_clone = read == Read::Unsettled && self.root.is_dir();
+        let may_clone = read == Read::UNPROVEN && self.root.is_dir();
         if !(may_clone && self.output.defer_blocks(&item.path, &file, has_holes, known.size)?) {
             ranges.extend(rest.next());
         }
@@ -225,7 +263,8 @@ impl Diff<'_, '_> {
                 self.output.checkpoint(&item.path, &checkpoint)?;
             }
             self.output.write_blocks(&file, &ranges, has_holes, &mut known.blocks, known.size)?;
-            (checkpoint, ranges) = (Origin { copied: end, ..origin }, Vec::from_iter(rest.next()));
+            checkpoint = Origin { copied: end, ..origin };
+            ranges = Vec::from_iter(rest.next());
         }
         self.output.end_file(&item.path, &origin, origin != known.origin)?;
         self.index.insert(&item.path, Indexed { size: file.size, hash, origin, ..known });

@@ -16,7 +16,7 @@ use crate::protocol::{FRAME_BYTES, MAX_FRAME_BYTES, Message, Usage};
 use crate::serve::Leader;
 use crate::{Error, lock};
 
-const MAX_LIVE_THREADS: usize = 4;
+pub(super) const MAX_LIVE_THREADS: usize = 4;
 const MAX_CAPTURE_THREADS: usize = 8;
 /// Less than this is read by one thread.
 const PARALLEL_FILE_BYTES: u64 = 2 << 20;
@@ -28,6 +28,17 @@ pub(super) struct Spool {
     stage: Stage,
     parts: Vec<Part>,
     has_changes: bool,
+}
+
+impl Spool {
+    /// Corrects the usage that its passes declare.
+    pub(super) fn set_usage(&mut self, usage: Usage) {
+        for part in &mut self.parts {
+            if let Part::Message(Message::BeginPass(declared)) = part {
+                *declared = usage;
+            }
+        }
+    }
 }
 
 enum Part {
@@ -172,7 +183,9 @@ impl<'a> Output<'a> {
         let threads = if total_bytes(ranges) < PARALLEL_FILE_BYTES { 1 } else { threads(limit) };
         // Reading part of a block forgets its fingerprint, which an older target cannot send again.
         let unit = if self.has_origins { 1 } else { blocks.block_bytes() as u64 };
-        let (leader, format, output) = (self.leader, self.format, Mutex::new(self));
+        let leader = self.leader;
+        let format = self.format;
+        let output = Mutex::new(self);
         blocks.update_pages(file, &fs_tree::align(ranges, unit, file.size), old_size, threads, |segment| {
             if !segment.changed.is_empty() {
                 let mut records =

@@ -1,12 +1,14 @@
 //! Describes the replica to the source.
 
 use std::fs::File;
+use std::ops::Range;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use blocks::hash::fingerprint;
 use fs_tree::scrub::{Cursor, PERIOD_SECONDS, Scrub};
-use fs_tree::{Fingerprints, Item, Root, SEGMENT_BYTES, split, threads};
+use fs_tree::{Fingerprints, Item, OpenFile, Root, SEGMENT_BYTES, align, split, threads};
 use rustix::fs::{Advice, fadvise, syncfs};
+use volumes::Checksums;
 
 use super::Target;
 use crate::index::records::{self, Sample};
@@ -16,6 +18,8 @@ use crate::serve::Leader;
 use crate::{Error, tree};
 
 const MAX_INDEX_THREADS: usize = 4;
+/// This much of a file is checked at a time, and is then still cached for its fingerprints.
+const CHECKED_BYTES: u64 = 16 << 20;
 /// The scrub waits until this much time is due, because each round lists the replica.
 const MIN_SCRUB_SECONDS: u64 = 60;
 /// After an outage, the scrub catches up over several syncs.
@@ -37,6 +41,22 @@ impl Frames<'_> {
     }
 }
 
+/// Reads the blocks in a part of a file, except those that are damaged.
+fn add_fingerprints(
+    blocks: &mut Fingerprints,
+    file: &OpenFile,
+    part: Range<u64>,
+    damaged: &[Range<u64>],
+    leader: &Leader,
+) -> Result<(), Error> {
+    let skipped = align(damaged, blocks.block_bytes() as u64, file.size);
+    let starts = [part.start].into_iter().chain(skipped.iter().map(|range| range.end));
+    let ends = skipped.iter().map(|range| range.start).chain([part.end]);
+    let intact: Vec<_> = starts.zip(ends).map(|(start, end)| start..end).collect();
+    let threads = threads(MAX_INDEX_THREADS);
+    blocks.update_ranges(file, Some(&intact), 0, threads, |segment| leader.advance(segment.read_bytes))
+}
+
 impl Target {
     /// Discards the uncommitted changes, and sends the index. Without a `detail`, the source knows no origins.
     pub(super) fn send_index(
@@ -51,7 +71,8 @@ impl Target {
             0 => self.scrub().cursor().0,
             committed => committed,
         };
-        let (path, dir) = (self.journal.replica.data_path()?, &self.journal.replica.dir);
+        let path = self.journal.replica.data_path()?;
+        let dir = &self.journal.replica.dir;
         let root = Root::open(&path)?;
         let listing = root.scan(false)?;
         let tree::Measures { usage, apparent_bytes, .. } = tree::measure(&listing)?;
@@ -59,18 +80,25 @@ impl Target {
             // An interrupted pass may have left writes in the page cache, which are not sent again.
             syncfs(File::open(&path)?)?;
         }
-        (self.usage, self.next_usage, self.replay_bytes) = (usage, usage, 0);
-        if detail.is_none() {
+        self.usage = usage;
+        self.next_usage = usage;
+        self.replay_bytes = 0;
+        self.is_compared = detail == Some(Detail::Content);
+        // A replica of an older release gets its checksums as it is compared.
+        if detail.is_none() || self.is_committed() && !Checksums::exist(dir) {
             origins::remove(dir)?;
         }
-        let (mut origins, mut frames) = (origins::compact(dir, &listing)?, Frames(leader, Vec::new()));
+        let mut origins = origins::compact(dir, &listing)?;
+        let mut frames = Frames(leader, Vec::new());
+        let mut checksums = Checksums::open(dir);
         leader.start_progress(usage.bytes)?;
         for item in listing.items() {
             if !item.is_file() {
                 records::write_entry(frames.open()?, &item.entry(), 0)?;
                 continue;
             }
-            let (file, origin) = (root.open_file(item.listed)?, origins.next().unwrap_or_default());
+            let file = root.open_file(item.listed)?;
+            let origin = origins.next().unwrap_or_default();
             records::write_entry(frames.open()?, &item.file_entry(&file)?, apparent_bytes)?;
             if detail.is_some() {
                 records::write_origin(frames.open()?, &origin);
@@ -79,14 +107,21 @@ impl Target {
             if unproven.is_empty() {
                 continue;
             }
-            let (mut blocks, threads) = (Fingerprints::new(seed, apparent_bytes), threads(MAX_INDEX_THREADS));
-            blocks.update_ranges(&file, Some(&[unproven]), 0, threads, |segment| {
-                leader.advance(segment.read_bytes)
-            })?;
+            let mut blocks = Fingerprints::new(seed, apparent_bytes);
+            // The checksums of an interrupted first copy may lag behind its data, which is then simply sent again.
+            let reports_damage = self.is_committed() || self.is_compared;
+            fs_tree::drop_cache(&file.file);
+            for part in split(unproven, CHECKED_BYTES) {
+                let part = part.start / blocks.block_bytes() as u64 * blocks.block_bytes() as u64..part.end;
+                let damaged = checksums.check(&item.path, &file, part.clone());
+                add_fingerprints(&mut blocks, &file, part, &damaged, leader)?;
+                damaged.iter().filter(|_| reports_damage).for_each(|range| blocks.set_damaged(range));
+            }
             for values in blocks.values().chunks(FRAME_BYTES / size_of::<u64>()) {
                 records::write_fingerprints(frames.open()?, values);
             }
         }
+        checksums.commit_or_discard()?;
         frames.flush()
     }
 
@@ -105,27 +140,33 @@ impl Target {
 
     /// Sends the fingerprints of the segments that are due. The next commit has their repairs.
     pub(super) fn send_samples(&mut self, leader: &Leader, seed: u64) -> Result<(), Error> {
-        let (root, scrub) = (Root::open(&self.journal.replica.data_path()?)?, self.scrub());
-        let (listing, mut frames, mut buffer) =
-            (root.scan(false)?, Frames(leader, Vec::new()), vec![0; SEGMENT_BYTES]);
+        let root = Root::open(&self.journal.replica.data_path()?)?;
+        let scrub = self.scrub();
+        let listing = root.scan(false)?;
+        let mut frames = Frames(leader, Vec::new());
+        let mut buffer = vec![0; SEGMENT_BYTES];
+        let mut checksums = Checksums::open(&self.journal.replica.dir);
         for item in listing.items().filter(Item::is_file) {
             let due = scrub.due(item.listed.entry.key, item.listed.entry.version.size);
             if due.is_empty() {
                 continue;
             }
-            let (file, path) = (root.open_file(item.listed)?, fingerprint(seed, &item.path));
+            let file = root.open_file(item.listed)?;
+            let path = fingerprint(seed, &item.path);
             fadvise(&file.file, 0, None, Advice::Random)?;
-            // The page cache would hide damage on the disk.
-            fadvise(&file.file, 0, None, Advice::DontNeed)?;
+            fs_tree::drop_cache(&file.file);
             for segment in due.into_iter().flat_map(|range| split(range, SEGMENT_BYTES as u64)) {
-                let (offset, length) = (segment.start, segment.end - segment.start);
+                let offset = segment.start;
+                let length = segment.end - segment.start;
                 let data = &mut buffer[..length as usize];
-                // An unreadable segment differs, and is therefore rewritten.
-                let content = file.read_at(data, offset).map_or(0, |()| fingerprint(seed, data));
+                let is_intact = checksums.check(&item.path, &file, segment).is_empty()
+                    && file.read_at(data, offset).is_ok();
+                let content = if is_intact { fingerprint(seed, data) } else { Sample::DAMAGED };
                 records::write_sample(frames.open()?, Sample { path, offset, length, content });
                 leader.advance(0)?;
             }
         }
+        checksums.commit_or_discard()?;
         self.scrubbed_until = scrub.cursor().0;
         frames.flush()
     }

@@ -44,8 +44,8 @@ impl<'a> Reserve<'a> {
 
 /// Checks that the replica's data can grow from `current` to `next`.
 pub(super) fn check_fits(replica: &Replica, current: Usage, next: Usage) -> Result<(), Error> {
-    let (bytes, inodes) =
-        (next.bytes.saturating_sub(current.bytes), next.inodes.saturating_sub(current.inodes));
+    let bytes = next.bytes.saturating_sub(current.bytes);
+    let inodes = next.inodes.saturating_sub(current.inodes);
     let spec = &replica.spec;
     if spec.is_device() {
         return Ok(());
@@ -53,7 +53,8 @@ pub(super) fn check_fits(replica: &Replica, current: Usage, next: Usage) -> Resu
     let free = statvfs(replica.data_path()?)?;
     // btrfs has no limit for inodes.
     if free.f_files > 0 && inodes > free.f_favail {
-        let (name, free) = (&spec.name, free.f_favail);
+        let name = &spec.name;
+        let free = free.f_favail;
         return Err(Error::NoSpace(format!(
             "the copy of volume {name} needs {inodes} more inodes, but only {free} are free"
         )));
@@ -69,7 +70,9 @@ pub(super) fn check_fits(replica: &Replica, current: Usage, next: Usage) -> Resu
 }
 
 fn too_large(spec: &VolumeSpec, bytes: u64) -> Error {
-    let (name, bytes, capacity) = (&spec.name, format_bytes(bytes), format_bytes(spec.capacity_bytes));
+    let name = &spec.name;
+    let bytes = format_bytes(bytes);
+    let capacity = format_bytes(spec.capacity_bytes);
     Error::NoSpace(format!(
         "volume {name} has {bytes} of data, which does not fit in a copy of {capacity}: expand the PVC"
     ))

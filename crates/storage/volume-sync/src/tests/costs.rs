@@ -1,23 +1,20 @@
-//! The bytes that syncs read and send with write tracking, and the scrub.
+//! The bytes that syncs read and send with write tracking.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::Command;
 
 use fs_tree::Root;
-use fs_tree::scrub::PERIOD_SECONDS;
 use rustix::fs::{Advice, fadvise, major, minor};
 use volumes::{FsType, TrackingMethod, Untracked, Volumes};
 
 use super::contract::nodes_on;
 use super::harness::{MIB, NAME, Nodes, describe, directory, image, sync, write};
-use crate::replica::lock::ReplicaLock;
 use crate::{Pass, Session};
 
 const PAGE: u64 = 8192;
 
-fn nodes_with_table(file_system: &str, size: u64) -> Nodes {
+pub(super) fn nodes_with_table(file_system: &str, size: u64) -> Nodes {
     let mut nodes = nodes_on(file_system);
     nodes.spec = directory();
     nodes.write("table", 0, size);
@@ -25,12 +22,12 @@ fn nodes_with_table(file_system: &str, size: u64) -> Nodes {
 }
 
 /// Syncs as a standby does. Returns the number of bytes sent.
-async fn round(session: &mut Session) -> u64 {
+pub(super) async fn round(session: &mut Session) -> u64 {
     let pass = session.precopy().await.unwrap();
     if pass.is_unchanged { 0 } else { pass.sent_bytes + sync(session, 1).await.unwrap() }
 }
 
-fn evict(path: &Path) {
+pub(super) fn evict(path: &Path) {
     let file = File::open(path).unwrap();
     file.sync_all().unwrap();
     fadvise(&file, 0, None, Advice::DontNeed).unwrap();
@@ -47,7 +44,8 @@ async fn cold_round(nodes: &Nodes, session: &mut Session) -> (u64, u64) {
             fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device))).unwrap();
         stat.split_whitespace().nth(2).unwrap().parse::<u64>().unwrap() * 512
     };
-    let (before, sent) = (read_bytes(), round(session).await);
+    let before = read_bytes();
+    let sent = round(session).await;
     (read_bytes() - before, sent)
 }
 
@@ -164,45 +162,6 @@ async fn doubtful_file_is_compared_outside_the_freeze_and_only_once() {
     assert_eq!(session.precopy().await, Ok(Pass { sent_bytes: 0, is_unchanged: true }));
     assert!(cold_round(&nodes, &mut nodes.session().await).await.0 < MIB);
     assert_eq!((nodes.instants(), nodes.activate()), ((Some(2), None), describe(&nodes.source)));
-}
-
-/// Changes the first block of a file below the loop device, where neither the file system nor the tracker sees it.
-fn corrupt(nodes: &Nodes, path: &Path) {
-    evict(path);
-    let map =
-        String::from_utf8(Command::new("filefrag").arg("-e").arg(path).output().unwrap().stdout).unwrap();
-    let extent = map.lines().find(|line| line.trim().starts_with("0:")).unwrap();
-    let block: u64 = extent.split([':', '.']).nth(4).unwrap().trim().parse().unwrap();
-    write(&nodes.dir.path().join("image"), block * 4096, 8, rand::random()).unwrap();
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
-async fn scrub_repairs_missed_writes_and_damage_within_a_week() {
-    let nodes = nodes_with_table("ext4 -b 4096", 4 * MIB);
-    nodes.write("small", 0, 100);
-    round(&mut nodes.session().await).await;
-    for (path, is_missed) in [
-        (nodes.copy().join("small"), false),
-        (nodes.source.join("table"), true),
-        (nodes.copy().join("table"), true),
-    ] {
-        corrupt(&nodes, &path);
-        assert_eq!(round(&mut nodes.session().await).await, 0);
-        assert_ne!(describe(&nodes.copy()), describe(&nodes.source));
-        drop(ReplicaLock::acquire(&nodes.b, NAME, &Default::default()).unwrap());
-        let state_file = nodes.copy().with_file_name("replica.json");
-        let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&state_file).unwrap()).unwrap();
-        state["scrubbedUntil"] = (state["scrubbedUntil"].as_u64().unwrap() - PERIOD_SECONDS).into();
-        fs::write(state_file, state.to_string()).unwrap();
-        let mut session = nodes.session().await;
-        // A sixth of the week per round, of which the request for fingerprints repeats one.
-        for _ in 0..7 {
-            assert!(round(&mut session).await < MIB);
-        }
-        assert_eq!(describe(&nodes.copy()), describe(&nodes.source), "{path:?}");
-        assert_eq!(nodes.a.tracking_status(&nodes.source).missed_write.is_some(), is_missed);
-    }
 }
 
 #[tokio::test]

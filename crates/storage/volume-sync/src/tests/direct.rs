@@ -21,10 +21,13 @@ struct Limited(Nodes, u64);
 
 impl NodeServices for Limited {
     fn open<'a>(&'a self, node: &'a str, _: &'a str) -> BoxFuture<'a, io::Result<ServiceStream>> {
-        let ((leader, link), (near, far), limit) = (duplex(64 << 10), duplex(64 << 10), self.1);
+        let (leader, link) = duplex(64 << 10);
+        let (near, far) = duplex(64 << 10);
+        let limit = self.1;
         tokio::spawn(serve(if node == "a" { &self.0.a } else { &self.0.b }.clone(), Box::pin(far)));
         tokio::spawn(async move {
-            let ((mut requests, mut to_leader), (responses, mut to_node)) = (split(link), split(near));
+            let (mut requests, mut to_leader) = split(link);
+            let (responses, mut to_node) = split(near);
             let mut responses = responses.take(limit);
             tokio::select! {
                 _ = copy(&mut requests, &mut to_node) => {}
@@ -61,9 +64,11 @@ async fn kubelet_port() -> SocketAddr {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root"]
 async fn leader_relays_only_until_either_node_reaches_the_other() {
-    let (nodes, socket) = (Limited(Nodes::new(), MIB), TcpSocket::new_v4().unwrap());
+    let nodes = Limited(Nodes::new(), MIB);
+    let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let (open, closed) = (kubelet_port().await, socket.local_addr().unwrap());
+    let open = kubelet_port().await;
+    let closed = socket.local_addr().unwrap();
     let mut session = Session::open(&nodes, "a", "b", &nodes.0.spec).await.unwrap();
     let reason = format!(
         "node a cannot connect to {closed} (Connection refused (os error 111)), and node a has no kubelet port"
@@ -88,7 +93,8 @@ async fn leader_relays_only_until_either_node_reaches_the_other() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn older_node_gets_no_new_request() {
-    let (nodes, (near, mut far)) = (Nodes::new(), duplex(1024));
+    let nodes = Nodes::new();
+    let (near, mut far) = duplex(1024);
     *nodes.fake.lock().unwrap() = Some(Box::pin(near));
     Frame::Message(serde_json::from_str(r#"{"Done":{}}"#).unwrap()).write(&mut far).await.unwrap();
     let route = nodes.session().await.connect(|_| unreachable!()).await;
@@ -108,9 +114,11 @@ async fn error_of_the_target_is_not_reported_as_a_lost_connection() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn silent_path_fails_a_pass_but_not_a_commit() {
-    let (nodes, path) = (Limited(Nodes::new(), MIB), TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let (address, mut server, mut client) =
-        (path.local_addr().unwrap(), TcpStream::connect(kubelet_port().await).await.unwrap(), None);
+    let nodes = Limited(Nodes::new(), MIB);
+    let path = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = path.local_addr().unwrap();
+    let mut server = TcpStream::connect(kubelet_port().await).await.unwrap();
+    let mut client = None;
     let preparing = async {
         let mut session = nodes.connected(address).await;
         session.capture().await.unwrap();
@@ -134,7 +142,8 @@ async fn silent_path_fails_a_pass_but_not_a_commit() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn peer_cannot_send_requests() {
-    let (nodes, (key, identity)) = (Limited(Nodes::new(), MIB), Key::generate().unwrap());
+    let nodes = Limited(Nodes::new(), MIB);
+    let (key, identity) = Key::generate().unwrap();
     let mut target = nodes.open("b", "").await.unwrap();
     let mut call = async |requests: Vec<Message>| {
         for request in requests {

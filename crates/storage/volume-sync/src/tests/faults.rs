@@ -85,7 +85,8 @@ async fn full_disk_keeps_the_last_commit_and_the_reserve() {
 async fn attributes_that_the_target_cannot_hold_are_not_committed() {
     let xfs = VolumeSpec { capacity_bytes: 320 * MIB, ..image(Some(FsType::Xfs)) };
     let nodes = Nodes::with(&xfs, image(Some(FsType::Ext4)));
-    let (mut session, old) = (nodes.synced().await, describe(&nodes.source));
+    let mut session = nodes.synced().await;
+    let old = describe(&nodes.source);
     lsetxattr(&nodes.source, "user.large", &[1; 20_000], XattrFlags::empty()).unwrap();
     assert!(sync(&mut session, 2).await.unwrap_err().to_string().contains("attributes do not fit"));
     assert_eq!(nodes.activate(), old);
@@ -100,7 +101,8 @@ async fn unavailable_source_is_not_copied() {
         nodes.a = Volumes::open(&disk).unwrap();
         nodes.source = nodes.a.provision(&directory()).unwrap();
         nodes.write("table", 0, 100);
-        let (mut session, old) = (nodes.synced().await, describe(&nodes.source));
+        let mut session = nodes.synced().await;
+        let old = describe(&nodes.source);
         match case {
             "removed" => fs::remove_dir_all(&nodes.source).unwrap(),
             "renamed" => nodes.a.rename(NAME, "retired").unwrap(),
@@ -110,7 +112,14 @@ async fn unavailable_source_is_not_copied() {
                     [ReplaceStep::StageEmpty, ReplaceStep::Commit { operation: "1".into(), keep_empty: true }]
                 {
                     let staged = VolumeSpec { name: "staged".into(), ..directory() };
-                    nodes.a.replace(&ReplaceRequest { volume: NAME.into(), staged, step }, None).unwrap();
+                    nodes
+                        .a
+                        .replace(
+                            &ReplaceRequest { volume: NAME.into(), staged, step },
+                            None,
+                            &volumes::NoWriters,
+                        )
+                        .unwrap();
                 }
             }
         }
@@ -178,7 +187,8 @@ async fn partly_removed_replica_is_listed_but_not_activated() {
 #[tokio::test(start_paused = true)]
 #[ignore = "needs root"]
 async fn silent_node_times_out() {
-    let (nodes, (near, _far)) = (Nodes::new(), tokio::io::duplex(1024));
+    let nodes = Nodes::new();
+    let (near, _far) = tokio::io::duplex(1024);
     *nodes.fake.lock().unwrap() = Some(Box::pin(near));
     let expected = Error::Disconnected { node: "a".into(), reason: "timed out after 600 s".into() };
     assert_eq!(nodes.try_session().await.err(), Some(expected));

@@ -125,7 +125,8 @@ impl NodeServices for Nodes {
             };
             let (leader, link) = duplex(64 << 10);
             tokio::spawn(async move {
-                let ((requests, mut to_leader), (mut responses, mut to_node)) = (split(link), split(near));
+                let (requests, mut to_leader) = split(link);
+                let (mut responses, mut to_node) = split(near);
                 let mut requests = requests.take(limit);
                 tokio::select! {
                     _ = copy(&mut requests, &mut to_node) => {}
@@ -163,9 +164,12 @@ pub(super) fn write(path: &Path, offset: u64, length: u64, seed: u64) -> io::Res
 pub(super) type Tree = BTreeMap<PathBuf, String>;
 
 pub(super) fn describe(root: &Path) -> Tree {
-    let (mut tree, mut first_names, mut pending) = (Tree::new(), HashMap::new(), vec![root.to_owned()]);
+    let mut tree = Tree::new();
+    let mut first_names = HashMap::new();
+    let mut pending = vec![root.to_owned()];
     while let Some(path) = pending.pop() {
-        let (stat, name) = (path.symlink_metadata().unwrap(), path.strip_prefix(root).unwrap().to_owned());
+        let stat = path.symlink_metadata().unwrap();
+        let name = path.strip_prefix(root).unwrap().to_owned();
         if stat.is_dir() {
             pending.extend(fs::read_dir(&path).unwrap().map(|entry| entry.unwrap().path()));
             pending.sort();
@@ -182,7 +186,8 @@ pub(super) fn describe(root: &Path) -> Tree {
 }
 
 fn xattrs(path: &Path) -> BTreeMap<Vec<u8>, Vec<u8>> {
-    let (mut names, mut value) = ([0_u8; 1024], [0_u8; 1024]);
+    let mut names = [0_u8; 1024];
+    let mut value = [0_u8; 1024];
     let length = llistxattr(path, &mut names[..]).unwrap();
     let names = names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty());
     let read = |name: &[u8]| {

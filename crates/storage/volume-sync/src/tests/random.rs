@@ -42,7 +42,8 @@ fn mutate(root: &Path, rng: &mut StdRng) -> io::Result<()> {
 /// Makes one change to a file that is large enough to be tracked, or to another entry.
 fn mutate_tracked(root: &Path, rng: &mut StdRng) -> io::Result<()> {
     let [path, other] = [(); 2].map(|()| root.join(["c", "x", "y", "z"][rng.random_range(0..4)]));
-    let (mut offset, length) = (rng.random_range(0..200_u64) * 4096, rng.random_range(1..24_u64) * 4096);
+    let mut offset = rng.random_range(0..200_u64) * 4096;
+    let length = rng.random_range(1..24_u64) * 4096;
     let open =
         |flags: OFlags| File::options().write(true).custom_flags(flags.bits().cast_signed()).open(&path);
     let modes = [
@@ -101,12 +102,14 @@ fn kill_during_commit(nodes: &Nodes, mut steps: u32) {
     let replica = nodes.b.replica(NAME).unwrap();
     let path = replica.dir.join("replica.json");
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
-    (state["capturedAt"], state["isReplaying"]) = (state["preparedAt"].take(), true.into());
+    state["capturedAt"] = state["preparedAt"].take();
+    state["isReplaying"] = true.into();
     fs::write(path, state.to_string()).unwrap();
     for path in (0_u32..).map(|number| replica.dir.join(format!("journal/{number:010}"))) {
         let Ok(pass) = fs::read(&path) else { return };
-        let (mut writer, mut decoder, mut records) =
-            (Writer::open(&replica).unwrap(), Decoder::new(FORMAT), &*pass);
+        let mut writer = Writer::open(&replica).unwrap();
+        let mut decoder = Decoder::new(FORMAT);
+        let mut records = &*pass;
         while !records.is_empty() && steps > 0 {
             writer.apply(&decoder.decode(&mut records).unwrap()).unwrap();
             steps -= 1;
@@ -130,8 +133,10 @@ fn nodes() -> Nodes {
 #[ignore = "needs root"]
 async fn replica_always_holds_the_last_committed_instant() {
     for seed in seeds(2) {
-        let (nodes, mut rng) = (nodes(), StdRng::seed_from_u64(seed));
-        let (mut session, mut expected) = (nodes.synced().await, describe(&nodes.source));
+        let nodes = nodes();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut session = nodes.synced().await;
+        let mut expected = describe(&nodes.source);
         for round in 2..80 {
             for _ in 0..rng.random_range(1..4) {
                 (0..rng.random_range(0..16)).for_each(|_| drop(mutate(&nodes.source, &mut rng)));
@@ -148,7 +153,8 @@ async fn replica_always_holds_the_last_committed_instant() {
                 1 => session = nodes.session().await,
                 2 | 3 => {
                     kill_during_commit(&nodes, rng.random_range(0..30));
-                    (session, expected) = (nodes.session().await, captured);
+                    session = nodes.session().await;
+                    expected = captured;
                 }
                 _ => {
                     assert_eq!(session.commit().await, Ok(()), "seed {seed}, round {round}");
@@ -172,8 +178,9 @@ async fn precopy_tolerates_a_concurrent_writer() {
     let mut session = nodes.session().await;
     for round in 0..5_u8 {
         let stop = std::sync::Arc::new(AtomicBool::new(false));
-        let (root, stopped, mut rng) =
-            (nodes.source.clone(), stop.clone(), StdRng::seed_from_u64(round.into()));
+        let root = nodes.source.clone();
+        let stopped = stop.clone();
+        let mut rng = StdRng::seed_from_u64(round.into());
         let writer = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
                 let _ = mutate(&root, &mut rng);
@@ -192,14 +199,16 @@ async fn precopy_tolerates_a_concurrent_writer() {
 #[ignore = "needs root"]
 async fn each_tracked_sync_equals_its_source() {
     for (file_system, seed) in seeds(1).flat_map(|seed| [("ext4 -b 4096", seed), ("xfs", seed)]) {
-        let (mut nodes, mut rng) = (nodes_on(file_system), StdRng::seed_from_u64(seed));
+        let mut nodes = nodes_on(file_system);
+        let mut rng = StdRng::seed_from_u64(seed);
         nodes.spec = directory();
         let mut session = nodes.session().await;
         for round in 0..30 {
             println!("{file_system}, seed {seed}, round {round}");
             mutate_often(&nodes.source, rng.random(), 8);
             if rng.random_ratio(1, 4) {
-                let (root, seed) = (nodes.source.clone(), rng.random());
+                let root = nodes.source.clone();
+                let seed = rng.random();
                 let writer = std::thread::spawn(move || mutate_often(&root, seed, 30));
                 session.precopy().await.unwrap();
                 writer.join().unwrap();

@@ -47,7 +47,8 @@ async fn idle_volume_is_not_read_and_can_be_unmounted() {
     let ext4 = image(Some(FsType::Ext4));
     let nodes = Nodes::with(&ext4, ext4.clone());
     nodes.write("table", 0, 4 * MIB);
-    let (mut session, unchanged) = (nodes.synced().await, Ok(Pass { sent_bytes: 0, is_unchanged: true }));
+    let mut session = nodes.synced().await;
+    let unchanged = Ok(Pass { sent_bytes: 0, is_unchanged: true });
     assert_eq!(session.precopy().await, unchanged);
     for data in [&nodes.source, &nodes.copy()] {
         rustix::mount::unmount(data.parent().unwrap(), rustix::mount::UnmountFlags::empty()).unwrap();
@@ -160,7 +161,8 @@ async fn volume_moves_to_another_disk_of_its_node() {
 async fn prepared_instant_outlives_its_session_until_the_next_one() {
     for (reopens, commits) in [(false, true), (false, false), (true, true)] {
         let nodes = Nodes::new();
-        let (mut session, old) = (nodes.synced().await, describe(&nodes.source));
+        let mut session = nodes.synced().await;
+        let old = describe(&nodes.source);
         nodes.write("table", 0, 100);
         session.capture().await.unwrap();
         session.prepare(2).await.unwrap();

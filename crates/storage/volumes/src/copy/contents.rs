@@ -107,7 +107,8 @@ impl<'a> FileCopier<'a> {
                 if extent.end <= range.start {
                     extent = from.next_extent(range.start);
                 }
-                let (start, end) = (extent.start.clamp(range.start, range.end), extent.end.min(range.end));
+                let start = extent.start.clamp(range.start, range.end);
+                let end = extent.end.min(range.end);
                 if start > range.start && !fresh {
                     fallocate(to, self.holes | FallocateFlags::KEEP_SIZE, range.start, start - range.start)?;
                 }

@@ -6,37 +6,37 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use fs_tree::Root;
+use fs_tree::{MIN_TRACKED_BYTES, Root};
 use rustix::fs::{FallocateFlags, fallocate, ioctl_ficlone, syncfs};
+use storage_plan::passes::{self, Pass};
 
 use super::contents::{FileCopier, has_reflinks};
 use super::copy_error;
-use super::round::{Limits, MIN_TRACKED_BYTES, Round, TRACKING_LOST};
+use super::round::{Limits, Round, RoundResult, TRACKING_LOST};
 use super::tree::TreeCopy;
 use super::writers::{FreezeGuard, Writers};
 use crate::files::{ensure_dir, sync_file_system};
 use crate::image::{IMAGE, MOUNT};
+use crate::integrity::PlainSnapshot;
 use crate::loop_device::LoopDevice;
 use crate::mount_options::MountOptions;
-use crate::packed::{MAP, Packed, is_packed};
+use crate::packed::{MAP, is_packed};
 use crate::persistent::DATA;
 use crate::{Backing, FsType, VolumeError, VolumeSpec, Volumes, mounts, usage};
 
 /// The directory for a point-in-time reflink of the image while its contents are copied.
 const FROZEN_DIR: &str = "still";
-/// The maximum number of incremental rounds before the writers are frozen for the final one.
-const MAX_LIVE_ROUNDS: usize = 8;
-/// If a round finds fewer changed bytes than this, the final round follows.
-const FINAL_ROUND_BYTES: u64 = 4 << 20;
+/// After a round with this many changed bytes, a plain copy is synced.
+const SYNCED_ROUND_BYTES: u64 = 4 << 20;
 /// If the tracker loses more than this during a freeze, the files are read after a thaw.
 const MAX_LOST_BYTES: u64 = 32 << 20;
 /// The number of freezes that may end that way.
 const MAX_ABORTED_FREEZES: usize = 2;
 
-/// Runs a round, and returns the size of its changes.
-type RunRound<'f> = &'f mut dyn FnMut(&Round<'_>) -> io::Result<u64>;
+/// Runs a round.
+type RunRound<'f> = &'f mut dyn FnMut(&Round<'_>) -> io::Result<RoundResult>;
 
 /// Returns whether a tree has large files that its tracker does not follow.
 fn is_untracked(root: &Root) -> bool {
@@ -82,13 +82,21 @@ impl CopyJob<'_> {
 
     pub(super) fn run(&self) -> Result<(), VolumeError> {
         if is_packed(self.source) {
-            let (to, limits) = (self.create_target()?, self.limits()?);
-            let unpacked = Packed::open(self.source).and_then(|packed| packed.unpack(&to, &limits));
+            let to = self.create_target()?;
+            let limits = self.limits()?;
+            let unpacked =
+                self.volumes.open_packed(self.source).and_then(|packed| packed.unpack(&to, &limits));
             return unpacked.map_err(copy_error(self.source, self.writers));
+        }
+        if self.source_spec.snapshot.is_some() {
+            let snapshot = PlainSnapshot::open(self.source, self.volumes.repair(self.source));
+            let verified = snapshot.and_then(|snapshot| snapshot.verify(self.writers));
+            verified.map_err(copy_error(self.source, self.writers))?;
         }
         let identity =
             || self.source.metadata().ok().filter(|_| !is_packed(self.source)).map(|dir| dir.ino());
-        let (before, data) = (identity(), self.volumes.open_data(self.source, self.source_spec)?);
+        let before = identity();
+        let data = self.volumes.open_data(self.source, self.source_spec)?;
         let open = |path: &Path| Root::open(path).map_err(VolumeError::io("copy", path));
         let root =
             if self.source_spec.snapshot.is_some() { open(&data) } else { self.volumes.tracked_root(&data) }?;
@@ -228,50 +236,64 @@ impl CopyJob<'_> {
 
     /// Copies a directory or an image. If `is_frozen` is set, it does not change.
     fn copy(&self, root: &Root, is_frozen: bool) -> Result<(), VolumeError> {
-        let (error, limits) = (copy_error(self.source, self.writers), self.limits()?);
+        let error = copy_error(self.source, self.writers);
+        let limits = self.limits()?;
         let is_cloned = self.source_spec.backing == Backing::Directory && has_reflinks(self.staging);
         if self.spec.snapshot.is_some() && !is_cloned && self.volumes.can_pack() {
+            let base = self.volumes.latest_snapshot(self.source_name, None);
             let mut capture =
-                self.volumes.start_capture(self.source_name, self.staging, limits).map_err(&error)?;
+                self.volumes.start_capture(base.as_deref(), self.staging, limits).map_err(&error)?;
             self.check_schedule(root, capture.is_first())?;
             // Only a live round settles files for the next snapshot, and scrubs.
             if !is_frozen && !self.writers.exist() {
                 self.run_round(&Round::new(root, true), &mut |round| capture.round(round)).map_err(&error)?;
             }
             self.run_rounds(root, is_frozen, &mut |round| capture.round(round))?;
-            return capture.finish(&self.staging.join(MAP)).map_err(VolumeError::io("sync", self.staging));
+            capture.finish(&self.staging.join(MAP)).map_err(VolumeError::io("sync", self.staging))?;
+            return base.map_or(Ok(()), |base| self.hold_if_different(&base));
         }
         self.check_schedule(root, true)?;
-        let (to, is_device) = (self.create_target()?, self.spec.is_device());
+        let to = self.create_target()?;
+        let is_device = self.spec.is_device();
         let target = File::open(&to).map_err(VolumeError::io("open", &to))?;
         let mut copy =
             TreeCopy::new(&to, FileCopier::new(!is_device, is_device && self.is_allocated(), limits));
         self.run_rounds(root, is_frozen, &mut |round| {
-            let changed = copy.round(round)?;
+            let result = copy.round(round)?;
             // Otherwise a flush of the volume during the freeze could wait for these writes.
-            if round.is_live && changed >= FINAL_ROUND_BYTES {
+            if round.is_live && result.changed_bytes >= SYNCED_ROUND_BYTES {
                 syncfs(&target)?;
             }
-            Ok(changed)
+            Ok(result)
         })
     }
 
-    fn run_round(&self, round: &Round<'_>, run: RunRound<'_>) -> io::Result<u64> {
+    /// Keeps the last snapshot from before an unexplained difference, because the volume may be the damaged one.
+    fn hold_if_different(&self, base: &Path) -> Result<(), VolumeError> {
+        let missed = self.volumes.findings().missed_write(self.source_name);
+        let taken_at = crate::record::read(base).map(|spec| spec.version().time);
+        match missed.zip(taken_at) {
+            Some((missed, taken_at)) if taken_at < missed.time => crate::trash::hold(base),
+            _ => Ok(()),
+        }
+    }
+
+    fn run_round(&self, round: &Round<'_>, run: RunRound<'_>) -> io::Result<RoundResult> {
         self.volumes.flush_device(self.source_name).map_err(io::Error::other)?;
         run(round)
     }
 
     /// Runs live rounds until little remains, or until they no longer converge.
     fn catch_up(&self, root: &Root, run: RunRound<'_>) -> Result<(), VolumeError> {
-        let mut previous = u64::MAX;
-        for _ in 0..MAX_LIVE_ROUNDS {
-            let changed = self
+        let mut passes = Vec::new();
+        while passes::SNAPSHOT.needs_another(&passes) {
+            let started = Instant::now();
+            let result = self
                 .run_round(&Round::new(root, true), run)
                 .map_err(copy_error(self.source, self.writers))?;
-            if changed < FINAL_ROUND_BYTES || changed > previous / 4 * 3 {
-                break;
+            if !result.must_repeat {
+                passes.push(Pass { bytes: result.changed_bytes, duration: started.elapsed() });
             }
-            previous = changed;
         }
         Ok(())
     }
@@ -279,7 +301,8 @@ impl CopyJob<'_> {
     /// Runs live rounds, then a final round with the writers frozen. Freezes even without writers, because one may
     /// start.
     fn run_rounds(&self, root: &Root, is_frozen: bool, run: RunRound<'_>) -> Result<(), VolumeError> {
-        let (error, mut aborted) = (copy_error(self.source, self.writers), 0);
+        let error = copy_error(self.source, self.writers);
+        let mut aborted = 0;
         if is_frozen {
             return run(&Round::new(root, false)).map(drop).map_err(error);
         }

@@ -155,9 +155,14 @@ impl Volumes {
             writers,
             taken_at,
         };
-        let result =
-            copy.run().and_then(|()| disk.finish(&copy.final_spec(), &staging.dir, &staging.fd, &dir));
-        let result = result.map_err(|error| copy.explain_error(error));
+        let create = || {
+            copy.run()?;
+            if spec.snapshot.is_some() && !is_packed(&staging.dir) {
+                disk.record_checksums(&staging.dir, source_name, writers)?;
+            }
+            disk.finish(&copy.final_spec(), &staging.dir, &staging.fd, &dir)
+        };
+        let result = create().map_err(|error| copy.explain_error(error));
         drop(staging);
         result.inspect_err(|_| disk.free_unused_blocks())?;
         disk.open_copy(spec)
@@ -166,10 +171,7 @@ impl Volumes {
     /// Makes the directory `to` an exact copy of `from`, which does not change.
     pub(crate) fn mirror(from: &Path, to: &Path) -> Result<(), VolumeError> {
         let target = File::open(to).map_err(VolumeError::io("open", to))?;
-        let root = Root::open(from).map_err(VolumeError::io("copy", from))?;
-        TreeCopy::new(to, FileCopier::new(true, false, Limits::new(0, &NoWriters)))
-            .round(&Round::new(&root, false))
-            .map_err(copy_error(from, &NoWriters))?;
+        mirror(from, to).map_err(copy_error(from, &NoWriters))?;
         syncfs(&target).map_err(VolumeError::io("sync", to))
     }
 
@@ -239,6 +241,7 @@ impl Volumes {
     }
 
     fn clear_staging(&self) -> Result<(), VolumeError> {
+        self.remove_abandoned_patches()?;
         let staging_root = self.dir.join(STAGING_DIR);
         if !staging_root.exists() {
             return Ok(());
@@ -259,11 +262,18 @@ impl Volumes {
     }
 }
 
+/// Makes the directory or zeroed image `to` an exact copy of `from`, which does not change. Does not sync.
+pub(crate) fn mirror(from: &Path, to: &Path) -> io::Result<()> {
+    let copier = FileCopier::new(true, false, Limits::new(0, &NoWriters));
+    TreeCopy::new(to, copier).round(&Round::new(&Root::open(from)?, false)).map(drop)
+}
+
 /// Returns a `map_err` function for the errors of a round.
 pub(crate) fn copy_error(from: &Path, writers: &dyn Writers) -> impl Fn(io::Error) -> VolumeError {
     move |error| match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => VolumeError::CopyFull,
         fs_tree::xattr::TOO_LARGE => VolumeError::AttributesTooLarge(error),
+        io::ErrorKind::InvalidData => VolumeError::Damaged(error),
         _ if !writers.is_copy_wanted() => VolumeError::Cancelled,
         _ => VolumeError::io("copy", from)(error),
     }

@@ -1,8 +1,9 @@
 //! Creates a volume from data that the caller writes, such as a backup.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use super::Staging;
+use super::{NoWriters, Staging};
 use crate::error::VolumeError;
 use crate::files::ensure_data_dir;
 use crate::image::IMAGE;
@@ -28,9 +29,30 @@ impl Volumes {
         }
         disk.check_total(spec)?;
         let staging = Staging::new(&disk, &spec.name)?;
-        fill(&disk.create_empty(&staging.dir, spec)?)?;
-        disk.finish(spec, &staging.dir, &staging.fd, &dir)?;
+        let data = disk.create_empty(&staging.dir, spec)?;
+        fill(&data)?;
+        disk.finish_populated(spec, &data, &staging.dir, &staging.fd)?;
         Ok(disk.open_copy(spec)?)
+    }
+
+    /// Completes a volume whose `data` has been filled. A snapshot is packed if possible, and leaves `staging` behind.
+    pub(super) fn finish_populated(
+        &self,
+        spec: &VolumeSpec,
+        data: &Path,
+        staging: &Path,
+        staging_fd: &File,
+    ) -> Result<(), VolumeError> {
+        if let Some(source) = &spec.snapshot {
+            match self.can_pack().then(|| self.pack_restored(spec, data)) {
+                Some(Ok(())) => return Ok(()),
+                Some(Err(error)) => tracing::warn!(%error, "snapshot {} shares no blocks", spec.name),
+                None => {}
+            }
+            self.free_unused_blocks();
+            self.record_checksums(staging, &source.volume, &NoWriters)?;
+        }
+        self.finish(spec, staging, staging_fd, &self.volume_dir(&spec.name)?)
     }
 
     /// Creates empty storage in `dir` and returns its data path. A quota applies from the first [`Volumes::path`].

@@ -31,7 +31,8 @@ fn prefix(name: &str) -> String {
 
 /// Locks a directory, unless it stays in use or is removed.
 fn lock(dir: &Path) -> Option<File> {
-    let (file, started) = (File::open(dir).ok()?, Instant::now());
+    let file = File::open(dir).ok()?;
+    let started = Instant::now();
     while file.try_lock().is_err() {
         (started.elapsed() < LOCK_TIMEOUT).then(|| std::thread::sleep(LOCK_RETRY_DELAY))?;
     }
@@ -52,7 +53,8 @@ impl Volumes {
         fill: impl FnOnce(&Path, Option<&Path>) -> Result<(), E>,
     ) -> Result<PathBuf, E> {
         let disk = self.target_disk(spec)?;
-        let (dir, name) = (disk.volume_dir(&spec.name)?, format!("{}{content:.32}", prefix(&spec.name)));
+        let dir = disk.volume_dir(&spec.name)?;
+        let name = format!("{}{content:.32}", prefix(&spec.name));
         let staging = disk.dir.join(STAGING_DIR).join(&name);
         disk.remove_partial(|other, dir| {
             other.starts_with(&prefix(&spec.name)) && (other != name || !is_resumable(dir, SystemTime::now()))
@@ -66,8 +68,14 @@ impl Volumes {
         }
         let Some(staging_fd) = locked else { return self.populate(spec, |data| fill(data, None)) };
         let create = || -> Result<(), E> {
-            fill(&disk.create_empty(&staging, spec)?, Some(&staging.join(PROGRESS_FILE)))?;
-            Ok(disk.finish(spec, &staging, &staging_fd, &dir)?)
+            let data = disk.create_empty(&staging, spec)?;
+            fill(&data, Some(&staging.join(PROGRESS_FILE)))?;
+            disk.finish_populated(spec, &data, &staging, &staging_fd)?;
+            if staging.exists() {
+                forget_progress(&staging)?;
+                disk.remove_copy(&name)?;
+            }
+            Ok(())
         };
         create().inspect_err(|_| {
             let is_kept = is_resumable(&staging, SystemTime::now());

@@ -6,7 +6,7 @@ use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
 
-use fs_tree::{Changes, FileKey, Item, Listing, Mark, OpenFile, Root};
+use fs_tree::{Changes, DirEntry, Item, Listing, OpenFile, Proof, Root};
 use rustix::fs::{Advice, fadvise, fstatvfs};
 use rustix::io::Errno;
 
@@ -14,16 +14,19 @@ use super::Writers;
 
 /// The number of bytes read and written at a time.
 pub(crate) const CHUNK_BYTES: u64 = 1 << 20;
-/// Smaller files are compared by their versions only.
-pub(crate) const MIN_TRACKED_BYTES: u64 = 256 << 10;
 /// The kind of the error for a freeze in which the tracker lost too many files.
 pub(super) const TRACKING_LOST: io::ErrorKind = io::ErrorKind::Interrupted;
 /// The number of bytes written between checks of the free space.
 const SPACE_CHECK_BYTES: u64 = 4 << 20;
 /// The number of small reads that the disk gets at once.
 const PREFETCHED_RANGES: usize = 64;
-/// The number of files that are settled at once.
-const SETTLED_FILES: usize = 1 << 16;
+
+/// The result of a round.
+pub(crate) struct RoundResult {
+    pub(crate) changed_bytes: u64,
+    /// Whether it has invalidated the marks, so that another live round must read everything.
+    pub(crate) must_repeat: bool,
+}
 
 /// One pass over a tree.
 pub(crate) struct Round<'r> {
@@ -39,24 +42,20 @@ impl<'r> Round<'r> {
         Self { root, is_live, max_lost_bytes: Cell::new(u64::MAX) }
     }
 
-    /// Settles the selected files of a live tree. Returns for each item of the listing whether it has settled.
-    pub(crate) fn settle<F: FnMut(&Item<'_>) -> io::Result<bool>>(
+    pub(crate) fn scan(&self) -> io::Result<Listing> {
+        Ok(self.root.scan(self.is_live)?)
+    }
+
+    /// Settles the files of a live tree that need it. Yields for each regular file whether it has settled.
+    pub(crate) fn settle(
         &self,
         listing: &Listing,
-        mut select: F,
-    ) -> io::Result<Settled> {
-        let (mut flags, mut items) = (Vec::new(), listing.items().peekable());
-        while self.is_live && items.peek().is_some() {
-            let (first, mut files) = (flags.len(), Vec::new());
-            while let Some(item) = items.next_if(|_| files.len() < SETTLED_FILES) {
-                let is_selected = item.is_file() && select(&item)?;
-                flags.push(is_selected);
-                files.extend(is_selected.then_some(item.listed));
-            }
-            let results = flags[first..].iter_mut().filter(|flag| **flag).zip(self.root.settle(&files)?);
-            results.for_each(|(flag, is_settled)| *flag = is_settled);
-        }
-        Ok(flags.into_iter().chain(std::iter::repeat(false)))
+        mut proof_of: impl FnMut(&Item<'_>) -> io::Result<Proof>,
+    ) -> io::Result<std::vec::IntoIter<bool>> {
+        let select =
+            |item: &Item<'_>| proof_of(item).map(|proof| proof.needs_settling(&item.listed.entry.version));
+        let settled = if self.is_live { self.root.settle_selected(listing, select)? } else { Vec::new() };
+        Ok(settled.into_iter())
     }
 
     /// Opens a file, unless it has disappeared from a live tree.
@@ -67,31 +66,20 @@ impl<'r> Round<'r> {
         }
     }
 
-    /// Returns the ranges to read. `is_current` is the verdict of the file's version, which counts if it is untracked.
+    /// Returns the ranges to read.
     pub(crate) fn changes(
         &self,
         file: &OpenFile,
-        key: FileKey,
-        since: Option<Mark>,
-        is_current: bool,
+        listed: &DirEntry<'_>,
+        proof: Proof,
     ) -> io::Result<Changes> {
-        let mut changes = Changes::default();
-        if file.size >= MIN_TRACKED_BYTES {
-            changes = self.root.tracker().changes(file, key, since, self.is_live);
-        }
-        match (since, &changes.ranges, changes.mark) {
-            (None, _, None) if is_current => changes.ranges = Some(Vec::new()),
-            (Some(_), None, Some(_)) => {
-                self.max_lost_bytes
-                    .set(self.max_lost_bytes.get().checked_sub(file.size).ok_or(TRACKING_LOST)?);
-            }
-            _ => {}
+        let changes = self.root.changes(file, listed, proof, self.is_live);
+        if proof.mark.is_some() && changes.ranges.is_none() && changes.mark.is_some() {
+            self.max_lost_bytes.set(self.max_lost_bytes.get().checked_sub(file.size).ok_or(TRACKING_LOST)?);
         }
         Ok(changes)
     }
 }
-
-type Settled = std::iter::Chain<std::vec::IntoIter<bool>, std::iter::Repeat<bool>>;
 
 /// Returns the ranges, after requesting the small ones from the disk in batches. Only a whole file gets readahead.
 pub(crate) fn prefetched(file: &OpenFile, ranges: &[Range<u64>]) -> impl Iterator<Item = Range<u64>> {
@@ -130,6 +118,11 @@ impl<'a> Limits<'a> {
         {
             return Err(Errno::NOSPC.into());
         }
-        if self.writers.is_copy_wanted() { Ok(()) } else { Err(Errno::CANCELED.into()) }
+        check_wanted(self.writers)
     }
+}
+
+/// Fails if a copy is no longer needed.
+pub(crate) fn check_wanted(writers: &dyn Writers) -> io::Result<()> {
+    if writers.is_copy_wanted() { Ok(()) } else { Err(Errno::CANCELED.into()) }
 }

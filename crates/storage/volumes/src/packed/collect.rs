@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::map::Map;
 use super::pool::{self, Pool};
 use super::runs::{BLOCK, BlockSet};
-use super::{BASE_MAP, MAP, fd_path};
+use super::{BASE_MAP, CHECKSUMS, MAP, fd_path};
 use crate::Volumes;
 use crate::copy::STAGING_DIR;
 
@@ -32,9 +32,11 @@ impl Volumes {
 }
 
 fn collect(dirs: &[PathBuf], parents: &[PathBuf]) -> io::Result<()> {
-    let Some(pool) = Pool::open_to_collect(&dirs[0])? else { return Ok(()) };
+    let dir = dirs.iter().find(|dir| dir.join(CHECKSUMS).exists()).unwrap_or(&dirs[0]);
+    let Some(pool) = Pool::open_to_collect(dir)? else { return Ok(()) };
     let stat = pool.file.metadata()?;
-    let (mut holders, mut pages) = (HashSet::new(), HashSet::new());
+    let mut holders = HashSet::new();
+    let mut pages = HashSet::new();
     // The descriptor follows a directory that is renamed meanwhile.
     for dir in dirs.iter().flat_map(File::open).filter(|dir| pool::id(&fd_path(dir)) == Some(pool.id)) {
         holders.insert(dir.metadata()?.ino());

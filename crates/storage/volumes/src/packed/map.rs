@@ -30,6 +30,9 @@ pub(super) struct Map {
     /// The size of the files without their holes.
     #[prost(uint64, tag = "3")]
     pub(super) data_bytes: u64,
+    /// Whether each of its blocks has a checksum. Release 0.3 ignores this field, and drops it from the maps it writes.
+    #[prost(bool, tag = "4")]
+    pub(super) has_checksums: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
@@ -70,10 +73,12 @@ impl Map {
 }
 
 impl Page {
-    fn read(&self, pool: &Pool) -> io::Result<Vec<Node>> {
+    pub(super) fn read(&self, pool: &Pool) -> io::Result<Vec<Node>> {
         let mut bytes = vec![0; self.length.next_multiple_of(BLOCK) as usize];
-        pool.read(&self.runs, &mut bytes)?;
-        let (mut bytes, mut nodes) = (&bytes[..self.length as usize], Vec::new());
+        // The page has its own hash.
+        pool.read_checked(&self.runs, &mut bytes, false)?;
+        let mut bytes = &bytes[..self.length as usize];
+        let mut nodes = Vec::new();
         if self.hash != hash(bytes) {
             return Err(damaged());
         }
@@ -106,7 +111,8 @@ pub(super) struct Index {
 impl Index {
     /// Reads and verifies all pages.
     pub(super) fn new(pool: &Pool, map: Map) -> io::Result<Self> {
-        let (mut index, mut position) = (Self { map, ..Self::default() }, 0);
+        let mut index = Self { map, ..Self::default() };
+        let mut position = 0;
         for page in &index.map.pages {
             for node in page.read(pool)? {
                 index.names.push((short_hash(&node.path), position));
@@ -151,7 +157,7 @@ pub(super) struct MapWriter {
 impl MapWriter {
     pub(super) fn new(base: &Map, scrubbed_at: u64) -> Self {
         let known = base.pages.iter().map(|page| (page.hash.clone(), page.clone())).collect();
-        Self { map: Map { scrubbed_at, ..Map::default() }, known, page: Vec::new() }
+        Self { map: Map { scrubbed_at, has_checksums: true, ..Map::default() }, known, page: Vec::new() }
     }
 
     pub(super) fn push(&mut self, pool: &Pool, node: &Node) -> io::Result<()> {

@@ -1,17 +1,19 @@
 //! Copies that share their unchanged blocks without reflinks: snapshots, and the data that a rollback replaced.
 //!
 //! A *packed* copy has neither `data` nor `image`, so older releases report it as missing. It has `blocks`, a hard link
-//! to the [`pool`] of its volume, and a complete [`map`] of its own, so it depends on no other directory. A packed
-//! volume is unpacked when its data is needed; a snapshot stays packed.
+//! to the [`pool`] of its volume, one to their [`checksums`], and a complete [`map`] of its own, so it depends on no
+//! other directory. A packed volume is unpacked when its data is needed; a snapshot stays packed.
 //!
 //! **Invariant: a block is written only into a hole, and before any map refers to it. It is freed only after the maps
 //! beside all of the pool's links have been read.**
 
 mod capture;
+mod checksums;
 mod collect;
 mod map;
 mod node;
 mod pool;
+mod read;
 mod rollback;
 mod runs;
 #[cfg(test)]
@@ -22,24 +24,29 @@ use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{statfs, syncfs};
 
-use crate::copy::round::Limits;
+use crate::copy::round::{Limits, Round};
 use crate::copy::{Staging, copy_error};
-use crate::files::{sync, sync_file_system};
+use crate::files::sync;
 use crate::image::IMAGE;
+use crate::integrity::Repair;
 use crate::persistent::DATA;
-use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, record};
+use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
 use capture::Capture;
 use map::{Index, Map};
 use pool::{Pool, PoolId};
-pub(crate) use unpack::Packed;
+pub(crate) use read::Packed;
 
 const POOL: &str = "blocks";
+const CHECKSUMS: &str = "checksums";
 pub(crate) const MAP: &str = "map";
 /// In the staged volume of a rollback, a recent map of the data to replace.
 const BASE_MAP: &str = "base-map";
+/// In the staged volume of a rollback, the name of its snapshot, for messages.
+const ORIGIN: &str = "origin";
 /// The file systems that have hard links, and punch and report holes exactly: ext4, XFS, btrfs and tmpfs.
 const FILE_SYSTEMS: [i128; 4] = [0xEF53, 0x5846_5342, 0x9123_683E, 0x0102_1994];
 
@@ -75,105 +82,95 @@ pub(crate) fn lock(dir: &Path) -> Result<File, VolumeError> {
 
 /// Removes the packed copy from a directory that has plain data.
 fn remove_packed(dir: &Path) -> Result<(), VolumeError> {
-    for path in [BASE_MAP, MAP, POOL].map(|name| dir.join(name)).iter().filter(|path| path.exists()) {
+    for path in [ORIGIN, BASE_MAP, MAP, CHECKSUMS, POOL]
+        .map(|name| dir.join(name))
+        .iter()
+        .filter(|path| path.exists())
+    {
         sync(dir)?;
         fs::remove_file(path).map_err(VolumeError::io("remove", path))?;
     }
     Ok(())
 }
 
-/// Writes the snapshot in the directory `from` to the new directory or image `to`, and syncs it. Only reads `from`.
-///
-/// # Errors
-///
-/// Fails if `from` has no map or is damaged, if `to` exists, or on an I/O error.
-pub fn extract(from: &Path, to: &Path) -> Result<(), VolumeError> {
-    if !is_packed(from) {
-        return Err(VolumeError::NotPacked { path: from.to_owned() });
-    }
-    unpack_to_new(from, to, 0).map_err(VolumeError::io("extract the snapshot to", to))?;
-    sync_file_system(to)
-}
-
-fn unpack_to_new(from: &Path, to: &Path, reserve: u64) -> io::Result<()> {
-    use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-    let packed = Packed::open(from)?;
-    match Index::new(&packed.pool, packed.map.clone())?.find(&packed.pool, b"")?.ok_or_else(damaged)?.size() {
-        Some(_) => drop(File::options().write(true).create_new(true).mode(0o600).open(to)?),
-        None => fs::DirBuilder::new().mode(0o700).create(to)?,
-    }
-    packed.unpack(to, &Limits::new(reserve, &NoWriters))
-}
-
-/// The plain data of a volume or snapshot, for reading. That of a packed copy is removed when this is dropped.
-#[derive(Debug)]
-pub struct Export {
-    /// The directory or image.
-    pub path: PathBuf,
-    _staging: Option<Staging>,
-}
-
 impl Volumes {
-    /// Returns the data of a volume or snapshot in any format.
-    ///
-    /// # Errors
-    ///
-    /// Fails like [`Volumes::data_path`], or if the disk has no space for a temporary copy.
-    pub fn export(&self, name: &str) -> Result<Export, VolumeError> {
-        let disk = self.locate(name)?;
-        let dir = disk.volume_dir(name)?;
-        // A pod may start on a PV at any time, so its data must be the real one.
-        let is_live = || {
-            storage_plan::copies::volume_of_copy(name) == name
-                && record::read(&dir).is_some_and(|spec| spec.snapshot.is_none())
-        };
-        if !is_packed(&dir) || is_live() {
-            return Ok(Export { path: disk.data_path(name)?, _staging: None });
-        }
-        let staging = Staging::new(&disk, name)?;
-        let path = staging.dir.join(DATA);
-        unpack_to_new(&dir, &path, disk.headroom()?).map_err(disk.unpack_error(name))?;
-        Ok(Export { path, _staging: Some(staging) })
-    }
-
     pub(crate) fn can_pack(&self) -> bool {
         statfs(&self.dir).is_ok_and(|stat| FILE_SYSTEMS.contains(&stat.f_type.into()))
     }
 
-    /// Returns the directory of a volume's latest packed snapshot on this disk, optionally within one pool.
-    fn latest_snapshot(&self, volume: &str, pool: Option<PoolId>) -> Option<PathBuf> {
-        let dirs =
-            [self.dir.clone(), self.trash_dir()].into_iter().flat_map(fs::read_dir).flatten().flatten();
-        let dirs = dirs
-            .map(|entry| entry.path())
-            .filter(|dir| is_packed(dir) && (pool.is_none() || pool == pool::id(dir)));
-        let snapshots = dirs.filter_map(|dir| {
-            Some((record::read(&dir)?.snapshot.filter(|source| source.volume == volume)?.taken_at, dir))
-        });
-        snapshots.max().map(|(_, dir)| dir)
+    /// Returns the handler for damage to the copy in `dir`. Damage to a staged volume is that of its snapshot.
+    pub(crate) fn repair(&self, dir: &Path) -> Repair {
+        let origin = fs::read_to_string(dir.join(ORIGIN)).map(|name| dir.with_file_name(name));
+        Repair::new(origin.as_deref().ok().filter(|origin| is_packed(origin)).unwrap_or(dir), self.findings())
     }
 
-    /// Starts a snapshot of a volume in `dir`. If the previous one is unreadable, it shares nothing.
+    pub(crate) fn open_packed(&self, dir: &Path) -> io::Result<Packed> {
+        Packed::open(dir, self.repair(dir))
+    }
+
+    /// Returns the directory of a volume's latest packed snapshot on this disk, optionally within one pool.
+    pub(crate) fn latest_snapshot(&self, volume: &str, pool: Option<PoolId>) -> Option<PathBuf> {
+        let is_usable = |dir: &Path| is_packed(dir) && (pool.is_none() || pool == pool::id(dir));
+        self.snapshots_of(volume).filter(|(_, dir)| is_usable(dir)).max().map(|(_, dir)| dir)
+    }
+
+    /// Opens a pool, after giving one of release 0.3 its checksums. All of its directories share those.
+    fn open_pool_to_write(&self, dir: &Path) -> io::Result<Pool> {
+        if !dir.join(CHECKSUMS).exists() {
+            let id = pool::id(dir);
+            match self.copy_dirs().find(|other| pool::id(other) == id && other.join(CHECKSUMS).exists()) {
+                Some(other) => fs::hard_link(other.join(CHECKSUMS), dir.join(CHECKSUMS))?,
+                None => pool::create_checksums(dir)?,
+            }
+            File::open(dir)?.sync_all()?;
+        }
+        Pool::open(dir)
+    }
+
+    /// Starts a snapshot in `dir`. If its `base` is unreadable, it shares nothing.
     pub(crate) fn start_capture<'a>(
         &self,
-        volume: &str,
+        base: Option<&Path>,
         dir: &Path,
         limits: Limits<'a>,
     ) -> io::Result<Capture<'a>> {
-        let share = |base: PathBuf| -> io::Result<_> {
-            let pool = Pool::open(&base, true)?;
-            let index = Index::new(&pool, Map::read(&base.join(MAP))?)?;
-            pool.link(dir).map(|()| (pool, index))
+        let open = |base: &Path| {
+            let pool = self.open_pool_to_write(base)?;
+            let index = Map::read(&base.join(MAP)).and_then(|map| Index::new(&pool, map));
+            if index.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
+                self.repair(base).fail_entries()?;
+            }
+            io::Result::Ok((pool, index?))
         };
-        let shared = self.latest_snapshot(volume, None).map(share).and_then(|shared| {
-            shared
-                .inspect_err(|error| tracing::warn!(%error, "cannot read the last snapshot of {volume}"))
-                .ok()
-        });
-        Ok(match shared {
-            Some((pool, index)) => Capture::new(pool, index, limits),
-            None => Capture::new(Pool::create(dir)?, Index::default(), limits),
-        })
+        if let Some(base) = base {
+            match open(base) {
+                Ok((pool, index)) => {
+                    pool.link(dir)?;
+                    return Ok(Capture::new(pool, index, self.repair(base), limits));
+                }
+                Err(error) => tracing::warn!(%error, "cannot share the blocks of {}", base.display()),
+            }
+        }
+        Ok(Capture::new(Pool::create(dir)?, Index::default(), self.repair(dir), limits))
+    }
+
+    /// Creates the packed snapshot `spec` from restored `data`. It shares blocks with the snapshot closest in time.
+    pub(crate) fn pack_restored(&self, spec: &VolumeSpec, data: &Path) -> Result<(), VolumeError> {
+        // Concurrent restores would each start a pool.
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let source = spec.snapshot.clone().unwrap_or_default();
+        let others = self.snapshots_of(&source.volume).filter(|(_, dir)| is_packed(dir));
+        let base = others.min_by_key(|(taken_at, _)| taken_at.abs_diff(source.taken_at)).map(|(_, dir)| dir);
+        let staging = Staging::new(self, &spec.name)?;
+        let limits = Limits::new(self.headroom()?, &NoWriters);
+        let pack = || {
+            let mut capture = self.start_capture(base.as_deref(), &staging.dir, limits)?.comparing_all();
+            capture.round(&Round::new(&fs_tree::Root::open(data)?, false))?;
+            capture.finish(&staging.dir.join(MAP))
+        };
+        pack().map_err(self.unpack_error(&spec.name))?;
+        self.finish(spec, &staging.dir, &staging.fd, &self.volume_dir(&spec.name)?)
     }
 
     /// Gives a volume its plain data, if it is packed. It may use the headroom, because pods may be waiting for it.
@@ -183,31 +180,58 @@ impl Volumes {
 
     /// Unpacks a volume on this disk, if that leaves `reserve` bytes free.
     pub(crate) fn unpack(&self, name: &str, reserve: u64) -> Result<(), VolumeError> {
+        self.unpack_for(name, reserve, &NoWriters)
+    }
+
+    fn unpack_for(&self, name: &str, reserve: u64, requester: &dyn Writers) -> Result<(), VolumeError> {
         let dir = self.volume_dir(name)?;
         if !dir.join(POOL).exists() {
             return Ok(());
         }
         let _lock = lock(&dir)?;
+        self.unpack_locked(name, reserve, requester)
+    }
+
+    /// The packed copy is given up only after its plain data has been read back.
+    fn unpack_locked(&self, name: &str, reserve: u64, requester: &dyn Writers) -> Result<(), VolumeError> {
+        let dir = self.volume_dir(name)?;
         let Some(spec) = self.read_record(name).filter(|spec| spec.snapshot.is_none()) else { return Ok(()) };
         if !is_packed(&dir) {
             return remove_packed(&dir);
         }
+        let error = self.unpack_error(name);
+        let packed = self.open_packed(&dir).map_err(&error)?;
+        let limits = Limits::new(if spec.backing == Backing::Image { 0 } else { reserve }, requester);
+        let install = |from: &Path, from_fd: &File, data: &Path| {
+            self.sync_unpacked(from, from_fd)?;
+            packed.verify_written(data).map_err(&error)?;
+            self.install(from, &spec, &dir)
+        };
+        if self.is_being_patched(name) {
+            let from = self.patching_dir(name);
+            let from_fd = File::open(&from).map_err(VolumeError::io("open", &from))?;
+            let data = self.open_data(&from, &spec)?;
+            packed.restore(&data, &limits).map_err(&error)?;
+            install(&from, &from_fd, &data)?;
+            return self.remove_patching_dir(name);
+        }
         let staging = Staging::new(self, name)?;
         let data = self.create_empty(&staging.dir, &spec)?;
-        let limits = Limits::new(if spec.backing == Backing::Image { 0 } else { reserve }, &NoWriters);
-        Packed::open(&dir)
-            .and_then(|packed| packed.unpack(&data, &limits))
-            .map_err(self.unpack_error(name))?;
-        self.install(&staging, &spec, &dir)
+        packed.unpack(&data, &limits).map_err(&error)?;
+        install(&staging.dir, &staging.fd, &data)
     }
 
-    /// Replaces the packed copy in `dir` with the equal plain data in `staging`.
-    fn install(&self, staging: &Staging, spec: &VolumeSpec, dir: &Path) -> Result<(), VolumeError> {
-        self.sync_image(&staging.dir)?;
-        self.close_image(&spec.name, &staging.dir)?;
-        syncfs(&staging.fd).map_err(VolumeError::io("sync", &staging.dir))?;
-        let data = dir.join(data_name(spec));
-        fs::rename(staging.dir.join(data_name(spec)), &data).map_err(VolumeError::io("create", &data))?;
+    fn sync_unpacked(&self, dir: &Path, dir_fd: &File) -> Result<(), VolumeError> {
+        self.sync_image(dir)?;
+        syncfs(dir_fd).map_err(VolumeError::io("sync", dir))
+    }
+
+    /// Replaces the packed copy in `dir` with the equal, synced data in `from`.
+    fn install(&self, from: &Path, spec: &VolumeSpec, dir: &Path) -> Result<(), VolumeError> {
+        self.close_image(&spec.name, from)?;
+        let name = data_name(spec);
+        sync(&from.join(name))?;
+        fs::rename(from.join(name), dir.join(name)).map_err(VolumeError::io("create", &dir.join(name)))?;
         remove_packed(dir)
     }
 

@@ -4,7 +4,7 @@ use std::ffi::CString;
 use std::io;
 
 use fs_tree::entry::{Entry, EntryKind, Meta, split_time};
-use fs_tree::{DirEntry, Mark};
+use fs_tree::{DirEntry, Mark, Proof};
 use prost::{Message, Oneof};
 
 use super::damaged;
@@ -91,7 +91,8 @@ impl Node {
         };
         let attributes =
             self.xattrs.chunks_exact(2).map(|pair| Ok((CString::new(&*pair[0])?, pair[1].clone())));
-        let (modified, accessed) = ((times[0], times[1]), Some((times[2], times[3])));
+        let modified = (times[0], times[1]);
+        let accessed = Some((times[2], times[3]));
         let meta = Meta {
             mode,
             user,
@@ -115,14 +116,12 @@ impl Node {
         if let Some(Kind::File(size)) = self.kind { Some(size) } else { None }
     }
 
-    pub(super) fn mark(&self) -> Option<Mark> {
-        self.mark.first_chunk().map(|&[history, sequence]| Mark { history, sequence })
-    }
-
-    /// Returns whether the version of the source file proves that it has not changed.
-    pub(super) fn is_current(&self, listed: &DirEntry<'_>) -> bool {
-        self.settled_at.map(Into::into) == Some(listed.version.ctime)
+    /// Returns the evidence that the content equals that of the source file.
+    pub(super) fn proof(&self, listed: &DirEntry<'_>) -> Proof {
+        let is_current = self.settled_at.map(Into::into) == Some(listed.version.ctime)
             && self.size() == Some(listed.version.size)
-            && self.times.starts_with(&<[i64; 2]>::from(split_time(listed.version.mtime)))
+            && self.times.starts_with(&<[i64; 2]>::from(split_time(listed.version.mtime)));
+        let mark = self.mark.first_chunk().map(|&[history, sequence]| Mark { history, sequence });
+        Proof { is_current, mark }
     }
 }

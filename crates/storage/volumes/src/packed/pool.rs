@@ -1,21 +1,25 @@
-//! The sparse file that holds the blocks of all snapshots of one volume. Its holes are its free space.
+//! The sparse file that holds the blocks of all snapshots of one volume. Its holes are its free space, unless they
+//! have a checksum: such a block has been lost, and other data in its place would pass for it.
 //!
 //! Readers and writers hold a shared lock on it. Blocks are freed under an exclusive lock, or by the writer that added
 //! them and has not put them in its map.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, SeekFrom, fadvise, fallocate, linkat, seek};
 use rustix::io::Errno;
 
+use super::checksums::BlockChecksums;
 use super::runs::{self, BLOCK, BlockSet, HOLE};
-use super::{POOL, fd_path};
+use super::{CHECKSUMS, POOL, fd_path};
+use crate::copy::round::CHUNK_BYTES;
+use crate::integrity::{UNKNOWN, checksum};
 
 /// The start of the first block, which no file uses.
 const HEADER: &[u8] = b"stead snapshot blocks 1\n";
@@ -36,46 +40,88 @@ pub(super) fn id(dir: &Path) -> Option<PoolId> {
     fs::metadata(dir.join(POOL)).ok().map(|found| (found.dev(), found.ino()))
 }
 
+/// A block that fails its checksum, or cannot be read.
+pub(super) struct BadBlock {
+    /// The position among the blocks that were requested.
+    pub(super) index: u64,
+    pub(super) address: u64,
+}
+
+/// Opens a file for repairs too, unless it is read-only.
+fn open(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).open(path).or_else(|_| File::open(path))
+}
+
+fn create(path: &Path) -> io::Result<File> {
+    File::options().read(true).write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Gives a directory with a pool of release 0.3 an empty file of checksums.
+pub(super) fn create_checksums(dir: &Path) -> io::Result<()> {
+    create(&dir.join(CHECKSUMS)).map(drop)
+}
+
 /// An open, locked pool.
 pub(super) struct Pool {
     pub(super) file: File,
+    pub(super) checksums: BlockChecksums,
     pub(super) id: PoolId,
     clean_links: Arc<Mutex<Option<u64>>>,
     /// The address from which holes are searched.
-    next: Cell<u64>,
-    /// The blocks that this handle has written.
-    pub(super) added: RefCell<BlockSet>,
+    next: AtomicU64,
+    added: Mutex<BlockSet>,
 }
 
 impl Pool {
-    fn new(file: File) -> io::Result<Self> {
+    fn new(file: File, dir: &Path) -> io::Result<Self> {
         let id = file.metadata().map(|found| (found.dev(), found.ino()))?;
         fadvise(&file, 0, None, Advice::Random)?;
+        let checksums = match open(&dir.join(CHECKSUMS)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => BlockChecksums(None),
+            opened => BlockChecksums(Some(opened?)),
+        };
         let clean_links = Arc::clone(lock(&CLEAN_LINKS).entry(id).or_default());
-        Ok(Self { file, id, clean_links, next: Cell::new(1), added: RefCell::default() })
+        Ok(Self { file, checksums, id, clean_links, next: AtomicU64::new(1), added: Mutex::default() })
     }
 
     pub(super) fn create(dir: &Path) -> io::Result<Self> {
-        let pool = Self::new(
-            File::options().read(true).write(true).create_new(true).mode(0o600).open(dir.join(POOL))?,
-        )?;
+        create_checksums(dir)?;
+        let pool = Self::new(create(&dir.join(POOL))?, dir)?;
         pool.file.lock_shared()?;
         pool.file.write_all_at(HEADER, 0)?;
         pool.set_clean(1);
         Ok(pool)
     }
 
-    pub(super) fn open(dir: &Path, is_writable: bool) -> io::Result<Self> {
-        let pool = Self::new(File::options().read(true).write(is_writable).open(dir.join(POOL))?)?;
+    pub(super) fn open(dir: &Path) -> io::Result<Self> {
+        let pool = Self::new(open(&dir.join(POOL))?, dir)?;
         pool.file.lock_shared()?;
         Ok(pool)
     }
 
     /// Locks a pool exclusively, if it may have unused blocks and is not in use.
     pub(super) fn open_to_collect(dir: &Path) -> io::Result<Option<Self>> {
-        let pool = Self::new(File::options().read(true).write(true).open(dir.join(POOL))?)?;
+        let pool = Self::new(open(&dir.join(POOL))?, dir)?;
         let is_clean = *lock(&pool.clean_links) == Some(pool.file.metadata()?.nlink());
         Ok((!is_clean && pool.file.try_lock().is_ok()).then_some(pool))
+    }
+
+    /// Returns the blocks that this handle has written.
+    pub(super) fn added(&self) -> MutexGuard<'_, BlockSet> {
+        lock(&self.added)
+    }
+
+    fn files(&self) -> impl Iterator<Item = &File> {
+        [&self.file].into_iter().chain(&self.checksums.0)
+    }
+
+    /// Starts to write the new blocks, and has the others read from the disk.
+    pub(super) fn drop_cache(&self) {
+        self.files().for_each(fs_tree::drop_cache);
+    }
+
+    pub(super) fn sync(&self) -> io::Result<()> {
+        self.files().try_for_each(File::sync_all)
     }
 
     pub(super) fn set_clean(&self, links: u64) {
@@ -85,21 +131,73 @@ impl Pool {
     /// Links the pool into another directory.
     pub(super) fn link(&self, dir: &Path) -> io::Result<()> {
         lock(&self.clean_links).iter_mut().for_each(|links| *links += 1);
-        Ok(linkat(CWD, fd_path(&self.file), CWD, dir.join(POOL), AtFlags::SYMLINK_FOLLOW)?)
+        for (file, name) in self.files().zip([POOL, CHECKSUMS]) {
+            linkat(CWD, fd_path(file), CWD, dir.join(name), AtFlags::SYMLINK_FOLLOW)?;
+        }
+        Ok(())
     }
 
-    /// Fills `buffer` with whole blocks.
-    pub(super) fn read(&self, runs: &[u64], mut buffer: &mut [u8]) -> io::Result<()> {
-        for run in runs.chunks_exact(2) {
-            let part = buffer.split_off_mut(..(run[0] * BLOCK) as usize).ok_or_else(super::damaged)?;
-            if run[1] == HOLE {
+    /// Fills the start of `buffer` with whole blocks, and returns those that are damaged. Without checksums, only
+    /// lost and unreadable blocks are found.
+    pub(super) fn read_checked(
+        &self,
+        runs: &[u64],
+        mut buffer: &mut [u8],
+        has_checksums: bool,
+    ) -> io::Result<Vec<BadBlock>> {
+        let mut damaged = Vec::new();
+        let mut first = 0;
+        for &[count, address] in runs.as_chunks().0 {
+            let part = buffer.split_off_mut(..(count * BLOCK) as usize).ok_or_else(super::damaged)?;
+            first += count;
+            if address == HOLE {
                 blocks::clear(part);
                 continue;
             }
-            self.file.read_exact_at(part, run[1] * BLOCK)?;
-            // Zeros are never stored, so the block has been lost.
-            if part.chunks(BLOCK as usize).any(blocks::is_zero) {
-                return Err(super::damaged());
+            let is_read = self.file.read_exact_at(part, address * BLOCK).is_ok();
+            let known = has_checksums.then(|| self.checksums.get(address..address + count));
+            for (number, block) in (0..count).zip(part.chunks_mut(BLOCK as usize)) {
+                if !is_read && self.file.read_exact_at(block, (address + number) * BLOCK).is_err() {
+                    blocks::clear(block);
+                }
+                let is_intact = match &known {
+                    Some(known) => known[number as usize] == checksum(block),
+                    // Zeros are never stored.
+                    None => !blocks::is_zero(block),
+                };
+                if !is_intact {
+                    damaged.push(BadBlock { index: first - count + number, address: address + number });
+                }
+            }
+        }
+        Ok(damaged)
+    }
+
+    /// Replaces a damaged block, in `stored` and on the disk, if `live` proves to be its content.
+    pub(super) fn repair(&self, address: u64, stored: &mut [u8], live: &[u8]) -> bool {
+        // Two independent copies that agree show that the damage is in the checksum.
+        let agree = stored == live && !blocks::is_zero(live);
+        if !agree && self.checksums.get(address..address + 1) != [checksum(live)] {
+            return false;
+        }
+        stored.copy_from_slice(live);
+        let written = self.file.write_all_at(live, address * BLOCK);
+        if let Err(error) =
+            written.and_then(|()| self.checksums.set(address, live)).and_then(|()| self.sync())
+        {
+            tracing::warn!(%error, "cannot store the repaired block of a snapshot");
+        }
+        true
+    }
+
+    /// Reads the blocks that this handle has written and synced back from the disk.
+    pub(super) fn verify_added(&self) -> io::Result<()> {
+        self.drop_cache();
+        let mut buffer = vec![0; CHUNK_BYTES as usize];
+        let added = self.added();
+        for part in added.ranges().flat_map(|range| fs_tree::split(range, CHUNK_BYTES / BLOCK)) {
+            if !self.read_checked(&[part.end - part.start, part.start], &mut buffer, true)?.is_empty() {
+                return Err(io::Error::other("a block differs from what was written: check the disk"));
             }
         }
         Ok(())
@@ -121,13 +219,17 @@ impl Pool {
     fn fill_hole(&self, data: &[u8], count: u64) -> io::Result<(u64, u64)> {
         let _guard = lock(&self.clean_links);
         loop {
-            let from = self.next.get() * BLOCK;
+            let from = self.next.load(Ordering::Relaxed) * BLOCK;
             let start = self.seek(SeekFrom::Hole(from), from)?.div_ceil(BLOCK);
             let count = count.min(self.seek(SeekFrom::Data(start * BLOCK), u64::MAX)? / BLOCK - start);
-            self.next.set(start + count.max(1));
+            let known = self.checksums.get(start..start + count);
+            let count = known.iter().take_while(|known| **known == UNKNOWN).count() as u64;
+            self.next.store(start + count.max(1), Ordering::Relaxed);
             if count > 0 {
-                self.added.borrow_mut().set(start..start + count, true);
-                self.file.write_all_at(&data[..(count * BLOCK) as usize], start * BLOCK)?;
+                let data = &data[..(count * BLOCK) as usize];
+                self.added().set(start..start + count, true);
+                self.file.write_all_at(data, start * BLOCK)?;
+                self.checksums.set(start, data)?;
                 return Ok((count, start));
             }
         }
@@ -143,8 +245,11 @@ impl Pool {
     /// Returns the blocks to the file system, and syncs the pool.
     pub(super) fn free(&self, unused: &BlockSet) -> io::Result<()> {
         for range in unused.ranges() {
-            let (start, end) = (range.start * BLOCK, range.end * BLOCK);
+            let start = range.start * BLOCK;
+            let end = range.end * BLOCK;
             let _guard = lock(&self.clean_links);
+            self.checksums.clear(range.clone())?;
+            self.added().set(range, false);
             if self.seek(SeekFrom::Data(start), u64::MAX)? < end {
                 fallocate(
                     &self.file,
@@ -158,7 +263,7 @@ impl Pool {
         // This releases the space that XFS reserves after the end of a growing file.
         self.file.set_len(self.file.metadata()?.len())?;
         drop(guard);
-        self.file.sync_all()
+        self.sync()
     }
 }
 

@@ -1,62 +1,191 @@
-//! Builds the staged volume of a rollback from the live volume's own files, which costs only their difference.
+//! Gives a volume the content of a packed copy. Both ways verify that copy while the pods still run.
 //!
-//! The staged volume starts as a packed copy. The commit packs the live volume too, takes its files, patches them in
-//! the staging directory, and gives them to the staged volume. Both volumes are complete at every step, so after an
-//! interruption either one is simply unpacked.
+//! If the disk has the space, the copy is unpacked beside the volume, and the commit only exchanges the two. Otherwise
+//! the volume is *patched*. It is first packed too, by comparing its content with the pool, which stores only the
+//! difference. That packed copy is the undo journal. The commit then:
+//!
+//! 1. adds the last changes to it, and makes it the volume's map;
+//! 2. moves the volume's files to `.patching`, and writes the blocks that differ;
+//! 3. exchanges the two packed copies, which is the commit point;
+//! 4. moves the files back.
+//!
+//! After a failure or a crash, unpacking the volume compares the files in `.patching` with whichever map it then has.
 
-use std::path::Path;
-use std::{fs, io};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use fs_tree::Root;
 
 use super::capture::Capture;
 use super::map::{Index, Map};
-use super::pool::Pool;
-use super::{BASE_MAP, MAP, Packed, data_name, is_packed, remove_packed};
+use super::{BASE_MAP, MAP, ORIGIN, data_name, is_packed, remove_packed};
 use crate::copy::Staging;
 use crate::copy::round::{Limits, Round};
-use crate::files::sync;
-use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes};
+use crate::files::{ensure_dir, entries, sync};
+use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
+
+/// The directory with the files of the volumes that are being patched.
+const PATCHING_DIR: &str = ".patching";
+
+/// The way to replace a volume's data.
+#[derive(Debug, PartialEq, Eq)]
+enum Method {
+    Unpack,
+    Patch,
+    /// Neither fits without this many more bytes.
+    Neither(u64),
+}
+
+/// Chooses between a copy and a patch of the given sizes. `patch_bytes` is costly, and `None` if a patch is impossible.
+///
+/// A copy is preferred if it takes at most half of the space, which other volumes of the group may need too.
+fn choose<E>(
+    available: u64,
+    copy_bytes: u64,
+    patch_bytes: impl FnOnce() -> Result<Option<u64>, E>,
+) -> Result<Method, E> {
+    if copy_bytes <= available / 2 {
+        return Ok(Method::Unpack);
+    }
+    Ok(match patch_bytes()?.filter(|bytes| *bytes < copy_bytes) {
+        Some(bytes) if bytes <= available => Method::Patch,
+        None if copy_bytes <= available => Method::Unpack,
+        smaller => Method::Neither(smaller.unwrap_or(copy_bytes) - available),
+    })
+}
+
+/// A volume whose files have been patched, and wait in `.patching` for the exchange.
+pub(crate) struct Patched {
+    _staged_lock: File,
+}
 
 impl Volumes {
     /// Creates a staged volume on this disk from a snapshot, sharing its blocks if possible.
-    pub(crate) fn stage_snapshot(&self, staged: &VolumeSpec, snapshot: &str) -> Result<(), VolumeError> {
-        let (from, dir) = (self.volume_dir(snapshot)?, self.volume_dir(&staged.name)?);
+    pub(crate) fn stage_snapshot(
+        &self,
+        staged: &VolumeSpec,
+        snapshot: &str,
+        requester: &dyn Writers,
+    ) -> Result<(), VolumeError> {
+        let from = self.volume_dir(snapshot)?;
+        let dir = self.volume_dir(&staged.name)?;
         if is_packed(&dir) {
             return Ok(());
         }
         if dir.exists() || !is_packed(&from) || self.describe(snapshot)?.is_device() != staged.is_device() {
-            return self.copy(staged, snapshot, &NoWriters).map(drop);
+            return self.copy(staged, snapshot, requester).map(drop);
         }
         let staging = Staging::new(self, &staged.name)?;
-        let share = |packed: Packed| {
-            packed.map.for_each(&packed.pool, |_| Ok(()))?;
+        let share = || {
+            let packed = self.open_packed(&from)?;
             packed.pool.link(&staging.dir)?;
+            fs::write(staging.dir.join(ORIGIN), snapshot)?;
             packed.map.write(&staging.dir.join(MAP))
         };
-        Packed::open(&from).and_then(share).map_err(self.unpack_error(snapshot))?;
+        share().map_err(self.unpack_error(snapshot))?;
         self.finish(staged, &staging.dir, &staging.fd, &dir)
     }
 
-    /// Does the slow part of the commit of a packed volume, while pods still run.
-    pub(crate) fn prepare_exchange(&self, volume: &str, staged: &str) -> Result<(), VolumeError> {
+    /// Verifies a packed staged volume, and does the slow part of its commit. It does not change `volume`.
+    pub(crate) fn prepare_exchange(
+        &self,
+        volume: &str,
+        staged: &str,
+        requester: &dyn Writers,
+    ) -> Result<(), VolumeError> {
         let dir = self.volume_dir(staged)?;
-        if self.can_patch(volume, staged) {
-            let prepared = self.pack_live(volume, &dir, true).and_then(|map| self.check_patch(staged, &map));
-            let Err(error) = prepared else { return Ok(()) };
-            tracing::warn!(%error, "the rollback of volume {volume} needs a full copy");
+        if !is_packed(&dir) {
+            return Ok(());
         }
-        self.unpack(staged, self.headroom()?)
-    }
-
-    /// Gives a staged volume its plain data, which may leave `volume` packed. The caller has locked `volume`.
-    pub(crate) fn unpack_staged(&self, volume: &str, staged: &str) -> Result<(), VolumeError> {
-        if self.can_patch(volume, staged) {
-            match self.patch(volume, staged) {
-                Err(error @ VolumeError::InUse { .. }) => return Err(error),
-                Err(error) => tracing::warn!(%error, "the rollback of volume {volume} needs a full copy"),
-                Ok(()) => {}
+        // A commit relies on this map only if the last verification has passed.
+        if fs::remove_file(dir.join(BASE_MAP)).is_ok() {
+            sync(&dir)?;
+        }
+        let spec = self.describe(staged)?;
+        let wanted = self.open_packed(&dir).map_err(self.unpack_error(staged))?;
+        let copy_bytes =
+            if spec.backing == Backing::Image { spec.capacity_bytes } else { wanted.map.data_bytes };
+        let headroom = self.headroom()?;
+        let available = self.space()?.available.saturating_sub(headroom);
+        let limits = Limits::new(headroom, requester);
+        let patch_bytes = || {
+            let estimate = || self.estimate_patch(volume, &dir, &wanted.map, requester);
+            self.can_patch(volume, staged).then(estimate).transpose()
+        };
+        match choose(available, copy_bytes, patch_bytes)? {
+            Method::Unpack => self.unpack_for(staged, headroom, requester),
+            Method::Neither(missing) => {
+                Err(VolumeError::NoSpaceForRollback { missing, path: self.dir.clone() })
+            }
+            Method::Patch => {
+                wanted.verify(&limits).map_err(self.unpack_error(staged))?;
+                let root = self.open_live(volume)?;
+                let pack = || {
+                    let mut capture = self.start_undo(volume, &dir, limits)?.comparing_all();
+                    capture.round(&Round::new(&root, true))?;
+                    capture.finish_verified(&dir.join(BASE_MAP))
+                };
+                pack().map_err(self.unpack_error(volume))
             }
         }
-        self.unpack(staged, if is_packed(&self.dir.join(volume)) { 0 } else { self.headroom()? })
+    }
+
+    /// Gives a staged volume its plain data, or else patches the files of `volume`, which the caller has locked.
+    pub(crate) fn unpack_or_patch(&self, volume: &str, staged: &str) -> Result<Option<Patched>, VolumeError> {
+        if self.is_being_patched(volume) {
+            self.unpack_locked(volume, 0, &NoWriters)?;
+        }
+        let is_prepared = || {
+            let base = Map::read(&self.dir.join(staged).join(BASE_MAP));
+            self.can_patch(volume, staged) && base.is_ok_and(|base| base.has_checksums)
+        };
+        if !is_prepared() {
+            self.prepare_exchange(volume, staged, &NoWriters)?;
+        }
+        if !is_prepared() {
+            return self.unpack(staged, self.headroom()?).map(|()| None);
+        }
+        let patched = Patched { _staged_lock: super::lock(&self.volume_dir(staged)?)? };
+        match self.patch(volume, staged) {
+            Ok(()) => Ok(Some(patched)),
+            Err(error) => self.unpack_locked(volume, 0, &NoWriters).and(Err(error)),
+        }
+    }
+
+    /// Returns the patched files to a volume that has been exchanged.
+    pub(crate) fn finish_patch(&self, volume: &str, _patched: &Patched) -> Result<(), VolumeError> {
+        let dir = self.volume_dir(volume)?;
+        let spec = self.describe(volume)?;
+        self.install(&self.patching_dir(volume), &spec, &dir)?;
+        self.remove_patching_dir(volume)
+    }
+
+    pub(super) fn patching_dir(&self, volume: &str) -> PathBuf {
+        self.dir.join(PATCHING_DIR).join(volume)
+    }
+
+    pub(super) fn is_being_patched(&self, volume: &str) -> bool {
+        let has_files = |spec: VolumeSpec| self.patching_dir(volume).join(data_name(&spec)).exists();
+        is_packed(&self.dir.join(volume)) && self.read_record(volume).is_some_and(has_files)
+    }
+
+    pub(super) fn remove_patching_dir(&self, volume: &str) -> Result<(), VolumeError> {
+        let dir = self.patching_dir(volume);
+        self.close_image(volume, &dir)?;
+        crate::tear_down(&dir)
+    }
+
+    /// Removes the patched files of volumes that have been deleted or replaced since, and so have a complete copy.
+    pub(crate) fn remove_abandoned_patches(&self) -> Result<(), VolumeError> {
+        for volume in entries(&self.dir.join(PATCHING_DIR)).unwrap_or_default() {
+            let dir = File::open(self.dir.join(&volume));
+            let is_in_use = dir.as_ref().is_ok_and(|dir| dir.try_lock().is_err());
+            if !is_in_use && !self.is_being_patched(&volume) {
+                self.remove_patching_dir(&volume)?;
+            }
+        }
+        Ok(())
     }
 
     fn can_patch(&self, volume: &str, staged: &str) -> bool {
@@ -69,52 +198,100 @@ impl Volumes {
             })
     }
 
-    /// Packs a volume into the pool of the staged volume. Only a volume that is not live gets the map itself.
-    fn pack_live(&self, volume: &str, staged_dir: &Path, is_live: bool) -> Result<Map, VolumeError> {
-        let (dir, limits) = (self.volume_dir(volume)?, Limits::new(self.headroom()?, &NoWriters));
-        let root = self.tracked_root(&self.open_data(&dir, &self.describe(volume)?)?)?;
+    fn open_live(&self, volume: &str) -> Result<Root, VolumeError> {
         self.flush_device(volume)?;
-        let pack = || -> io::Result<Map> {
-            let pool = Pool::open(staged_dir, true)?;
-            let latest =
-                || self.latest_snapshot(volume, Some(pool.id)).unwrap_or(staged_dir.to_owned()).join(MAP);
-            let base =
-                Index::new(&pool, Map::read(&staged_dir.join(BASE_MAP)).or_else(|_| Map::read(&latest()))?)?;
-            let path =
-                if is_live { staged_dir.join(BASE_MAP) } else { pool.link(&dir).map(|()| dir.join(MAP))? };
-            let mut capture = Capture::new(pool, base, limits);
-            capture.round(&Round::new(&root, is_live))?;
-            capture.finish(&path)?;
-            Map::read(&path)
-        };
-        pack().map_err(self.unpack_error(volume))
+        self.tracked_root(&self.open_data(&self.volume_dir(volume)?, &self.describe(volume)?)?)
     }
 
-    /// Checks that the disk has space for a directory to grow from `current` to the staged volume.
-    fn check_patch(&self, staged: &str, current: &Map) -> Result<(), VolumeError> {
-        let wanted = Map::read(&self.dir.join(staged).join(MAP)).map_err(self.unpack_error(staged))?;
-        match (self.describe(staged)?.backing, wanted.data_bytes.saturating_sub(current.data_bytes)) {
-            (Backing::Directory, growth @ 1..) => self.check_space(staged, growth),
-            _ => Ok(()),
-        }
+    /// Starts to pack a volume into the pool of the staged volume.
+    fn start_undo<'a>(&self, volume: &str, staged_dir: &Path, limits: Limits<'a>) -> io::Result<Capture<'a>> {
+        let pool = self.open_pool_to_write(staged_dir)?;
+        let latest = self.latest_snapshot(volume, Some(pool.id));
+        let read = |dir: &Path, name| Ok((dir.to_owned(), Index::new(&pool, Map::read(&dir.join(name))?)?));
+        let (dir, base) = read(staged_dir, BASE_MAP)
+            .or_else(|error: io::Error| read(&latest.ok_or(error)?, MAP))
+            .or_else(|_| read(staged_dir, MAP))?;
+        Ok(Capture::new(pool, base, self.repair(&dir), limits))
+    }
+
+    /// Returns the space for the undo journal, and for the growth of a directory.
+    fn estimate_patch(
+        &self,
+        volume: &str,
+        staged_dir: &Path,
+        wanted: &Map,
+        requester: &dyn Writers,
+    ) -> Result<u64, VolumeError> {
+        let root = self.open_live(volume)?;
+        let is_directory = self.describe(volume)?.backing == Backing::Directory;
+        let estimate = || {
+            let listing = root.scan(true)?;
+            let used: u64 =
+                listing.items().map(|item| item.data_bytes().next_multiple_of(super::runs::BLOCK)).sum();
+            let growth = if is_directory { wanted.data_bytes.saturating_sub(used) } else { 0 };
+            let capture = self.start_undo(volume, staged_dir, Limits::new(0, requester))?;
+            Ok(capture.estimate(&Round::new(&root, true), &listing)? + growth)
+        };
+        estimate().map_err(self.unpack_error(volume))
     }
 
     fn patch(&self, volume: &str, staged: &str) -> Result<(), VolumeError> {
-        let (live_dir, staged_dir, spec) =
-            (self.volume_dir(volume)?, self.volume_dir(staged)?, self.describe(staged)?);
-        let _lock = super::lock(&staged_dir)?;
-        let wanted = Packed::open(&staged_dir).map_err(self.unpack_error(staged))?;
+        let live_dir = self.volume_dir(volume)?;
+        let staged_dir = self.volume_dir(staged)?;
+        let spec = self.describe(staged)?;
+        let wanted = self.open_packed(&staged_dir).map_err(self.unpack_error(staged))?;
         remove_packed(&live_dir)?;
-        let current = self.pack_live(volume, &staged_dir, false)?;
-        self.check_patch(staged, &current)?;
+        self.remove_patching_dir(volume)?;
+        let root = self.open_live(volume)?;
+        let limits = Limits::new(self.headroom()?, &NoWriters);
+        let pack = || {
+            let mut capture = self.start_undo(volume, &staged_dir, limits)?;
+            self.open_pool_to_write(&staged_dir)?.link(&live_dir)?;
+            capture.round(&Round::new(&root, false))?;
+            capture.finish_verified(&live_dir.join(MAP))?;
+            Map::read(&live_dir.join(MAP))
+        };
+        let current = pack().map_err(self.unpack_error(volume))?;
+        drop(root);
+        if spec.backing == Backing::Directory && wanted.map.data_bytes > current.data_bytes {
+            self.check_space(volume, wanted.map.data_bytes - current.data_bytes)?;
+        }
         self.close_image(volume, &live_dir)?;
-        let (staging, name) = (Staging::new(self, staged)?, data_name(&spec));
-        fs::rename(live_dir.join(name), staging.dir.join(name))
-            .map_err(VolumeError::io("rename", &live_dir))?;
+        let dir = self.patching_dir(volume);
+        for created in [&self.dir.join(PATCHING_DIR), &dir] {
+            ensure_dir(created, 0o700)?;
+            sync(created.parent().unwrap_or(created))?;
+        }
+        // Writeback errors are reliably reported only to descriptors that were already open.
+        let dir_fd = File::open(&dir).map_err(VolumeError::io("open", &dir))?;
+        let name = data_name(&spec);
+        fs::rename(live_dir.join(name), dir.join(name)).map_err(VolumeError::io("rename", &live_dir))?;
+        sync(&dir)?;
         sync(&live_dir)?;
-        self.assign_project(&staging.dir, &spec)?;
-        let data = self.open_data(&staging.dir, &spec)?;
+        self.assign_project(&dir, &spec)?;
+        let data = self.open_data(&dir, &spec)?;
         wanted.patch(&data, current, &Limits::new(0, &NoWriters)).map_err(self.unpack_error(staged))?;
-        self.install(&staging, &spec, &staged_dir)
+        self.sync_unpacked(&dir, &dir_fd)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_is_preferred_while_it_leaves_space() {
+        for (copy_bytes, patch_bytes, expected) in [
+            (15, Some(1), Method::Unpack),
+            (20, Some(1), Method::Patch),
+            (20, Some(25), Method::Unpack),
+            (30, None, Method::Unpack),
+            (100, Some(30), Method::Patch),
+            (100, Some(42), Method::Neither(12)),
+            (40, Some(300), Method::Neither(10)),
+            (100, None, Method::Neither(70)),
+        ] {
+            assert_eq!(choose(30, copy_bytes, || Ok::<_, ()>(patch_bytes)), Ok(expected));
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// The size of a block.
-pub(super) const BLOCK: u64 = 4096;
+pub(super) const BLOCK: u64 = crate::integrity::PAGE;
 /// The address of blocks that have only zeros, and are not stored.
 pub(super) const HOLE: u64 = 0;
 
@@ -25,6 +25,18 @@ pub(super) fn stored(runs: &[u64]) -> impl Iterator<Item = Range<u64>> {
     runs.chunks_exact(2).filter(|run| run[1] != HOLE).map(|run| run[1]..run[1] + run[0])
 }
 
+/// Returns the stored blocks of a file in pieces of at most `limit`, each with the address of its first block.
+pub(super) fn pieces(runs: &[u64], limit: u64) -> impl Iterator<Item = (Range<u64>, u64)> {
+    let placed = runs.as_chunks().0.iter().scan(0, |end, &[count, address]| {
+        *end += count;
+        Some((*end - count..*end, address))
+    });
+    placed.filter(|(_, address)| *address != HOLE).flat_map(move |(blocks, address)| {
+        let start = blocks.start;
+        fs_tree::split(blocks, limit).map(move |piece| (piece.clone(), address + (piece.start - start)))
+    })
+}
+
 /// Looks up blocks in ascending order. A hole follows the end of the file.
 pub(super) struct Cursor<'r> {
     runs: &'r [u64],
@@ -43,7 +55,8 @@ impl<'r> Cursor<'r> {
             if blocks.start < end {
                 return (end.min(blocks.end) - blocks.start, advance(*address, blocks.start - self.start));
             }
-            (self.runs, self.start) = (rest, end);
+            self.runs = rest;
+            self.start = end;
         }
         (blocks.end - blocks.start, HOLE)
     }
@@ -59,7 +72,7 @@ impl<'r> Cursor<'r> {
 }
 
 /// A set of addresses.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct BlockSet(Vec<u64>);
 
 impl BlockSet {
@@ -67,8 +80,8 @@ impl BlockSet {
         self.0.resize(self.0.len().max(blocks.end.div_ceil(64) as usize), 0);
         while !blocks.is_empty() {
             let count = (blocks.end - blocks.start).min(64 - blocks.start % 64);
-            let (word, mask) =
-                (&mut self.0[blocks.start as usize / 64], u64::MAX >> (64 - count) << (blocks.start % 64));
+            let word = &mut self.0[blocks.start as usize / 64];
+            let mask = u64::MAX >> (64 - count) << (blocks.start % 64);
             *word = if is_member { *word | mask } else { *word & !mask };
             blocks.start += count;
         }

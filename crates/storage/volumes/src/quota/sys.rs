@@ -61,7 +61,8 @@ struct State {
 ///
 /// `T` must be the structure that `command` reads or writes.
 unsafe fn quotactl<T>(file: &File, command: u32, project: u32, argument: &mut T) -> io::Result<()> {
-    let (command, argument) = (command << 8 | PRJQUOTA, std::ptr::from_mut(argument));
+    let command = command << 8 | PRJQUOTA;
+    let argument = std::ptr::from_mut(argument);
     // SAFETY: the descriptor is open, and the caller guarantees the type behind the exclusive pointer.
     let result =
         unsafe { libc::syscall(libc::SYS_quotactl_fd, file.as_raw_fd(), command, project, argument) };

@@ -189,7 +189,8 @@ fn disk_failure_during_delete_or_undelete_loses_no_volume() {
             };
             assert!(matches!(failure, Err(VolumeError::Io { .. })), "{failure:?}");
             disk.repair();
-            let (listed, trash) = (disk.volumes().list().unwrap(), disk.volumes().trash().unwrap());
+            let listed = disk.volumes().list().unwrap();
+            let trash = disk.volumes().trash().unwrap();
             assert_eq!(
                 (listed.len(), trash.len()),
                 if is_undelete { (0, 1) } else { (1, 0) },

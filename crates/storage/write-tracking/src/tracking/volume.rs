@@ -72,8 +72,7 @@ impl Tracker for VolumeTracker {
         })
     }
 
-    fn report_missed_write(&self, file: &OpenFile, offset: u64) {
+    fn report_missed_write(&self, _: &OpenFile, _: u64) {
         self.tracking.stop(self.device, &mut lock(&self.slot));
-        self.tracking.record_missed_write(&self.data, file, offset);
     }
 }

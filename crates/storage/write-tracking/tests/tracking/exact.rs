@@ -9,12 +9,14 @@ use crate::sys::{self, Aio, Mapping};
 
 /// Writes single blocks in each way. Small writes create the file, because a large folio is written as a whole.
 pub(crate) fn check_writes(disk: &Disk) {
-    let (tracker, mut replica) = (disk.tracker(), Replica::new(disk.path("mnt/file")));
+    let tracker = disk.tracker();
+    let mut replica = Replica::new(disk.path("mnt/file"));
     disk.run("dd if=/dev/urandom of=mnt/file bs=4096 count=256");
     let file = disk.open("mnt/file");
     assert_eq!(replica.sync(&*tracker), None);
     assert_eq!(replica.sync(&*tracker), Some(vec![]));
-    let (mapping, mut aio) = (Mapping::new(&file, 0, SIZE), Aio::new());
+    let mapping = Mapping::new(&file, 0, SIZE);
+    let mut aio = Aio::new();
     for byte in [2, 3] {
         file.write_all_at(&[byte; 2], 64 * BLOCK - 1).unwrap();
         mapping.write(70 * BLOCK, &[byte]);
@@ -31,7 +33,8 @@ pub(crate) fn check_writes(disk: &Disk) {
 
 /// Lets a copy read states that are then undone without a write.
 pub(crate) fn check_undone_changes(disk: &Disk) {
-    let (tracker, file) = (disk.tracker(), disk.create("mnt/undone"));
+    let tracker = disk.tracker();
+    let file = disk.create("mnt/undone");
     file.set_len(2 * SIZE).unwrap();
     let check = |change: &dyn Fn(), undo: &dyn Fn()| {
         let mut replica = Replica::new(disk.path("mnt/undone"));
@@ -39,10 +42,8 @@ pub(crate) fn check_undone_changes(disk: &Disk) {
         undo();
         replica.sync(&*tracker).is_some()
     };
-    let (fill, apply) = (
-        || file.write_all_at(&[7], SIZE).unwrap(),
-        |mode, offset| fallocate(&file, mode, offset, BLOCK).unwrap(),
-    );
+    let fill = || file.write_all_at(&[7], SIZE).unwrap();
+    let apply = |mode, offset| fallocate(&file, mode, offset, BLOCK).unwrap();
     assert!(check(&fill, &|| apply(Mode::PUNCH_HOLE | Mode::KEEP_SIZE, SIZE)));
     assert!(check(&fill, &|| apply(Mode::ZERO_RANGE, SIZE)));
     assert!(check(&fill, &|| file.set_len(SIZE).and_then(|()| file.set_len(2 * SIZE)).unwrap()));
@@ -55,8 +56,9 @@ fn ext4_reports_the_changed_blocks() {
     let disk = Disk::new(EXT4);
     check_writes(&disk);
     check_undone_changes(&disk);
-    let (tracker, file, mut replica) =
-        (disk.tracker(), disk.create("mnt/a"), Replica::new(disk.path("mnt/a")));
+    let tracker = disk.tracker();
+    let file = disk.create("mnt/a");
+    let mut replica = Replica::new(disk.path("mnt/a"));
     replica.sync(&*tracker);
     let donor = disk.create("mnt/donor");
     donor.sync_all().unwrap();
@@ -73,9 +75,10 @@ fn xfs_reports_the_changed_blocks() {
     check_writes(&disk);
     check_undone_changes(&disk);
     // A block passes to another file, which overwrites it and is queried, and then returns.
-    let (tracker, names) = (disk.tracker(), ["mnt/a", "mnt/b"]);
-    let ([a, b], [mut of_a, mut of_b]) =
-        (names.map(|it| disk.create(it)), names.map(|it| Replica::new(disk.path(it))));
+    let tracker = disk.tracker();
+    let names = ["mnt/a", "mnt/b"];
+    let [a, b] = names.map(|it| disk.create(it));
+    let [mut of_a, mut of_b] = names.map(|it| Replica::new(disk.path(it)));
     of_a.sync(&*tracker);
     sys::reflink(&a, 0, &b, 0, BLOCK);
     fallocate(&a, Mode::PUNCH_HOLE | Mode::KEEP_SIZE, 0, BLOCK).unwrap();
@@ -89,7 +92,8 @@ fn xfs_reports_the_changed_blocks() {
 #[ignore = "needs root, io_uring"]
 fn device_reports_writes_and_discards() {
     let disk = Disk::new("truncate -s 1M image; losetup -c $disk");
-    let (device, mut replica) = (disk.open("device"), Replica::new(disk.path("device")));
+    let device = disk.open("device");
+    let mut replica = Replica::new(disk.path("device"));
     let tracker = disk.start().tracker(&disk.path("device")).unwrap();
     device.write_all_at(&vec![1; SIZE as usize], 0).unwrap();
     assert_eq!(replica.sync(&*tracker), None);
@@ -106,8 +110,8 @@ fn device_reports_writes_and_discards() {
 #[ignore = "needs root, io_uring"]
 fn blocks_of_a_large_device_share_bits() {
     let disk = Disk::new("truncate -s 3T image; losetup -c $disk");
-    let (tracker, file) =
-        (disk.start().tracker(&disk.path("device")).unwrap(), crate::fixture::open(&disk.path("device")));
+    let tracker = disk.start().tracker(&disk.path("device")).unwrap();
+    let file = crate::fixture::open(&disk.path("device"));
     let changes = |since| tracker.changes(&file, fs_tree::FileKey { device: 0, inode: 0 }, since, false);
     let mark = changes(None).mark;
     sys::write_with_ring(&disk.open("device"), 2 << 40, BLOCK, 1);

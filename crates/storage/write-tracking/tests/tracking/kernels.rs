@@ -34,7 +34,8 @@ fn check_stacks() {
         random::check(&disk, 12);
     }
     let disk = Disk::new("ext4 /dev/pmem0; mount -o dax /dev/pmem0 mnt");
-    let (tracking, mut replica) = (disk.start(), Replica::new(disk.path("mnt/file")));
+    let tracking = disk.start();
+    let mut replica = Replica::new(disk.path("mnt/file"));
     disk.create("mnt/file");
     replica.sync(&*tracking.tracker(&disk.path("mnt")).unwrap());
     assert_eq!((replica.mark, tracking.obstacle(&disk.path("mnt"))), (None, Some(Untracked::Feature("DAX"))));

@@ -62,7 +62,6 @@ fn history_survives_a_restart_but_no_doubt() {
     assert_ended("a reused inode");
     let tracking = disk.start();
     tracking.tracker(&disk.path("mnt")).unwrap().report_missed_write(&open(&disk.path("mnt/file")), 7);
-    assert_eq!(tracking.missed_write(&disk.path("mnt")).unwrap().offset, 7);
     assert_ended("a missed write");
 }
 
@@ -93,7 +92,8 @@ fn tracking_runs_only_while_it_is_needed() {
 #[ignore = "needs root"]
 fn unsuitable_file_systems_are_explained() {
     let disk = Disk::new("ext4 -O inline_data $disk; mount -o data=journal $disk mnt");
-    let (tracking, data) = (disk.start(), disk.path("mnt"));
+    let tracking = disk.start();
+    let data = disk.path("mnt");
     assert_eq!(tracking.obstacle(&disk.path("")), Some(Untracked::FileSystem));
     assert_eq!(tracking.tracker(&data).unwrap_err(), Untracked::Feature("the mount option data=journal"));
     let is_tracked = |tracking: &Arc<Tracking>, name| {

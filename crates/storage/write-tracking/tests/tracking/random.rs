@@ -25,14 +25,18 @@ impl Writer<'_> {
     fn step(&mut self, may_remap: bool) {
         self.aio.wait();
         let index = self.random.random_range(0..2);
-        let (file, other) = (&self.files[index], &self.files[1 - index]);
-        let (size, byte) = (file.metadata().unwrap().len(), self.random.random_range(1..=255));
+        let file = &self.files[index];
+        let other = &self.files[1 - index];
+        let size = file.metadata().unwrap().len();
+        let byte = self.random.random_range(1..=255);
         if size < SIZE / 2 {
             return file.write_all_at(&vec![byte; SIZE as usize / 2], size).unwrap();
         }
         let mut below = |end: u64| self.random.random_range(0..end);
-        let (offset, length) = (below(size / BLOCK - 9) * BLOCK, (1 + below(8)) * BLOCK);
-        let (odd_offset, odd_length) = (offset + below(BLOCK), 1 + below(length));
+        let offset = below(size / BLOCK - 9) * BLOCK;
+        let length = (1 + below(8)) * BLOCK;
+        let odd_offset = offset + below(BLOCK);
+        let odd_length = 1 + below(length);
         let bytes = vec![byte; odd_length as usize];
         match below(if may_remap { 14 } else { 11 }) {
             0 | 1 => file.write_all_at(&bytes, odd_offset).unwrap(),
@@ -64,7 +68,8 @@ pub(crate) fn check(disk: &Disk, rounds: u32) {
     let files = NAMES.map(|name| disk.create(name));
     let mut writer = Writer { disk, files, random: StdRng::seed_from_u64(seed), aio: Aio::new() };
     let mut replicas = [0, 1, 0, 1].map(|index| Replica::new(disk.path(NAMES[index])));
-    let (mut tracking, mut read) = (disk.start(), 0);
+    let mut tracking = disk.start();
+    let mut read = 0;
     for round in 0..rounds {
         if round % 11 == 10 {
             tracking = disk.start();

@@ -12,11 +12,13 @@ use planner::volume_binder::volume_of;
 use planner::world::object_ref;
 use planner::{Action, EventType};
 use serde_json::json;
-use storage_plan::placement::{check_mount, home};
+use storage_plan::placement::home;
 use storage_plan::restore::held_by;
+use volumes::Findings;
 
 use super::Agent;
 use crate::disk;
+use crate::harm::exempt;
 use crate::report::Rule;
 use crate::script::{Bug, NODES, Set};
 use crate::site::Writer;
@@ -51,7 +53,6 @@ impl Agent {
         let is_running = || site.machine(self.name).pods.contains_key(&set);
         if wanted.is_some()
             && !is_running()
-            && !self.is_frozen(set)
             && let Err(error) = self.start_pod(set, pod)
         {
             let message = format!("MountVolume.SetUp failed for volume \"data\" : {error}");
@@ -67,10 +68,18 @@ impl Agent {
     }
 
     fn start_pod(&self, set: Set, pod: &Pod) -> Result<()> {
-        let (site, sim) = (&self.link.site, &self.link.site.sim);
         planner::state_restore::check_start(&self.informers.world(), pod).map_err(Error::msg)?;
+        self.start_writer(set, uid(&pod.metadata))
+    }
+
+    pub(crate) fn start_writer(&self, set: Set, uid: &str) -> Result<()> {
+        let site = &self.link.site;
+        let sim = &site.sim;
         let files = self.mount(set)?;
-        files.iter().try_for_each(|file| std::fs::create_dir_all(file.with_file_name(disk::DIRECTORY)))?;
+        let mut is_intact = true;
+        for file in &files {
+            is_intact &= exempt(|| disk::open_table(file))?;
+        }
         let texts: Vec<String> =
             files.iter().map(|file| std::fs::read_to_string(file).unwrap_or_default()).collect();
         let last = disk::writes(&texts[0]).next().unwrap_or(0);
@@ -81,8 +90,16 @@ impl Agent {
             }
             let available: Vec<&str> = NODES.into_iter().filter(|node| site.agent(node).is_some()).collect();
             sim.check(sim.oracle().check_start(set, &texts, &available));
+            if !is_intact {
+                let damage = self
+                    .volumes
+                    .findings()
+                    .damage(&Findings::subject(files[0].parent().context("no volume")?));
+                let is_reported = damage.is_some_and(|damage| damage.copy.is_empty() && !damage.is_repaired);
+                sim.check(sim.oracle().check_damage(set, last, is_reported));
+            }
         }
-        site.machine(self.name).pods.insert(set, Writer { uid: uid(&pod.metadata).to_owned(), files, last });
+        site.machine(self.name).pods.insert(set, Writer::new(uid, files, last));
         site.write();
         sim.is_dirty.store(true, Ordering::Relaxed);
         Ok(())
@@ -90,18 +107,19 @@ impl Agent {
 
     /// Returns the files of a set, if this node would let a pod write to them.
     pub(crate) fn mount(&self, set: Set) -> Result<Vec<PathBuf>> {
-        let world = self.informers.world();
         let mount = |claim_name: &&str| {
-            let claim = world.claims.get("default", claim_name).context("the PVC does not exist")?;
-            let volume = volume_of(&world, claim).context("the PVC is not bound")?;
-            let volume_name = name(&volume.metadata);
-            ensure!(held_by(claim).is_none(), "the PVC is being restored");
-            ensure!(home(&world, volume) == self.name, "the volume is on another node");
-            ensure!(!self.is_locked(volume_name), "volume {volume_name} is being moved");
+            let volume_name = {
+                let world = self.informers.world();
+                let claim = world.claims.get("default", claim_name).context("the PVC does not exist")?;
+                let volume = volume_of(&world, claim).context("the PVC is not bound")?;
+                ensure!(held_by(claim).is_none(), "the PVC is being restored");
+                ensure!(home(&world, volume) == self.name, "the volume is on another node");
+                name(&volume.metadata).to_owned()
+            };
             if self.link.site.sim.bug != Some(Bug::NodeIgnoresPlacement) {
-                check_mount(volume, self.name, self.volumes.placement(volume_name)?.as_ref())?;
+                self.storage.check_writable("default", claim_name)?;
             }
-            Ok(self.volumes.path(volume_name)?.join(claim_name))
+            Ok(self.volumes.path(&volume_name)?.join(claim_name))
         };
         set.claims().iter().map(mount).collect()
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use http::Method;
 use serde_json::{Value, json};
 use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
@@ -85,6 +85,12 @@ impl Operator {
         self.sim.oracle().history(set).may_fail_over |= spec["promote"] == true;
         spec["claimName"] = set.claims()[0].into();
         self.start(Goal::Move(set), spec).await
+    }
+
+    pub(super) async fn move_to_standby(&mut self, set: Set) -> Result<()> {
+        let copy = self.cache().await.world().standby_copies.get("default", set.claims()[0]).cloned();
+        let node = copy.context("the set has no standby copy")?.spec.node_name.clone();
+        self.start_move(set, json!({"toNode": node})).await
     }
 
     pub(super) async fn cancel_moves(&self) -> Result<()> {

@@ -221,7 +221,7 @@ impl Operator {
             (serde_json::from_value(events["items"].take())?, self.cache().await);
         let (world, now) = (cache.world(), jiff::Timestamp::now());
         let is_down = |node: &&str| world.nodes.get("", node).is_some() && self.site.agent(node).is_none();
-        let may_wait = self.has_lost_disk || NODES.iter().any(is_down);
+        let may_wait = self.has_lost_disk || self.sim.oracle().has_damage || NODES.iter().any(is_down);
         for ObjectRef { kind, namespace, name, .. } in self.unfinished(&world) {
             let why = explain::explain(&world, &events, &Value::Null, &kind, &namespace, &name, now);
             self.sim.report().trace(&format!("  {}", why.to_string().trim_end()));

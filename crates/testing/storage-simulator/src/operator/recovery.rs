@@ -8,13 +8,14 @@ use bytes::Bytes;
 use clap::Parser;
 use datadir::Instance;
 use serde_json::json;
+use storage_plan::placement::UNVERIFIED;
 use store::{Durability, Embedded, Encrypted, Expect, Memory, Page, Store, Write};
 
 use super::operations::Goal;
 use super::{Operator, SETTLE_TIMEOUT};
 use crate::agent::FENCE_TIMEOUT;
 use crate::repository::{PASSWORD, Stored};
-use crate::script::{NODES, SERVER};
+use crate::script::{Bug, NODES, SERVER};
 use crate::site::Site;
 
 #[derive(Parser)]
@@ -52,7 +53,13 @@ impl Operator {
         let current = self.read_state().await?;
         // The status of an operation from before the restore says nothing about the restored objects.
         self.pending.retain(|operation| !matches!(operation.goal, Goal::Move(_) | Goal::Snapshot(_)));
-        self.replace_state(cluster::state::recovery::rolled_back(snapshot, current)).await
+        let mut values = cluster::state::recovery::rolled_back(snapshot, current);
+        if self.sim.bug == Some(Bug::RestoreIsNotVerified) {
+            for (_, value) in &mut values {
+                *value = String::from_utf8_lossy(value).replace(UNVERIFIED, "example.com/ignored").into();
+            }
+        }
+        self.replace_state(values).await
     }
 
     /// Returns the newest complete backup of this cluster.

@@ -1,9 +1,10 @@
 //! Each check detects a deliberate bug.
 
+use crate::disk::Role;
 use crate::report::Rule;
 use crate::script::Event::{self, *};
 use crate::script::Set::{Db, Queue};
-use crate::script::{Bug, Script};
+use crate::script::{Bug, Harm, Script};
 use crate::sim;
 
 #[track_caller]
@@ -28,6 +29,25 @@ fn start_on_outdated_copy_is_detected() {
     let events =
         [Deploy(Db, "b"), Write(5), SaveState, PowerOff("b"), Settle, RestoreState, Write(5), Return];
     check(Bug::NodeIgnoresPlacement, &events, Rule::PassedOver);
+}
+
+#[test]
+fn state_that_is_not_verified_after_its_restore_is_detected() {
+    let events =
+        [Deploy(Db, "b"), Write(5), SaveState, PowerOff("b"), Settle, RestoreState, Write(5), Return];
+    check(Bug::RestoreIsNotVerified, &events, Rule::PassedOver);
+}
+
+#[test]
+fn write_during_a_handoff_is_detected() {
+    let events = [Deploy(Queue, "b"), BypassScheduler(Queue), Move(Queue, "c")];
+    check(Bug::SourceIsNotLocked, &events, Rule::PassedOver);
+}
+
+#[test]
+fn damage_that_is_passed_on_is_detected() {
+    let events = [Deploy(Db, "b"), Write(2), PowerOff("b"), Damage(Db, Role::Standby, Harm::FlippedBit)];
+    check(Bug::ChecksumsAreLost, &events, Rule::Corrupted);
 }
 
 #[test]

@@ -196,3 +196,8 @@ fn recovery_of_node_that_is_lost_again_names_a_way_out() {
     let report = crate::sim::run(crate::script::Script::random(171));
     assert!(report.violation.is_none(), "\n{report}");
 }
+
+#[test]
+fn move_loses_no_write_of_a_pod_that_bypasses_the_scheduler() {
+    check_completes(1, &[Deploy(Queue, "b"), BypassScheduler(Queue), Move(Queue, "c")]);
+}

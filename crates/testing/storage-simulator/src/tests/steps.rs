@@ -1,9 +1,10 @@
 //! Injects each fault at each step of each operation.
 
 use super::check;
+use crate::disk::Role;
 use crate::script::Event::{self, *};
-use crate::script::Fault;
 use crate::script::Set::Db;
+use crate::script::{Fault, Harm};
 
 /// The number of rounds that share a cluster.
 const ROUNDS: usize = 6;
@@ -43,7 +44,7 @@ macro_rules! sweeps {
             #[test]
             #[ignore = "needs /dev/shm"]
             fn nightly_survives_each_fault_at_each_step() {
-                for fault in Fault::ALL {
+                for fault in Fault::OF_PROCESSES.into_iter().chain([Fault::FullDisk]) {
                     sweep([&$setup, &$before, &$operation], &[fault], 1);
                 }
             }
@@ -55,6 +56,7 @@ sweeps! {
     backup_and_prune: [], [], [BackUp, Write(5), Prune];
     snapshot: [], [DeleteSnapshot(Db)], [Snapshot(Db)];
     rollback: [Snapshot(Db)], [], [RollBack(Db)];
+    patch: [Snapshot(Db), Settle, LimitSpace("b")], [], [RollBack(Db)];
     undo: [Snapshot(Db)], [RollBack(Db), Settle], [Undo(Db)];
     restore: [BackUp], [], [Restore(Db)];
     drain: [], [], [Drain("db")];
@@ -62,4 +64,19 @@ sweeps! {
     reverted_disk: [], [SaveDisk("b"), Write(35)], [RevertDisk("b"), Write(10)];
     state_restore: [], [SaveState, Drain("db")], [RestoreState, Write(5)];
     recovery: [], [Move(Db, "a"), Settle, BackUp, Write(35)], [LoseServer];
+}
+
+#[test]
+#[ignore = "needs /dev/shm"]
+fn nightly_damage_at_each_step_is_not_passed_on() {
+    sweep(
+        [&[], &[Snapshot(Db), Settle], &[RollBack(Db)]],
+        &Harm::ALL.map(|harm| Fault::Damage(Role::Snapshot, harm)),
+        1,
+    );
+    sweep(
+        [&[], &[Write(5)], &[MoveToStandby(Db)]],
+        &Harm::ALL.map(|harm| Fault::Damage(Role::Standby, harm)),
+        1,
+    );
 }

@@ -5,6 +5,7 @@
 
 use apimachinery::time;
 use serde_json::{Value, json};
+use stead_api::backup::Phase;
 
 use crate::value::{items, set, text};
 
@@ -19,15 +20,17 @@ pub(super) fn derive(object: &mut Value) {
     if !OPERATIONS.contains(&text(&object["kind"])) {
         return;
     }
-    let (status, created) = (&object["status"], &object["metadata"]["creationTimestamp"]);
+    let status = &object["status"];
+    let created = &object["metadata"]["creationTimestamp"];
     let phase = status["phase"].as_str().unwrap_or("Pending");
     let finished = status.get("completionTime").or(status.get("lastTransitionTime")).unwrap_or(created);
-    let (states, since): (&[_], _) = match phase {
-        "Completed" => (&[("Complete", "True"), ("Reconciling", "False")], finished),
-        "Failed" | "Partial" => {
+    // Every kind of operation has the final phases of a backup, and may have other ones before.
+    let (states, since): (&[_], _) = match Phase::parse(phase) {
+        Some(Phase::Completed) => (&[("Complete", "True"), ("Reconciling", "False")], finished),
+        Some(Phase::Failed | Phase::Partial) => {
             (&[("Failed", "True"), ("Stalled", "True"), ("Reconciling", "False")], finished)
         }
-        _ => (&[("Reconciling", "True")], created),
+        Some(Phase::Pending | Phase::Running) | None => (&[("Reconciling", "True")], created),
     };
     let since = time::format_seconds(time::parse(text(since)).unwrap_or_default());
     let is_identifier = |reason: &&str| reason.bytes().all(|byte| byte.is_ascii_alphanumeric());

@@ -5,9 +5,11 @@ use std::ops::ControlFlow;
 use anyhow::{Result, bail};
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use storage_plan::backup::{API_VERSION, BackupStatus, Phase, gaps};
+use serde_json::Value;
+use storage_plan::backup::{Backup, BackupSpec, BackupStatus, Phase, gaps};
 
 use super::flags::BackupArgs;
 use super::{Env, RepositoryArgs};
@@ -44,13 +46,14 @@ pub(super) async fn run(args: &Args, env: &Env<'_>) -> Result<()> {
     if args.init {
         cluster.allow_init(&repository).await?;
     }
-    let backup = json!({
-        "apiVersion": API_VERSION, "kind": "Backup",
-        "metadata": {"generateName": "manual-", "namespace": scope.namespace},
-        "spec": {"repository": repository, "allNamespaces": scope.all_namespaces,
-            "bandwidthLimit": args.backup.bandwidth_limit},
-    });
-    let created = cluster.create(backup).await?;
+    let metadata = ObjectMeta {
+        generate_name: Some("manual-".to_owned()),
+        namespace: Some(scope.namespace.clone()),
+        ..ObjectMeta::default()
+    };
+    let bandwidth_limit = args.backup.bandwidth_limit.clone().map(Quantity);
+    let spec = BackupSpec { repository, all_namespaces: scope.all_namespaces, bandwidth_limit };
+    let created = cluster.create(Backup::manifest(&metadata, &spec)).await?;
     if args.no_wait {
         writeln!(
             cluster.console.out,

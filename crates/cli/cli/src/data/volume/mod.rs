@@ -83,12 +83,15 @@ pub enum LocalCommand {
         #[arg(short, long, value_name = "FORMAT", value_enum)]
         output: Option<Format>,
     },
-    /// Write the files of a packed snapshot to a new directory, without a running stead
+    /// Verify a snapshot and write its files to a new directory, without a running stead
     Extract {
         /// The snapshot's directory, like DIR/volumes/snapshot-UID
         from: std::path::PathBuf,
         /// The directory to create, or the image for a block volume
         to: std::path::PathBuf,
+        /// Write a damaged snapshot too, list its bad ranges, and exit with 1 if there are any
+        #[arg(long)]
+        salvage: bool,
     },
     /// Delete volumes that no PVC uses, with their data
     Rm {

@@ -41,6 +41,9 @@ pub struct PromoteArgs {
     /// The PVC
     #[arg(value_parser = parse_claim)]
     pub claim: String,
+    /// Promote a copy that fails its checksums
+    #[arg(long)]
+    pub accept_damage: bool,
     /// Do not ask for confirmation
     #[arg(long, short = 'y')]
     pub yes: bool,
@@ -136,7 +139,12 @@ pub async fn promote(cluster: &Cluster, args: &PromoteArgs) -> Result<()> {
     if !args.yes {
         cluster.console.confirm()?;
     }
-    let spec = VolumeMoveSpec { claim_name: claim.clone(), promote: true, ..VolumeMoveSpec::default() };
+    let spec = VolumeMoveSpec {
+        claim_name: claim.clone(),
+        promote: true,
+        accept_damage: args.accept_damage,
+        ..VolumeMoveSpec::default()
+    };
     let status = submit(cluster, &spec).await?.status;
     for moved in status.volumes {
         let (claim, source, old) = (moved.claim, moved.source_node, moved.kept_as.unwrap_or_default());

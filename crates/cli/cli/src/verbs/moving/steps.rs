@@ -1,7 +1,7 @@
 //! The steps of a move. Each is idempotent, so repeating the command resumes an interrupted move.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
@@ -14,6 +14,7 @@ use cluster_move::state::{
 };
 use futures::{StreamExt, TryStreamExt, future};
 use serde_json::{Value, json};
+use storage_plan::passes::{self, Pass};
 
 use super::copier::{self, Copier, Volume};
 use super::ownership::{FIELD_MANAGER, with_last_applied};
@@ -26,9 +27,7 @@ use crate::session::Session;
 
 /// The maximum number of volumes that are copied concurrently.
 const MAX_CONCURRENT_COPIES: usize = 4;
-/// A pre-copy pass that takes longer than this is repeated, because much data may have changed meanwhile.
-const REPEAT_PASS_THRESHOLD: Duration = Duration::from_secs(5);
-/// The maximum number of passes, both before and after the source stops.
+/// The maximum number of passes after the source stops.
 const MAX_PASSES: usize = 5;
 
 /// A planned move that is ready to execute.
@@ -279,8 +278,8 @@ impl Migration<'_> {
     }
 
     pub(super) async fn precopy(&self, volumes: &[Volume<'_>]) -> Result<(), Error> {
-        let mut before = u64::MAX;
-        for _ in 0..MAX_PASSES {
+        let mut passes = Vec::new();
+        while passes::CLUSTER_MOVE.needs_another(&passes) {
             let started = Instant::now();
             let (transferred, _) = self.copy_pass(volumes, Vec::new()).await?;
             let time = started.elapsed();
@@ -290,11 +289,7 @@ impl Migration<'_> {
                 format_duration(time),
                 self.source.set
             ))?;
-            // Stop if little has changed, or if the data changes faster than it can be copied.
-            if time < REPEAT_PASS_THRESHOLD || transferred > before / 2 {
-                break;
-            }
-            before = transferred;
+            passes.push(Pass { bytes: transferred, duration: time });
         }
         Ok(())
     }

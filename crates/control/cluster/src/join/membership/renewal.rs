@@ -50,7 +50,8 @@ impl Membership {
 
     /// Renews the certificate whenever that is due or requested. Never returns.
     pub async fn renew(&self) {
-        let (namespace_changed, mut skew) = (Arc::new(Notify::new()), self.skew.subscribe());
+        let namespace_changed = Arc::new(Notify::new());
+        let mut skew = self.skew.subscribe();
         if let Some(informers) = self.informers.get() {
             let notifier = Arc::clone(&namespace_changed);
             informers.on_change(move |_, change| {
@@ -59,7 +60,8 @@ impl Membership {
                 }
             });
         }
-        let (mut handled, mut not_before) = (self.node_annotation(COMPLETED_ROTATION), Instant::now());
+        let mut handled = self.node_annotation(COMPLETED_ROTATION);
+        let mut not_before = Instant::now();
         loop {
             if let Err(error) = self.renew_if_needed(&mut handled, &mut not_before).await {
                 CLIENT_RENEWAL_ERRORS.inc();
@@ -82,7 +84,8 @@ impl Membership {
 
     /// `handled` is the last rotation request after which the certificate was replaced.
     async fn renew_if_needed(&self, handled: &mut Option<String>, not_before: &mut Instant) -> Result<()> {
-        let (current, request) = (self.certificate()?, self.rotation_request());
+        let current = self.certificate()?;
+        let request = self.rotation_request();
         let is_requested =
             request.is_some() && request != handled.as_deref().map(|handled| confirmation(handled, &current));
         let is_due = current.expires.duration_since(Timestamp::now()) < RENEWAL_PERIOD;

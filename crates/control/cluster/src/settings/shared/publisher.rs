@@ -116,12 +116,14 @@ impl Publisher {
 
 impl Entry {
     async fn poll(&mut self, instance: &Instance, client: &Client) -> Result<Vec<String>, String> {
-        let (setting, flag) = (self.setting, self.setting.flag);
+        let setting = self.setting;
+        let flag = self.setting.flag;
         let read = self.argument.as_ref().map(|argument| setting.read(argument)).transpose();
         let read = read.map_err(|error| format_error(&error));
         // A half-written file can be valid but lack its last rules, so a change must last for two polls.
         if self.polled.replace(read.clone()).is_some_and(|previous| previous != read) {
-            (self.is_settled, self.error) = (false, None);
+            self.is_settled = false;
+            self.error = None;
             return Ok(Vec::new());
         }
         if std::mem::replace(&mut self.is_settled, true) {
@@ -152,13 +154,15 @@ impl Entry {
     }
 
     async fn publish(&self, value: Option<&str>, instance: &Instance, client: &Client) -> Result<Action> {
-        let (flag, stored) = (self.setting.flag, Stored::get(self.setting, client).await?);
+        let flag = self.setting.flag;
+        let stored = Stored::get(self.setting, client).await?;
         let current = match stored.value() {
             None if flag == LINKS.flag => links::in_use(client).await?,
             current => current,
         };
-        let (cluster, old, new) =
-            (current.as_deref().map(digest), load_digests(instance).remove(flag), value.map(digest));
+        let cluster = current.as_deref().map(digest);
+        let old = load_digests(instance).remove(flag);
+        let new = value.map(digest);
         let is_changed = new.is_some() && new != old && !self.is_carried_over;
         let action = if cluster == new {
             Action::None

@@ -54,8 +54,8 @@ async fn only_a_changed_flag_overrides_the_cluster() {
 async fn only_a_valid_and_stable_file_replaces_the_previous_one() {
     let api = TestApi::start().await;
     let path = api.dir.path().join("authn.yaml");
-    let (flag, write) =
-        (format!("{FILE_FLAG}={}", path.display()), |text: &str| std::fs::write(&path, text).unwrap());
+    let flag = format!("{FILE_FLAG}={}", path.display());
+    let write = |text: &str| std::fs::write(&path, text).unwrap();
     for (text, error) in
         [("kind: Pod", "\"Pod\" is not supported"), (&"#".repeat(300_000), "larger than 256Ki")]
     {

@@ -48,7 +48,8 @@ pub(super) async fn after_change(
 }
 
 async fn violating_pods(client: &Client) -> Vec<String> {
-    let (namespaces, pods) = (list(client, "namespaces").await, list(client, "pods").await);
+    let namespaces = list(client, "namespaces").await;
+    let pods = list(client, "pods").await;
     let system = namespaces.iter().find(|namespace| namespace.name() == SYSTEM_NAMESPACE);
     let defaults = system.map(PodSecurityDefaults::from_system_namespace).unwrap_or_default();
     let check = |namespace: &Value| {

@@ -167,8 +167,8 @@ pub(in crate::state) async fn restore(instance: &Instance, name: Option<&str>, y
     let missing = || format!("{} is missing: copy it from another server or a backup", keys.display());
     Keys::load(&keys)?.with_context(missing)?.reencrypt(&mut contents.values)?;
     let current = save_current(instance, &record).await?;
-    let (is_previous_damaged, revision) =
-        (current.is_none(), current.as_ref().map_or(0, |current| current.revision));
+    let is_previous_damaged = current.is_none();
+    let revision = current.as_ref().map_or(0, |current| current.revision);
     let latest = match current.filter(|current| plan::is_same_cluster(current, &contents)) {
         Some(contents) => Latest { contents, is_current: true },
         None => newest_snapshot(instance, &contents)?,

@@ -168,7 +168,8 @@ fn keep_rebuilt_claims(snapshot: &mut Contents, latest: &Contents) {
     let mut volumes = Vec::new();
     edit(snapshot, CLAIMS, |claim| {
         let mut newer = object(latest, &format!("{CLAIMS}{}/{}", claim.namespace(), claim.name()));
-        let (old_key, new_key) = (volume_key(claim), volume_key(&newer));
+        let old_key = volume_key(claim);
+        let new_key = volume_key(&newer);
         let is_left_behind = affinity_requirements(&object(latest, &old_key))
             .any(|host| host["key"] == HOSTNAME_LABEL && is_removed(latest, host["values"][0].as_str()));
         if is_left_behind && old_key != new_key && latest.values.contains_key(&new_key) {

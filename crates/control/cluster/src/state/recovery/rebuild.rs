@@ -92,7 +92,8 @@ impl Rebuild {
         instance.become_standalone()?;
         let source = Memory::new();
         for (key, value) in self.contents.values {
-            let (expect, durability) = (Expect::Absent, Durability::Deferred);
+            let expect = Expect::Absent;
+            let durability = Durability::Deferred;
             source.write(Write { key: key.into(), value: Some(value), expect, durability }).await?;
         }
         OpenStore::create_from(instance, &self.config, &source).await?.close().await

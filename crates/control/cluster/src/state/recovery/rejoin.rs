@@ -65,7 +65,8 @@ pub(crate) fn add_endpoint(instance: &Instance, address: IpAddr) -> Result<()> {
 /// Requests [`EPOCH`] from one server.
 pub(super) async fn query_epoch(instance: &Instance, server: String) -> Option<Value> {
     let client = join::reloading_client(&instance.kubeconfig(), &Servers::new(vec![server])).await.ok()?;
-    let (path, body) = (format!("/servers/{EPOCH}"), json!({}));
+    let path = format!("/servers/{EPOCH}");
+    let body = json!({});
     timeout(QUERY_TIMEOUT, client::send_json(&client, Method::POST, &path, &body)).await.ok()?.ok()
 }
 
@@ -96,7 +97,8 @@ pub(super) async fn find_server(
 
 /// Waits until the host accepts or refuses a connection. The first attempts fail on a link that has just come up.
 async fn wait_for_host(peer: SocketAddr) {
-    let (route, address) = (outbound::Route::within_cluster(&format!("https://{peer}")), peer.to_string());
+    let route = outbound::Route::within_cluster(&format!("https://{peer}"));
+    let address = peer.to_string();
     while route
         .connect(&address, |_| Ok(()))
         .await

@@ -149,7 +149,8 @@ pub(super) fn save(
     trigger: Trigger,
     now: Timestamp,
 ) -> Result<String> {
-    let (dir, existing) = (create_dir(instance)?, list(instance)?);
+    let dir = create_dir(instance)?;
+    let existing = list(instance)?;
     let sequence = existing.last().map_or(1, |last| last.sequence.saturating_add(1));
     let name = format!("{}-{sequence}-{}", trigger.as_str(), now.as_second());
     // With a fixed name, interrupted attempts leave at most one file.

@@ -38,8 +38,8 @@ pub fn has_taken_over(instance: &Instance) -> bool {
 ///
 /// Fails if a lost member responds, or the remaining ones have no quorum.
 pub async fn check(instance: &Instance, lost: &[String], force: bool) -> Result<bool> {
-    let (record, local) =
-        (commands::server_record(instance).await?, instance.node_name()?.unwrap_or_default());
+    let record = commands::server_record(instance).await?;
+    let local = instance.node_name()?.unwrap_or_default();
     ensure!(!lost.contains(&local), "{local} is this machine: name the node that is lost");
     ensure!(
         instance.lock_holder().is_some(),

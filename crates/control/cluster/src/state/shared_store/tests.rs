@@ -126,7 +126,8 @@ async fn three_servers_tolerate_one_failure() {
     put(&first, "/first").await;
     let (names, servers) = watch::channel(vec!["a".to_owned()]);
     let reconciler = {
-        let (first, servers) = (Arc::clone(&first), servers.clone());
+        let first = Arc::clone(&first);
+        let servers = servers.clone();
         tokio::spawn(async move { first.reconcile_members(servers).await })
     };
     // Each server must be listed before it is admitted.

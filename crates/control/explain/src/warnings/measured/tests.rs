@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use planner::alert::Alert;
 use planner::{Key, KindName, World};
 use serde_json::{Value, json};
-use storage_plan::change_tracking::{Forecast, TrackingReport};
+use storage_plan::change_tracking::{Damage, Forecast, TrackingReport};
 
 use super::*;
 use crate::growth::next_size;
@@ -85,7 +85,8 @@ impl Cluster {
         self.firing.retain(|alert| found.unchanged.contains(&key_of(alert)));
         for warning in found.warnings.iter().filter(|warning| warning.covered_by.is_none()) {
             let alert = json!({"metadata": {"namespace": warning.key.namespace}, "spec": {"key": warning.key.name,
-                "alertName": warning.name, "subject": warning.subject, "description": warning.chain.to_string()}});
+                "alertName": warning.name, "severity": warning.severity, "subject": warning.subject,
+                "description": warning.chain.to_string()}});
             self.firing.push(serde_json::from_value(alert).unwrap());
         }
         let texts: Vec<_> = self.firing.iter().map(|alert| &alert.spec.description).collect();
@@ -234,7 +235,8 @@ fn long_freeze_is_reported_before_it_reaches_the_limit() {
             bytes: 900 * MI,
             reason: "it is on ZFS".into(),
         };
-        cluster.volume().tracking = Some(TrackingReport { forecast: Some(forecast), missed_write: None });
+        cluster.volume().tracking =
+            Some(TrackingReport { forecast: Some(forecast), ..TrackingReport::default() });
         cluster.check(expected.as_slice());
     }
 }
@@ -242,13 +244,42 @@ fn long_freeze_is_reported_before_it_reaches_the_limit() {
 #[test]
 fn missed_write_outlasts_a_restart_of_its_node_for_a_day() {
     let mut cluster = Cluster::new(None);
-    cluster.volume().tracking = Some(TrackingReport { forecast: None, missed_write: Some("16384".into()) });
+    cluster.volume().tracking =
+        Some(TrackingReport { missed_write: Some("16384".into()), ..TrackingReport::default() });
     cluster.check(&[r#"untracked change to the file "16384" of pvc/data"#]);
     for (hours, tracking, expected) in
         [(1, None, Some("16384")), (2, Some(TrackingReport::default()), Some("16384")), (25, None, None)]
     {
         cluster.firing[0].metadata.creation_timestamp = Some(Time(NOW - SignedDuration::from_hours(hours)));
         cluster.volume().tracking = tracking;
+        cluster.check(expected.as_slice());
+    }
+}
+
+#[test]
+fn damaged_copy_is_critical_unless_it_has_been_repaired() {
+    for (is_repaired, expected) in
+        [(true, "has repaired it from the volume"), (false, "no intact copy of that")]
+    {
+        let mut cluster = Cluster::new(None);
+        let damage = Damage { copy: "snapshot-1".into(), file: "16384".into(), offset: 8192, is_repaired };
+        cluster.volume().tracking =
+            Some(TrackingReport { damage: Some(damage), ..TrackingReport::default() });
+        cluster.check(&[expected]);
+        assert_eq!(cluster.firing[0].spec.severity == planner::alert::Severity::Critical, !is_repaired);
+    }
+}
+
+#[test]
+fn freeze_of_over_a_second_is_reported_unless_the_pod_accepts_it() {
+    let mut cluster = Cluster::new(None);
+    for (limit, expected) in [(None, Some("froze its pods for 2.0 s")), (Some("6"), None)] {
+        let annotations = limit.map(|limit| json!({"stead.dev/max-freeze-seconds": limit}));
+        let pod = json!({"metadata": {"name": "db", "namespace": "shop", "annotations": annotations},
+            "spec": {"containers": [], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}});
+        cluster.add(("v1", "Pod"), pod);
+        let slow_freeze = Some(Duration::from_secs(2));
+        cluster.volume().tracking = Some(TrackingReport { slow_freeze, ..TrackingReport::default() });
         cluster.check(expected.as_slice());
     }
 }

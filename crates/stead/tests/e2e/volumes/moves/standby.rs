@@ -163,3 +163,24 @@ fn postgres_moves_to_its_standby_and_is_promoted_after_fencing() {
     assert_contains(&a.run("volume promote data-pg-0 --yes"), "UTC may be lost");
     ledger.assert_promoted(a, "a", "b", &sync_time);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn damaged_standby_is_promoted_only_on_request() {
+    let mut cluster = Cluster::start(&["busybox"], &[]);
+    start_on_b(&cluster, |a| Ledger::files(a, "db", 1, ["protected"; 2]));
+    cluster.a.shell("db-0", "seq 100000 > /data/table");
+    assert_eq!(wait_for_sync(&cluster.a, "data-db-0"), "c");
+    kill_daemon_and_pods(&mut cluster.b);
+    cluster.a.run("node off b");
+    let volume = cluster.a.field("pvc/data-db-0", ".spec.volumeName");
+    let table = cluster.c.dir().join(format!("volumes/.replicas/{volume}/data/table"));
+    let table = fs::File::options().write(true).open(table).expect("the standby has the file");
+    std::os::unix::fs::FileExt::write_all_at(&table, b"rotten", 8192).expect("the block is overwritten");
+    let error = cluster.a.expect_failure("volume promote data-db-0 --yes");
+    assert_contains(&error, "8192");
+    assert_contains(&error, "--accept-damage");
+    cluster.a.run("volume promote data-db-0 --yes --accept-damage");
+    assert_eq!(cluster.a.field("pod/db-0", ".spec.nodeName"), "c");
+    wait_for_output(&cluster.a, "get alerts", "has failed its checksum");
+}

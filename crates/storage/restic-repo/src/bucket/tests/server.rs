@@ -49,7 +49,8 @@ impl Request {
         let needs_signature = |name: &&str| {
             name.starts_with("x-amz-") || ["host", "content-md5", "content-type"].contains(name)
         };
-        let (md5, sha256) = (BASE64.encode(Md5::digest(&self.body)), Id::digest(&self.body).to_string());
+        let md5 = BASE64.encode(Md5::digest(&self.body));
+        let sha256 = Id::digest(&self.body).to_string();
         let is_put = self.head.starts_with("PUT");
         let rules = [
             ("AuthorizationHeaderMalformed", authorization.contains(&format!("/{REGION}/s3/"))),
@@ -106,7 +107,8 @@ impl State {
             return error(400, code);
         }
         let mut request_line = request.head.split(' ');
-        let (method, target) = (request_line.next().unwrap(), request_line.next().unwrap());
+        let method = request_line.next().unwrap();
+        let target = request_line.next().unwrap();
         let target = percent_decode_str(target).decode_utf8().unwrap();
         let (path, query) = target.split_once('?').unwrap_or((&target, ""));
         let key = path.strip_prefix("/bucket").unwrap().trim_start_matches('/');
@@ -128,7 +130,8 @@ impl State {
     /// Returns one object per page.
     fn list(&self, query: &str) -> Response {
         let parameter = |name: &str| query.split('&').find_map(|part| part.strip_prefix(name)).unwrap_or("");
-        let (prefix, after) = (parameter("prefix="), parameter("continuation-token="));
+        let prefix = parameter("prefix=");
+        let after = parameter("continuation-token=");
         let next = self.objects.iter().find(|(key, _)| key.starts_with(prefix) && key.as_str() > after);
         let page = next.map(|(key, bytes)| {
             format!(

@@ -173,7 +173,8 @@ fn check_random_operations(fixture: &Fixture, seeds: std::ops::Range<u64>) {
 fn large_changes_are_staged_on_disk_or_reflinked() {
     for file_system in ["ext4", "xfs"] {
         let fixture = Fixture::new(file_system);
-        let (table, idle) = (fixture.create("table", &noise(1 << 20)), fixture.create("idle", b"0"));
+        let table = fixture.create("table", &noise(1 << 20));
+        let idle = fixture.create("idle", b"0");
         idle.set_len(130 << 20).unwrap();
         fixture.back_up();
         table.set_len(40 << 20).unwrap();

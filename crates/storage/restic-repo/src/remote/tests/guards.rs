@@ -14,7 +14,8 @@ use crate::remote::message::{Outcome, Reply};
 
 fn file(name: &str, content: &[u8]) -> Node {
     let mut node = Node::new(name.as_ref(), tree::Kind::File);
-    (node.content, node.size) = (Some(vec![Id::digest(content)]), content.len() as u64);
+    node.content = Some(vec![Id::digest(content)]);
+    node.size = content.len() as u64;
     node
 }
 

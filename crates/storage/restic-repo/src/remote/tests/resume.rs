@@ -16,8 +16,11 @@ fn interrupted_restore_skips_its_durable_chunks() {
     fixture.resumes = true;
     // Relays the messages except for a missing commit, and returns the size of the chunks.
     let restore = |commits: bool| {
-        let ([leader, relay], [to_node, node]) = (fixture.connection_pair(), fixture.connection_pair());
-        let (storage, progress, mut bytes) = (fixture.node(), Progress::default(), 0);
+        let [leader, relay] = fixture.connection_pair();
+        let [to_node, node] = fixture.connection_pair();
+        let storage = fixture.node();
+        let progress = Progress::default();
+        let mut bytes = 0;
         std::thread::scope(|scope| {
             scope.spawn(|| serve(&node, &storage));
             let result =
@@ -61,8 +64,11 @@ fn node_keeps_the_chunks_and_messages_of_an_older_leader() {
     let fixture = Fixture::new("ext4").tracked();
     fixture.create("new", &noise(5 << 20));
     fixture.create("old", &noise(1 << 20));
-    let (node, listing) = (fixture.connect(), Root::open(&fixture.path("old")).unwrap().scan(false).unwrap());
-    let (inode, version, id) = (listing.root().key.inode, listing.root().version, Id::digest(b"old"));
+    let node = fixture.connect();
+    let listing = Root::open(&fixture.path("old")).unwrap().scan(false).unwrap();
+    let inode = listing.root().key.inode;
+    let version = listing.root().version;
+    let id = Id::digest(b"old");
     let file = json!({"key": {"device": 0, "inode": inode}, "xattrs": [], "content": [id, id],
         "version": {"size": version.size, "mtime": version.mtime, "ctime": version.ctime}});
     let polynomial = fixture.repository.chunker.polynomial();

@@ -105,7 +105,8 @@ impl Tracker for Blind {
 #[test]
 #[ignore = "needs root"]
 fn scrub_finds_a_missed_write_and_the_doubt_postpones_the_freeze() {
-    let (mut fixture, tracker) = (Fixture::new("tmpfs"), Arc::new(Blind::default()));
+    let mut fixture = Fixture::new("tmpfs");
+    let tracker = Arc::new(Blind::default());
     fixture.tracker = tracker.clone();
     let table = fixture.create("table", b"");
     table.set_len(40 << 20).unwrap();

@@ -1,14 +1,17 @@
 //! The steps that hand volumes over: the switch of a move, and a promotion.
 
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
 
 use futures::FutureExt;
 use futures::future::{join, join_all, try_join_all};
+use node_rpc::{receive, send};
 use planner::fencing::is_lost;
 use planner::objects::name;
+use storage_plan::change_tracking::Damage;
 use storage_plan::placement::protocol::Command;
 use storage_plan::placement::{DiskStep, Obstacle, Placement};
-use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveExt, promotion};
+use storage_plan::volume_move::{MoveError, MovePhase, Step, VolumeMove, VolumeMoveExt, promotion};
 use tokio_util::sync::CancellationToken;
 
 use super::Task;
@@ -36,7 +39,8 @@ impl Task<'_> {
 
     /// Copies the last changes while the sources keep pods away, and hands the volumes over.
     pub(super) async fn switch(&self, current: &VolumeMove) -> Result<()> {
-        let (sources, target) = (self.sources(current)?, &*current.status.target_node);
+        let sources = self.sources(current)?;
+        let target = &*current.status.target_node;
         // A transfer fails to open if an earlier attempt has activated its replica, which the repair then discovers.
         let transfers = Transfers::open(self.cx, current, &sources, target).await;
         let mut sessions = self.open_placements(&sources, target).await?;
@@ -46,6 +50,7 @@ impl Task<'_> {
         let mut transfers = transfers?;
         run_all(&mut sessions, sources.iter().map(|source| (&*source.node, Command::Lock)).collect()).await?;
         crate::volume_moves::reverts::check(self.cx, &sessions, target)?;
+        transfers.ensure_verified(self.cx, current).await?;
         if current.status.attempts > 1 {
             // A capture is faster, but the source may lack the space to stage the changes.
             transfers.precopy(self.cx, current).await?;
@@ -107,6 +112,9 @@ impl Task<'_> {
             sessions.push(Session::open(self.cx, volume, &nodes).await);
         }
         complete_commits(&mut sessions, &target).await?;
+        if current.status.phase == MovePhase::Pending && !current.spec.accept_damage {
+            self.check_replicas(current, &volumes, &target).await?;
+        }
         repair_all(&mut sessions).await?;
         let copies =
             sessions.iter().map(|session| (session.volume.clone(), session.copies.clone())).collect();
@@ -122,6 +130,29 @@ impl Task<'_> {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Rejects the promotion if a replica fails its checksums.
+    async fn check_replicas(&self, current: &VolumeMove, volumes: &[String], node: &str) -> Result<()> {
+        let check = async |volume: &String| -> Result<Option<Damage>> {
+            let mut stream = match self.cx.nodes.open(node, node_rpc::services::REPLICA_CHECK).await {
+                // Releases up to 0.3 have no checksums.
+                Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
+                stream => stream?,
+            };
+            send(&mut stream, volume).await?;
+            receive::<Result<_, String>>(&mut stream).await?.map_err(Error::Other)
+        };
+        let checks: Vec<_> = volumes.iter().map(check).collect();
+        let Some(damage) = try_join_all(checks).await?.into_iter().flatten().next() else { return Ok(()) };
+        let error = MoveError::StandbyDamaged {
+            namespace: self.reference.namespace.clone(),
+            claim: current.spec.claim_name.clone(),
+            node: node.to_owned(),
+            file: damage.file,
+            offset: damage.offset,
+        };
+        Err(Error::Rejected(error.to_string()))
     }
 }
 

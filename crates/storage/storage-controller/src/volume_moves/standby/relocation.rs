@@ -44,7 +44,8 @@ async fn first_copy(cx: &Context, copy: &StandbyCopy) -> Result<()> {
     let Some((job, next)) = job.zip(in_phase(cx, copy, RelocationPhase::Copying)) else { return Ok(()) };
     let copied = async {
         let mut transfers = Transfers::open(cx, copy, &job.sources, &next.node_name).await?;
-        transfers.precopy(cx, copy).await?;
+        // The previous copy is discarded once this one is complete.
+        transfers.copy_and_verify(cx, copy).await?;
         transfers.keep();
         Ok::<_, Error>(())
     };

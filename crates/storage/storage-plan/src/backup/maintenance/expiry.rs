@@ -71,7 +71,8 @@ pub fn decide(
     (cluster, namespace): (&str, &str),
     now: Timestamp,
 ) -> Result<Vec<Verdict>, Refusal> {
-    let (backups, is_system) = (oldest_first, namespace == SYSTEM_NAMESPACE);
+    let backups = oldest_first;
+    let is_system = namespace == SYSTEM_NAMESPACE;
     let cluster = spec.cluster.as_deref().filter(|_| is_system).unwrap_or(cluster);
     let schedule = spec.schedule.as_ref().map(|name| format!("{namespace}/{name}"));
     let mut verdicts = vec![Verdict::Ignore; backups.len()];
@@ -93,7 +94,8 @@ pub fn decide(
         };
         verdicts[index] = Verdict::Remove;
         let remains = |other: &usize| {
-            let (verdict, other) = (&verdicts[*other], &backups[*other]);
+            let verdict = &verdicts[*other];
+            let other = &backups[*other];
             other.missing.is_empty()
                 && *verdict == Verdict::Keep
                 && (!other.is_diverged || backups[index].is_diverged)

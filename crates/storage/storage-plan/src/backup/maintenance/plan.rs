@@ -54,7 +54,8 @@ impl Planner for MaintenancePlanner {
         }
         let Some(run) = world.backup_maintenances.get(&key.namespace, &key.name) else { return plan };
         plan.actions.extend(remove_temporary_repository(world, run));
-        let (run, message) = (&**run, run.status.message.clone());
+        let run = &**run;
+        let message = run.status.message.clone();
         if !run.status.phase.is_finished() {
             plan.wait(
                 run,
@@ -66,8 +67,8 @@ impl Planner for MaintenancePlanner {
             let reason = if found_damage(run) { DAMAGED } else { FAILED };
             plan.wait(run, run, reason, BackupWait::Failed { error: message });
             if found_damage(run) {
-                let (repository, all_namespaces) =
-                    (run.spec.repository.clone(), key.namespace == SYSTEM_NAMESPACE);
+                let repository = run.spec.repository.clone();
+                let all_namespaces = key.namespace == SYSTEM_NAMESPACE;
                 plan.suggest_fix(SuggestedFix::CreateBackup { repository, all_namespaces });
             }
         } else if !is_self_or_namespace_terminating(world, &run.metadata) {
@@ -97,7 +98,8 @@ fn remove_temporary_repository(world: &World, run: &BackupMaintenance) -> Option
 /// Returns the object to create for a schedule. Verification comes first, because the damage that it finds stops a
 /// prune from removing the older backups.
 fn next_run(world: &World, schedule: &BackupSchedule) -> Option<Value> {
-    let (meta, spec) = (&schedule.metadata, &schedule.spec);
+    let meta = &schedule.metadata;
+    let spec = &schedule.spec;
     let runs = || world.backup_maintenances.owned_by(meta);
     if spec.suspend
         || is_self_or_namespace_terminating(world, meta)

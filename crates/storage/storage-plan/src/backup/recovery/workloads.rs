@@ -63,7 +63,8 @@ pub(super) fn adapt(
 pub(super) fn gate(pod: &mut Value) {
     let has_claims =
         items(pod, "/spec/volumes").iter().any(|volume| volume["persistentVolumeClaim"].is_object());
-    let (mut gates, gate) = (items(pod, "/spec/schedulingGates").to_vec(), json!({"name": LOCATION_GATE}));
+    let mut gates = items(pod, "/spec/schedulingGates").to_vec();
+    let gate = json!({"name": LOCATION_GATE});
     if has_claims && pod["spec"]["nodeName"].is_null() && !gates.contains(&gate) {
         gates.push(gate);
         pod["spec"]["schedulingGates"] = gates.into();

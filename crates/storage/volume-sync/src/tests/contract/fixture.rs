@@ -72,7 +72,8 @@ pub(super) fn change(dir: &Path) {
 
 /// Compares names, types, contents, metadata, links and holes.
 pub(super) fn assert_same(copy: &Path, source: &Path) {
-    let (copied, expected) = (describe(copy), describe(source));
+    let copied = describe(copy);
+    let expected = describe(source);
     assert_eq!(Vec::from_iter(copied.keys()), Vec::from_iter(expected.keys()));
     for (path, properties) in &expected {
         assert_eq!(&copied[path], properties, "{path:?}");

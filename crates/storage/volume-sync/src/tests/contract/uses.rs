@@ -74,7 +74,8 @@ fn volume_move(nodes: &Nodes, write: &dyn Fn()) -> Copied {
 fn stead_move(nodes: &Nodes, write: &dyn Fn()) -> Copied {
     let to = nodes.b.provision(&nodes.spec)?;
     let run = |job, root: &Path, input: Vec<u8>| -> io::Result<Vec<u8>> {
-        let (mut frames, mut data) = (Vec::new(), Vec::new());
+        let mut frames = Vec::new();
+        let mut data = Vec::new();
         move_agent::execute_job(job, root, &input[..], &mut frames)?;
         FrameDecoder::default().feed(&frames, |kind, payload| {
             match kind {
@@ -95,9 +96,12 @@ fn stead_move(nodes: &Nodes, write: &dyn Fn()) -> Copied {
 }
 
 fn backup(nodes: &Nodes, write: &dyn Fn()) -> Copied {
-    let (runtime, dir, data) = (runtime()?, nodes.dir.path().join("disk/repository"), Path::new("/data"));
+    let runtime = runtime()?;
+    let dir = nodes.dir.path().join("disk/repository");
+    let data = Path::new("/data");
     let location = RepositoryLocation::prepare(&dir.to_string_lossy(), runtime.handle())?;
-    let (repository, to) = (Repository::create(&location, "secret")?, nodes.b.provision(&nodes.spec)?);
+    let repository = Repository::create(&location, "secret")?;
+    let to = nodes.b.provision(&nodes.spec)?;
     let connect = || {
         let ends: [_; 2] = tokio::io::duplex(256 << 10).into();
         let [leader, node] = ends.map(|end| Connection::new(end, runtime.handle(), &Default::default()));

@@ -12,9 +12,12 @@ use nix::sched::{CloneFlags, unshare};
 use rand::prelude::*;
 use rustix::fs::{FallocateFlags, OFlags, XattrFlags, fallocate, lgetxattr, lsetxattr};
 
+use crate::copy::round::Limits;
+use crate::packed::is_packed;
 use crate::persistent::tests::spec;
 use crate::{
-    Backing, FsType, ReplaceRequest, ReplaceStep, SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers,
+    Backing, FsType, NoWriters, ReplaceRequest, ReplaceStep, SnapshotSource, VolumeError, VolumeSpec,
+    Volumes, Writers,
 };
 
 pub(super) const MIB: u64 = 1 << 20;
@@ -67,9 +70,14 @@ impl Disk {
     }
 
     pub(super) fn reboot(&mut self) {
+        self.reboot_after("true");
+    }
+
+    /// Runs a script while the disk is not mounted.
+    pub(super) fn reboot_after(&mut self, script: &str) {
         self.volumes.close_all().unwrap();
         self.volumes = Volumes::open(&self.dir.path().join("none")).unwrap();
-        shell(self.dir.path(), "umount mount; mount -o loop image mount");
+        shell(self.dir.path(), &format!("umount mount; {script}; mount -o loop image mount"));
         self.volumes = Volumes::open(&self.dir.path().join("mount/volumes")).unwrap();
         self.volumes.remove_unfinished_copies().unwrap();
     }
@@ -95,7 +103,7 @@ impl Disk {
 
     pub(super) fn step(&self, staged: &str, step: ReplaceStep) -> Result<(), VolumeError> {
         let staged = VolumeSpec { name: staged.into(), ..self.spec.clone() };
-        self.volumes.replace(&ReplaceRequest { volume: "live".into(), staged, step }, None)
+        self.volumes.replace(&ReplaceRequest { volume: "live".into(), staged, step }, None, &NoWriters)
     }
 
     pub(super) fn commit(&self, staged: &str, operation: &str) -> Result<(), VolumeError> {
@@ -113,7 +121,35 @@ impl Disk {
 
     pub(super) fn contents(&self, name: &str) -> Contents {
         self.volumes.flush_device("live").unwrap();
-        contents(&self.volumes.export(name).unwrap().path)
+        let dir = self.volumes.dir.join(name);
+        if name == "live" || !is_packed(&dir) {
+            return contents(&self.volumes.data_path(name).unwrap());
+        }
+        let packed = self.volumes.open_packed(&dir).unwrap();
+        let scratch = tempfile::tempdir_in(self.dir.path()).unwrap();
+        let out = scratch.path().join("out");
+        if packed.is_image() { File::create(&out).map(drop) } else { fs::create_dir(&out) }.unwrap();
+        packed.unpack(&out, &Limits::new(0, &NoWriters)).unwrap();
+        contents(&out)
+    }
+
+    /// Fills the disk until `bytes` are free, apart from the headroom.
+    pub(super) fn leave_free(&self, bytes: u64) {
+        shell(self.dir.path(), "rm -f mount/ballast");
+        let ballast = self.free_bytes() - self.volumes.headroom().unwrap() - bytes;
+        shell(self.dir.path(), &format!("fallocate -l {ballast} mount/ballast"));
+    }
+
+    /// Changes a few bytes of a file on the disk, without the file system's knowledge.
+    pub(super) fn damage_block(&self, file: &File, offset: u64) {
+        file.sync_all().unwrap();
+        let size = file.metadata().unwrap().len();
+        let open = fs_tree::OpenFile { file: file.try_clone().unwrap(), path: PathBuf::new(), size };
+        let extents = write_tracking::extents(&open).unwrap();
+        let extent = extents.iter().find(|extent| (extent.start..extent.end).contains(&offset)).unwrap();
+        let image = File::options().write(true).open(self.dir.path().join("image")).unwrap();
+        image.write_all_at(b"rotten", extent.physical + offset - extent.start).unwrap();
+        fs_tree::drop_cache(file);
     }
 
     /// Applies random operations, some of which fail because of earlier ones.
@@ -121,8 +157,8 @@ impl Disk {
         let data = self.data();
         for _ in 0..12 {
             if self.spec.is_device() {
-                let (length, offset) =
-                    (random.random_range(1..99_000), random.random_range(0..self.spec.capacity_bytes - MIB));
+                let length = random.random_range(1..99_000);
+                let offset = random.random_range(0..self.spec.capacity_bytes - MIB);
                 self.table().write_all_at(&bytes(random, length), offset).unwrap();
             } else {
                 let _ = change(&data, random);
@@ -156,7 +192,8 @@ fn change(data: &Path, random: &mut StdRng) -> io::Result<()> {
     let [path, other] =
         [(); 2].map(|()| data.join(["a", "b", "c", "d", "d/a", "d/b", "c/a"].choose(random).unwrap()));
     let scale = *[100, 20_000, 2 * MIB].choose(random).unwrap();
-    let (offset, length) = (random.random_range(0..scale), random.random_range(1..scale / 4));
+    let offset = random.random_range(0..scale);
+    let length = random.random_range(1..scale / 4);
     let range =
         |mode| Ok(fallocate(open(&path)?, mode, offset / PAGE * PAGE, length.next_multiple_of(PAGE))?);
     match random.random_range(0..22) {
@@ -193,9 +230,11 @@ impl std::fmt::Debug for Contents {
 }
 
 pub(super) fn contents(root: &Path) -> Contents {
-    let (mut found, mut pending) = (BTreeMap::new(), vec![root.to_owned()]);
+    let mut found = BTreeMap::new();
+    let mut pending = vec![root.to_owned()];
     while let Some(path) = pending.pop() {
-        let (stat, mut note) = (path.symlink_metadata().unwrap(), [0_u8; 8]);
+        let stat = path.symlink_metadata().unwrap();
+        let mut note = [0_u8; 8];
         pending.extend(fs::read_dir(&path).into_iter().flatten().map(|entry| entry.unwrap().path()));
         let _ = lgetxattr(&path, "user.note", &mut note[..]);
         let meta =

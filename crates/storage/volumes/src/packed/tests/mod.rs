@@ -1,5 +1,8 @@
+mod damage;
 mod disk;
 mod random;
+mod rollback;
+mod upgrade;
 
 use std::cell::{Cell, RefCell};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -7,7 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use fs_tree::OpenFile;
 
 use super::*;
-use crate::ReplaceStep;
+use crate::{OnDamage, ReplaceStep, extract};
 use disk::{DIRECTORY, Disk, KINDS, Kind, MIB, PAGE, Pods, contents, shell};
 
 const TABLE_BYTES: u64 = 36 * MIB;
@@ -52,7 +55,7 @@ fn frozen_reads(disk: &Disk, spec: &VolumeSpec, last_write: &dyn Fn()) -> Vec<u6
 
 #[test]
 #[ignore = "needs root"]
-fn snapshots_and_rollbacks_cost_what_changed() {
+fn snapshots_and_the_downtime_of_a_rollback_cost_what_changed() {
     for kind in KINDS {
         let mut disk = with_table("ext4", kind);
         let assert_small = |what: &str, bytes: &[u64]| {
@@ -63,7 +66,8 @@ fn snapshots_and_rollbacks_cost_what_changed() {
             "first freeze",
             &frozen_reads(&disk, &disk.snapshot_spec("first"), &|| update_pages(&disk, 2)),
         );
-        let (first, free) = (disk.contents("live"), disk.free_bytes());
+        let first = disk.contents("live");
+        let free = disk.free_bytes();
         update_pages(&disk, 3);
         assert_small("second", &measure(|| disk.snapshot("second", &|_| ())));
         assert_small("space", &[free - disk.free_bytes()]);
@@ -72,10 +76,11 @@ fn snapshots_and_rollbacks_cost_what_changed() {
         let free = disk.free_bytes();
         assert_small("freeze after a reboot", &frozen_reads(&disk, &disk.snapshot_spec("third"), &|| ()));
         assert_small("space after a reboot", &[free - disk.free_bytes()]);
-        let (third, free) = (disk.contents("live"), disk.free_bytes());
+        let third = disk.contents("live");
+        let free = disk.free_bytes();
         disk.step("second", ReplaceStep::Purge).unwrap();
         assert!(disk.free_bytes() >= free + CHANGED_BYTES);
-        assert_small("staging", &measure(|| disk.step(STAGED, ReplaceStep::StageSnapshot("first".into()))));
+        disk.step(STAGED, ReplaceStep::StageSnapshot("first".into())).unwrap();
         assert_small("rollback", &measure(|| disk.commit(STAGED, "rollback")));
         assert_eq!(disk.contents("live"), first);
         ["first", "third"].into_iter().for_each(|name| disk.step(name, ReplaceStep::Purge).unwrap());
@@ -83,7 +88,7 @@ fn snapshots_and_rollbacks_cost_what_changed() {
         assert_small("undo", &measure(|| disk.commit(STAGED, "undo")));
         assert_eq!(disk.contents("live"), third);
         disk.empty_trash();
-        assert!(disk.free_bytes() >= free + TABLE_BYTES);
+        assert!(disk.free_bytes() >= free + TABLE_BYTES, "{kind:?}");
     }
 }
 
@@ -91,7 +96,8 @@ fn snapshots_and_rollbacks_cost_what_changed() {
 #[ignore = "needs root"]
 fn freeze_copies_only_the_last_writes_and_is_repeated_if_tracking_is_lost() {
     for (file_system, is_clone) in [("ext4", false), ("ext4", true), ("xfs", false)] {
-        let (disk, is_lost) = (with_table(file_system, DIRECTORY), Cell::new(false));
+        let disk = with_table(file_system, DIRECTORY);
+        let is_lost = Cell::new(false);
         let mut spec = disk.snapshot_spec("copy");
         spec.snapshot.take_if(|_| is_clone);
         let reads = frozen_reads(&disk, &spec, &|| {
@@ -121,67 +127,33 @@ fn with_snapshot() -> (Disk, PathBuf) {
 
 #[test]
 #[ignore = "needs root"]
-fn scrub_repairs_and_reports_a_difference() {
-    let (disk, dir) = with_snapshot();
-    Pool::open(&dir, true).unwrap().file.write_all_at(b"stale", MIB / 2).unwrap();
-    assert_ne!(disk.contents("first"), disk.contents("live"));
-    let mut map = Map::read(&dir.join(MAP)).unwrap();
-    map.scrubbed_at -= fs_tree::scrub::PERIOD_SECONDS;
-    map.write(&dir.join(MAP)).unwrap();
-    disk.snapshot("second", &|_| ()).unwrap();
-    assert_eq!(disk.contents("second"), disk.contents("live"));
-    assert!(disk.volumes.tracking_status(&disk.data()).missed_write.is_some());
-}
-
-#[test]
-#[ignore = "needs root"]
 fn blocks_stay_while_a_map_is_elsewhere_damaged_or_being_read() {
     let (disk, dir) = with_snapshot();
     assert!(!has_plain_data(&dir), "older releases must find no data");
-    let (first, out) = (disk.contents("live"), disk.dir.path().join("out"));
+    let first = disk.contents("live");
+    let out = disk.dir.path().join("out");
     disk.table().write_all_at(&vec![2; MIB as usize], 0).unwrap();
     let second = disk.snapshot("second", &|_| ()).unwrap();
     for (hide, undo) in [("mv first ..", "mv ../first ."), ("echo >> first/map", "truncate -s -1 first/map")]
     {
         disk.snapshot("third", &|_| ()).unwrap();
         shell(&disk.volumes.dir, hide);
-        extract(&dir, &out).unwrap_err();
+        extract(&dir, &out, OnDamage::Fail).unwrap_err();
         disk.step("third", ReplaceStep::Purge).unwrap();
         shell(&disk.volumes.dir, undo);
         assert_eq!(disk.contents("first"), first);
     }
-    let reader = Packed::open(&dir).unwrap();
+    let reader = disk.volumes.open_packed(&dir).unwrap();
     disk.step("first", ReplaceStep::Purge).unwrap();
     fs::create_dir(&out).unwrap();
     reader.unpack(&out, &Limits::new(0, &NoWriters)).unwrap();
-    extract(&second, &out).unwrap_err();
+    extract(&second, &out, OnDamage::Fail).unwrap_err();
     assert_eq!(contents(&out), first);
     drop(reader);
     disk.empty_trash();
     disk.table().write_all_at(&vec![3; MIB as usize], 0).unwrap();
     disk.snapshot("third", &|_| ()).unwrap();
     assert!(second.join(POOL).metadata().unwrap().size() < 3 * MIB, "the holes are used again");
-}
-
-#[test]
-#[ignore = "needs root"]
-fn rollback_that_is_killed_while_patching_loses_neither_state() {
-    for is_resumed in [false, true] {
-        let (disk, _) = with_snapshot();
-        disk.table().write_all_at(b"newest", 0).unwrap();
-        let (old, new) = (disk.contents("first"), disk.contents("live"));
-        disk.step(STAGED, ReplaceStep::StageSnapshot("first".into())).unwrap();
-        shell(&disk.volumes.dir, &format!("cp -al {STAGED} ../saved"));
-        disk.volumes.unpack_staged("live", STAGED).unwrap();
-        shell(&disk.volumes.dir, &format!("test ! -e live/data; mv {STAGED} .copying; mv ../saved {STAGED}"));
-        disk.volumes.remove_unfinished_copies().unwrap();
-        assert!(disk.volumes.has_data("live"));
-        if is_resumed { disk.commit(STAGED, "1") } else { disk.step(STAGED, ReplaceStep::Purge) }.unwrap();
-        assert_eq!(
-            contents(&disk.volumes.provision(&disk.spec).unwrap()),
-            if is_resumed { old } else { new }
-        );
-    }
 }
 
 #[test]
@@ -210,7 +182,8 @@ fn schedule_is_skipped_before_it_fills_the_disk() {
         let take = |name| disk.volumes.copy_on_schedule(&disk.snapshot_spec(name), "live", &NoWriters);
         take("first").unwrap();
         disk.table().write_all_at(&vec![2; TABLE_BYTES as usize], 0).unwrap();
-        let (free, error) = (disk.free_bytes(), take("second").unwrap_err());
+        let free = disk.free_bytes();
+        let error = take("second").unwrap_err();
         assert!(matches!(error, VolumeError::SnapshotSkipped { .. }), "{error}");
         assert!(disk.free_bytes() + MIB > free.max(reserve), "{file_system}");
     }

@@ -1,6 +1,7 @@
 //! Seeded sequences of changes, snapshots, clones, deletions, rollbacks and power failures.
 
 use std::cell::RefCell;
+use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::{Command, Stdio};
@@ -14,7 +15,8 @@ use crate::{ReplaceStep, VolumeError, VolumeSpec};
 
 fn check_sequence(file_system: &str, kind: Kind, seed: u64, steps: usize) {
     let mut disk = Disk::new(file_system, kind, if kind.1.is_some() { 32 } else { 4 });
-    let (random, mut copies) = (RefCell::new(StdRng::seed_from_u64(seed)), Vec::<(String, Contents)>::new());
+    let random = RefCell::new(StdRng::seed_from_u64(seed));
+    let mut copies = Vec::<(String, Contents)>::new();
     let pick = |count: usize| random.borrow_mut().random_range(0..count);
     for step in 0..steps {
         let operation = if copies.is_empty() { 9 } else { pick(10) };
@@ -36,8 +38,8 @@ fn check_sequence(file_system: &str, kind: Kind, seed: u64, steps: usize) {
                 disk.step("clone", ReplaceStep::Purge).unwrap();
             }
             4..=6 => {
-                let ((snapshot, mut expected), staged) =
-                    (copies[pick(copies.len())].clone(), format!("live.replaced-{step}"));
+                let (snapshot, mut expected) = copies[pick(copies.len())].clone();
+                let staged = format!("live.replaced-{step}");
                 for stage in [ReplaceStep::StageSnapshot(snapshot), ReplaceStep::StageTrashed]
                     .into_iter()
                     .take(1 + pick(2))
@@ -93,11 +95,11 @@ fn nightly_copies_equal_their_source_after_many_random_operations() {
 
 /// Runs `work`, and drops all that is not on the disk soon after this many flushes. Returns whether it was interrupted.
 fn cut_power(disk: &Disk, flushes: u64, work: impl FnOnce() -> Result<(), VolumeError>) -> bool {
-    let (dir, is_done) = (&disk.volumes.dir, AtomicBool::new(false));
+    let dir = &disk.volumes.dir;
+    let is_done = AtomicBool::new(false);
     let device = dir.metadata().unwrap().dev();
     let count = || -> u64 {
-        let stat =
-            std::fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device)));
+        let stat = fs::read_to_string(format!("/sys/dev/block/{}:{}/stat", major(device), minor(device)));
         stat.unwrap().split_whitespace().nth(15).unwrap().parse().unwrap()
     };
     let mut tool = Command::new("xfs_io")
@@ -123,9 +125,11 @@ fn cut_power(disk: &Disk, flushes: u64, work: impl FnOnce() -> Result<(), Volume
     })
 }
 
-fn check_power_failure(flushes: u64) -> bool {
+fn check_power_failure(flushes: u64, is_space_low: bool) -> bool {
     const STAGED: &str = "live.replaced-1";
-    let (mut disk, mut random) = (Disk::new("ext4", DIRECTORY, 4), StdRng::seed_from_u64(flushes));
+    let mut disk = Disk::new("ext4", DIRECTORY, 4);
+    let mut random = StdRng::seed_from_u64(flushes);
+    fs::write(disk.data().join("unchanged"), vec![4; 16 * MIB as usize]).unwrap();
     let [_, old, new] = [(1, "deleted"), (2, "old"), (3, "")].map(|(byte, snapshot)| {
         disk.table().write_all_at(&vec![byte; (MIB >> byte) as usize], 0).unwrap();
         disk.change(&mut random);
@@ -134,6 +138,9 @@ fn check_power_failure(flushes: u64) -> bool {
         }
         disk.contents("live")
     });
+    if is_space_low {
+        disk.leave_free(12 * MIB);
+    }
     disk.volumes.sync("live").unwrap();
     // Like the leader, this repeats the step that was not acknowledged.
     let mut done = 0;
@@ -166,6 +173,8 @@ fn check_power_failure(flushes: u64) -> bool {
 #[test]
 #[ignore = "needs root"]
 fn nightly_power_failure_at_any_step_damages_no_copy() {
-    let interrupted = (1..).step_by(3).take_while(|flushes| check_power_failure(*flushes)).count();
-    assert!(interrupted >= 10, "{interrupted}");
+    for is_space_low in [false, true] {
+        let interrupted = (1..).step_by(3).take_while(|flushes| check_power_failure(*flushes, is_space_low));
+        assert!(interrupted.count() >= 10);
+    }
 }

@@ -1,0 +1,71 @@
+//! The node's part in deciding which copy of a volume is writable ([`storage_plan::placement`]).
+
+mod disk;
+mod service;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+
+use planner::objects::name;
+use planner::volume_binder::provisioner::is_provisioned_by_stead;
+use planner::volume_binder::volume_of;
+use storage_plan::placement::check_mount;
+use tokio_util::sync::CancellationToken;
+
+use crate::{Error, Storage, lock};
+pub use service::{serve, serve_check, serve_copies};
+
+/// The leader's open sessions, by volume.
+#[derive(Default)]
+pub(crate) struct Sessions(Mutex<BTreeMap<String, Weak<Slot>>>);
+
+/// The state that the successive sessions of one volume share.
+#[derive(Default)]
+struct Slot {
+    /// Ends the latest session.
+    superseded: Mutex<CancellationToken>,
+    /// Held for the whole of a session.
+    exclusive: tokio::sync::Mutex<()>,
+    /// Whether pods must not mount the volume.
+    is_locked: AtomicBool,
+}
+
+impl Sessions {
+    /// Ends the volume's previous session. Returns its slot, and the token that ends the new one.
+    fn begin(&self, volume: &str) -> (Arc<Slot>, CancellationToken) {
+        let mut slots = lock(&self.0);
+        slots.retain(|_, slot| slot.strong_count() > 0);
+        let slot = slots.get(volume).and_then(Weak::upgrade).unwrap_or_default();
+        let token = CancellationToken::new();
+        slots.insert(volume.to_owned(), Arc::downgrade(&slot));
+        std::mem::replace(&mut *lock(&slot.superseded), token.clone()).cancel();
+        (slot, token)
+    }
+
+    fn get(&self, volume: &str) -> Option<Arc<Slot>> {
+        lock(&self.0).get(volume)?.upgrade()
+    }
+}
+
+impl Storage {
+    /// Checks that this node has the writable copy of a PVC's volume, if stead has provisioned that.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the volume is being moved, or belongs to another node.
+    pub fn check_writable(&self, namespace: &str, claim: &str) -> Result<(), Error> {
+        let volume = {
+            let world = self.informers.world();
+            let volume = world.claims.get(namespace, claim).and_then(|claim| volume_of(&world, claim));
+            volume.filter(|volume| is_provisioned_by_stead(volume)).cloned()
+        };
+        let Some(volume) = volume else { return Ok(()) };
+        let volume_name = name(&volume.metadata);
+        // A handoff is recorded before its lock is released, so the lock is read first.
+        if self.sessions.get(volume_name).is_some_and(|slot| slot.is_locked.load(Ordering::SeqCst)) {
+            return Err(Error::Locked(volume_name.to_owned()));
+        }
+        Ok(check_mount(&volume, &self.node, self.volumes.placement(volume_name)?.as_ref())?)
+    }
+}

@@ -1,0 +1,35 @@
+//! The interface to a snapshot, whose content is verified as it is read and need not exist as plain files.
+
+use std::io;
+use std::ops::Range;
+
+use blocks::hash::Hash;
+
+use crate::entry::Entry;
+
+/// Receives an entry, and its content if it is a regular file.
+pub type Visit<'a> = &'a mut dyn FnMut(Entry, Option<&dyn StoredFile>) -> io::Result<()>;
+
+/// A tree that never changes. The image of a block volume is a file with an empty path.
+pub trait StoredTree: Send + Sync {
+    /// Visits the entries in traversal order.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the list of entries is damaged, or with the first error of `visit`.
+    fn for_each(&self, visit: Visit<'_>) -> io::Result<()>;
+}
+
+/// A regular file of a [`StoredTree`].
+pub trait StoredFile: Sync {
+    /// Fills `buffer` from `offset`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the content is damaged, or on an I/O error.
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
+
+    /// Identifies the blocks that store a range, if they are known. Ranges of open trees with the same identity have
+    /// the same content.
+    fn identity(&self, range: Range<u64>) -> Option<Hash>;
+}

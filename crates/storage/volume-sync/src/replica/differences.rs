@@ -1,0 +1,115 @@
+//! Keeps the pages that a commit replaces after an unexplained difference. A damaged disk of the source looks like a
+//! missed write, so the replica may have the only intact version.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+
+use fs_tree::entry::{EntryKind, display_path};
+use fs_tree::{OpenFile, Target, split};
+use move_agent::change::Change;
+use volumes::Replica;
+
+use crate::Error;
+use crate::tree::PAGE_BYTES;
+
+/// The directory on the replica's disk. Only the user removes its entries.
+const DIR: &str = ".differences";
+/// Lists the ranges that the sparse files beside it have.
+const RANGES_FILE: &str = "ranges.txt";
+
+/// Saves old pages, given the changes of a journal that has not been applied.
+pub(crate) struct Keeper<'a> {
+    replica: &'a Replica,
+    data: Target,
+    dir: PathBuf,
+    /// The path and the content of the file that is being changed, if the replica has it.
+    old: Option<(Vec<u8>, OpenFile)>,
+    kept: Option<OpenFile>,
+}
+
+impl<'a> Keeper<'a> {
+    /// `id` tells the findings of a volume apart.
+    pub(crate) fn new(replica: &'a Replica, id: i64) -> Result<Self, Error> {
+        let dir = replica.disk.dir().join(DIR).join(format!("{:.200}-{id}", replica.spec.name));
+        Ok(Self { replica, data: Target::open(&replica.data_path()?)?, dir, old: None, kept: None })
+    }
+
+    pub(crate) fn visit(&mut self, change: &Change) -> Result<(), Error> {
+        match change {
+            Change::Entry { entry, is_new } => {
+                let is_changed_file = matches!(entry.kind, EntryKind::File(_)) && !is_new;
+                let file = is_changed_file.then(|| self.data.open_to_read(&entry.path).ok()).flatten();
+                let open = |file: File| {
+                    Some(OpenFile { size: file.metadata().ok()?.len(), file, path: PathBuf::new() })
+                };
+                self.old = file.and_then(open).map(|file| (entry.path.clone(), file));
+                self.kept = None;
+                Ok(())
+            }
+            Change::Block { offset, data, .. } => self.keep(*offset, data),
+            _ => Ok(()),
+        }
+    }
+
+    fn keep(&mut self, offset: u64, new: &[u8]) -> Result<(), Error> {
+        let Some((path, file)) = self.old.as_ref().filter(|(_, file)| offset < file.size) else {
+            return Ok(());
+        };
+        let end = file.size.min(offset + new.len() as u64);
+        let mut old = vec![0; (end - offset) as usize];
+        if file.read_at(&mut old, offset).is_err() {
+            return Ok(());
+        }
+        for page in split(offset..end, PAGE_BYTES) {
+            let bytes = (page.start - offset) as usize..(page.end - offset) as usize;
+            if old[bytes.clone()] == new[bytes.clone()] {
+                continue;
+            }
+            self.replica.check_space(PAGE_BYTES)?;
+            let kept = match &mut self.kept {
+                Some(kept) => kept,
+                none => none.insert(create(&self.dir, path, file.size)?),
+            };
+            // The first version that was kept is the one from before the difference.
+            if kept.next_extent(page.start).start >= page.end {
+                kept.file.write_all_at(&old[bytes], page.start)?;
+                let mut ranges =
+                    File::options().append(true).create(true).open(self.dir.join(RANGES_FILE))?;
+                writeln!(
+                    ranges,
+                    "{} {} {}",
+                    page.start,
+                    page.end - page.start,
+                    display_path(path).escape_debug()
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the kept pages durable.
+    pub(crate) fn finish(self) -> Result<(), Error> {
+        if self.dir.exists() {
+            rustix::fs::syncfs(File::open(&self.dir)?)?;
+            tracing::warn!(
+                "the previous version of the pages that differed is kept in {}",
+                self.dir.display()
+            );
+        }
+        Ok(())
+    }
+}
+
+/// The replica has a file at `path`, so it does not lead out of `dir`, which has no links.
+fn create(dir: &Path, path: &[u8], size: u64) -> io::Result<OpenFile> {
+    let path = match path {
+        [] => dir.join("image"),
+        _ => dir.join("data").join(std::ffi::OsStr::from_bytes(path)),
+    };
+    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(dir))?;
+    let file = fs::OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path)?;
+    Ok(OpenFile { file, path, size })
+}

@@ -1,0 +1,135 @@
+//! Reads the files of a packed copy, and verifies every block.
+
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+
+use blocks::hash::{Hash, hash};
+use fs_tree::{StoredFile, StoredTree, Visit, split};
+
+use super::MAP;
+use super::map::Map;
+use super::node::Node;
+use super::pool::Pool;
+use super::runs::{self, BLOCK, HOLE};
+use crate::copy::round::{CHUNK_BYTES, Limits};
+use crate::integrity::Repair;
+
+/// An open packed copy. It stays readable even if it is deleted.
+pub(crate) struct Packed {
+    pub(super) pool: Pool,
+    pub(super) map: Map,
+    pub(crate) repair: Repair,
+}
+
+impl Packed {
+    pub(crate) fn open(dir: &Path, repair: Repair) -> io::Result<Self> {
+        let pool = Pool::open(dir)?;
+        pool.drop_cache();
+        let map = Map::read(&dir.join(MAP)).or_else(|error| match error.kind() {
+            io::ErrorKind::InvalidData => repair.fail_entries().and(Err(error)),
+            _ => Err(error),
+        })?;
+        Ok(Self { pool, map, repair })
+    }
+
+    /// Returns whether it is the image of a block volume.
+    pub(crate) fn is_image(&self) -> bool {
+        let nodes = self.map.pages.first().and_then(|page| page.read(&self.pool).ok()).unwrap_or_default();
+        nodes.first().is_some_and(|root| root.size().is_some())
+    }
+
+    /// Visits the entries in traversal order. A salvage skips those that are damaged.
+    pub(super) fn for_each_node(&self, mut visit: impl FnMut(Node) -> io::Result<()>) -> io::Result<()> {
+        for page in &self.map.pages {
+            match page.read(&self.pool) {
+                Ok(nodes) => nodes.into_iter().try_for_each(&mut visit)?,
+                Err(_) => self.repair.fail_entries()?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Fills `buffer` with whole blocks, which a file has from its block `first` on.
+    pub(super) fn read(&self, node: &Node, first: u64, runs: &[u64], buffer: &mut [u8]) -> io::Result<()> {
+        for bad in self.pool.read_checked(runs, buffer, self.map.has_checksums)? {
+            let block = &mut buffer[(bad.index * BLOCK) as usize..][..BLOCK as usize];
+            let offset = (first + bad.index) * BLOCK;
+            let live = self.repair.live_page(&node.path, offset).filter(|_| self.map.has_checksums);
+            if live.is_some_and(|live| self.pool.repair(bad.address, block, &live)) {
+                self.repair.succeed(&node.path, offset);
+            } else {
+                let end = node.size().unwrap_or(u64::MAX).min(offset + BLOCK);
+                self.repair.fail(&node.path, offset..end)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all blocks from the disk, and repairs them where that is possible.
+    pub(super) fn verify(&self, limits: &Limits<'_>) -> io::Result<()> {
+        let mut buffer = vec![0; CHUNK_BYTES as usize];
+        self.for_each_node(|node| {
+            for (blocks, address) in runs::pieces(&node.runs, CHUNK_BYTES / BLOCK) {
+                self.read(&node, blocks.start, &[blocks.end - blocks.start, address], &mut buffer)?;
+                limits.check(&self.pool.file, 0)?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl StoredTree for Packed {
+    fn for_each(&self, visit: Visit<'_>) -> io::Result<()> {
+        self.for_each_node(|node| {
+            let ends = node.runs.chunks_exact(2).scan(0, |end, run| {
+                *end += run[0];
+                Some(*end)
+            });
+            let file = PackedFile { packed: self, node: &node, ends: ends.collect() };
+            visit(node.entry()?, node.size().map(|_| &file as &dyn StoredFile))
+        })
+    }
+}
+
+struct PackedFile<'a> {
+    packed: &'a Packed,
+    node: &'a Node,
+    /// The block after each run.
+    ends: Vec<u64>,
+}
+
+impl PackedFile<'_> {
+    /// Returns the runs of the blocks that overlap a range of bytes.
+    fn runs(&self, bytes: &Range<u64>) -> Vec<u64> {
+        let blocks = bytes.start / BLOCK..bytes.end.div_ceil(BLOCK);
+        let skipped = self.ends.partition_point(|end| *end <= blocks.start);
+        let start = skipped.checked_sub(1).map_or(0, |last| self.ends[last]);
+        let mut found = Vec::new();
+        runs::Cursor::new(&self.node.runs[2 * skipped..])
+            .share(blocks.start - start..blocks.end - start, &mut found);
+        found
+    }
+}
+
+impl StoredFile for PackedFile<'_> {
+    fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        for part in split(offset..offset + buffer.len() as u64, CHUNK_BYTES) {
+            let first = part.start / BLOCK;
+            let mut data = vec![0; ((part.end.div_ceil(BLOCK) - first) * BLOCK) as usize];
+            self.packed.read(self.node, first, &self.runs(&part), &mut data)?;
+            let wanted = &mut buffer[(part.start - offset) as usize..(part.end - offset) as usize];
+            wanted.copy_from_slice(&data[(part.start % BLOCK) as usize..][..wanted.len()]);
+        }
+        Ok(())
+    }
+
+    /// The addresses are not reused while the pool is open.
+    fn identity(&self, range: Range<u64>) -> Option<Hash> {
+        let runs = self.runs(&range);
+        let is_hole = runs.chunks_exact(2).all(|run| run[1] == HOLE);
+        let (device, inode) = if is_hole { (0, 0) } else { self.packed.pool.id };
+        let numbers = [device, inode, range.start, range.end].into_iter().chain(runs);
+        Some(hash(&Vec::from_iter(numbers.flat_map(u64::to_le_bytes))))
+    }
+}

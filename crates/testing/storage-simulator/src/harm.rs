@@ -1,0 +1,81 @@
+//! Damages the table of a copy, as a disk does: without changing any time.
+
+use std::fs::{self, File};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::FutureExt;
+use tokio::time::sleep;
+
+use crate::disk::{self, BLOCK, Role};
+use crate::host::{self, Space};
+use crate::script::{Harm, NODES, Set};
+use crate::site::Site;
+
+/// The duration of a fault that would otherwise stop all copies of a volume.
+const TRANSIENT: Duration = Duration::from_secs(3);
+
+impl Site {
+    /// Harms the copies of a set's first volume that have a role.
+    pub(crate) fn harm(&self, set: Set, role: Role, harm: Harm) -> Result<()> {
+        for node in NODES {
+            let Some(volumes) = self.machine(node).disk.clone() else { continue };
+            let copies = exempt(|| disk::survey(node, &volumes))?;
+            for copy in copies.iter().filter(|copy| copy.role == role && copy.claim == set.claims()[0]) {
+                let path = [copy.dir.join("data").join(disk::TABLE), copy.dir.join("blocks")];
+                let Some(path) = path.into_iter().find(|path| path.exists()) else { continue };
+                let content = fs::read(&path)?;
+                let table = disk::table();
+                let Some(block) = content.chunks(BLOCK as usize).position(|block| table.starts_with(block))
+                else {
+                    continue;
+                };
+                let file = File::options().write(true).open(&path)?;
+                exempt(|| apply(&file, block as u64 * BLOCK, harm, role))?;
+                self.sim.report().trace(&format!("  {harm:?} in {} on {node}", copy.name));
+                self.sim.oracle().on_harm(set, copy);
+            }
+        }
+        Ok(())
+    }
+
+    /// Has a machine's disk reject stead's writes for a few seconds.
+    pub(crate) fn fill_disk(self: &Arc<Self>, node: &str) {
+        let dir = self.data_dir(node);
+        let before = host::with_disks(|disks| disks.space.insert(dir.clone(), Space::Exhausted));
+        tokio::spawn(sleep(TRANSIENT).map(move |()| {
+            host::with_disks(|disks| match before.filter(|space| *space != Space::Exhausted) {
+                Some(space) => disks.space.insert(dir, space),
+                None => disks.space.remove(&dir),
+            })
+        }));
+    }
+}
+
+/// Runs writes that a full disk does not affect.
+pub(crate) fn exempt<T>(write: impl FnOnce() -> T) -> T {
+    let before = host::with_disks(|disks| std::mem::replace(&mut disks.is_exempt, true));
+    let result = write();
+    host::with_disks(|disks| disks.is_exempt = before);
+    result
+}
+
+fn apply(file: &File, offset: u64, harm: Harm, role: Role) -> Result<()> {
+    let before = file.metadata()?;
+    match harm {
+        Harm::FlippedBit => file.write_all_at(&[disk::table()[0] ^ 1], offset)?,
+        Harm::LostBlock => file.write_all_at(&[0; BLOCK as usize], offset)?,
+        Harm::ReadError => {
+            let block = (before.ino(), offset);
+            host::with_disks(|disks| disks.unreadable.insert(block));
+            if role == Role::Live {
+                tokio::spawn(
+                    sleep(TRANSIENT).map(move |()| host::with_disks(|disks| disks.unreadable.remove(&block))),
+                );
+            }
+        }
+    }
+    Ok(file.set_modified(before.modified()?)?)
+}
