@@ -38,9 +38,13 @@ fn deletion(key: &str, last_revision: Revision) -> Write {
 
 /// Writes increasing numbers to one key until `is_done` returns true, and returns the revisions. An acknowledged write
 /// is never lost or duplicated, even if the member serving it fails.
-async fn write_counter(store: &Etcd, key: &str, mut is_done: impl FnMut(usize) -> bool) -> Vec<Revision> {
+async fn write_counter(
+    store: &Etcd,
+    key: &str,
+    mut is_done: impl AsyncFnMut(usize) -> bool,
+) -> Vec<Revision> {
     let mut committed = vec![store.write(put(key, "0", None)).await.unwrap()];
-    while !is_done(committed.len()) {
+    while !is_done(committed.len()).await {
         let next = committed.len().to_string();
         committed.push(store.write(put(key, next, committed.last().copied())).await.unwrap());
     }
@@ -117,14 +121,17 @@ async fn leader_failure_loses_and_duplicates_no_write() {
     let mut cluster = Cluster::start(3, &[]);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let since = store.revision();
-    let committed = write_counter(&store, "/n", |committed| {
+    let committed = write_counter(&store, "/n", async |committed| {
         // Kill each of the three members once, to include the leader.
         if committed % 50 == 0 && committed < 200 {
             let lost = committed / 50 - 1;
-            cluster.kill(lost);
             if lost > 0 {
+                // Without a quorum, a write may time out.
                 cluster.restart(lost - 1);
+                let endpoints = vec![cluster.endpoints().remove(lost - 1)].into();
+                assert!(Etcd::exists(&EtcdOptions { endpoints, ..cluster.options("/stead") }).await.unwrap());
             }
+            cluster.kill(lost);
         }
         committed == 250
     })
@@ -142,7 +149,7 @@ async fn client_fails_over_from_hung_member() {
     let since = store.revision();
     // The client is connected to the first member.
     let first = Pid::from_raw(cluster.pid(0).cast_signed()).unwrap();
-    let committed = write_counter(&store, "/n", |committed| {
+    let committed = write_counter(&store, "/n", async |committed| {
         if committed == 10 {
             kill_process(first, Signal::STOP).unwrap();
         }
