@@ -45,6 +45,7 @@ full:
   - simulator::seeds invalid_plan_is_detected
   - simulator::seeds planner_bug_is_detected
   - storage-simulator tests::bugs
+  - storage-simulator tests::damage::damaged_standby
   - storage-simulator tests::predictions
   - storage-simulator tests::scenarios::recovery
   - storage-simulator tests::steps
@@ -75,6 +76,7 @@ full:
   - store::contract etcd::watch_that_falls_behind_ends
   - tunnel tests::stalled_readers_do_not_block_other_sessions
   - volume-sync tests::costs::sync_costs_the_changed_pages
+  - volumes packed::tests::rollback::volume_is_patched
   - volumes packed::tests::snapshots_and_the_downtime
   # Real timeouts.
   - cluster state::shared_store::tests::three_servers_tolerate_one_failure

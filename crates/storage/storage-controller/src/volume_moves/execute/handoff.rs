@@ -11,7 +11,7 @@ use planner::objects::name;
 use storage_plan::change_tracking::Damage;
 use storage_plan::placement::protocol::Command;
 use storage_plan::placement::{DiskStep, Obstacle, Placement};
-use storage_plan::volume_move::{MoveError, MovePhase, Step, VolumeMove, VolumeMoveExt, promotion};
+use storage_plan::volume_move::{MoveError, MovePhase, Step, VolumeMove, VolumeMoveExt, fail, promotion};
 use tokio_util::sync::CancellationToken;
 
 use super::Task;
@@ -112,8 +112,11 @@ impl Task<'_> {
             sessions.push(Session::open(self.cx, volume, &nodes).await);
         }
         complete_commits(&mut sessions, &target).await?;
-        if current.status.phase == MovePhase::Pending && !current.spec.accept_damage {
-            self.check_replicas(current, &volumes, &target).await?;
+        if current.status.phase == MovePhase::Pending
+            && !current.spec.accept_damage
+            && let Some(error) = self.find_damage(current, &volumes, &target).await?
+        {
+            return self.write(&fail(current, &error.to_string(), self.cx.now())).await;
         }
         repair_all(&mut sessions).await?;
         let copies =
@@ -132,8 +135,13 @@ impl Task<'_> {
         }
     }
 
-    /// Rejects the promotion if a replica fails its checksums.
-    async fn check_replicas(&self, current: &VolumeMove, volumes: &[String], node: &str) -> Result<()> {
+    /// Returns the error for the first replica that fails its checksums.
+    async fn find_damage(
+        &self,
+        current: &VolumeMove,
+        volumes: &[String],
+        node: &str,
+    ) -> Result<Option<MoveError>> {
         let check = async |volume: &String| -> Result<Option<Damage>> {
             let mut stream = match self.cx.nodes.open(node, node_rpc::services::REPLICA_CHECK).await {
                 // Releases up to 0.3 have no checksums.
@@ -144,15 +152,13 @@ impl Task<'_> {
             receive::<Result<_, String>>(&mut stream).await?.map_err(Error::Other)
         };
         let checks: Vec<_> = volumes.iter().map(check).collect();
-        let Some(damage) = try_join_all(checks).await?.into_iter().flatten().next() else { return Ok(()) };
-        let error = MoveError::StandbyDamaged {
+        Ok(try_join_all(checks).await?.into_iter().flatten().next().map(|damage| MoveError::StandbyDamaged {
             namespace: self.reference.namespace.clone(),
             claim: current.spec.claim_name.clone(),
             node: node.to_owned(),
             file: damage.file,
             offset: damage.offset,
-        };
-        Err(Error::Rejected(error.to_string()))
+        }))
     }
 }
 
