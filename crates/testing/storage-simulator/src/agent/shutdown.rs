@@ -18,6 +18,11 @@ const SYNC_TICKS: usize = 30;
 impl Agent {
     /// Stops the pods, and waits for the final sync of their standby copies. Fails if the server is not told.
     pub(crate) async fn shut_down(&self) -> Result<()> {
+        let stopped = self.link.process.run_until_cancelled(self.stop_and_sync()).await;
+        stopped.unwrap_or_else(|| Err(anyhow::anyhow!("the machine has lost power")))
+    }
+
+    async fn stop_and_sync(&self) -> Result<()> {
         self.is_shutting_down.store(true, Ordering::Relaxed);
         let has_standby = self.mount(Set::Db).is_ok();
         self.link.site.machine(self.name).pods.clear();
