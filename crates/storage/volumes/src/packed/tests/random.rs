@@ -163,6 +163,7 @@ fn check_power_failure(flushes: u64, is_space_low: bool) -> bool {
         assert!([&old, &new].contains(&&disk.contents("live")));
     }
     work(&disk).unwrap();
+    disk.leave_free(100 * MIB);
     disk.volumes.undelete(STAGED).unwrap();
     for (name, expected) in [("old", &old), ("new", &new), ("live", &old), (STAGED, &new)] {
         assert_eq!(disk.contents(name), *expected, "{name}");
