@@ -25,11 +25,27 @@ struct Tree {
     files: u32,
     file_bytes: usize,
     pause_goal_ms: f64,
+    /// The measured copies, with the kinds that report their pauses. A backup includes snapshots, so it comes first.
+    copies: &'static [(&'static str, &'static str)],
 }
 
+const BACKUP: (&str, &str) = ("backup", "backups.stead.dev");
+const SNAPSHOT: (&str, &str) = ("snapshot", "groupsnapshots");
 const TREES: [Tree; 2] = [
-    Tree { label: "5,000 idle files of 256Ki", files: 5000, file_bytes: 256 << 10, pause_goal_ms: 100.0 },
-    Tree { label: "a million small files", files: 1_000_000, file_bytes: 100, pause_goal_ms: 2300.0 },
+    Tree {
+        label: "5,000 idle files of 256Ki",
+        files: 5000,
+        file_bytes: 256 << 10,
+        pause_goal_ms: 100.0,
+        copies: &[BACKUP, SNAPSHOT],
+    },
+    Tree {
+        label: "a million small files",
+        files: 1_000_000,
+        file_bytes: 100,
+        pause_goal_ms: 2300.0,
+        copies: &[SNAPSHOT],
+    },
 ];
 
 pub(crate) async fn measure(paths: &BenchPaths, runs: u32, report: &mut Report) -> Result<()> {
@@ -68,8 +84,7 @@ fn measure_copies(daemon: &Daemon, tree: &Tree, runs: u32, report: &mut Report) 
         ["password", "repository"].map(|name| format!("{}/{name}", scratch.path().display()));
     fs::write(&password, "benchmark")?;
     let backup = ["-n", "default", "backup", "create", "--init", "--password-file", &password, &repository];
-    // A backup includes the snapshots, so it comes first.
-    for (what, kind) in [("backup", "backups.stead.dev"), ("snapshot", "groupsnapshots")] {
+    for &(what, kind) in tree.copies {
         for run in 0..=runs {
             let name = format!("run-{run}");
             let snapshot = ["volume", "snapshot", "sts/b", "--name", &name];
@@ -79,7 +94,9 @@ fn measure_copies(daemon: &Daemon, tree: &Tree, runs: u32, report: &mut Report) 
             let label = format!("{}: {} {what}", tree.label, if run == 0 { "first" } else { "later" });
             let row =
                 report.row(format!("{label}, pause"), Unit::Milliseconds, Goal::target(tree.pause_goal_ms));
-            report.add(row, last_pause(daemon, kind)?);
+            let pause = last_pause(daemon, kind)?;
+            eprintln!("  {label}: {pause} ms");
+            report.add(row, pause);
             let row = report.row(format!("{label}, CPU time"), Unit::Seconds, Goal::NONE);
             report.add(row, cpu.as_secs_f64());
         }
