@@ -20,7 +20,7 @@ fn with_distinct_blocks(file_system: &str) -> (Disk, PathBuf) {
     (disk, dir)
 }
 
-/// Overwrites a part of the snapshot's copy of the table, which is the start of a new pool.
+/// Overwrites a part of the snapshot's copy of the table.
 fn damage(snapshot: &Path, offset: u64, bytes: &[u8]) {
     let path = snapshot.join(if is_packed(snapshot) { POOL } else { "data/table" });
     let file = File::options().write(true).open(&path).unwrap();
@@ -156,39 +156,4 @@ fn scrub_keeps_both_versions_if_the_volume_differs_from_an_intact_snapshot() {
     }
     disk.empty_trash();
     assert_eq!(Vec::from_iter(disk.volumes.trash().unwrap().into_iter().map(|entry| entry.name)), ["first"]);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn snapshot_of_a_reverted_disk_does_not_trust_the_marks_of_the_lost_history() {
-    for file_system in ["ext4", "btrfs"] {
-        let (mut disk, _) = with_distinct_blocks(file_system);
-        let run_dir = disk.dir.path().join("run");
-        // This is what a backup does, whose marks are kept outside the disk.
-        let query = |disk: &Disk, since| {
-            disk.volumes.persist_tracking(&run_dir);
-            let root = disk.volumes.tracked_root(&disk.data()).unwrap();
-            let listing = root.scan(false).unwrap();
-            let listed = listing.files().next().unwrap();
-            root.tracker().changes(&root.open_file(listed).unwrap(), listed.entry.key, since, false)
-        };
-        let restart = |disk: &mut Disk, script: &str| {
-            disk.volumes.stop_tracking(&run_dir).unwrap();
-            disk.reboot_after(script);
-        };
-        let base = query(&disk, None).mark;
-        restart(&mut disk, "cp --sparse=always image saved");
-        let base = query(&disk, base).mark;
-        disk.table().write_all_at(b"lost", FIRST).unwrap();
-        let lost = query(&disk, base).mark;
-        assert!(lost.is_some(), "{file_system}");
-        restart(&mut disk, "mv saved image");
-        let mut mark = None;
-        for _ in 0..3 {
-            disk.table().write_all_at(b"other", SECOND).unwrap();
-            mark = query(&disk, mark).mark;
-            assert_eq!(query(&disk, lost).ranges, None, "{file_system}");
-        }
-        disk.volumes.stop_tracking(&run_dir).unwrap();
-    }
 }

@@ -70,14 +70,9 @@ impl Disk {
     }
 
     pub(super) fn reboot(&mut self) {
-        self.reboot_after("true");
-    }
-
-    /// Runs a script while the disk is not mounted.
-    pub(super) fn reboot_after(&mut self, script: &str) {
         self.volumes.close_all().unwrap();
         self.volumes = Volumes::open(&self.dir.path().join("none")).unwrap();
-        shell(self.dir.path(), &format!("umount mount; {script}; mount -o loop image mount"));
+        shell(self.dir.path(), "umount mount; mount -o loop image mount");
         self.volumes = Volumes::open(&self.dir.path().join("mount/volumes")).unwrap();
         self.volumes.remove_unfinished_copies().unwrap();
     }
