@@ -105,7 +105,7 @@ async fn verification_repairs_a_replica_before_it_becomes_the_volume() {
         sync(&mut session, 2).await.unwrap();
         drop(session);
         assert_eq!(nodes.activate(), describe(&nodes.source));
-        assert_eq!(findings(&nodes).0, has_checksums.then(|| "table".to_owned()));
+        assert_eq!(findings(&nodes), (has_checksums.then(|| "table".to_owned()), false));
     }
 }
 
