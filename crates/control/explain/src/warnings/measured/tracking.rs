@@ -90,7 +90,7 @@ fn copy_damaged(claim: &Key, node: &str, damage: &Damage) -> Warning {
         true => (Severity::Warning, "stead has repaired it from the volume", Fix::from(check)),
         false => (
             Severity::Critical,
-            "no intact copy of that block was at hand",
+            "no intact copy of that block was available",
             Fix::from("create a new backup, and keep the earlier ones").then(check),
         ),
     };
