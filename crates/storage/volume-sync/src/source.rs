@@ -41,7 +41,8 @@ pub(crate) struct Source {
     must_compare: bool,
     /// The latest unexplained difference at the end of the last such pass.
     compared_after: Option<i64>,
-    /// The latest one from before this session, which the last one has probably compared everything for.
+    /// The latest unexplained difference from before this session. The previous session is assumed to have compared
+    /// all content after it.
     inherited: Option<i64>,
     /// The latest one for which the target has kept all pages that differed.
     kept_after: Option<i64>,

@@ -121,7 +121,8 @@ mod tests {
             damaged in vec(hash_set(0_u8..20, 0..6), 0..3),
             used in hash_set(0_u8..20, 0..14),
         ) {
-            let damage = Damage::new(packs(damaged).iter()); let packs = packs(contents);
+            let damage = Damage::new(packs(damaged).iter());
+            let packs = packs(contents);
             let used: HashSet<_> = used.into_iter().map(|number| key(&blob(number))).collect();
             let before: Vec<&Pack> = packs.iter().collect();
             let table = BlobTable::new(&std::env::temp_dir());
