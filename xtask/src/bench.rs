@@ -21,15 +21,23 @@ pub(crate) struct Args {
     flags: Vec<OsString>,
 }
 
-/// Builds stead, the benchmark and its image, then runs the benchmark.
+impl Args {
+    fn selects_binary(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "--stead" || flag.as_encoded_bytes().starts_with(b"--stead="))
+    }
+}
+
+/// Builds the benchmark, its images and, unless `--stead` selects a binary, stead. Then runs the benchmark.
 pub(crate) fn run(args: &Args) -> Result<()> {
     setup::require_root("cargo xtask bench")?;
     setup::ensure_to_build(&[MMDEBSTRAP, FIO, MKFS_EXT4, MKFS_XFS, RSYNC, WIREFILTER])?;
     let runner = Runner::new()?;
-    let compiler = shipped::Compiler::installed()?;
-    let profile = args.profile.clone().or_else(|| compiler.recorded_profile());
-    // Build them separately, or feature unification would add the benchmark's features to stead.
-    shipped::build(&compiler, profile.as_deref(), |build| runner.run(build))?;
+    if !args.selects_binary() {
+        let compiler = shipped::Compiler::installed()?;
+        let profile = args.profile.clone().or_else(|| compiler.recorded_profile());
+        // Build them separately, or feature unification would add the benchmark's features to stead.
+        shipped::build(&compiler, profile.as_deref(), |build| runner.run(build))?;
+    }
     let mut bench = bench_command(&runner)?;
     images::ensure(&["busybox:latest", "postgres:17"], &target_dir().join("images"))?;
     let etcd = ("etcd", "etcd-server", "the etcd backend is benchmarked, too");
