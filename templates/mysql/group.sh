@@ -23,7 +23,7 @@ reconcile_group() {
     ONLINE)
       if [ "$read_only" = 0 ]; then
         was_primary=true
-        lead
+        if [ "$copies" -lt 2 ]; then update_account_locally; else lead; fi
         route
       elif $was_primary && load_writer && [ "$writer" != "$HOSTNAME" ]; then
         # Pooled connections would stay on the previous primary, which rejects their writes
@@ -54,6 +54,14 @@ prepare_account() {
     ALTER USER replication IDENTIFIED BY $(literal replication-password);
     GRANT CONNECTION_ADMIN, GROUP_REPLICATION_STREAM ON *.* TO replication;
     SET GLOBAL super_read_only = ON" && account_password=${secret[replication-password]}
+}
+
+# A primary that is alone must not replicate a change of an account, which blocks logins until the group commits it.
+# If a second member joins meanwhile, the commit waits for that member, which waits to log in.
+update_account_locally() {
+  [ "$account_password" != "${secret[replication-password]}" ] || return 0
+  sql "SET sql_log_bin = OFF; ALTER USER replication IDENTIFIED BY $(literal replication-password)" &&
+    account_password=${secret[replication-password]}
 }
 
 # Sorts the ordinals of all servers into the arrays below. `positions` has the transactions of those outside a group,
@@ -169,6 +177,7 @@ join_group() {
   sql "RESET REPLICA FOR CHANNEL 'group_replication_applier'" 2> /dev/null
   for i in "${online[@]}"; do seeds+=,$(address "$i"):3306; done
   report "joining the group of $name-$primary"
+  account_password=''  # The transactions that this member has missed can set a previous password
   sql "SET GLOBAL group_replication_group_seeds = '${seeds#,}'" && start_group
 }
 

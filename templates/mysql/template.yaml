@@ -60,3 +60,4 @@ fixes:
 - probes, replication and the administrator get in while the application holds all its connections
 - the binary log uses at most half of the volume
 - an idle server needs less CPU time
+- a group starts without a deadlock when its second member joins

@@ -48,6 +48,7 @@ fn nightly_a_converted_group_keeps_every_write() {
     step("check_switchover; check_memory; check_no_way_back");
     step("check_group_scaling");
     step("check_full_outage");
+    step("check_rotation_while_alone");
     step("check_lost_majority");
     writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 1);
     let last = writer.finish();

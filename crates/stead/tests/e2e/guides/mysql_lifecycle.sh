@@ -100,16 +100,21 @@ check_isolation() {
   ready shop-1
 }
 
+set_partition() { stead patch sts shop -p '{"spec":{"updateStrategy":{"rollingUpdate":{"partition":'"$1"'}}}}'; }
+
 check_slow_start() {
   stead delete pvc data-shop-2
   sql 'create event tick on schedule every 1 second do replace into written values (unix_timestamp())'
   # The new replica applies nothing after its copy
   new --replicas 3 --set max-lag-seconds=900 --setting 'init_replica=do sleep(900)' --wait=false
   explains shop-2 'is catching up with shop-0'
-  # It does not become Ready when the primary is unavailable, either
+  # It does not become Ready when the primary is unavailable, either. The rollout would replace such a primary.
+  set_partition 2
   root shop-0 'set global offline_mode = on'
   explains shop-2 'started empty'
   root shop-0 'set global offline_mode = off; drop event app.tick'
+  ready shop-0
+  set_partition 0
   new --replicas 2 --set max-lag-seconds=5 --setting init_replica-
 }
 
@@ -206,6 +211,23 @@ check_full_outage() {
   stead annotate pvc data-shop-2 stead.dev/restoring-
   wait_for_members 3
   equals $'shop-2\t0,1,2' sql 'select @@hostname, group_concat(n order by n) from orders'
+}
+
+accepts_members() { stead exec shop-2 -- mysql --user=replication --password="$1" -e 'do 1'; }
+
+# A transaction that changes an account would deadlock with a member that joins
+check_rotation_while_alone() {
+  stead cordon -l kubernetes.io/hostname
+  stead delete pod shop-0
+  stead delete pod shop-1
+  explains shop-2 'waiting for a second member'
+  eventually equals 1 root shop-2 'select @@offline_mode'
+  gtids=$(root shop-2 'select @@gtid_executed')
+  set_keys '"replication-password":"alone"'
+  eventually accepts_members alone
+  equals "$gtids" root shop-2 'select @@gtid_executed'
+  stead uncordon -l kubernetes.io/hostname
+  wait_for_members 3
 }
 
 check_lost_majority() {
