@@ -209,6 +209,8 @@ impl Daemon {
             None => Command::new(words[0]),
         };
         command.args(&words[1..]).arg("--data-dir").arg(&self.dir).args(args);
+        // Even a handled error would capture a backtrace, and the first one takes over 50 ms in the static binary.
+        command.env_remove("RUST_BACKTRACE").env_remove("RUST_LIB_BACKTRACE");
         command
     }
 }
