@@ -81,6 +81,7 @@ full:
   - volumes packed::tests::rollback::volume_is_patched
   - volumes packed::tests::snapshots_and_the_downtime
   # Real timeouts.
+  - cluster state::shared_store::tests::member_without_its_data_is_replaced_only_with_a_quorum
   - cluster state::shared_store::tests::three_servers_tolerate_one_failure
   - store::etcd large_state_is_copied_and_opened_over_a_slow_link
   - store::etcd mutual_tls_authenticates_both_sides

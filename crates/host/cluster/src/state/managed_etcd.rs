@@ -436,6 +436,12 @@ pub fn exec_etcd(args: &[OsString]) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// Returns whether etcd has a write-ahead log, without which it needs the member list to start. A log that cannot be
+/// read counts as present, so that it is never replaced.
+pub(super) fn has_log(instance: &Instance) -> bool {
+    instance.etcd_data().join("member/wal").try_exists().unwrap_or(true)
+}
+
 /// Removes etcd's data. etcd must not be running.
 pub(super) fn remove(instance: &Instance) -> Result<()> {
     let data = instance.etcd_data();

@@ -1,5 +1,5 @@
 //! This server's member of the managed multi-server etcd. It joins once the leader has added it, starts from scratch if
-//! it was removed and re-added, and tracks the other members' endpoints.
+//! it was removed or has lost its data, and tracks the other members' endpoints.
 
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -101,7 +101,7 @@ pub(super) fn address_of(url: &str) -> Option<IpAddr> {
 }
 
 impl LocalMember {
-    /// Starts this server's etcd, if it is already a member.
+    /// Starts this server's etcd, if it has a member's data. Otherwise the reconciler starts it.
     pub(super) async fn start(
         instance: &Instance,
         (name, address): (&str, IpAddr),
@@ -146,7 +146,7 @@ impl LocalMember {
             is_new,
             election_timeout,
         };
-        let has_data = known.is_none_or(|shared| shared.member.is_some());
+        let has_data = known.is_none_or(|shared| shared.member.is_some() && managed_etcd::has_log(instance));
         if !has_data {
             etcd_version::supported()?;
         }
@@ -264,9 +264,11 @@ impl MemberState {
         self.etcd.lock().expect("nothing panics under this lock").as_ref()?.crash_reason()
     }
 
-    /// Returns whether etcd keeps exiting and has no write-ahead log, and so has acknowledged nothing.
-    fn crashes_without_log(&self) -> bool {
-        self.crash_reason().is_some() && !self.instance.etcd_data().join("member/wal").exists()
+    /// Returns whether etcd has no write-ahead log, and is not about to create one.
+    fn lacks_data(&self) -> bool {
+        let etcd = self.etcd.lock().expect("nothing panics under this lock");
+        let is_running = etcd.as_ref().is_some_and(|etcd| etcd.crash_reason().is_none());
+        !is_running && !managed_etcd::has_log(&self.instance)
     }
 
     fn update_record(&self, change: impl FnOnce(&mut EtcdMembership)) -> Result<()> {
@@ -275,9 +277,10 @@ impl MemberState {
 
     async fn reconcile_loop(&self, election: &Election, members: &Members) {
         let mut changes = election.membership();
+        let mut has_asked = false;
         loop {
             changes.mark_unchanged();
-            let outcome = self.reconcile(election, members).await;
+            let outcome = self.reconcile(election, members, &mut has_asked).await;
             if let Err(error) = &outcome {
                 tracing::debug!("cannot reconcile this server's etcd member yet: {error:#}");
             }
@@ -293,33 +296,39 @@ impl MemberState {
     }
 
     /// Reconciles the local member with etcd's member list. Returns whether nothing remains to be done.
-    async fn reconcile(&self, election: &Election, members: &Members) -> Result<bool> {
+    ///
+    /// `has_asked` tracks whether the leader has been signalled since the member was last listed.
+    async fn reconcile(&self, election: &Election, members: &Members, has_asked: &mut bool) -> Result<bool> {
         let list = members.list().await?;
         self.update_endpoints(&list)?;
         let known = StoreRecord::read(&self.instance)?.and_then(|record| record.shared?.member);
         let peer = &self.peers.peer;
         let by_id = list.iter().find(|member| Some(member.id) == known);
-        match by_id.or_else(|| list.iter().find(|member| member.peer_urls.contains(peer))) {
+        let listed = by_id.or_else(|| list.iter().find(|member| member.peer_urls.contains(peer)));
+        *has_asked &= listed.is_none();
+        let has_request = election.membership().borrow().join_requests.get(&self.peers.name) == Some(peer);
+        match listed {
             None => {
                 self.stop().await;
-                if election.membership().borrow().join_requests.get(&self.peers.name) != Some(peer) {
+                if !has_request || !*has_asked {
                     election.set_join_request(Some(peer)).await?;
+                    *has_asked = true;
                 }
                 // The leader signals a change once it has added the member.
                 Ok(true)
             }
-            Some(local_member) if Some(local_member.id) != known => {
+            Some(local_member) if Some(local_member.id) != known || self.lacks_data() => {
                 if local_member.name.is_empty() {
                     self.join(local_member.id, &list).await?;
                 } else {
-                    // The member's data is lost, so its identity cannot be reused.
+                    // Without a request, the leader would count one server less and take another one's vote.
+                    if !has_request {
+                        election.set_join_request(Some(peer)).await?;
+                    }
+                    // The member has forgotten what it acknowledged, so its identity cannot be reused.
                     members.remove(local_member.id).await?;
+                    tracing::warn!("this server's etcd data is missing: copying it from the other servers");
                 }
-                Ok(false)
-            }
-            // etcd was stopped before its first start had completed, so it does not know the other members.
-            Some(local_member) if local_member.name.is_empty() && self.crashes_without_log() => {
-                self.join(local_member.id, &list).await?;
                 Ok(false)
             }
             // The leader promotes the member once it has started. Keep the join request until then: removing it signals

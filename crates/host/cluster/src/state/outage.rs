@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::record::{KnownMember, StoreRecord};
 use super::recovery::peers;
 use super::shared_store::StoreConnection;
-use super::{Removal, SharedStore};
+use super::{Removal, SharedStore, managed_etcd};
 
 /// The time without a successful read after which quorum counts as lost. It covers an election and a hung member.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(8);
@@ -100,13 +100,28 @@ fn diagnose(connection: &StoreConnection) -> Outage {
         return Outage { message, needs_action: false };
     };
     let shared = StoreRecord::read(instance).ok().flatten().and_then(|record| record.shared);
-    let outage = explain(instance, &candidate.name, address.ip(), &shared.unwrap_or_default().members);
+    let outage = if managed_etcd::has_log(instance) {
+        explain(instance, &candidate.name, address.ip(), &shared.unwrap_or_default().members)
+    } else {
+        explain_missing_data(instance, &candidate.name)
+    };
     let Some(reason) = member.crash_reason() else { return outage };
     let message = format!(
         "the etcd of {} keeps exiting ({reason}), so correct that first; {}",
         candidate.name, outage.message
     );
     Outage { message, ..outage }
+}
+
+/// Explains an outage on a server that has nothing from which a reset could start.
+fn explain_missing_data(instance: &Instance, name: &str) -> Outage {
+    let message = format!(
+        "quorum is lost: server {name} has no etcd data in {}, and cannot reach a majority of etcd's members to copy \
+         it; start or reconnect the other servers, or, if that is not enough, put the data back and restart {name}, or \
+         run `stead store reset --yes` on another server",
+        instance.etcd_data().display()
+    );
+    Outage { message, needs_action: false }
 }
 
 fn explain(instance: &Instance, name: &str, address: IpAddr, members: &[KnownMember]) -> Outage {

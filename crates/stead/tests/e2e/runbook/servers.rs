@@ -1,10 +1,13 @@
 //! Lost servers and changed addresses.
 
+use std::time::{Duration, Instant};
+
 use serde_json::{Value, json};
 
 use super::Node;
+use super::pair::start_pair;
 use crate::harness::runbook::run_section;
-use crate::harness::{Host, Hosts, command, poll, until};
+use crate::harness::{Host, Hosts, command, poll, throttle, until};
 
 /// Starts three servers, and a StatefulSet with a volume on each of the first two.
 fn start_servers(hosts: &Hosts) -> [Node; 3] {
@@ -189,4 +192,49 @@ fn nightly_two_of_three_servers_resume_after_all_were_stopped() {
     b.crash();
     b.run("up --detach");
     assert_pods_never_restarted(b);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_voters_that_lose_their_etcd_data_copy_it_again() {
+    let hosts = Hosts::new(3);
+    let servers = &start_servers(&hosts);
+    let before = servers[0].write("before");
+    for server in servers {
+        server.run("stop");
+        std::fs::remove_dir_all(server.dir().join("etcd")).unwrap();
+        server.run("up --detach");
+        until("the member has data", || server.dir().join("etcd/member/wal").exists());
+        let voters = json!(["a", "b", "c"].map(|name| voter(name, true)));
+        until("all three vote", || status(server)["members"] == voters);
+    }
+    assert_eq!(servers[0].version("before"), before);
+    assert_pods_never_restarted(&servers[0]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_server_that_is_killed_during_its_etcd_join_completes_it() {
+    let hosts = Hosts::new(2);
+    let [a, mut b] = start_pair(&hosts);
+    let data = b.dir().join("etcd");
+    for file in [".", "member/snap/db", "member/wal", "version.json"] {
+        b.0.stop();
+        std::fs::remove_dir_all(&data).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| b.try_run("up"));
+            // The steps are milliseconds apart, which the backoff of `until` would skip.
+            let deadline = Instant::now() + Duration::from_mins(1);
+            while !data.join(file).exists() && Instant::now() < deadline {
+                throttle(Duration::from_micros(200));
+            }
+            b.crash();
+            assert!(data.join(file).exists(), "etcd has not created {file}");
+        });
+        // This fails if stead warns that etcd keeps exiting.
+        b.0.up();
+        until("both members are healthy", || {
+            status(&a)["members"] == json!([voter("a", true), {"name": "b", "healthy": true, "voter": false}])
+        });
+    }
 }

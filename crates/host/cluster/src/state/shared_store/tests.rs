@@ -36,11 +36,31 @@ impl Server {
             .expect("a state in etcd")
     }
 
-    /// Joins with a store configuration that has been serialized, as it is on the network.
-    async fn join(&self, leader: &State) -> SharedStore {
+    fn use_managed_etcd(&self) {
+        let location = StoreLocation { backend: Backend::Managed, ..StoreLocation::default() };
+        let record = StoreRecord { state: StoreConfig::new(location), ..StoreRecord::default() };
+        record.write(&self.instance()).unwrap();
+    }
+
+    /// Starts a cluster, and reconciles its members with the servers in `names`.
+    async fn start_cluster(&self, names: &[&str]) -> (SharedStore, Arc<State>) {
+        self.use_managed_etcd();
+        let store = self.connect().await;
+        let state = lead(&store).await;
+        let (_, servers) = watch::channel(names.iter().map(ToString::to_string).collect());
+        reconcile(&state, servers);
+        (store, state)
+    }
+
+    /// Saves a store configuration that has been serialized, as it is on the network.
+    async fn prepare_join(&self, leader: &State) {
         let info = serde_json::to_vec(&leader.admit(&self.candidate).await.unwrap()).unwrap();
         let info: StoreJoinInfo = serde_json::from_slice(&info).unwrap();
         accept(&self.instance(), &info).unwrap();
+    }
+
+    async fn join(&self, leader: &State) -> SharedStore {
+        self.prepare_join(leader).await;
         self.connect().await
     }
 }
@@ -57,6 +77,19 @@ async fn put(state: &State, key: &str) {
         durability: Durability::Sync,
     };
     state.store().write(write).await.unwrap();
+}
+
+async fn wait_until_healthy(shared: &SharedStore) {
+    let healthy = async {
+        loop {
+            match shared.health().await.unwrap() {
+                MemberHealth::Healthy => return,
+                MemberHealth::Crashing(reason) => panic!("etcd keeps exiting: {reason}"),
+                MemberHealth::Absent | MemberHealth::Behind => {}
+            }
+        }
+    };
+    timeout(TIMEOUT, healthy).await.expect("the member becomes healthy");
 }
 
 /// Waits until etcd's members match `expected`, with voters in upper case.
@@ -119,8 +152,7 @@ fn reconcile(leader: &Arc<State>, servers: watch::Receiver<Vec<String>>) -> toki
 async fn three_servers_tolerate_one_failure() {
     let [a, b, c] = [("a", "127.0.0.2"), ("b", "127.0.0.3"), ("c", "127.0.0.4")]
         .map(|(name, address)| Server::new(name, address));
-    let location = StoreLocation { backend: Backend::Managed, ..StoreLocation::default() };
-    StoreRecord { state: StoreConfig::new(location), ..StoreRecord::default() }.write(&a.instance()).unwrap();
+    a.use_managed_etcd();
     let standalone = State::open(&a.instance(), None).await.unwrap();
     put(&standalone, "/alone").await;
     standalone.close().await.unwrap();
@@ -155,9 +187,7 @@ async fn three_servers_tolerate_one_failure() {
     );
     drop(store_c);
     let store_c = c.connect().await;
-    timeout(TIMEOUT, async { while store_c.health().await.unwrap() != MemberHealth::Healthy {} })
-        .await
-        .expect("it is back");
+    wait_until_healthy(&store_c).await;
 
     // Simulate the loss of server a.
     reconciler.abort();
@@ -184,4 +214,63 @@ async fn three_servers_tolerate_one_failure() {
     let rejoin_error = timeout(TIMEOUT, a.connect().await.lead()).await.unwrap().err().expect("refused");
     assert!(rejoin_error.to_string().starts_with("a was removed from the servers"), "{rejoin_error}");
     reconciler.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn interrupted_join_resumes_without_a_crash() {
+    let [a, b] = [("a", "127.0.0.5"), ("b", "127.0.0.6")].map(|(name, address)| Server::new(name, address));
+    let (store_a, leader) = a.start_cluster(&["a", "b"]).await;
+    b.prepare_join(&leader).await;
+    // Server b stops after it has recorded its ID, and before etcd has written anything.
+    let members = Members::new(&store_a.tracker.active().options).unwrap();
+    members.add_learner("https://127.0.0.6:2380").await.unwrap();
+    let id = members.list().await.unwrap().iter().find(|member| member.is_learner).unwrap().id;
+    let instance = b.instance();
+    StoreRecord::update(&instance, |record| record.shared.as_mut().unwrap().member = Some(id)).unwrap();
+
+    let record = StoreRecord::read(&instance).unwrap().unwrap();
+    let mode = StartMode::from_record(&record);
+    let connection =
+        StoreConnection::connect(&instance, &b.candidate, record.state, mode, store::ELECTION_TIMEOUT)
+            .await
+            .unwrap();
+    assert!(!instance.etcd_data().exists(), "etcd was started before the other members were known");
+    connection.start_member_reconciler().unwrap();
+    wait_for_members(&store_a, "Ab").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn member_without_its_data_is_replaced_only_with_a_quorum() {
+    let [a, b] = [("a", "127.0.0.7"), ("b", "127.0.0.8")].map(|(name, address)| Server::new(name, address));
+    let (store_a, leader) = a.start_cluster(&["a", "b"]).await;
+    put(&leader, "/kept").await;
+    let store_b = b.join(&leader).await;
+    wait_for_members(&store_a, "Ab").await;
+
+    store_b.stop().await;
+    drop(store_b);
+    managed_etcd::remove(&b.instance()).unwrap();
+    let store_b = b.connect().await;
+    wait_until_healthy(&store_b).await;
+    wait_for_members(&store_a, "Ab").await;
+
+    // The only voter neither starts an empty cluster nor loses its identity.
+    store_a.stop().await;
+    drop((leader, store_a));
+    let (data, elsewhere) = (a.instance().etcd_data(), a.home.path().join("elsewhere"));
+    std::fs::rename(&data, &elsewhere).unwrap();
+    let store_a = a.connect().await;
+    let (sender, mut outages) = watch::channel(None);
+    let outage = tokio::select! {
+        () = store_a.monitor_quorum(&sender) => unreachable!(),
+        outage = timeout(TIMEOUT, outages.wait_for(Option::is_some)) => outage.unwrap().unwrap().clone().unwrap(),
+    };
+    assert!(outage.message.contains("server a has no etcd data in"), "{outage:?}");
+    drop(store_a);
+    std::fs::rename(&elsewhere, &data).unwrap();
+    let store_a = a.connect().await;
+    let stored = lead(&store_a).await.store().list("/", None, 0, None).await.unwrap().items;
+    assert_eq!(stored.iter().map(|stored| &*stored.key).collect::<Vec<_>>(), ["/kept"]);
 }
