@@ -25,9 +25,9 @@ pub(crate) struct BenchPaths {
 impl BenchPaths {
     /// Checks that the inputs exist, creates the work directory and copies the binary.
     pub(crate) fn new(stead: &Path, images: &Path, work: &Path) -> Result<Self> {
-        let stead = stead
-            .canonicalize()
-            .with_context(|| format!("no stead at {}: `cargo xtask bench` builds it", stead.display()))?;
+        let stead = stead.canonicalize().with_context(|| {
+            format!("no stead at {}: without --stead, `cargo xtask bench` builds one", stead.display())
+        })?;
         let busybox = images.join("busybox.tar");
         let busybox = busybox.canonicalize().with_context(|| {
             format!("no image at {}: build it with `cargo xtask images`", busybox.display())
