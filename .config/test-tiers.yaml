@@ -9,6 +9,8 @@ default:
 - e2e walkthrough::works_with_built_in_commands
 - e2e backups::selective::postgres::acknowledged_rows_survive_a_restore_in_place
 - e2e volumes::moves::standby::postgres_moves_to_its_standby
+# Odd images and pods, against the recorded results of containerd.
+- e2e containerd_parity
 # Small searches and simulations.
 - planner::exhaustive jobs::jobs_whose_pods_fail
 - planner::exhaustive rebuilds
@@ -178,4 +180,5 @@ seconds:
   storage-plan::failover: 200
   storage-plan::failover nightly_four_events_with: 600
   storage-simulator tests::nightly_random_scripts: 600
+  storage-simulator tests::year::nightly: 1000
   storage-simulator tests: 300

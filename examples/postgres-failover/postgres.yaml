@@ -156,7 +156,7 @@ kind: ConfigMap
 metadata:
   name: postgres-archive
   labels:
-    stead.dev/checksum: sha-7cdefdbed21f
+    stead.dev/checksum: sha-f73152e97258
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -193,71 +193,83 @@ data:
     import ssl
     import subprocess
     import sys
-    from collections import namedtuple
     from functools import lru_cache
+    from typing import Any, Literal, NamedTuple
     from urllib.parse import urlsplit
 
     NAME, NAMESPACE = os.environ["DATABASE"], os.environ["NAMESPACE"]
     WRITE_PORT, READ_PORT, AGENT_PORT = 8432, 8433, 8434
     CONFIG = os.environ["PGBACKREST_CONFIG"]
     URL = os.environ.get("S3_URL")  # Unset if the archive is a volume
-    Backup = namedtuple("Backup", "time stanza label type first_segment")
+    Stanza = dict[str, Any]  # An item of `pgbackrest info`
 
     os.environ.pop("PGBACKREST_STANZA", None)
     for number in signal.SIGTERM, signal.SIGINT:
         signal.signal(number, lambda received, _: os._exit(128 + received))
 
 
+    class Backup(NamedTuple):
+        time: int
+        stanza: str
+        label: str
+        type: str
+        first_segment: str
+
+
     class Failure(Exception):
         pass
 
 
-    def log(message):
+    def log(message: str) -> None:
         print(message, file=sys.stderr, flush=True)
 
 
-    def duration(variable):
+    def duration(variable: str) -> int:
         """Returns a setting such as 7d in seconds."""
         text = os.environ[variable]
         return int(text[:-1]) * {"s": 1, "m": 60, "h": 3600, "d": 86400}[text[-1]]
 
 
-    def cause(text):
+    def cause(text: str) -> str:
         """Reduces an error message of pgBackRest to one line."""
-        prefixes = r".*encountered error\(s\):|ERROR: \[\d+\]: |repo1: |\[\w+Error\] |raised from \S+ \w+ protocol( on \S+)?: "
+        prefixes = (r".*encountered error\(s\):|ERROR: \[\d+\]: |repo1: |\[\w+Error\] |"
+                    r"raised from \S+ \w+ protocol( on \S+)?: ")
         return " ".join(re.sub(prefixes, "", text).strip().replace(":\n", ": ").split("\n")[0].split())
 
 
-    def remote(port):
+    def remote(port: int) -> list[str]:
         """Returns the options with which pgBackRest reaches the bucket, or this port of the archive's pod."""
         if URL:
             url = urlsplit(URL)
             _, bucket, path = url.path.split("/", 2)
-            options = {"type": "s3", "s3-endpoint": url.netloc, "s3-bucket": bucket, "s3-uri-style": "path",
-                       "path": f"/{path}", "storage-ca-file": os.path.exists("/s3/ca.crt") and "/s3/ca.crt",
-                       "cipher-type": "PGBACKREST_REPO1_CIPHER_PASS" in os.environ and "aes-256-cbc"}
+            options: dict[str, object] = {
+                "type": "s3", "s3-endpoint": url.netloc, "s3-bucket": bucket, "s3-uri-style": "path",
+                "path": f"/{path}", "storage-ca-file": os.path.exists("/s3/ca.crt") and "/s3/ca.crt",
+                "cipher-type": "PGBACKREST_REPO1_CIPHER_PASS" in os.environ and "aes-256-cbc"}
             return ["--io-timeout=10", *(f"--repo1-{key}={value}" for key, value in options.items() if value)]
         options = {"": f"{NAME}-archive.{NAMESPACE}.svc", "-port": port, "-type": "tls",
                    "-ca-file": "/tls/ca.crt", "-cert-file": "/tls/tls.crt", "-key-file": "/tls/tls.key"}
         return [f"--repo1-host{key}={value}" for key, value in options.items()]
 
 
-    def pgbackrest(*arguments):
+    def pgbackrest(*arguments: str | os.PathLike[str]) -> str:
         result = subprocess.run(["pgbackrest", *arguments], capture_output=True, text=True, errors="replace")
         if result.returncode:
             raise Failure(cause(result.stderr) or f"pgbackrest exited with status {result.returncode}")
         return result.stdout
 
 
-    def password_problem(message):
+    def password_problem(message: str) -> str | Literal[False] | None:
         if "PGBACKREST_REPO1_CIPHER_PASS" not in os.environ:
             return "Salted__" in message and "the archive is encrypted, and the s3-secret lacks the key password"
         if "cipher header invalid" in message:
             return "the archive is not encrypted, but the s3-secret has the key password"
-        return re.search("CryptoError|FormatError", message) and "the password in the s3-secret does not decrypt the archive"
+        if re.search("CryptoError|FormatError", message):
+            return "the password in the s3-secret does not decrypt the archive"
+        return None
 
 
-    def stanzas(*options):
+    def stanzas(*options: str) -> dict[str, Stanza]:
         """Returns the archive's stanzas by name. Their names sort by age."""
         # The message about a file that cannot be decrypted quotes its bytes
         output = pgbackrest("info", "--output=json", *options)
@@ -267,21 +279,21 @@ data:
         return found
 
 
-    def backups(*of_stanzas):
+    def backups(*of_stanzas: Stanza) -> list[Backup]:
         return sorted(Backup(it["timestamp"]["stop"], stanza["name"], it["label"], it["type"], it["archive"]["start"])
                       for stanza in of_stanzas for it in stanza["backup"])
 
 
-    def wal_directory(stanza):
+    def wal_directory(stanza: Stanza) -> str:
         return f"archive/{stanza['name']}/{stanza['db'][0]['version']}-1"
 
 
-    def tls(protocol):
+    def tls(protocol: int) -> ssl.SSLContext:
         return load_tls(protocol, os.readlink("/tls/..data"))
 
 
     @lru_cache(maxsize=2)
-    def load_tls(protocol, _version):
+    def load_tls(protocol: int, _version: str) -> ssl.SSLContext:
         context = ssl.SSLContext(protocol)
         context.verify_mode = ssl.CERT_REQUIRED
         context.load_verify_locations("/tls/ca.crt")
@@ -289,11 +301,11 @@ data:
         return context
 
 
-    def call_primary(**request):
+    def call_primary(**request: object) -> dict[str, Any] | None:
         """Returns the response of the primary's agent, or None if there is no primary."""
         host, failure = f"{NAME}-pods.{NAMESPACE}.svc", None
         try:
-            addresses = socket.getaddrinfo(host, AGENT_PORT, type=socket.SOCK_STREAM)
+            addresses: list[Any] = socket.getaddrinfo(host, AGENT_PORT, type=socket.SOCK_STREAM)
         except socket.gaierror:
             return None
         for *_, address in addresses:
@@ -303,11 +315,12 @@ data:
                     with tls(ssl.PROTOCOL_TLS_CLIENT).wrap_socket(plain, server_hostname=host) as agent:
                         agent.settimeout(60)
                         agent.sendall(json.dumps(request).encode() + b"\n")
-                        if response := json.loads(agent.makefile().readline()):
+                        response: dict[str, Any] | None = json.loads(agent.makefile().readline())
+                        if response:
                             return response
             except (OSError, ValueError) as error:
                 failure = f"the archive container of the server at {address[0]} is unreachable: {error}"
-        return failure and {"problem": failure}
+        return {"problem": failure} if failure else None
 
 
     if __name__ == "__main__":
@@ -320,38 +333,41 @@ data:
     """
     import hashlib
     import time
+    from collections.abc import Iterator
     from pathlib import Path
+    from typing import Any
 
-    from archive import URL, WRITE_PORT, Failure, backups, log, pgbackrest, remote, stanzas, wal_directory
+    from archive import URL, WRITE_PORT, Backup, Failure, Stanza, backups, log, pgbackrest, remote, stanzas, wal_directory
 
+    Listing = tuple[list[str], dict[str, str]]
     REMOTE = remote(WRITE_PORT)
 
 
-    def position(segment):
+    def position(segment: str) -> tuple[int, int]:
         """Returns the timeline and the number of a 16Mi WAL segment."""
         return int(segment[:8], 16), int(segment[8:16], 16) * 256 + int(segment[16:24], 16)
 
 
-    def forks(history):
+    def forks(history: str) -> dict[int, int]:
         """Returns the LSN at which each timeline of a history file ends."""
         rows = [line.replace("/", " ").split() for line in history.splitlines() if line.strip()]
         return {int(row[0]): int(row[1], 16) << 32 | int(row[2], 16) for row in rows}
 
 
-    def segments(first, ends):
+    def segments(first: str, ends: dict[int, int]) -> Iterator[str]:
         """Yields the names of the segments of one history. `ends` has the first number that each timeline lacks."""
         for number in range(position(first)[1], ends[max(ends)]):
             timeline = min(timeline for timeline, end in ends.items() if number < end)
             yield f"{timeline:08X}{number // 256:08X}{number % 256:08X}"
 
 
-    def listing(stanza, options):
+    def listing(stanza: Stanza, options: list[str]) -> Listing:
         """Returns the names of a stanza's files, and the checksum of each segment."""
         files = [Path(path).name for path in pgbackrest("repo-ls", "--recurse", wal_directory(stanza), *options).split()]
         return files, {name[:24]: name[25:65] for name in files if name[24:25] == "-" and name.endswith(".zst")}
 
 
-    def gaps(stanza, archived, backup, options):
+    def gaps(stanza: Stanza, archived: Listing, backup: Backup, options: list[str]) -> list[str]:
         """Returns the files that are missing between a base backup and the newest WAL. `archived` is the listing."""
         files, checksums = archived
         timeline, last = max(map(position, [backup.first_segment, *checksums]))
@@ -364,13 +380,13 @@ data:
         return [name for name in segments(backup.first_segment, ends) if name not in checksums]
 
 
-    def queue(data):
+    def queue(data: str) -> list[Path]:
         """Returns the status files of the WAL that PostgreSQL has yet to archive."""
         return sorted(Path(data, "pg_wal/archive_status").glob("*.ready"))
 
 
     class History:
-        def __init__(self, cursor):
+        def __init__(self, cursor: Any) -> None:
             self.cursor = cursor
             cursor.execute("select system_identifier, current_setting('data_directory') from pg_control_system()")
             self.system, self.data = cursor.fetchone()
@@ -379,18 +395,18 @@ data:
             self.file = self.wal / f"{self.timeline:08X}.history"
             self.forks = forks(self.file.read_text()) if self.file.exists() else {}
 
-        def current(self):
+        def current(self) -> tuple[int, int]:
             self.cursor.execute("select pg_walfile_name(pg_current_wal_flush_lsn() + 1)")
             return position(self.cursor.fetchone()[0])
 
-        def ends(self):
+        def ends(self) -> dict[int, int]:
             """Returns the first incomplete segment of each timeline."""
             return dict([*((timeline, lsn >> 24) for timeline, lsn in self.forks.items()), self.current()])
 
-        def options(self, name):
+        def options(self, name: str) -> list[str]:
             return [*REMOTE, f"--stanza={name}", f"--pg1-path={self.data}"]
 
-        def diverges(self, directory, files, checksums, queued):
+        def diverges(self, directory: str, files: list[str], checksums: dict[str, str], queued: set[str]) -> bool:
             """Returns whether the archive has WAL that is not in this server's past."""
             ends = self.ends()
             if any(number >= ends.get(timeline, 0) for timeline, number in map(position, checksums)):
@@ -403,7 +419,7 @@ data:
             return any(hashlib.sha1((self.wal / name).read_bytes()).hexdigest() != checksums[name]
                        for name in queued & checksums.keys())
 
-        def resume(self, stanza):
+        def resume(self, stanza: Stanza) -> str | None:
             """Continues a stanza, or returns the reason why this server cannot."""
             if [db["system-id"] for db in stanza["db"]] != [self.system % 2**64]:
                 return "the system identifier has changed"
@@ -420,14 +436,14 @@ data:
                         pgbackrest("archive-push", self.wal / name, *self.options(stanza["name"]))
             return None
 
-        def check_owner(self, stanza):
+        def check_owner(self, stanza: Stanza) -> None:
             """A bucket outlives its database. A new database with the same name would hide its backups, and expire them."""
             if others := {str(db["system-id"]) for db in stanza["db"]} - {str(self.system % 2**64)}:
                 from cluster import Record  # Only mounted for a bucket
                 if others - set(Record("config").get("system-ids", "").split()):
                     raise Failure(f"{URL} is the archive of another database: choose another archive-url")
 
-        def select_stanza(self):
+        def select_stanza(self) -> str:
             found = stanzas(*REMOTE)
             name = max(found, default="0")
             if URL and found:
@@ -511,11 +527,13 @@ data:
     import tempfile
     import threading
     import time
+    from collections.abc import Iterator
     from contextlib import closing, contextmanager, suppress
     from pathlib import Path
+    from typing import IO, Any, cast
 
     import psycopg2
-    from archive import AGENT_PORT, CONFIG, URL, Failure, backups, duration, cause, log, stanzas, tls
+    from archive import AGENT_PORT, CONFIG, URL, Backup, Failure, Stanza, backups, duration, cause, log, stanzas, tls
     from history import REMOTE, History, gaps, listing, queue
     from repository import expire
 
@@ -525,12 +543,13 @@ data:
     INTERVAL, FULL_INTERVAL = duration("BACKUP_INTERVAL"), min(duration("RETENTION"), 7 * 86400)
     CHECK_INTERVAL = min(INTERVAL, 3600)
     GAP_REPORT = min(3 * INTERVAL, 900)  # Longer than an alert takes to fire
-    primary = repository = None
+    primary: "Primary | None" = None
+    repository: str | None = None
     os.environ["PGOPTIONS"] = "-c statement_timeout=0 -c idle_session_timeout=0"  # For pgBackRest's sessions
 
 
     @contextmanager
-    def session():
+    def session() -> Iterator[Any]:
         options = "-c synchronous_commit=local -c statement_timeout=0"
         with closing(psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=5, options=options)) as server:
             server.autocommit = True
@@ -540,16 +559,25 @@ data:
     class Primary:
         """The state of one run of PostgreSQL as the primary."""
 
-        def __init__(self, cursor):
+        def __init__(self, cursor: Any) -> None:
             TARGET.unlink(missing_ok=True)
             PUSH_ERROR.unlink(missing_ok=True)
             self.cursor, self.history = cursor, History(cursor)
-            self.stanza = self.repository = self.process = self.output = self.attach_error = self.backup_error = None
-            self.backups, self.next_attach, self.next_backup, self.backoff = [], 0, 0, 2
-            self.clones, self.next_survey = [], 0
-            self.gaps, self.next_check, self.gap_error, self.gap_reported_until, self.broken_at = None, 0, None, 0, 0
+            self.stanza: str | None = None  # Set before TARGET exists
+            self.repository: str | None = None
+            self.process: subprocess.Popen[bytes] | None = None
+            self.output: IO[str] | None = None  # Set together with `process`
+            self.attach_error: str | None = None
+            self.backup_error: str | None = None
+            self.gap_error: str | None = None
+            self.backups: list[Backup] = []
+            self.clones: list[Stanza] = []
+            self.gaps: set[str] | None = None
+            self.next_attach = self.next_backup = self.next_survey = self.next_check = 0.0
+            self.gap_reported_until = self.broken_at = 0.0
+            self.backoff = 2
 
-        def step(self):
+        def step(self) -> None:
             if (not TARGET.exists() or self.repository != repository) and time.monotonic() > self.next_attach:
                 try:
                     self.attach()
@@ -568,7 +596,7 @@ data:
             elif TARGET.exists() and time.monotonic() > self.next_backup:
                 self.start_backup()
 
-        def attach(self):
+        def attach(self) -> None:
             """Compares the archive with this server. A restarted archive may have lost data."""
             TARGET.unlink(missing_ok=True)
             if RECOVERED.exists() and RECOVERED.read_text():
@@ -588,17 +616,17 @@ data:
             self.cursor.execute("select pg_reload_conf() from pg_stat_archiver "
                                 "where last_failed_time > coalesce(last_archived_time, '-infinity')")
 
-        def find_clones(self):
+        def find_clones(self) -> None:
             """A clone in another cluster has the same URL, and starts a later stanza."""
             with suppress(Failure):  # The next push reports an outage
-                self.clones = [stanza for name, stanza in stanzas(*REMOTE).items() if name > self.stanza]
+                self.clones = [stanza for name, stanza in stanzas(*REMOTE).items() if name > cast(str, self.stanza)]
             self.next_survey = time.monotonic() + min(INTERVAL, 60)
 
-        def find_gaps(self):
+        def find_gaps(self) -> None:
             """Reports WAL that has disappeared, and has a base backup taken if the last one needs it."""
             self.next_check = time.monotonic() + CHECK_INTERVAL
             with suppress(Failure, KeyError, IndexError):  # The next push reports an outage
-                stanza = stanzas(*REMOTE, f"--stanza={self.stanza}")[self.stanza]
+                stanza = stanzas(*REMOTE, f"--stanza={self.stanza}")[cast(str, self.stanza)]
                 queued = {status.stem for status in queue(self.history.data)}
                 archived = listing(stanza, REMOTE)
                 self.read_backups()  # After the listing, because backups expire before their WAL
@@ -613,22 +641,22 @@ data:
                         self.gap_error, self.gap_reported_until = message, time.monotonic() + GAP_REPORT
                 self.gaps, self.broken_at = missing, time.time() if needed else 0
 
-        def read_backups(self):
+        def read_backups(self) -> None:
             self.backups = backups(*stanzas(*REMOTE, f"--stanza={self.stanza}").values())
 
-        def start_backup(self):
+        def start_backup(self) -> None:
             now = time.time()
             # A recovery starts from the latest backup, which must not be a clone's
             of_clones = [backup.time for backup in backups(*self.clones) if backup.time < now]
             since = max([now - INTERVAL, self.broken_at, *of_clones])
             if not any(backup.time > since for backup in self.backups):
                 has_full = any(backup.type == "full" and now - backup.time < FULL_INTERVAL for backup in self.backups)
-                options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(self.stanza)]
+                options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(cast(str, self.stanza))]
                 self.output = tempfile.TemporaryFile("w+", errors="replace")
                 self.process = subprocess.Popen(["pgbackrest", "backup", *options], stderr=self.output)
 
-        def finish_backup(self):
-            if (status := self.process.poll()) is None:
+        def finish_backup(self) -> None:
+            if not self.process or not self.output or (status := self.process.poll()) is None:
                 return
             self.process = None
             self.output.seek(0)
@@ -649,13 +677,13 @@ data:
                 except Failure as failure:
                     self.backup_error = f"cannot delete expired backups: {failure}"
 
-        def cancel_backup(self):
+        def cancel_backup(self) -> None:
             if self.process:
                 self.process.kill()
                 self.process.wait()
                 self.process = None
 
-        def problem(self):
+        def problem(self) -> str | None:
             error, waiting = self.attach_error, queue(self.history.data)
             with suppress(FileNotFoundError):
                 error = error or cause(PUSH_ERROR.read_text())
@@ -671,7 +699,7 @@ data:
                 return self.gap_error
             return self.backup_error or (None if self.backups else "the first base backup is not complete yet")
 
-        def flush(self):
+        def flush(self) -> str | None:
             """Archives all commits, and a further one: recovery reaches a time only when it reads a later commit."""
             with session() as cursor:
                 cursor.execute("select pg_current_xact_id()")
@@ -684,7 +712,7 @@ data:
             return None
 
 
-    def respond(plain):
+    def respond(plain: socket.socket) -> None:
         global repository
         plain.settimeout(10)
         with suppress(OSError, ValueError, psycopg2.Error), plain:
@@ -696,7 +724,7 @@ data:
                 client.sendall(json.dumps(response).encode() + b"\n")
 
 
-    def serve():
+    def serve() -> None:
         dual = socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if dual else socket.AF_INET
         with socket.create_server(("", AGENT_PORT), family=family, dualstack_ipv6=dual) as listener:
@@ -704,7 +732,7 @@ data:
                 threading.Thread(target=respond, args=listener.accept()[:1], daemon=True).start()
 
 
-    def main():
+    def main() -> None:
         global primary
         threading.Thread(target=serve, daemon=True).start()
         while True:
@@ -739,15 +767,16 @@ data:
     import time
     import uuid
     from pathlib import Path
+    from typing import NoReturn
 
-    from archive import (NAME, READ_PORT, URL, WRITE_PORT, Failure, backups, call_primary, duration, log, pgbackrest,
-                         remote, stanzas)
+    from archive import (NAME, READ_PORT, URL, WRITE_PORT, Backup, Failure, backups, call_primary, duration, log,
+                         pgbackrest, remote, stanzas)
 
     ROOT, STATUS = Path("/archive/pgbackrest"), Path("/tmp/status")
     OPTIONS = remote(WRITE_PORT) if URL else []
 
 
-    def serve(port):
+    def serve(port: int) -> NoReturn:
         certificate = Path("/tls/..data").resolve()
         address = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
         os.environ["PGBACKREST_TLS_SERVER_AUTH"] = f"{NAME}-tls=*"
@@ -760,7 +789,7 @@ data:
         os._exit(1)
 
 
-    def delete_stanzas_before(first):
+    def delete_stanzas_before(first: str) -> None:
         if URL:
             for name in stanzas(*OPTIONS):
                 if name < first:
@@ -772,7 +801,7 @@ data:
                     shutil.rmtree(directory)
 
 
-    def expire(known):
+    def expire(known: list[Backup]) -> None:
         """Deletes everything before the last full backup that precedes the retention period."""
         full = [backup for backup in known if backup.type == "full"]
         start = time.time() - duration("RETENTION")
@@ -788,7 +817,7 @@ data:
         pgbackrest("expire", f"--stanza={kept[0].stanza}", f"--repo1-retention-full={count}", *OPTIONS)
 
 
-    def overdue(known):
+    def overdue(known: list[Backup]) -> str | None:
         if not known:
             return f"there is no base backup yet, because {NAME} has no primary"
         if time.time() - known[-1].time > 2 * duration("BACKUP_INTERVAL") + 60:
@@ -796,8 +825,10 @@ data:
         return None
 
 
-    def monitor():
-        run, known, last_backup, reported = str(uuid.uuid4()), [], None, None
+    def monitor() -> NoReturn:
+        run = str(uuid.uuid4())
+        known: list[Backup] = []
+        last_backup = reported = None
         while True:
             primary, error = (call_primary() if URL else call_primary(repository=run)) or {}, None
             try:
@@ -815,7 +846,7 @@ data:
             time.sleep(5 if status == "ok" else 1)
 
 
-    def main():
+    def main() -> None:
         if sys.argv[1] == "read":
             serve(READ_PORT)
         STATUS.write_text("starting\n")
@@ -1038,7 +1069,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-dbaecc962841
+    stead.dev/checksum: sha-1073a0199831
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -1227,12 +1258,15 @@ data:
     import subprocess
     import sys
     import threading
+    from collections.abc import Iterator
     from contextlib import closing, contextmanager
     from http.client import HTTPException, HTTPSConnection
     from pathlib import Path
+    from typing import Any, NoReturn
 
     import psycopg2
 
+    Json = dict[str, Any]
     NAME, POD = os.environ["PATRONI_SCOPE"], os.environ["PATRONI_NAME"]
     ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
     TLS = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
@@ -1241,18 +1275,18 @@ data:
     FAILURES = (OSError, HTTPException, ValueError, psycopg2.Error)
 
 
-    def log(message):
+    def log(message: str) -> None:
         print(message, file=sys.stderr, flush=True)
 
 
-    def fail(message):
+    def fail(message: str) -> NoReturn:
         """Exits with an error that no retry fixes, which `stead new --apply` reports."""
         log(f"FATAL: {message}")
         TERMINATION_LOG.write_text(message)
         sys.exit(os.EX_CONFIG)
 
 
-    def api(path, patch=None, group="api/v1"):
+    def api(path: str, patch: Json | None = None, group: str = "api/v1") -> Json:
         """Gets or patches an object of this namespace. Returns {} if it does not exist."""
         url = f"/{group}/namespaces/{os.environ['PATRONI_KUBERNETES_NAMESPACE']}/{path}"
         token = (ACCOUNT / "token").read_text().strip()
@@ -1263,7 +1297,7 @@ data:
         return json.loads(body) if status == 200 else {}
 
 
-    def request(method, *arguments):
+    def request(method: str, *arguments: Any) -> tuple[int, str, bytes]:
         """Repeats a read if the server has closed the connection. A write always gets a new one."""
         reused, CONNECTION.server = getattr(CONNECTION, "server", None), None
         if reused and method != "GET":
@@ -1283,37 +1317,38 @@ data:
             return request(method, *arguments)
 
 
-    class Record(dict):
+    class Record(dict[str, str]):
         """The annotations of Patroni's ConfigMap `config`, `leader` or `sync`."""
 
-        def __init__(self, key):
+        def __init__(self, key: str) -> None:
             self.path = f"configmaps/{NAME}-{key}"
             metadata = api(self.path).get("metadata", {})
             self.version = metadata.get("resourceVersion")
             super().__init__(metadata.get("annotations", {}))
 
-        def write(self, **annotations):
+        def write(self, **annotations: str | None) -> None:
             """Fails if the record has changed since it was read."""
             api(self.path, {"metadata": {"resourceVersion": self.version, "annotations": annotations}})
 
 
-    def members(selector=""):
+    def members(selector: str = "") -> list[Json]:
         """Returns the metadata of the database's pods."""
         labels = f"app.kubernetes.io/name=postgres,app.kubernetes.io/instance={NAME},app.kubernetes.io/component=database"
         return [pod["metadata"] for pod in api(f"pods?labelSelector={labels}{selector}")["items"]]
 
 
-    def replicas():
-        return api(f"statefulsets/{NAME}", group="apis/apps/v1").get("spec", {}).get("replicas", 0)
+    def replicas() -> int:
+        count: int = api(f"statefulsets/{NAME}", group="apis/apps/v1").get("spec", {}).get("replicas", 0)
+        return count
 
 
-    def voters():
+    def voters() -> set[str]:
         """Returns the replicas that take part in commits and elections."""
         return set(Record("sync").get("sync_standby", "").split(",")) - {""}
 
 
     @contextmanager
-    def session():
+    def session() -> Iterator[Any]:
         """Yields a superuser's cursor whose commits do not wait for replicas, and whose statements are not recorded."""
         options = ("-c synchronous_commit=local -c lock_timeout=5s -c log_statement=none -c log_min_error_statement=panic "
                    "-c log_min_duration_statement=-1 -c pg_stat_statements.track=none -c statement_timeout=0")
@@ -1323,7 +1358,7 @@ data:
 
 
     @contextmanager
-    def peer(pod):
+    def peer(pod: str) -> Iterator[Any]:
         """Yields a cursor on another server."""
         if not (address := api(f"pods/{pod}").get("status", {}).get("podIP")):
             raise ValueError(f"{pod} has no address")
@@ -1334,7 +1369,7 @@ data:
             yield server.cursor()
 
 
-    def control_data():
+    def control_data() -> dict[str, str]:
         """Returns the fields that pg_controldata prints. A damaged file adds the field WARNING."""
         result = subprocess.run(["pg_controldata"], capture_output=True, text=True, errors="replace")
         # PostgreSQL 17 prints its warnings to stderr
@@ -1342,7 +1377,7 @@ data:
         return {key: value.strip() for key, _, value in (line.partition(":") for line in output.splitlines())}
 
 
-    def column(cursor, query, *values):
+    def column(cursor: Any, query: str, *values: object) -> list[Any]:
         cursor.execute(query, values)
         return [row[0] for row in cursor]
   first_start.py: |
@@ -1353,7 +1388,7 @@ data:
     from cluster import Record, log
 
 
-    def main():
+    def main() -> None:
         # Patroni sets this annotation to "" before initdb, and to the database's ID before clients can write
         config = Record("config")
         if config.get("initialize") == "":
@@ -1371,6 +1406,7 @@ data:
     import time
     from copy import deepcopy
     from pathlib import Path
+    from typing import Any
 
     import credentials
     import probes
@@ -1383,12 +1419,12 @@ data:
     from versions import DATA
 
 
-    def mounted(volume):
+    def mounted(volume: str) -> Path:
         """Returns the directory with a Secret's keys. Each update creates a new one."""
         return Path(volume, "..data").resolve()
 
 
-    def lead(has_failover_slots=False):
+    def lead(has_failover_slots: bool = False) -> bool:
         """Returns whether this server holds the lease, and if so, updates the cluster-wide state."""
         labelled = members(",role=primary")
         if Record("leader").get("leader") != POD:
@@ -1415,7 +1451,7 @@ data:
         return True
 
 
-    def release_orphaned_lease():
+    def release_orphaned_lease() -> None:
         """A force-deleted primary cannot release its lease. Even if it still runs, it cannot commit without replicas."""
         lease = Record("leader")
         if lease.get("leader"):
@@ -1425,7 +1461,7 @@ data:
                 log(f"released the lease of the deleted pod {lease['leader']}")
 
 
-    def apply_secret(cursor, directory):
+    def apply_secret(cursor: Any, directory: Path) -> None:
         try:
             credentials.apply(cursor, credentials.read(directory))
             log("applied the credentials Secret")
@@ -1434,13 +1470,13 @@ data:
 
 
     class Reconciler:
-        def __init__(self):
+        def __init__(self) -> None:
             self.certificate = mounted("/tls")
-            self.secret = None
-            self.next_check = 0
+            self.secret: Path | None = None
+            self.next_check: float = 0
             self.limits, self.replica = Limits(), readiness.Replica()
 
-        def step(self, cursor):
+        def step(self, cursor: Any) -> None:
             if (certificate := mounted("/tls")) != self.certificate:
                 os.kill(int(sys.argv[1]), signal.SIGHUP)
                 self.certificate = certificate
@@ -1459,7 +1495,7 @@ data:
                 readiness.report(None)
                 slots.renew_lost(cursor)
 
-        def follow(self, cursor, is_due):
+        def follow(self, cursor: Any, is_due: bool) -> None:
             self.secret = None
             # The status is `streaming` even while the receiver connects
             receiver = column(cursor, "select status from pg_stat_wal_receiver where sender_host is not null")
@@ -1472,7 +1508,7 @@ data:
                     slots.drop_leftovers(cursor)
 
 
-    def main():
+    def main() -> None:
         reconciler, monitor, reported = Reconciler(), Monitor(), None
         for task in monitor.run, probes.serve:
             threading.Thread(target=task, daemon=True).start()
@@ -1562,6 +1598,9 @@ data:
         socketserver.ThreadingTCPServer(("127.0.0.1", PORT), Handler).serve_forever()
   credentials.py: |
     """Applies the Secret to the primary."""
+    from pathlib import Path
+    from typing import Any
+
     from psycopg2.extensions import encrypt_password
     from psycopg2.sql import SQL, Identifier, Literal
 
@@ -1570,7 +1609,7 @@ data:
     MARK = "login from the credentials Secret"
 
 
-    def read(directory):
+    def read(directory: Path) -> dict[str, str]:
         secret = {file.name: file.read_text().rstrip("\n") for file in directory.iterdir()
                   if file.name.endswith(("username", "password", "database"))}
         for key in ("username", "password", "database", "admin-password"):
@@ -1583,10 +1622,10 @@ data:
         return secret
 
 
-    def apply(cursor, secret):
-        def run(statement, *names, **texts):
-            texts = {key: Literal(text) for key, text in texts.items()}
-            cursor.execute(SQL(statement).format(*map(Identifier, names), **texts))
+    def apply(cursor: Any, secret: dict[str, str]) -> None:
+        def run(statement: str, *names: str, **texts: str) -> None:
+            literals = {key: Literal(text) for key, text in texts.items()}
+            cursor.execute(SQL(statement).format(*map(Identifier, names), **literals))
 
         user, database = secret["username"], secret["database"]
         if not column(cursor, "select 1 from pg_roles where rolname = %s", user):
@@ -1618,24 +1657,26 @@ data:
     import signal
     import sys
     import time
+    from collections.abc import Callable
     from pathlib import Path
+    from typing import Any
 
     from cluster import FAILURES, POD, Record, api, column, log, members, replicas, session, voters
     from slots import unsynchronised
 
 
-    def wait(seconds, condition, interval=0.2):
+    def wait(seconds: float, condition: Callable[[], object], interval: float = 0.2) -> object:
         deadline = time.monotonic() + seconds
         while not (met := condition()) and time.monotonic() < deadline:
             time.sleep(interval)
         return met
 
 
-    def exited(*pids):
+    def exited(*pids: int) -> bool:
         return not any(os.path.exists(f"/proc/{pid}") for pid in pids)
 
 
-    def successors(cursor):
+    def successors(cursor: Any) -> set[str]:
         """Returns the streaming replicas that are not about to stop."""
         count = replicas()
         staying = {pod["name"] for pod in members()
@@ -1643,7 +1684,7 @@ data:
         return staying & set(column(cursor, "select application_name from pg_stat_replication where state = 'streaming'"))
 
 
-    def wait_for_slots(cursor):
+    def wait_for_slots(cursor: Any) -> None:
         """Replicas look for new logical slots at least every 30 seconds."""
         try:
             if not wait(45, lambda: not unsynchronised(cursor, successors(cursor)), interval=1):
@@ -1652,7 +1693,7 @@ data:
             log(f"cannot check the replicas' logical slots: {str(failure).strip()}")
 
 
-    def hand_over():
+    def hand_over() -> None:
         with session() as cursor:
             if column(cursor, "select pg_is_in_recovery()")[0] or not successors(cursor):
                 return
@@ -1681,7 +1722,7 @@ data:
             wait(120, lambda: exited(postmaster))
 
 
-    def main():
+    def main() -> None:
         try:
             hand_over()
         except FAILURES as failure:
@@ -2076,6 +2117,7 @@ data:
     import sys
     import time
     from pathlib import Path
+    from typing import Any
 
     from cluster import FAILURES, POD, Record, api, log, members, replicas
 
@@ -2086,32 +2128,33 @@ data:
     WAITING = "waiting-with-system-id"  # On a pod whose data has another ID than the database
 
 
-    def system_id(directory):
+    def system_id(directory: Path) -> str | None:
         control = directory / "global/pg_control"
         return str(int.from_bytes(control.read_bytes()[:8], sys.byteorder)) if control.exists() else None
 
 
-    def is_paused(config):
-        return json.loads(config["config"]).get("pause", False)
+    def is_paused(config: Record) -> bool:
+        paused: bool = json.loads(config["config"]).get("pause", False)
+        return paused
 
 
-    def set_paused(config, paused):
+    def set_paused(config: Record, paused: bool) -> None:
         settings = json.dumps({**json.loads(config["config"]), "pause": paused})
         config.write(config=settings, **{UPGRADING: POD if paused else None})
 
 
-    def rename(source, target):
+    def rename(source: Path, target: Path) -> None:
         source.rename(target)
         subprocess.run(["sync", source.parent, target.parent], check=True)
 
 
-    def nominate():
+    def nominate() -> None:
         """Makes this server the only candidate of the next election."""
         Record("sync").write(leader=POD, sync_standby=None, quorum="0")
         Record("leader").write(leader=None, optime=None, slots=None)
 
 
-    def settle():
+    def settle() -> None:
         """Completes a committed upgrade and reverts any other. Every step can be repeated."""
         config = Record("config")
         if system_id(NEW) and system_id(NEW) == config.get("initialize"):
@@ -2126,19 +2169,20 @@ data:
         shutil.rmtree(WORK, ignore_errors=True)
 
 
-    def primary_is_running():
+    def primary_is_running() -> bool:
         leader = Record("leader").get("leader")
-        address = leader and api(f"pods/{leader}").get("status", {}).get("podIP")
+        address: Any = leader and api(f"pods/{leader}").get("status", {}).get("podIP")
         return bool(address) and subprocess.run(["pg_isready", "-qh", address]).returncode == 0
 
 
-    def all_were_rolled_back(own_id):
+    def all_were_rolled_back(own_id: str | None) -> bool:
         pods = [pod.get("annotations", {}) for pod in members()]
         return len(pods) >= replicas() and all(
-            pod.get(WAITING) == own_id or json.loads(pod.get("status", "{}")).get("role") == "uninitialized" for pod in pods)
+            pod.get(WAITING) == own_id or json.loads(pod.get("status", "{}")).get("role") == "uninitialized"
+            for pod in pods)
 
 
-    def obstacle():
+    def obstacle() -> str | None:
         """Returns the reason why Patroni cannot start on this volume yet, if there is one."""
         settle()
         config, own_id = Record("config"), system_id(DATA)
@@ -2162,7 +2206,7 @@ data:
         return obstacle()
 
 
-    def main():
+    def main() -> None:
         reported = None
         while True:
             try:
@@ -2183,7 +2227,9 @@ data:
     import subprocess
     import sys
     import time
+    from collections.abc import Callable
     from pathlib import Path
+    from typing import Any
 
     from cluster import FAILURES, POD, Record, column, members, replicas, session, voters
     from versions import DATA, IDS, NEW, UPGRADING, WORK, is_paused, set_paused, settle, system_id
@@ -2191,22 +2237,23 @@ data:
     PROGRAMS, LOG = Path("/usr/lib/postgresql"), "/data/upgrade.log"
 
 
-    def version():
+    def version() -> str:
         return (DATA / "PG_VERSION").read_text().strip()
 
 
-    def run(major, program, *arguments):
+    def run(major: str, program: str, *arguments: str | Path) -> None:
         result = subprocess.run([PROGRAMS / major / "bin" / program, *arguments], cwd=WORK if WORK.exists() else "/tmp",
                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
         if result.returncode:
             print(result.stdout)
             for report in [*NEW.glob("pg_upgrade_output.d/*/*.txt"), *NEW.glob("pg_upgrade_output.d/*/log/*.log")]:
                 lines = report.read_text(errors="replace").splitlines(keepends=True)
-                sys.stdout.writelines(line for line in lines if report.suffix == ".txt" or "ERROR" in line or "FATAL" in line)
+                sys.stdout.writelines(line for line in lines
+                                      if report.suffix == ".txt" or "ERROR" in line or "FATAL" in line)
             raise ValueError(f"{program} failed")
 
 
-    def wait(condition, seconds=float("inf")):
+    def wait(condition: Callable[[], object], seconds: float = float("inf")) -> bool:
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
             try:
@@ -2218,24 +2265,24 @@ data:
         return False
 
 
-    def query(statement):
+    def query(statement: str) -> Any:
         with session() as cursor:
             return column(cursor, statement)[0]
 
 
-    def is_primary():
+    def is_primary() -> bool:
         return Record("leader").get("leader") == POD and not query("select pg_is_in_recovery()")
 
 
-    def is_complete():
+    def is_complete() -> bool:
         return len(voters()) + 1 >= replicas()
 
 
-    def all_are_paused():
+    def all_are_paused() -> bool:
         return all(json.loads(pod.get("annotations", {}).get("status", "{}")).get("pause") for pod in members())
 
 
-    def prepare(target):
+    def prepare(target: str) -> None:
         """Creates an empty database of the new version, with the settings that the schema depends on."""
         WORK.mkdir()
         disable = ["--no-data-checksums"] if int(target) >= 18 else []  # Version 18 enables them by default
@@ -2249,19 +2296,19 @@ data:
                 shutil.copy(DATA / name, NEW)
 
 
-    def pg_upgrade(target, *options):
+    def pg_upgrade(target: str, *options: str) -> None:
         run(target, "pg_upgrade", "--link", "--username=postgres", f"--socketdir={os.environ['PGHOST']}",
             "--new-options=-c shared_buffers=32MB", "-b", PROGRAMS / version() / "bin", "-d", DATA, "-D", NEW, *options)
 
 
-    def convert(target):
+    def convert(target: str) -> None:
         set_paused(Record("config"), True)  # No replica is promoted while the primary is stopped
         if not wait(all_are_paused, 60) or not is_primary():
             raise ValueError("a server failed while Patroni was being paused")
         with session() as cursor:
             cursor.execute("checkpoint")  # Shortens the shutdown
         print("stopping the primary and running pg_upgrade")
-        ids = [system_id(DATA), system_id(NEW)]
+        ids: list[Any] = [system_id(DATA), system_id(NEW)]
         run(version(), "pg_ctl", "stop", "--mode=fast", "--timeout=600", "-D", DATA)
         pg_upgrade(target)
         config = Record("config")
@@ -2270,7 +2317,7 @@ data:
         config.write(initialize=ids[1], history=None, **{IDS: " ".join({*config.get(IDS, "").split(), *ids})})
 
 
-    def upgrade(target, check_only):
+    def upgrade(target: str, check_only: bool) -> None:
         if Record("config").get(UPGRADING) == POD:
             raise ValueError(f"an earlier upgrade was killed: delete the pod {POD} to recover")
         if not is_primary():
@@ -2290,7 +2337,7 @@ data:
                 if not check_only:
                     convert(target)
             finally:
-                wait(lambda: settle() is None)
+                wait(lambda: settle() is None)  # type: ignore[func-returns-value]
                 if version() != target:
                     print(f"the database remains at version {version()}")
         if check_only:
@@ -2303,7 +2350,7 @@ data:
         print(f"all servers run PostgreSQL {target}")
 
 
-    def main():
+    def main() -> None:
         if len(sys.argv) < 2 or not sys.argv[1].isdecimal() or sys.argv[2:] not in ([], ["--check"]):
             sys.exit(__doc__)
         output = open(LOG, "a", buffering=1)

@@ -9,17 +9,18 @@ mod challenge;
 mod credentials;
 #[path = "../../crates/storage/images/src/digest.rs"]
 mod digest;
+#[path = "../../crates/storage/images/src/go_json.rs"]
+mod go_json;
 #[path = "../../crates/storage/images/src/manifest.rs"]
 mod manifest;
 #[path = "../../crates/storage/images/src/platform.rs"]
 mod platform;
-#[path = "../../crates/storage/images/src/reference.rs"]
-mod reference;
 
 use std::collections::BTreeMap;
 
+use apimachinery::image_reference::Reference;
 use manifest::{Configuration, Document};
-use reference::Reference;
+
 use serde_json::json;
 
 /// Stands in for `images::ImageConfig`, which would add an HTTP client and TLS to the build.

@@ -1,4 +1,4 @@
-//! Quantities and the other scalar formats: times, durations, ranges of ordinals and disk paths.
+//! Quantities and the other scalar formats: times, durations, ranges of ordinals, disk paths and host names.
 
 #![cfg_attr(fuzzing, no_main)]
 
@@ -27,9 +27,13 @@ fn check(input: &[u8]) -> Option<()> {
         assert!(reserved.nth_free(0, 3).is_none_or(|ordinal| !reserved.contains(ordinal)));
     });
     let path = normalize_path(text).ok().map(|path| assert_eq!(normalize_path(&path), Ok(path)));
+    for service in plan_core::related::hosts::service_names(text, "shop") {
+        assert!(text.contains(service) && !service.contains('.'));
+    }
     let now = time::parse("2026-01-02T03:04:05Z")?;
     let bound = time::parse_bound(text, now).ok().map(|bound| {
         time::parse(&time::format_micros(bound)).expect("a printed time is valid");
+        assert!(time::parse_end(text, now).ok().is_none_or(|end| end >= bound));
     });
     quantity.or(bound).or(path).or(time).or(ordinals).or(duration::parse(text).map(drop))
 }
@@ -43,6 +47,7 @@ fn seeds() -> Vec<impl AsRef<[u8]>> {
         "+.1E-9",
         "2026-01-02T03:04:05.678+01:00",
         "0001-01-01T00:00:00Z",
+        "yesterday 18:00+01:00",
         "1h2.5µs",
         "1d12h",
         "9:30",

@@ -21,7 +21,7 @@ set_aside() {
   echo "moved the old data to /var/lib/etcd/previous"
 }
 # A rollout can begin during a scale-down, but the quorum needs this member until the two surplus ones are removed
-# shellcheck disable=SC2317
+# shellcheck disable=SC2317,SC2329
 wait_for_scale_down() {
   first=$(cat /scripts/replicas)
   for _ in $(seq 60); do

@@ -33,7 +33,7 @@ finish() {
   fi
 }
 
-# shellcheck disable=SC2317
+# shellcheck disable=SC2317,SC2329
 stop() {
   kill "$watcher" 2> /dev/null || true
   # The others elect a new primary as soon as this one has left

@@ -5,12 +5,15 @@ import ssl
 import subprocess
 import sys
 import threading
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
+from typing import Any, NoReturn
 
 import psycopg2
 
+Json = dict[str, Any]
 NAME, POD = os.environ["PATRONI_SCOPE"], os.environ["PATRONI_NAME"]
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TLS = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
@@ -19,18 +22,18 @@ CONNECTION = threading.local()  # Kept open, because a handshake costs more than
 FAILURES = (OSError, HTTPException, ValueError, psycopg2.Error)
 
 
-def log(message):
+def log(message: str) -> None:
     print(message, file=sys.stderr, flush=True)
 
 
-def fail(message):
+def fail(message: str) -> NoReturn:
     """Exits with an error that no retry fixes, which `stead new --apply` reports."""
     log(f"FATAL: {message}")
     TERMINATION_LOG.write_text(message)
     sys.exit(os.EX_CONFIG)
 
 
-def api(path, patch=None, group="api/v1"):
+def api(path: str, patch: Json | None = None, group: str = "api/v1") -> Json:
     """Gets or patches an object of this namespace. Returns {} if it does not exist."""
     url = f"/{group}/namespaces/{os.environ['PATRONI_KUBERNETES_NAMESPACE']}/{path}"
     token = (ACCOUNT / "token").read_text().strip()
@@ -41,7 +44,7 @@ def api(path, patch=None, group="api/v1"):
     return json.loads(body) if status == 200 else {}
 
 
-def request(method, *arguments):
+def request(method: str, *arguments: Any) -> tuple[int, str, bytes]:
     """Repeats a read if the server has closed the connection. A write always gets a new one."""
     reused, CONNECTION.server = getattr(CONNECTION, "server", None), None
     if reused and method != "GET":
@@ -61,37 +64,38 @@ def request(method, *arguments):
         return request(method, *arguments)
 
 
-class Record(dict):
+class Record(dict[str, str]):
     """The annotations of Patroni's ConfigMap `config`, `leader` or `sync`."""
 
-    def __init__(self, key):
+    def __init__(self, key: str) -> None:
         self.path = f"configmaps/{NAME}-{key}"
         metadata = api(self.path).get("metadata", {})
         self.version = metadata.get("resourceVersion")
         super().__init__(metadata.get("annotations", {}))
 
-    def write(self, **annotations):
+    def write(self, **annotations: str | None) -> None:
         """Fails if the record has changed since it was read."""
         api(self.path, {"metadata": {"resourceVersion": self.version, "annotations": annotations}})
 
 
-def members(selector=""):
+def members(selector: str = "") -> list[Json]:
     """Returns the metadata of the database's pods."""
     labels = f"app.kubernetes.io/name=postgres,app.kubernetes.io/instance={NAME},app.kubernetes.io/component=database"
     return [pod["metadata"] for pod in api(f"pods?labelSelector={labels}{selector}")["items"]]
 
 
-def replicas():
-    return api(f"statefulsets/{NAME}", group="apis/apps/v1").get("spec", {}).get("replicas", 0)
+def replicas() -> int:
+    count: int = api(f"statefulsets/{NAME}", group="apis/apps/v1").get("spec", {}).get("replicas", 0)
+    return count
 
 
-def voters():
+def voters() -> set[str]:
     """Returns the replicas that take part in commits and elections."""
     return set(Record("sync").get("sync_standby", "").split(",")) - {""}
 
 
 @contextmanager
-def session():
+def session() -> Iterator[Any]:
     """Yields a superuser's cursor whose commits do not wait for replicas, and whose statements are not recorded."""
     options = ("-c synchronous_commit=local -c lock_timeout=5s -c log_statement=none -c log_min_error_statement=panic "
                "-c log_min_duration_statement=-1 -c pg_stat_statements.track=none -c statement_timeout=0")
@@ -101,7 +105,7 @@ def session():
 
 
 @contextmanager
-def peer(pod):
+def peer(pod: str) -> Iterator[Any]:
     """Yields a cursor on another server."""
     if not (address := api(f"pods/{pod}").get("status", {}).get("podIP")):
         raise ValueError(f"{pod} has no address")
@@ -112,7 +116,7 @@ def peer(pod):
         yield server.cursor()
 
 
-def control_data():
+def control_data() -> dict[str, str]:
     """Returns the fields that pg_controldata prints. A damaged file adds the field WARNING."""
     result = subprocess.run(["pg_controldata"], capture_output=True, text=True, errors="replace")
     # PostgreSQL 17 prints its warnings to stderr
@@ -120,6 +124,6 @@ def control_data():
     return {key: value.strip() for key, _, value in (line.partition(":") for line in output.splitlines())}
 
 
-def column(cursor, query, *values):
+def column(cursor: Any, query: str, *values: object) -> list[Any]:
     cursor.execute(query, values)
     return [row[0] for row in cursor]

@@ -1,4 +1,7 @@
 """Applies the Secret to the primary."""
+from pathlib import Path
+from typing import Any
+
 from psycopg2.extensions import encrypt_password
 from psycopg2.sql import SQL, Identifier, Literal
 
@@ -7,7 +10,7 @@ from cluster import column
 MARK = "login from the credentials Secret"
 
 
-def read(directory):
+def read(directory: Path) -> dict[str, str]:
     secret = {file.name: file.read_text().rstrip("\n") for file in directory.iterdir()
               if file.name.endswith(("username", "password", "database"))}
     for key in ("username", "password", "database", "admin-password"):
@@ -20,10 +23,10 @@ def read(directory):
     return secret
 
 
-def apply(cursor, secret):
-    def run(statement, *names, **texts):
-        texts = {key: Literal(text) for key, text in texts.items()}
-        cursor.execute(SQL(statement).format(*map(Identifier, names), **texts))
+def apply(cursor: Any, secret: dict[str, str]) -> None:
+    def run(statement: str, *names: str, **texts: str) -> None:
+        literals = {key: Literal(text) for key, text in texts.items()}
+        cursor.execute(SQL(statement).format(*map(Identifier, names), **literals))
 
     user, database = secret["username"], secret["database"]
     if not column(cursor, "select 1 from pg_roles where rolname = %s", user):

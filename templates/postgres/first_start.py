@@ -5,7 +5,7 @@ import tempfile
 from cluster import Record, log
 
 
-def main():
+def main() -> None:
     # Patroni sets this annotation to "" before initdb, and to the database's ID before clients can write
     config = Record("config")
     if config.get("initialize") == "":

@@ -6,24 +6,26 @@ import os
 import signal
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from cluster import FAILURES, POD, Record, api, column, log, members, replicas, session, voters
 from slots import unsynchronised
 
 
-def wait(seconds, condition, interval=0.2):
+def wait(seconds: float, condition: Callable[[], object], interval: float = 0.2) -> object:
     deadline = time.monotonic() + seconds
     while not (met := condition()) and time.monotonic() < deadline:
         time.sleep(interval)
     return met
 
 
-def exited(*pids):
+def exited(*pids: int) -> bool:
     return not any(os.path.exists(f"/proc/{pid}") for pid in pids)
 
 
-def successors(cursor):
+def successors(cursor: Any) -> set[str]:
     """Returns the streaming replicas that are not about to stop."""
     count = replicas()
     staying = {pod["name"] for pod in members()
@@ -31,7 +33,7 @@ def successors(cursor):
     return staying & set(column(cursor, "select application_name from pg_stat_replication where state = 'streaming'"))
 
 
-def wait_for_slots(cursor):
+def wait_for_slots(cursor: Any) -> None:
     """Replicas look for new logical slots at least every 30 seconds."""
     try:
         if not wait(45, lambda: not unsynchronised(cursor, successors(cursor)), interval=1):
@@ -40,7 +42,7 @@ def wait_for_slots(cursor):
         log(f"cannot check the replicas' logical slots: {str(failure).strip()}")
 
 
-def hand_over():
+def hand_over() -> None:
     with session() as cursor:
         if column(cursor, "select pg_is_in_recovery()")[0] or not successors(cursor):
             return
@@ -69,7 +71,7 @@ def hand_over():
         wait(120, lambda: exited(postmaster))
 
 
-def main():
+def main() -> None:
     try:
         hand_over()
     except FAILURES as failure:

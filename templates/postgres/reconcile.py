@@ -7,6 +7,7 @@ import threading
 import time
 from copy import deepcopy
 from pathlib import Path
+from typing import Any
 
 import credentials
 import probes
@@ -19,12 +20,12 @@ from settings import parameters
 from versions import DATA
 
 
-def mounted(volume):
+def mounted(volume: str) -> Path:
     """Returns the directory with a Secret's keys. Each update creates a new one."""
     return Path(volume, "..data").resolve()
 
 
-def lead(has_failover_slots=False):
+def lead(has_failover_slots: bool = False) -> bool:
     """Returns whether this server holds the lease, and if so, updates the cluster-wide state."""
     labelled = members(",role=primary")
     if Record("leader").get("leader") != POD:
@@ -51,7 +52,7 @@ def lead(has_failover_slots=False):
     return True
 
 
-def release_orphaned_lease():
+def release_orphaned_lease() -> None:
     """A force-deleted primary cannot release its lease. Even if it still runs, it cannot commit without replicas."""
     lease = Record("leader")
     if lease.get("leader"):
@@ -61,7 +62,7 @@ def release_orphaned_lease():
             log(f"released the lease of the deleted pod {lease['leader']}")
 
 
-def apply_secret(cursor, directory):
+def apply_secret(cursor: Any, directory: Path) -> None:
     try:
         credentials.apply(cursor, credentials.read(directory))
         log("applied the credentials Secret")
@@ -70,13 +71,13 @@ def apply_secret(cursor, directory):
 
 
 class Reconciler:
-    def __init__(self):
+    def __init__(self) -> None:
         self.certificate = mounted("/tls")
-        self.secret = None
-        self.next_check = 0
+        self.secret: Path | None = None
+        self.next_check: float = 0
         self.limits, self.replica = Limits(), readiness.Replica()
 
-    def step(self, cursor):
+    def step(self, cursor: Any) -> None:
         if (certificate := mounted("/tls")) != self.certificate:
             os.kill(int(sys.argv[1]), signal.SIGHUP)
             self.certificate = certificate
@@ -95,7 +96,7 @@ class Reconciler:
             readiness.report(None)
             slots.renew_lost(cursor)
 
-    def follow(self, cursor, is_due):
+    def follow(self, cursor: Any, is_due: bool) -> None:
         self.secret = None
         # The status is `streaming` even while the receiver connects
         receiver = column(cursor, "select status from pg_stat_wal_receiver where sender_host is not null")
@@ -108,7 +109,7 @@ class Reconciler:
                 slots.drop_leftovers(cursor)
 
 
-def main():
+def main() -> None:
     reconciler, monitor, reported = Reconciler(), Monitor(), None
     for task in monitor.run, probes.serve:
         threading.Thread(target=task, daemon=True).start()

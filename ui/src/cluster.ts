@@ -28,7 +28,8 @@ export class Cluster extends LiveState {
   }
 
   workloads(now: number): Workload[] {
-    return [...this.stores.values()].flatMap((store) => workloadsOf(store, now, this.stores.get("kube-system")));
+    const system = this.stores.get("kube-system");
+    return [...this.stores.values()].flatMap((store) => workloadsOf(store, now, system, this.coverage));
   }
 
   protected replace(resource: Resource, items: KubeObject[]): void {

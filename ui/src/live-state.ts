@@ -1,6 +1,7 @@
 /** The state that all views have: watches, their errors, and the explanations of `stead why`. */
 
-import type { KubeObject } from "./data/objects.ts";
+import { coverageOf, pollCoverage } from "./data/coverage.ts";
+import type { Backup, KubeObject } from "./data/objects.ts";
 import { fetchPermissions, type Permissions } from "./data/permissions.ts";
 import { HttpError, request, type Session } from "./data/server.ts";
 import type { Resource, Store } from "./data/store.ts";
@@ -41,6 +42,8 @@ export abstract class LiveState {
   permissions: Permissions = new Set();
   /** The ID of the last task that the user has started here. */
   lastTask: number | undefined;
+  /** Whether each workload is backed up. */
+  protected coverage = coverageOf([]);
   private causes = new Map<string, Cause[]>();
   private watches: (() => void)[] = [];
   private readonly timer = window.setInterval(() => this.store.changed(), REFRESH_INTERVAL);
@@ -96,6 +99,10 @@ export abstract class LiveState {
   protected watch(resources: Resource[], namespace: string | undefined): void {
     for (const stop of this.watches) stop();
     this.listErrors.clear();
+    const backups = this.session.isStead ? pollCoverage(namespace, (coverage) => {
+      this.coverage = coverage;
+      this.invalidate();
+    }) : undefined;
     const objects = watchResources(resources, namespace, {
       onState: (state) => {
         this.connection = state;
@@ -115,7 +122,10 @@ export abstract class LiveState {
         this.replace(resource, items);
         this.invalidate();
       },
-      onObject: (resource, object, deleted) => this.apply(resource, object, deleted),
+      onObject: (resource, object, deleted) => {
+        this.apply(resource, object, deleted);
+        if (resource === "backups" && (object as Backup).status?.completionTime) backups?.refresh();
+      },
     });
     const explanations = watchExplanations(namespace, ({ items, hidden, servers }) => {
       this.hidden = hidden ?? [];
@@ -123,7 +133,7 @@ export abstract class LiveState {
       this.causes = new Map(items.map((item) => [keyOf(item), item.causes]));
       this.invalidate();
     });
-    this.watches = [objects, explanations];
+    this.watches = [objects, explanations, () => backups?.stop()];
   }
 
   /** Stops reconnecting and shows the server's error if the session is invalid, as after a restart of `stead ui`. */

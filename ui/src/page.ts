@@ -46,7 +46,7 @@ export class Page extends LiveState {
   }
 
   workloads(): Workload[] {
-    return workloadsOf(this.store, Date.now(), this.system);
+    return workloadsOf(this.store, Date.now(), this.system, this.coverage);
   }
 
   /** Returns the Backups that cover this namespace. */

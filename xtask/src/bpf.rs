@@ -3,11 +3,13 @@
 use std::fs;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 
 use crate::setup::{self, Requirement};
 use crate::{root, shell};
 
+/// The name of the check in a summary, and in the list of allowed skips.
+pub(crate) const STEP: &str = "BPF object";
 const DIR: &str = "crates/storage/write-tracking/bpf";
 /// The object depends on the compiler's version. This is Debian 12's.
 const CLANG: Requirement =
@@ -28,9 +30,16 @@ pub(crate) fn skip_reason() -> Option<&'static str> {
 
 /// Compiles the source, and replaces the object or compares the result with it.
 pub(crate) fn run(write: bool) -> Result<()> {
+    // Without package lists, every compiler appears to be unavailable.
+    setup::ensure(&[])?;
+    if let Some(reason) = skip_reason() {
+        bail!("{reason}, and other compilers build a different object: run this on Debian 12");
+    }
     setup::ensure(&[CLANG, STRIP])?;
-    let (dir, scratch) = (root().join(DIR), tempfile::tempdir()?);
-    let (committed, built) = (dir.join("tracking.o"), scratch.path().join("tracking.o"));
+    let dir = root().join(DIR);
+    let scratch = tempfile::tempdir()?;
+    let committed = dir.join("tracking.o");
+    let built = scratch.path().join("tracking.o");
     shell::run(Command::new(CLANG.program).args(FLAGS.split(' ')).arg(&built).current_dir(dir))?;
     shell::run(Command::new(STRIP.program).arg("-g").arg(&built))?;
     if write {

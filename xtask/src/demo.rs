@@ -97,7 +97,8 @@ pub(crate) fn run(args: &Args) -> Result<()> {
     if args.program.is_some() && !program.is_file() {
         bail!("--program {} is not a file", program.display());
     }
-    let (local, line) = (Local { program: &program, data: &data }, Arc::new(StatusLine::new()));
+    let local = Local { program: &program, data: &data };
+    let line = Arc::new(StatusLine::new());
     if !args.down {
         return up(args, &local, &line);
     }
@@ -111,6 +112,7 @@ pub(crate) fn run(args: &Args) -> Result<()> {
 
 fn up(args: &Args, local: &Local, line: &Arc<StatusLine>) -> Result<()> {
     host::require_free_space(DISK_GIBIBYTES)?;
+    crate::images::check_distribution()?;
     let access = Access::detect();
     if let Access::Unprivileged(reason) = &access {
         line.print(&format!(

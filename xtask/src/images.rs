@@ -6,7 +6,9 @@ mod debian;
 pub(crate) mod extracted;
 mod layout;
 mod recipe;
+mod requirements;
 mod root;
+mod script;
 pub(crate) mod selection;
 pub(crate) mod sources;
 
@@ -23,6 +25,7 @@ use debian::Essentials;
 pub(crate) use debian::bootstrap_system;
 use layout::Layout;
 use recipe::{Recipe, Root};
+pub(crate) use requirements::check_distribution;
 
 use crate::setup::{self, MMDEBSTRAP};
 use crate::{conda_forge, host, shell};
@@ -90,7 +93,8 @@ type Failures = BTreeMap<String, anyhow::Error>;
 
 /// Returns the valid recipes, and the errors of the invalid ones that `names` selects.
 fn read_recipes(dir: &Path, names: &[&str]) -> Result<(Vec<Recipe>, Failures)> {
-    let (mut recipes, mut invalid) = (Vec::new(), Failures::new());
+    let mut recipes = Vec::new();
+    let mut invalid = Failures::new();
     for (name, recipe) in recipe::read_each(dir)? {
         match recipe {
             Ok(recipe) => recipes.push(recipe),
@@ -213,7 +217,8 @@ pub(crate) fn layer(name: &str, out: &Path) -> Result<PathBuf> {
 fn ensure_tools(bases: &[&Recipe]) -> Result<()> {
     if needs_root(bases) {
         setup::require_root("cargo xtask images")?;
-        return setup::ensure(&[MMDEBSTRAP]);
+        setup::ensure(&[MMDEBSTRAP])?;
+        return check_distribution();
     }
     // busybox is only downloaded, which needs apt's package lists.
     if bases.is_empty() { Ok(()) } else { setup::ensure(&[]) }

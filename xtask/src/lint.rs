@@ -23,7 +23,7 @@ pub(crate) fn run() -> Result<()> {
     report.step("Python", || python::check(runner));
     report.step("web UI", || runner.run(xtask().arg("ui")));
     report.step_unless(workflows::skip_reason(), "workflows", || workflows::check(runner));
-    report.step_unless(bpf::skip_reason(), "BPF object", || bpf::run(false));
+    report.step_unless(bpf::skip_reason(), bpf::STEP, || bpf::run(false));
     report.step_unless(deny::skip_reason(), "cargo-deny", || deny::check(runner));
     report.finish()
 }

@@ -18,22 +18,6 @@ const PYTHON: Requirement = Requirement {
     purpose: "it checks and tests the Python files",
 };
 
-/// Older files without type annotations. Add no file to this list.
-const UNTYPED: [&str; 12] = [
-    "templates/postgres/archive/agent.py",
-    "templates/postgres/archive/archive.py",
-    "templates/postgres/archive/history.py",
-    "templates/postgres/archive/repository.py",
-    "templates/postgres/archive/restore.py",
-    "templates/postgres/cluster.py",
-    "templates/postgres/credentials.py",
-    "templates/postgres/first_start.py",
-    "templates/postgres/handover.py",
-    "templates/postgres/reconcile.py",
-    "templates/postgres/upgrade/upgrade.py",
-    "templates/postgres/upgrade/versions.py",
-];
-
 /// Runs the checks and the tests, installing their tools if necessary.
 pub(crate) fn check(runner: &Runner) -> Result<()> {
     let environment = ensure_tools(runner)?;
@@ -62,9 +46,7 @@ pub(crate) fn check(runner: &Runner) -> Result<()> {
 
 /// Returns whether mypy checks a file, given relative to the workspace root.
 fn needs_types(file: &Path) -> bool {
-    file.extension().is_some_and(|extension| extension == "py")
-        && !file.iter().any(|name| name == "tests")
-        && !UNTYPED.map(Path::new).contains(&file)
+    file.extension().is_some_and(|extension| extension == "py") && !file.iter().any(|name| name == "tests")
 }
 
 /// Returns a virtual environment with the packages. It is recreated when they or the interpreter change.
@@ -78,7 +60,8 @@ fn ensure_tools(runner: &Runner) -> Result<PathBuf> {
         version()
     })?;
     let environment = target_dir().join("tools/python");
-    let (stamp, wanted) = (environment.join(".packages"), version + &PACKAGES.join(" "));
+    let stamp = environment.join(".packages");
+    let wanted = version + &PACKAGES.join(" ");
     if !fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
         println!("installing {} with pip into {}", PACKAGES.join(", "), environment.display());
         runner.run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&environment))?;
@@ -108,17 +91,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_scripts_need_types_and_tests_do_not() {
-        assert!(needs_types(Path::new("templates/redis/cluster.py")));
-        for file in ["templates/postgres/cluster.py", "crates/a/tests/b.py", "pyproject.toml"] {
+    fn scripts_need_types_and_tests_do_not() {
+        assert!(needs_types(Path::new("templates/postgres/cluster.py")));
+        for file in ["crates/a/tests/b.py", "pyproject.toml"] {
             assert!(!needs_types(Path::new(file)), "{file}");
-        }
-    }
-
-    #[test]
-    fn every_exception_names_an_existing_file() {
-        for file in UNTYPED {
-            assert!(root().join(file).is_file(), "{file}");
         }
     }
 }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::host::{self, Access};
-use crate::setup;
+use crate::{images, setup};
 pub(crate) use args::Args;
 use binaries::Binary;
 use nextest::Nextest;
@@ -45,6 +45,10 @@ const BATCHES: [&str; 3] = ["small crates", "medium crates", "large crates"];
 pub(crate) fn run(args: &Args) -> Result<()> {
     let deadline = args.time_limit.map(|seconds| Instant::now() + Duration::from_secs(seconds.into()));
     host::require_free_space(args.disk_gibibytes())?;
+    // Selected tests may need no images.
+    if args.checks(Tier::Default) && !args.list {
+        images::check_distribution()?;
+    }
     let tiers = Tiers::read()?;
     let targets = args.select_targets(targets::all()?, &tiers)?;
     let access = Access::detect();

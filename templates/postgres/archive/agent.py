@@ -7,11 +7,13 @@ import subprocess
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from typing import IO, Any, cast
 
 import psycopg2
-from archive import AGENT_PORT, CONFIG, URL, Failure, backups, duration, cause, log, stanzas, tls
+from archive import AGENT_PORT, CONFIG, URL, Backup, Failure, Stanza, backups, duration, cause, log, stanzas, tls
 from history import REMOTE, History, gaps, listing, queue
 from repository import expire
 
@@ -21,12 +23,13 @@ RECOVERED = Path("/archive-scripts/stead-recovered-from")
 INTERVAL, FULL_INTERVAL = duration("BACKUP_INTERVAL"), min(duration("RETENTION"), 7 * 86400)
 CHECK_INTERVAL = min(INTERVAL, 3600)
 GAP_REPORT = min(3 * INTERVAL, 900)  # Longer than an alert takes to fire
-primary = repository = None
+primary: "Primary | None" = None
+repository: str | None = None
 os.environ["PGOPTIONS"] = "-c statement_timeout=0 -c idle_session_timeout=0"  # For pgBackRest's sessions
 
 
 @contextmanager
-def session():
+def session() -> Iterator[Any]:
     options = "-c synchronous_commit=local -c statement_timeout=0"
     with closing(psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=5, options=options)) as server:
         server.autocommit = True
@@ -36,16 +39,25 @@ def session():
 class Primary:
     """The state of one run of PostgreSQL as the primary."""
 
-    def __init__(self, cursor):
+    def __init__(self, cursor: Any) -> None:
         TARGET.unlink(missing_ok=True)
         PUSH_ERROR.unlink(missing_ok=True)
         self.cursor, self.history = cursor, History(cursor)
-        self.stanza = self.repository = self.process = self.output = self.attach_error = self.backup_error = None
-        self.backups, self.next_attach, self.next_backup, self.backoff = [], 0, 0, 2
-        self.clones, self.next_survey = [], 0
-        self.gaps, self.next_check, self.gap_error, self.gap_reported_until, self.broken_at = None, 0, None, 0, 0
+        self.stanza: str | None = None  # Set before TARGET exists
+        self.repository: str | None = None
+        self.process: subprocess.Popen[bytes] | None = None
+        self.output: IO[str] | None = None  # Set together with `process`
+        self.attach_error: str | None = None
+        self.backup_error: str | None = None
+        self.gap_error: str | None = None
+        self.backups: list[Backup] = []
+        self.clones: list[Stanza] = []
+        self.gaps: set[str] | None = None
+        self.next_attach = self.next_backup = self.next_survey = self.next_check = 0.0
+        self.gap_reported_until = self.broken_at = 0.0
+        self.backoff = 2
 
-    def step(self):
+    def step(self) -> None:
         if (not TARGET.exists() or self.repository != repository) and time.monotonic() > self.next_attach:
             try:
                 self.attach()
@@ -64,7 +76,7 @@ class Primary:
         elif TARGET.exists() and time.monotonic() > self.next_backup:
             self.start_backup()
 
-    def attach(self):
+    def attach(self) -> None:
         """Compares the archive with this server. A restarted archive may have lost data."""
         TARGET.unlink(missing_ok=True)
         if RECOVERED.exists() and RECOVERED.read_text():
@@ -84,17 +96,17 @@ class Primary:
         self.cursor.execute("select pg_reload_conf() from pg_stat_archiver "
                             "where last_failed_time > coalesce(last_archived_time, '-infinity')")
 
-    def find_clones(self):
+    def find_clones(self) -> None:
         """A clone in another cluster has the same URL, and starts a later stanza."""
         with suppress(Failure):  # The next push reports an outage
-            self.clones = [stanza for name, stanza in stanzas(*REMOTE).items() if name > self.stanza]
+            self.clones = [stanza for name, stanza in stanzas(*REMOTE).items() if name > cast(str, self.stanza)]
         self.next_survey = time.monotonic() + min(INTERVAL, 60)
 
-    def find_gaps(self):
+    def find_gaps(self) -> None:
         """Reports WAL that has disappeared, and has a base backup taken if the last one needs it."""
         self.next_check = time.monotonic() + CHECK_INTERVAL
         with suppress(Failure, KeyError, IndexError):  # The next push reports an outage
-            stanza = stanzas(*REMOTE, f"--stanza={self.stanza}")[self.stanza]
+            stanza = stanzas(*REMOTE, f"--stanza={self.stanza}")[cast(str, self.stanza)]
             queued = {status.stem for status in queue(self.history.data)}
             archived = listing(stanza, REMOTE)
             self.read_backups()  # After the listing, because backups expire before their WAL
@@ -109,22 +121,22 @@ class Primary:
                     self.gap_error, self.gap_reported_until = message, time.monotonic() + GAP_REPORT
             self.gaps, self.broken_at = missing, time.time() if needed else 0
 
-    def read_backups(self):
+    def read_backups(self) -> None:
         self.backups = backups(*stanzas(*REMOTE, f"--stanza={self.stanza}").values())
 
-    def start_backup(self):
+    def start_backup(self) -> None:
         now = time.time()
         # A recovery starts from the latest backup, which must not be a clone's
         of_clones = [backup.time for backup in backups(*self.clones) if backup.time < now]
         since = max([now - INTERVAL, self.broken_at, *of_clones])
         if not any(backup.time > since for backup in self.backups):
             has_full = any(backup.type == "full" and now - backup.time < FULL_INTERVAL for backup in self.backups)
-            options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(self.stanza)]
+            options = [f"--type={'diff' if has_full else 'full'}", *self.history.options(cast(str, self.stanza))]
             self.output = tempfile.TemporaryFile("w+", errors="replace")
             self.process = subprocess.Popen(["pgbackrest", "backup", *options], stderr=self.output)
 
-    def finish_backup(self):
-        if (status := self.process.poll()) is None:
+    def finish_backup(self) -> None:
+        if not self.process or not self.output or (status := self.process.poll()) is None:
             return
         self.process = None
         self.output.seek(0)
@@ -145,13 +157,13 @@ class Primary:
             except Failure as failure:
                 self.backup_error = f"cannot delete expired backups: {failure}"
 
-    def cancel_backup(self):
+    def cancel_backup(self) -> None:
         if self.process:
             self.process.kill()
             self.process.wait()
             self.process = None
 
-    def problem(self):
+    def problem(self) -> str | None:
         error, waiting = self.attach_error, queue(self.history.data)
         with suppress(FileNotFoundError):
             error = error or cause(PUSH_ERROR.read_text())
@@ -167,7 +179,7 @@ class Primary:
             return self.gap_error
         return self.backup_error or (None if self.backups else "the first base backup is not complete yet")
 
-    def flush(self):
+    def flush(self) -> str | None:
         """Archives all commits, and a further one: recovery reaches a time only when it reads a later commit."""
         with session() as cursor:
             cursor.execute("select pg_current_xact_id()")
@@ -180,7 +192,7 @@ class Primary:
         return None
 
 
-def respond(plain):
+def respond(plain: socket.socket) -> None:
     global repository
     plain.settimeout(10)
     with suppress(OSError, ValueError, psycopg2.Error), plain:
@@ -192,7 +204,7 @@ def respond(plain):
             client.sendall(json.dumps(response).encode() + b"\n")
 
 
-def serve():
+def serve() -> None:
     dual = socket.has_dualstack_ipv6()
     family = socket.AF_INET6 if dual else socket.AF_INET
     with socket.create_server(("", AGENT_PORT), family=family, dualstack_ipv6=dual) as listener:
@@ -200,7 +212,7 @@ def serve():
             threading.Thread(target=respond, args=listener.accept()[:1], daemon=True).start()
 
 
-def main():
+def main() -> None:
     global primary
     threading.Thread(target=serve, daemon=True).start()
     while True:

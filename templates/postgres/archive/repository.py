@@ -9,15 +9,16 @@ import threading
 import time
 import uuid
 from pathlib import Path
+from typing import NoReturn
 
-from archive import (NAME, READ_PORT, URL, WRITE_PORT, Failure, backups, call_primary, duration, log, pgbackrest,
-                     remote, stanzas)
+from archive import (NAME, READ_PORT, URL, WRITE_PORT, Backup, Failure, backups, call_primary, duration, log,
+                     pgbackrest, remote, stanzas)
 
 ROOT, STATUS = Path("/archive/pgbackrest"), Path("/tmp/status")
 OPTIONS = remote(WRITE_PORT) if URL else []
 
 
-def serve(port):
+def serve(port: int) -> NoReturn:
     certificate = Path("/tls/..data").resolve()
     address = "::" if socket.has_dualstack_ipv6() else "0.0.0.0"
     os.environ["PGBACKREST_TLS_SERVER_AUTH"] = f"{NAME}-tls=*"
@@ -30,7 +31,7 @@ def serve(port):
     os._exit(1)
 
 
-def delete_stanzas_before(first):
+def delete_stanzas_before(first: str) -> None:
     if URL:
         for name in stanzas(*OPTIONS):
             if name < first:
@@ -42,7 +43,7 @@ def delete_stanzas_before(first):
                 shutil.rmtree(directory)
 
 
-def expire(known):
+def expire(known: list[Backup]) -> None:
     """Deletes everything before the last full backup that precedes the retention period."""
     full = [backup for backup in known if backup.type == "full"]
     start = time.time() - duration("RETENTION")
@@ -58,7 +59,7 @@ def expire(known):
     pgbackrest("expire", f"--stanza={kept[0].stanza}", f"--repo1-retention-full={count}", *OPTIONS)
 
 
-def overdue(known):
+def overdue(known: list[Backup]) -> str | None:
     if not known:
         return f"there is no base backup yet, because {NAME} has no primary"
     if time.time() - known[-1].time > 2 * duration("BACKUP_INTERVAL") + 60:
@@ -66,8 +67,10 @@ def overdue(known):
     return None
 
 
-def monitor():
-    run, known, last_backup, reported = str(uuid.uuid4()), [], None, None
+def monitor() -> NoReturn:
+    run = str(uuid.uuid4())
+    known: list[Backup] = []
+    last_backup = reported = None
     while True:
         primary, error = (call_primary() if URL else call_primary(repository=run)) or {}, None
         try:
@@ -85,7 +88,7 @@ def monitor():
         time.sleep(5 if status == "ok" else 1)
 
 
-def main():
+def main() -> None:
     if sys.argv[1] == "read":
         serve(READ_PORT)
     STATUS.write_text("starting\n")

@@ -7,10 +7,11 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import IO, Any, cast
 
 import cluster
-from archive import (NAME, NAMESPACE, READ_PORT, URL, Failure, backups, call_primary, log, pgbackrest, remote, stanzas,
-                     wal_directory)
+from archive import (NAME, NAMESPACE, READ_PORT, URL, Backup, Failure, Stanza, backups, call_primary, log, pgbackrest,
+                     remote, stanzas, wal_directory)
 from history import gaps, listing
 
 TIME, REMOTE = os.environ["RESTORE_TIME"], remote(READ_PORT)
@@ -20,11 +21,13 @@ WORK, DATA = Path("/data/restoring"), Path("/data/current")
 class Impossible(Failure):
     """A failure that no retry fixes."""
 
-    def __init__(self, reason, advice=f"delete {cluster.NAME} with --delete-data before you change its source or time"):
+    def __init__(self, reason: str | Failure,
+                 advice: str = f"delete {cluster.NAME} with --delete-data before you change its source or time",
+                 ) -> None:
         super().__init__(f"{reason}; {advice}")
 
 
-def parse(text):
+def parse(text: str) -> int:
     """Returns a time in microseconds."""
     result = subprocess.run(["date", "-d", text, "+%s%6N"], capture_output=True, text=True)
     if result.returncode:
@@ -32,17 +35,17 @@ def parse(text):
     return int(result.stdout)
 
 
-def show(microseconds):
+def show(microseconds: int) -> str:
     seconds, fraction = divmod(microseconds, 10**6)
     return time.strftime("%F %T", time.gmtime(seconds)) + (f".{fraction:06}" if fraction else "") + "+00"
 
 
-def first_time(backup):
+def first_time(backup: Backup) -> int:
     """Returns the earliest time to which a backup can be recovered. Its own time is rounded down."""
     return (backup.time + 1) * 10**6
 
 
-def read_archive(primary):
+def read_archive(primary: dict[str, Any]) -> dict[str, Stanza]:
     """Returns the stanzas. `primary` is the response of the original's primary."""
     moved = not URL and primary.get("url") and Impossible(f"its archive in S3 needs restore-url={primary['url']}")
     if moved and not TIME:
@@ -59,7 +62,7 @@ def read_archive(primary):
         raise
 
 
-def select_backup(found, target, is_current):
+def select_backup(found: dict[str, Stanza], target: int | None, is_current: bool) -> tuple[Stanza, Backup]:
     if not (known := backups(*found.values())):
         raise Impossible("that URL has no base backup") if URL else Failure("its archive has no base backup yet")
     if target is not None and not known[0].time * 10**6 <= target <= time.time() * 10**6:
@@ -71,18 +74,18 @@ def select_backup(found, target, is_current):
     return found[backup.stanza], backup
 
 
-def recover(stanza, target):
+def recover(stanza: Stanza, target: int | None) -> tuple[int, bool]:
     """Replays the WAL and stops the server. Returns the last commit's time, and whether the target is later."""
     programs = Path("/usr/lib/postgresql", stanza["db"][0]["version"], "bin")
     histories = pgbackrest("repo-ls", wal_directory(stanza), "--filter=history$", *REMOTE).split()
     control = subprocess.check_output([programs / "pg_controldata", WORK], text=True)
     fetch = f"pgbackrest archive-get --stanza={stanza['name']} --pg1-path={WORK} {' '.join(REMOTE)} %f %p"
-    settings = {
+    settings: dict[str, Any] = {
         "config_file": "/dev/null", "data_directory": WORK, "hba_file": "/tmp/pg_hba.conf",
         "ident_file": "/dev/null", "listen_addresses": "", "unix_socket_directories": "/tmp",
         "archive_mode": "off", "hot_standby": "off", "shared_buffers": "64MB", "logging_collector": "off",
         "log_destination": "stderr", "log_min_messages": "warning", "lc_messages": "C", "timezone": "UTC",
-        "max_prepared_transactions": re.search(r"max_prepared_xacts setting: *(\d+)", control)[1],
+        "max_prepared_transactions": cast(re.Match[str], re.search(r"max_prepared_xacts setting: *(\d+)", control))[1],
         # PostgreSQL would mistake other errors than a missing file for the end of the archive
         "restore_command": fetch + " || exit $(($? == 1 ? 1 : 255))",
         "recovery_target_timeline": int(max(histories)[:8], 16) if histories else "current",
@@ -90,10 +93,10 @@ def recover(stanza, target):
     }
     Path(settings["hba_file"]).write_text("local all all reject\n")
     (WORK / "recovery.signal").touch()
-    command = [programs / "postgres", *(f"--{key}={value}" for key, value in settings.items())]
+    command: list[str | Path] = [programs / "postgres", *(f"--{key}={value}" for key, value in settings.items())]
     server = subprocess.Popen(command, stderr=subprocess.PIPE, text=True, errors="replace")
     promoted, ended_early, last_commit = False, False, 0
-    for line in server.stderr:
+    for line in cast(IO[str], server.stderr):
         if "recovery ended before configured recovery target" in line:
             ended_early = True
         elif match := re.search("last completed transaction was at log time (.*)", line):
@@ -108,7 +111,7 @@ def recover(stanza, target):
     return last_commit, ended_early
 
 
-def check_gap(gap, end=None):
+def check_gap(gap: str | None, end: int | None = None) -> None:
     """PostgreSQL would take a missing file for the end of the archive."""
     if gap and Path("/archive-scripts/accept-gap").read_text().strip() != "true":
         covered = f", which ends the recovery at {show(end)}" if end else ""
@@ -117,7 +120,7 @@ def check_gap(gap, end=None):
                          "commits after it")
 
 
-def restore():
+def restore() -> None:
     target = parse(TIME) if TIME else None
     has_original = Path("/tls/tls.key").exists()
     if not has_original and not URL:
@@ -140,6 +143,7 @@ def restore():
     last_commit, ended_early = recover(stanza, target)
     end = max(last_commit, first_time(backup))
     if ended_early:
+        target = cast(int, target)  # Only a recovery with a target can end early
         if target > end and gap:
             check_gap(gap, end)
         elif target > end:
@@ -156,7 +160,7 @@ def restore():
     os.fsync(os.open(DATA.parent, os.O_RDONLY))
 
 
-def main():
+def main() -> None:
     # Once the database exists, an empty volume is filled from the primary
     if cluster.POD == f"{cluster.NAME}-0" and not (DATA / "PG_VERSION").exists():
         try:

@@ -6,7 +6,9 @@ import shutil
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from cluster import FAILURES, POD, Record, column, members, replicas, session, voters
 from versions import DATA, IDS, NEW, UPGRADING, WORK, is_paused, set_paused, settle, system_id
@@ -14,22 +16,23 @@ from versions import DATA, IDS, NEW, UPGRADING, WORK, is_paused, set_paused, set
 PROGRAMS, LOG = Path("/usr/lib/postgresql"), "/data/upgrade.log"
 
 
-def version():
+def version() -> str:
     return (DATA / "PG_VERSION").read_text().strip()
 
 
-def run(major, program, *arguments):
+def run(major: str, program: str, *arguments: str | Path) -> None:
     result = subprocess.run([PROGRAMS / major / "bin" / program, *arguments], cwd=WORK if WORK.exists() else "/tmp",
                             stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
     if result.returncode:
         print(result.stdout)
         for report in [*NEW.glob("pg_upgrade_output.d/*/*.txt"), *NEW.glob("pg_upgrade_output.d/*/log/*.log")]:
             lines = report.read_text(errors="replace").splitlines(keepends=True)
-            sys.stdout.writelines(line for line in lines if report.suffix == ".txt" or "ERROR" in line or "FATAL" in line)
+            sys.stdout.writelines(line for line in lines
+                                  if report.suffix == ".txt" or "ERROR" in line or "FATAL" in line)
         raise ValueError(f"{program} failed")
 
 
-def wait(condition, seconds=float("inf")):
+def wait(condition: Callable[[], object], seconds: float = float("inf")) -> bool:
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         try:
@@ -41,24 +44,24 @@ def wait(condition, seconds=float("inf")):
     return False
 
 
-def query(statement):
+def query(statement: str) -> Any:
     with session() as cursor:
         return column(cursor, statement)[0]
 
 
-def is_primary():
+def is_primary() -> bool:
     return Record("leader").get("leader") == POD and not query("select pg_is_in_recovery()")
 
 
-def is_complete():
+def is_complete() -> bool:
     return len(voters()) + 1 >= replicas()
 
 
-def all_are_paused():
+def all_are_paused() -> bool:
     return all(json.loads(pod.get("annotations", {}).get("status", "{}")).get("pause") for pod in members())
 
 
-def prepare(target):
+def prepare(target: str) -> None:
     """Creates an empty database of the new version, with the settings that the schema depends on."""
     WORK.mkdir()
     disable = ["--no-data-checksums"] if int(target) >= 18 else []  # Version 18 enables them by default
@@ -72,19 +75,19 @@ def prepare(target):
             shutil.copy(DATA / name, NEW)
 
 
-def pg_upgrade(target, *options):
+def pg_upgrade(target: str, *options: str) -> None:
     run(target, "pg_upgrade", "--link", "--username=postgres", f"--socketdir={os.environ['PGHOST']}",
         "--new-options=-c shared_buffers=32MB", "-b", PROGRAMS / version() / "bin", "-d", DATA, "-D", NEW, *options)
 
 
-def convert(target):
+def convert(target: str) -> None:
     set_paused(Record("config"), True)  # No replica is promoted while the primary is stopped
     if not wait(all_are_paused, 60) or not is_primary():
         raise ValueError("a server failed while Patroni was being paused")
     with session() as cursor:
         cursor.execute("checkpoint")  # Shortens the shutdown
     print("stopping the primary and running pg_upgrade")
-    ids = [system_id(DATA), system_id(NEW)]
+    ids: list[Any] = [system_id(DATA), system_id(NEW)]
     run(version(), "pg_ctl", "stop", "--mode=fast", "--timeout=600", "-D", DATA)
     pg_upgrade(target)
     config = Record("config")
@@ -93,7 +96,7 @@ def convert(target):
     config.write(initialize=ids[1], history=None, **{IDS: " ".join({*config.get(IDS, "").split(), *ids})})
 
 
-def upgrade(target, check_only):
+def upgrade(target: str, check_only: bool) -> None:
     if Record("config").get(UPGRADING) == POD:
         raise ValueError(f"an earlier upgrade was killed: delete the pod {POD} to recover")
     if not is_primary():
@@ -113,7 +116,7 @@ def upgrade(target, check_only):
             if not check_only:
                 convert(target)
         finally:
-            wait(lambda: settle() is None)
+            wait(lambda: settle() is None)  # type: ignore[func-returns-value]
             if version() != target:
                 print(f"the database remains at version {version()}")
     if check_only:
@@ -126,7 +129,7 @@ def upgrade(target, check_only):
     print(f"all servers run PostgreSQL {target}")
 
 
-def main():
+def main() -> None:
     if len(sys.argv) < 2 or not sys.argv[1].isdecimal() or sys.argv[2:] not in ([], ["--check"]):
         sys.exit(__doc__)
     output = open(LOG, "a", buffering=1)

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from typing import Any
 
 from cluster import FAILURES, POD, Record, api, log, members, replicas
 
@@ -19,32 +20,33 @@ IDS = "system-ids"  # In Patroni's config: all IDs that this database has had
 WAITING = "waiting-with-system-id"  # On a pod whose data has another ID than the database
 
 
-def system_id(directory):
+def system_id(directory: Path) -> str | None:
     control = directory / "global/pg_control"
     return str(int.from_bytes(control.read_bytes()[:8], sys.byteorder)) if control.exists() else None
 
 
-def is_paused(config):
-    return json.loads(config["config"]).get("pause", False)
+def is_paused(config: Record) -> bool:
+    paused: bool = json.loads(config["config"]).get("pause", False)
+    return paused
 
 
-def set_paused(config, paused):
+def set_paused(config: Record, paused: bool) -> None:
     settings = json.dumps({**json.loads(config["config"]), "pause": paused})
     config.write(config=settings, **{UPGRADING: POD if paused else None})
 
 
-def rename(source, target):
+def rename(source: Path, target: Path) -> None:
     source.rename(target)
     subprocess.run(["sync", source.parent, target.parent], check=True)
 
 
-def nominate():
+def nominate() -> None:
     """Makes this server the only candidate of the next election."""
     Record("sync").write(leader=POD, sync_standby=None, quorum="0")
     Record("leader").write(leader=None, optime=None, slots=None)
 
 
-def settle():
+def settle() -> None:
     """Completes a committed upgrade and reverts any other. Every step can be repeated."""
     config = Record("config")
     if system_id(NEW) and system_id(NEW) == config.get("initialize"):
@@ -59,19 +61,20 @@ def settle():
     shutil.rmtree(WORK, ignore_errors=True)
 
 
-def primary_is_running():
+def primary_is_running() -> bool:
     leader = Record("leader").get("leader")
-    address = leader and api(f"pods/{leader}").get("status", {}).get("podIP")
+    address: Any = leader and api(f"pods/{leader}").get("status", {}).get("podIP")
     return bool(address) and subprocess.run(["pg_isready", "-qh", address]).returncode == 0
 
 
-def all_were_rolled_back(own_id):
+def all_were_rolled_back(own_id: str | None) -> bool:
     pods = [pod.get("annotations", {}) for pod in members()]
     return len(pods) >= replicas() and all(
-        pod.get(WAITING) == own_id or json.loads(pod.get("status", "{}")).get("role") == "uninitialized" for pod in pods)
+        pod.get(WAITING) == own_id or json.loads(pod.get("status", "{}")).get("role") == "uninitialized"
+        for pod in pods)
 
 
-def obstacle():
+def obstacle() -> str | None:
     """Returns the reason why Patroni cannot start on this volume yet, if there is one."""
     settle()
     config, own_id = Record("config"), system_id(DATA)
@@ -95,7 +98,7 @@ def obstacle():
     return obstacle()
 
 
-def main():
+def main() -> None:
     reported = None
     while True:
         try:

@@ -66,9 +66,14 @@ export interface CommandResult {
   stderr: string;
 }
 
+/** Runs a stead subcommand on the server, whatever its exit code. */
+export function runUnchecked(args: string[], stdin?: string): Promise<CommandResult> {
+  return requestJson("/stead/run", post({ arguments: args, stdin }));
+}
+
 /** Runs a stead subcommand on the server. Throws its message if it fails. */
 export async function run(args: string[], stdin?: string): Promise<CommandResult> {
-  const result = await requestJson<CommandResult>("/stead/run", post({ arguments: args, stdin }));
+  const result = await runUnchecked(args, stdin);
   const { exitCode, stdout, stderr } = result;
   if (exitCode !== 0) throw new Error((stderr || stdout).trim() || `the command failed with exit code ${exitCode}`);
   return result;

@@ -136,6 +136,20 @@ export function undo(kind: string, set: StatefulSet | Deployment, earlier: { rev
   };
 }
 
+/** Returns to the revision and the data from before the last update. The dry run names everything that changes. */
+export function undoWithData(kind: string, { metadata }: StatefulSet | Deployment): Action {
+  const { name, namespace = "default" } = metadata;
+  const included = (values: Values) => (values["include"] ?? "").split(/[\s,]+/).filter((word) => word !== "");
+  return {
+    ...DEFAULTS, title: `Undo the last update of ${name} with its data`, verb: "Undo", hasDryRun: true, isTask: true,
+    fields: [{ name: "include", label: "Databases to restore too, such as sts/db", value: "", kind: "text" }],
+    args: (values) => [
+      "rollout", "undo", refOf(kind, name), "--with-data", ...included(values).map((one) => `--include=${one}`), "-n", namespace,
+    ],
+    dataLoss: () => "Stop the pods and discard the changes since the update. The current data stays in the trash for a day.",
+  };
+}
+
 /** Returns the StatefulSet's revisions other than the update revision, newest first. */
 export function earlierRevisions(set: StatefulSet, revisions: Iterable<Revision>): { revision: number; label: string }[] {
   const owned = [...revisions].filter((revision) =>

@@ -1,36 +1,8 @@
 /** The state of backups. */
 
-import { groupBy, newestFirst, type Backup, type BackupSchedule, type KubeObject } from "../data/objects.ts";
+import { groupBy, newestFirst, type Backup, type BackupSchedule } from "../data/objects.ts";
 import { compareHealth, type Health } from "./health.ts";
 import { compareNames } from "./text.ts";
-
-export interface LastBackup {
-  id: string;
-  time: string;
-  repository: string;
-}
-
-/** Reads the annotation that a complete backup leaves. One that was copied from another set is ignored. */
-export function lastBackup({ metadata }: KubeObject): LastBackup | undefined {
-  try {
-    const annotation = metadata.annotations?.["stead.dev/last-backup"] ?? "{}";
-    const { uid, id, time, repository } = JSON.parse(annotation) as Record<string, unknown>;
-    const isValid = typeof id === "string" && typeof time === "string" && typeof repository === "string";
-    return uid === metadata.uid && isValid ? { id, time, repository } : undefined;
-  } catch {
-    return undefined;
-  }
-}
-
-/** Returns the newest complete backup with the data of all `claims`. `backups` are ordered newest first. */
-export function coveringBackup(claims: KubeObject[], backups: Backup[]): LastBackup | undefined {
-  if (claims.length === 0) return undefined;
-  const found = backups.find(({ metadata, spec, status }) => status?.phase === "Completed"
-    && claims.every(({ metadata: { namespace, name, creationTimestamp = "" } }) =>
-      (spec?.allNamespaces || metadata.namespace === namespace) && creationTimestamp < (status.startTime ?? "")
-      && !status.gaps?.some((gap) => gap.name === `${namespace}/${name}`)))?.status;
-  return found && { id: found.id ?? "", time: found.startTime ?? "", repository: found.repository ?? "" };
-}
 
 /** Returns what the newest complete backup of a workload's namespace reports about its data outside PVCs. */
 export function skippedPaths(type: string, namespace: string, name: string, backups: Backup[]): string | undefined {

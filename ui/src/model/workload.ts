@@ -1,12 +1,13 @@
 /** Groups a namespace's pods into workloads: the built-in controllers, other owners, and pods without an owner. */
 
+import type { BackupState, Coverage, LastBackup } from "../data/coverage.ts";
 import {
   controllerOf, groupBy, newestFirst, trueCondition,
   type Alert, type Deployment, type KubeObject, type OwnerReference, type Pod, type PodTemplate, type StatefulSet,
 } from "../data/objects.ts";
 import type { Resource, Store } from "../data/store.ts";
 import { alertHealth, firingAlerts } from "./alert.ts";
-import { coveringBackup, lastBackup, skippedPaths, type LastBackup } from "./backup.ts";
+import { skippedPaths } from "./backup.ts";
 import {
   byImpact, compareHealth, cronJobHealth, isProblem, jobHealth, replicatedHealth, type Health, type Run,
 } from "./health.ts";
@@ -37,6 +38,8 @@ export interface Workload {
   /** The firing alerts about the workload, its Jobs, pods and PVCs. */
   alerts: Alert[];
   backup?: LastBackup;
+  /** The reason why it has no backup. Both are unset until the leader has reported. */
+  backupProblem?: BackupState["problem"];
   /** Whether it has data of its own in PVCs. */
   hasClaims?: boolean;
   /** The data outside PVCs, as the last backup has reported it. */
@@ -47,7 +50,7 @@ export interface Workload {
 type TakePods = (owner: KubeObject) => Pod[];
 
 /** Returns the workloads in `store`. `system` has the Backups in kube-system, which may cover all namespaces. */
-export function workloadsOf(store: Store, now: number, system?: Store): Workload[] {
+export function workloadsOf(store: Store, now: number, system?: Store, coverage?: Coverage): Workload[] {
   const unassigned = groupBy(store.all("pods").values(), (pod) => ownerOf(pod).uid);
   const take: TakePods = ({ metadata: { uid = "" } }) => {
     const pods = unassigned.get(uid) ?? [];
@@ -63,13 +66,13 @@ export function workloadsOf(store: Store, now: number, system?: Store): Workload
   ];
   const alerts = firingAlerts(store.all("alerts").values(), now);
   const backups = newestFirst([...store.all("backups").values(), ...(system?.all("backups").values() ?? [])]);
-  const dataOf = ({ type, namespace, name, object, template, pods, runs }: Workload) => {
-    const claims = [template ?? {}, ...pods].flatMap(claimsOf)
-      .flatMap((claim) => store.all("persistentvolumeclaims").get(claim) ?? []);
-    const recorded = claims.map(lastBackup);
-    const backup = type === "statefulset" && object ? lastBackup(object)
-      : coveringBackup(claims, backups) ?? (recorded.every(Boolean) ? recorded[0] : undefined);
-    return { backup, hasClaims: claims.length > 0 && !runs, unprotected: skippedPaths(type, namespace, name, backups) };
+  const dataOf = (workload: Workload) => {
+    const { type, namespace, name, template, pods, runs } = workload;
+    const hasClaims = [template ?? {}, ...pods].flatMap(claimsOf).some((claim) => store.all("persistentvolumeclaims").has(claim));
+    const { backup, problem } = coverage?.(workload) ?? {};
+    return {
+      backup, backupProblem: problem, hasClaims: hasClaims && !runs, unprotected: skippedPaths(type, namespace, name, backups),
+    };
   };
   return [...builtIn, ...[...unassigned.values()].flatMap((pods) => fromOwner(pods, now))]
     .map((workload) => ({ ...withAlerts(workload, alerts), ...dataOf(workload) }));

@@ -4,7 +4,8 @@ import type { VNode } from "preact";
 
 import type { CronJob, Deployment, StatefulSet } from "../data/objects.ts";
 import {
-  earlierReplicaSets, earlierRevisions, pause, restart, runNow, scaleDeployment, scaleSet, suspend, undo, type Action,
+  earlierReplicaSets, earlierRevisions, pause, restart, runNow, scaleDeployment, scaleSet, suspend, undo, undoWithData,
+  type Action,
 } from "../model/actions.ts";
 import { PAUSED } from "../model/stateful-set.ts";
 import type { Page } from "../page.ts";
@@ -29,23 +30,27 @@ function setButtons({ permissions, store, session }: Page, set: StatefulSet): Bu
   const earlier = earlierRevisions(set, store.all("controllerrevisions").values());
   const isPaused = set.metadata.annotations?.[PAUSED] === "true";
   const mayChange = permissions.has("changeSet");
+  const mayRestore = session.isStead && permissions.has("restoreBackups");
   return [
     ["Scale", permissions.has("scaleSet"), () => scaleSet(set)],
     ["Restart", mayChange, () => restart("StatefulSet", set)],
     [isPaused ? "Resume" : "Pause", mayChange && session.isStead, () => pause("StatefulSet", set, isPaused)],
     ["Undo", mayChange && earlier.length > 0, () => undo("StatefulSet", set, earlier)],
+    ["Undo with data", mayChange && earlier.length > 0 && mayRestore, () => undoWithData("StatefulSet", set)],
   ];
 }
 
-function deploymentButtons({ permissions, store }: Page, deployment: Deployment): Button[] {
+function deploymentButtons({ permissions, store, session }: Page, deployment: Deployment): Button[] {
   const earlier = earlierReplicaSets(deployment, store.all("replicasets").values());
   const isPaused = deployment.spec?.paused === true;
   const mayChange = permissions.has("changeDeployment");
+  const mayRestore = session.isStead && permissions.has("restoreBackups");
   return [
     ["Scale", permissions.has("scaleDeployment"), () => scaleDeployment(deployment)],
     ["Restart", mayChange, () => restart("Deployment", deployment)],
     [isPaused ? "Resume" : "Pause", mayChange, () => pause("Deployment", deployment, isPaused)],
     ["Undo", mayChange && earlier.length > 0, () => undo("Deployment", deployment, earlier)],
+    ["Undo with data", mayChange && earlier.length > 0 && mayRestore, () => undoWithData("Deployment", deployment)],
   ];
 }
 

@@ -9,6 +9,7 @@ import { fetchTasks, INTERRUPTED, stopTask, type Task } from "../data/tasks.ts";
 import type { LiveState } from "../live-state.ts";
 import type { Action } from "../model/actions.ts";
 import { undoRestore } from "../model/data-actions.ts";
+import { undoOfTask } from "../model/files.ts";
 import type { Health } from "../model/health.ts";
 import { canUndo, lastRestore, restoreHealth, restoreSource, STEPS } from "../model/restore.ts";
 import { bytes, commandLine } from "../model/text.ts";
@@ -23,7 +24,13 @@ import { Status, StatusIcon } from "./status.tsx";
 const POLL_INTERVAL = 1000;
 const INITIAL_TASKS = 3;
 
-export function Activity({ state, operations = [] }: { state: LiveState; operations?: VNode[] }): VNode | null {
+interface Props {
+  state: LiveState;
+  operations?: VNode[];
+  onAction?: (action: Action) => void;
+}
+
+export function Activity({ state, operations = [], onAction }: Props): VNode | null {
   const [earlier] = useState(state.lastTask);
   const all = usePoll(String(state.lastTask), POLL_INTERVAL, () => fetchTasks(currentPage())).value ?? [];
   const [tasks, more] = useLimit(all, INITIAL_TASKS);
@@ -32,7 +39,7 @@ export function Activity({ state, operations = [] }: { state: LiveState; operati
     <Section title="Activity">
       {operations}
       {tasks.map((task) => (
-        <TaskProgress key={task.id} task={task} program={state.program}
+        <TaskProgress key={task.id} task={task} program={state.program} onAction={onAction}
           isNew={task.id === state.lastTask && task.id !== earlier} />
       ))}
       {more}
@@ -46,13 +53,20 @@ function taskHealth({ exitCode }: Task): Health {
   return exitCode === 0 ? { state: "done", label: "Done" } : { state: "failed", label: "Failed" };
 }
 
-function TaskProgress({ task, program, isNew }: { task: Task; program: string; isNew: boolean }): VNode {
+interface TaskProps extends Pick<Props, "onAction"> {
+  task: Task;
+  program: string;
+  isNew: boolean;
+}
+
+function TaskProgress({ task, program, isNew, onAction }: TaskProps): VNode {
   const summary = useRef<HTMLElement>(null);
   const [failure, setFailure] = useState("");
   useEffect(() => void (isNew && summary.current?.focus()), [isNew]);
   const stop = () => stopTask(task).then(() => summary.current?.focus(), (error: unknown) => setFailure(messageOf(error)));
   // Other operations run in the cluster, and would continue without their command.
   const canStop = task.exitCode === null && task.arguments[0] === "drain";
+  const undo = undoOfTask(task);
   return (
     <details class="task" id={`task-${task.id}`} open={isNew || task.exitCode !== 0}>
       <summary class="headline" ref={summary}>
@@ -61,6 +75,7 @@ function TaskProgress({ task, program, isNew }: { task: Task; program: string; i
       </summary>
       <Command line={`${program} ${commandLine(task.arguments.filter((word) => word !== "--yes"))}`} />
       {task.output && <pre class="words">{task.output}</pre>}
+      {undo && onAction && <p><button type="button" onClick={() => onAction(undo)}>Undo…</button></p>}
       {canStop && (
         <p class="detail">
           <button type="button" onClick={() => void stop()}>Stop</button> The node stays cordoned, and requested moves continue.
@@ -81,7 +96,7 @@ export function DataActivity({ scope, ...props }: DataProps & { scope: Scope }):
   const restore = lastRestore(scope, page.store.all("restores").values(), Date.now());
   const backups = page.backups().filter(({ status }) => scope.claims.length > 0 && status?.phase === "Running");
   return (
-    <Activity state={page} operations={[
+    <Activity state={page} onAction={props.onAction} operations={[
       ...(restore ? [<RestoreProgress key="restore" {...props} restore={restore} />] : []),
       ...backups.map((backup) => <BackupProgress key={backup.metadata.uid} backup={backup} />),
     ]} />

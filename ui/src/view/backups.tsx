@@ -21,7 +21,8 @@ export function Backups(
   if (!cluster.listed.has("backups") || (rows.length === 0 && isFiltering(filter))) return null;
   const withData = workloads.filter(({ hasClaims, unprotected }) => hasClaims || unprotected);
   const covered = withData.filter(({ backup, unprotected }) => backup && !unprotected);
-  const note = withData.length > 0 ? `${covered.length} of ${plural(withData.length, "workload")} with data backed up` : "";
+  const isReported = withData.some(({ backup, backupProblem }) => backup ?? backupProblem);
+  const note = isReported ? `${covered.length} of ${plural(withData.length, "workload")} with data backed up` : "";
   return (
     <Section title="Backups" note={note}>
       {rows.length === 0 ? <NoBackups cluster={cluster} /> : (

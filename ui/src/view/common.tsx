@@ -89,6 +89,11 @@ export function Command({ line }: { line: string }): VNode {
   );
 }
 
+/** Renders the backquoted parts of a text as code. */
+export function withCode(text: string): ComponentChildren {
+  return text.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
+}
+
 export function Breadcrumbs({ namespace }: { namespace?: string }): VNode {
   return (
     <nav class="breadcrumbs" aria-label="Breadcrumbs">

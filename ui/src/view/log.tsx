@@ -3,8 +3,9 @@
 import type { VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 
-import type { Pod } from "../data/objects.ts";
-import { messageOf, request } from "../data/server.ts";
+import { fetchTimeline } from "../data/history.ts";
+import { controllerOf, type Pod } from "../data/objects.ts";
+import { HttpError, messageOf, request } from "../data/server.ts";
 import { lineFilter, patternOf } from "../model/log.ts";
 import { commandLine, plural } from "../model/text.ts";
 import type { Page } from "../page.ts";
@@ -14,6 +15,7 @@ import { useDebounced } from "./hooks.ts";
 /** The number of lines to request initially, and the number to keep. */
 const TAIL = 1000;
 const MAX_LINES = 5000;
+const MAX_EARLIER_PODS = 50;
 
 /** The parts of a log, with their query parameters and the flags of `stead logs`. */
 const SOURCES = {
@@ -24,7 +26,8 @@ const SOURCES = {
 };
 type Source = keyof typeof SOURCES;
 
-export function Log({ pod, page: { namespace, program, session } }: { pod: Pod; page: Page }): VNode {
+export function Log({ pod, page }: { pod: Pod; page: Page }): VNode {
+  const { namespace, program, session } = page;
   const { name, uid } = pod.metadata;
   const containers = containersOf(pod);
   const [container, setContainer] = useState(containers.at(-1) ?? "");
@@ -36,8 +39,14 @@ export function Log({ pod, page: { namespace, program, session } }: { pod: Pod; 
     .find((each) => each.name === container);
   // A search reads the whole log.
   const query = new URLSearchParams({ container, ...SOURCES[source].query, ...(search === "" && { tailLines: String(TAIL) }) });
-  const path = `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(name)}/log?${query}`;
-  const args = ["logs", name, "-n", namespace, ...(containers.length > 1 ? ["-c", container] : []), ...SOURCES[source].flags];
+  const pathOf = (pod: string) =>
+    `/api/v1/namespaces/${encodeURIComponent(namespace)}/pods/${encodeURIComponent(pod)}/log?${query}`;
+  const path = pathOf(name);
+  // The earlier pods of a Deployment had other names.
+  const deployment = source === "history" ? deploymentOf(pod) : undefined;
+  const earlierPaths = async () => (deployment === undefined ? [] : (await replacedPods(page, deployment)).map(pathOf));
+  const target = deployment === undefined ? name : `deploy/${deployment}`;
+  const args = ["logs", target, "-n", namespace, ...(containers.length > 1 ? ["-c", container] : []), ...SOURCES[source].flags];
   return (
     <div class="log-of">
       <div class="choices">
@@ -55,27 +64,59 @@ export function Log({ pod, page: { namespace, program, session } }: { pod: Pod; 
             .map(([value, { label }]) => <option key={value} value={value}>{label}</option>)}
         </select>
       </div>
-      <Lines key={[path, search, uid, status?.state?.running?.startedAt].join()} name={name} path={path} search={search} />
+      <Lines key={[path, search, uid, status?.state?.running?.startedAt].join()} name={name} path={path}
+        earlierPaths={earlierPaths} search={search} />
       <Command line={`${program} ${commandLine(args)}${search && ` | grep -iF -e ${commandLine([search])}`}`} />
     </div>
   );
 }
 
-function Lines({ name, path, search }: { name: string; path: string; search: string }): VNode {
+function deploymentOf(pod: Pod): string | undefined {
+  const [owner, suffix] = [controllerOf(pod), `-${pod.metadata.labels?.["pod-template-hash"] ?? ""}`];
+  return owner?.kind === "ReplicaSet" && owner.name.endsWith(suffix) ? owner.name.slice(0, -suffix.length) : undefined;
+}
+
+/** Returns the names of a Deployment's latest deleted pods, oldest first. */
+async function replacedPods({ namespace, store }: Page, name: string): Promise<string[]> {
+  const { items } = await fetchTimeline(namespace, { kind: "Deployment", name, since: "7d", limit: "10000" });
+  const names = new Set(items.filter(({ kind }) => kind === "Pod").map((entry) => entry.name));
+  return [...names].filter((pod) => !store.all("pods").has(pod)).slice(-MAX_EARLIER_PODS);
+}
+
+interface LinesProps {
+  name: string;
+  path: string;
+  /** Returns the logs that precede `path`. */
+  earlierPaths: () => Promise<string[]>;
+  search: string;
+}
+
+function Lines({ name, path, earlierPaths, search }: LinesProps): VNode {
   const output = useRef<HTMLPreElement>(null);
   const [count, setCount] = useState<number>();
   const [failure, setFailure] = useState("");
   useEffect(() => {
     const stop = new AbortController();
-    request(path, { signal: stop.signal }).then((response) => {
+    const show = async (log: string) => {
+      const response = await request(log, { signal: stop.signal });
       // The header names the nodes whose lines are missing.
-      setFailure(response.headers.get("warning")?.replace(/299 - /g, "") ?? "");
-      setCount(0);
-      return read(response, search, (lines, total) => {
+      const warning = response.headers.get("warning");
+      if (warning !== null) setFailure(warning.replace(/299 - /g, ""));
+      setCount((total) => total ?? 0);
+      await read(response, search, (lines, added) => {
         if (output.current) append(output.current, lines.map((line) => highlight(line, search)));
-        setCount(total);
+        setCount((total = 0) => total + added);
       });
-    }).catch((error: unknown) => stop.signal.aborted || setFailure(messageOf(error)));
+    };
+    const report = (error: unknown) => stop.signal.aborted || setFailure(messageOf(error));
+    const showAll = async () => {
+      for (const log of await earlierPaths()) {
+        // A pod that never started has no log.
+        await show(log).catch((error: unknown) => (error instanceof HttpError && error.code === 404) || report(error));
+      }
+      await show(path);
+    };
+    showAll().catch(report);
     return () => stop.abort();
   }, []);
   const result = count === undefined ? "Searching…"
@@ -96,18 +137,22 @@ export function containersOf(pod: Pod): string[] {
   return [...initContainers.map((each) => each.name), ...main.slice(1), ...main.slice(0, 1)];
 }
 
-/** Calls `onLines` at most once per frame, with the new matching lines and the count of all so far. */
-async function read(response: Response, search: string, onLines: (lines: string[], total: number) => void): Promise<void> {
+/** Calls `onLines` at most once per frame, with the last of the new matching lines and the count of all of them. */
+async function read(response: Response, search: string, onLines: (lines: string[], added: number) => void): Promise<void> {
   const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader();
   const filter = lineFilter(search);
   let waiting: string[] = [];
-  let total = 0;
+  let added = 0;
+  const flush = () => {
+    onLines(waiting.splice(0), added);
+    added = 0;
+  };
   while (reader) {
     const { value, done } = await reader.read();
     const lines = filter(value);
-    if (waiting.length === 0 && lines.length > 0) requestAnimationFrame(() => onLines(waiting.splice(0), total));
+    if (waiting.length === 0 && lines.length > 0) requestAnimationFrame(flush);
     waiting = waiting.concat(lines).slice(-MAX_LINES);
-    total += lines.length;
+    added += lines.length;
     if (done) return;
   }
 }

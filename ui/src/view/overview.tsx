@@ -8,6 +8,7 @@ import { filterAlerts, filterWorkloads, isFiltering, type Filter } from "../mode
 import { isProblem } from "../model/health.ts";
 import { Backups } from "./backups.tsx";
 import { FilterBar, NoMatches } from "./filter-bar.tsx";
+import { Findings } from "./findings.tsx";
 import { Ingresses } from "./ingresses.tsx";
 import { Nodes } from "./nodes.tsx";
 import { Alerts, UnhealthyWorkloads } from "./problems.tsx";
@@ -37,6 +38,7 @@ export function Overview({ cluster, filter }: { cluster: Cluster; filter: Filter
       )}
       <Alerts state={cluster} alerts={filterAlerts(alerts, workloads, filter)} workloads={all} />
       <UnhealthyWorkloads state={cluster} workloads={workloads} />
+      {cluster.session.isStead && !isFiltered && <Findings cluster={cluster} workloads={all} />}
       <Nodes cluster={cluster} filter={filter} />
       {cluster.servers && !isFiltered && <ServerList servers={cluster.servers} />}
       <Backups cluster={cluster} workloads={all} filter={filter} />

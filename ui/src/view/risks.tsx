@@ -1,6 +1,6 @@
 /** The prediction of `stead risks` for one workload, or for the loss of one node or disk. */
 
-import type { ComponentChildren, VNode } from "preact";
+import type { VNode } from "preact";
 import { useState } from "preact/hooks";
 
 import { fetchRisks, type Risk } from "../data/history.ts";
@@ -11,7 +11,7 @@ import type { NodeDisk } from "../model/node.ts";
 import type { State } from "../model/pod.ts";
 import { commandLine } from "../model/text.ts";
 import type { Page } from "../page.ts";
-import { Command } from "./common.tsx";
+import { Command, withCode } from "./common.tsx";
 import { usePoll } from "./hooks.ts";
 import { Section, Table } from "./section.tsx";
 import { Status } from "./status.tsx";
@@ -80,10 +80,6 @@ function RiskTable({ state: { program, session }, items, heading, labelOf }: Tab
       ),
     }} />
   );
-}
-
-function withCode(text: string): ComponentChildren {
-  return text.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
 }
 
 function stateOf({ level, dataLoss, recovery }: Risk): State {

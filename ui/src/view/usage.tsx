@@ -27,18 +27,19 @@ const METRICS = [
 interface Props {
   title: string;
   page: Page;
-  /** The name of the StatefulSet, whose history includes removed replicas. */
-  set?: string;
+  /** The StatefulSet or Deployment, whose history includes its earlier pods. */
+  owner?: { kind: string; name: string };
   pods: Pod[];
   range: string | undefined;
 }
 
-export function UsageSection({ title, page, set, pods, range = "" }: Props): VNode {
+export function UsageSection({ title, page, owner, pods, range = "" }: Props): VNode {
   const since = Object.hasOwn(RANGES, range) ? range : "7d";
   const names = pods.map((pod) => pod.metadata.name);
-  const { value, error } = usePoll(`${since} ${set ?? names.join()}`, POLL_INTERVAL, () => (set === undefined
+  const subject = owner ? `${owner.kind}/${owner.name}` : names.join();
+  const { value, error } = usePoll(`${since} ${subject}`, POLL_INTERVAL, () => (owner === undefined
     ? fetchUsageOf(page.namespace, names, pods.flatMap(claimsOf), since)
-    : fetchUsage(page.namespace, { kind: "StatefulSet", name: set, since })));
+    : fetchUsage(page.namespace, { ...owner, since })));
   const charts = useMemo(() => METRICS.flatMap(({ metric, ...labels }) => {
     const chart = (value && chartOf(value, metric)) ?? chartOf(liveUsage(page, names), metric);
     return chart ? [{ ...labels, chart }] : [];

@@ -15,6 +15,7 @@ import type { Controls } from "./card.tsx";
 import { Causes } from "./causes.tsx";
 import { Breadcrumbs } from "./common.tsx";
 import { Copies } from "./copies.tsx";
+import { Files } from "./files.tsx";
 import { History } from "./history.tsx";
 import { useDebounced, usePoll } from "./hooks.ts";
 import { Alerts } from "./problems.tsx";
@@ -70,6 +71,8 @@ export function VolumePage(props: Props): VNode {
       )}
       <DataActivity page={page} scope={scope} onAction={onAction} />
       <Copies page={page} claim={name} {...listing} actionOf={actionOf} onAction={onAction} />
+      {page.session.isStead && page.permissions.has("runCommands")
+        && <Files key={name} page={page} claim={name} copies={listing.copies} onAction={onAction} />}
       <History page={page} kind={KIND} name={name} pods={[]} />
     </>
   );

@@ -65,6 +65,7 @@ function relatedObjects({ store }: Page, workload: Workload): string[] {
 function Details({ workload, range, ...controls }: Controls & { workload: Workload; range: string | undefined }): VNode {
   const { page } = controls;
   const set = workload.type === "statefulset" ? workload.object : undefined;
+  const owner = set || workload.type === "deployment" ? { kind: workload.kind, name: workload.name } : undefined;
   const scope = workloadScope(workload, page.store.all("persistentvolumeclaims"));
   return (
     <>
@@ -81,7 +82,7 @@ function Details({ workload, range, ...controls }: Controls & { workload: Worklo
               && <LastBackup {...controls} workload={workload} scope={scope} />}
           </div>
           {page.session.isStead && <Risks key={idOf(workload)} page={page} kind={workload.kind} name={workload.name} />}
-          <UsageSection title="Usage" page={page} set={set?.metadata.name} pods={workload.pods} range={range} />
+          <UsageSection title="Usage" page={page} owner={owner} pods={workload.pods} range={range} />
         </>
       )}
     </>

@@ -30,7 +30,7 @@ export function WorkloadTable({ workloads, withNamespace }: { workloads: Workloa
         return nodes.length > MAX_NAMED_NODES ? plural(nodes.length, "node") : nodes.join(", ");
       },
       ...(workloads.some(({ backup }) => backup) && {
-        "Last backup": ({ backup, type }) => (backup ? <><Age at={backup.time} /> ago</> : type === "statefulset" && "never"),
+        "Last backup": ({ backup, hasClaims }) => (backup ? <><Age at={backup.time} /> ago</> : hasClaims && "none"),
       }),
     }} />
   );

@@ -4,9 +4,10 @@
  */
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 
 import {
-  button, confirmRestore, create, isAccessible, press, replica, runScenario, section, settled, succeeds,
+  button, confirmRestore, create, isAccessible, press, replica, runScenario, section, settled, startTask, succeeds,
 } from "./browser.mjs";
 
 const SERVICE = "db-replicas-with-a-name-that-needs-much-space";
@@ -40,8 +41,10 @@ async function problemsComeFirst(page) {
   await section(page, "Backups").getByText("Complete", { exact: true }).waitFor();
   await section(page, "Ingresses").getByRole("link", { name: "https://db.example.com/admin" }).waitFor();
   await section(page, "Workloads").getByRole("row", { name: "zookeeper" }).locator(".status.failed").getByText("Down").waitFor();
+  await section(page, "Findings").getByRole("listitem").filter({ hasText: /Broken.*statefulset\/zookeeper/ }).waitFor();
+  await section(page, "Findings").getByText("Unprotected", { exact: true }).first().waitFor();
   const titles = await page.getByRole("region").evaluateAll((regions) => regions.map((region) => region.ariaLabel));
-  assert.deepEqual(titles, ["Alerts", "Nodes", "Backups", "Workloads", "Ingresses"]);
+  assert.deepEqual(titles, ["Alerts", "Findings", "Nodes", "Backups", "Workloads", "Ingresses"]);
   await expectListed(page, ["zookeeper", "db", "report"]);
   await isAccessible(page);
   await page.getByRole("button", { name: "Problems" }).click();
@@ -97,6 +100,41 @@ async function describesANode(page) {
   await section(page, "Copies").getByRole("img", { name: "Live: 1, Snapshot: 0, Backup: 1" }).waitFor();
 }
 
+/** Downloads a file of the current listing by keyboard, and returns its text. */
+async function download(page, name) {
+  const link = section(page, "Files").getByRole("link", { name: `Download ${name}` });
+  const [file] = await Promise.all([page.waitForEvent("download"), press(link)]);
+  assert.equal(file.suggestedFilename(), name);
+  return readFile(await file.path(), "utf8");
+}
+
+async function restoresAndUndoesAFile(page) {
+  const files = section(page, "Files");
+  const confirm = async (verb) => {
+    await press(page.getByRole("dialog").getByRole("checkbox"), "Space");
+    const task = await startTask(page, verb);
+    await succeeds(task);
+    await files.getByRole("combobox").selectOption({ index: 0 });
+    return task;
+  };
+  await press(button(files, "Browse"));
+  await press(button(files, "my site/"));
+  assert.equal(await download(page, "a+b.html"), "damaged\n");
+  const headers = await files.getByRole("link").evaluate(async ({ href }) => Object.fromEntries((await fetch(href)).headers));
+  assert.equal(headers["content-type"], "application/octet-stream");
+  assert.match(headers["content-disposition"], /^attachment;/);
+  await files.getByRole("combobox").selectOption({ index: 1 });
+  await button(files, "Restore a+b.html").waitFor();
+  await isAccessible(page);
+  assert.equal(await download(page, "a+b.html"), "saved\n");
+  await press(button(files, "Restore a+b.html"));
+  const task = await confirm("Restore");
+  assert.equal(await download(page, "a+b.html"), "saved\n");
+  await press(button(task, "Undo…"));
+  await confirm("Undo");
+  assert.equal(await download(page, "a+b.html"), "damaged\n");
+}
+
 async function hidesSecretsInYaml(page) {
   await press(button(page, "YAML"));
   const dialog = page.getByRole("dialog");
@@ -146,5 +184,6 @@ async function restoresTheLastBackup(page) {
 
 await runScenario([
   linkSurvivesTheLogin, problemsComeFirst, groupsPodsUnderTheirCustomResource, runsACronJob, linkWorksFromAnotherSite,
-  searchesTheWholeLog, describesANode, describesASet, hidesSecretsInYaml, fitsANarrowDarkScreen, restoresTheLastBackup,
+  searchesTheWholeLog, describesANode, restoresAndUndoesAFile, describesASet, hidesSecretsInYaml, fitsANarrowDarkScreen,
+  restoresTheLastBackup,
 ], { logIn: false });

@@ -1,18 +1,11 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { coverageOf } from "../../src/data/coverage.ts";
 import type { Backup } from "../../src/data/objects.ts";
-import { backupSeries, coveringBackup, lastBackup } from "../../src/model/backup.ts";
-
-test("the last backup is shown only for the set that was backed up", () => {
-  const read = (text: string) =>
-    lastBackup({ metadata: { name: "db", uid: "a", annotations: { "stead.dev/last-backup": text } } });
-  const backup = { id: "5d0c1a2f", time: "2026-01-02T03:15:00Z", repository: "disk" };
-  assert.deepEqual(read(JSON.stringify({ ...backup, uid: "a" })), backup);
-  for (const text of [JSON.stringify({ ...backup, uid: "b" }), `{"uid": "a", "id": 1}`, "null", "{"]) {
-    assert.equal(read(text), undefined, text);
-  }
-});
+import { Store } from "../../src/data/store.ts";
+import { backupSeries } from "../../src/model/backup.ts";
+import { workloadsOf } from "../../src/model/workload.ts";
 
 function backup(namespace: string, day: number, phase: string): Backup {
   const time = `2026-01-0${day}T00:00:00Z`;
@@ -33,12 +26,15 @@ test("a series of backups reports its latest result and its last complete backup
     [["shop", "Failed", "id4"], ["All namespaces", "Overdue", "id1"], ["blog", "Complete", "id3"]]);
 });
 
-test("a backup covers a PVC only if it is complete, in scope, later and has the data", () => {
-  const claims = [{ metadata: { name: "pg-1", namespace: "shop", creationTimestamp: "2026-01-02T00:00:00Z" } }];
-  const skipped = backup("shop", 4, "Completed");
-  skipped.status = { ...skipped.status, gaps: [{ name: "shop/pg-1" }] };
-  const others = [backup("shop", 6, "Failed"), backup("blog", 5, "Completed"), skipped, backup("shop", 1, "Completed")];
-  assert.equal(coveringBackup(claims, others), undefined);
-  assert.equal(coveringBackup(claims, [...others, backup("kube-system", 3, "Completed")])?.id, "id3");
-  assert.equal(coveringBackup([], others), undefined);
+test("a workload shows the leader's answer, and not its own record of a backup", () => {
+  const last = { id: "5d0c1a2f", time: "2026-01-02T03:15:00Z", repository: "disk" };
+  const annotations = { "stead.dev/last-backup": JSON.stringify({ ...last, uid: "db" }) };
+  const store = new Store((flush) => flush());
+  const sets = ["db", "new", "wiki"].map((name) => ({ metadata: { namespace: "shop", name, uid: name, annotations } }));
+  store.replace("statefulsets", sets);
+  const set = { namespace: "shop", kind: "StatefulSet" };
+  const problem = { reason: "Lost", message: "backup 5d0c1a2f is damaged or removed" };
+  const coverage = coverageOf([{ ...set, name: "db", problem }, { ...set, name: "wiki", backup: last }]);
+  assert.deepEqual(workloadsOf(store, 0, undefined, coverage).map(({ backup, backupProblem }) => backup ?? backupProblem),
+    [problem, undefined, last]);
 });

@@ -184,11 +184,11 @@ impl Console {
             _ => {}
         })?;
         let mut config: serde_json::Value =
-            serde_yaml_ng::from_str(&text).context("the kubeconfig is invalid")?;
+            serde_saphyr::from_str(&text).context("the kubeconfig is invalid")?;
         let server =
             config.pointer_mut("/clusters/0/cluster/server").context("the kubeconfig has no server")?;
         *server = format!("https://{api}").into();
-        Ok(serde_yaml_ng::to_string(&config)?)
+        Ok(serde_saphyr::to_string(&config)?)
     }
 }
 

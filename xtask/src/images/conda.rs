@@ -13,6 +13,7 @@ use sha2::{Digest, Sha256};
 
 use super::recipe::sorted;
 use super::root::{EPOCH, ROOTS, run};
+use super::script::with_prelude;
 use crate::conda_forge::DISABLE;
 use crate::setup::{self, NODE, NPM};
 
@@ -91,7 +92,7 @@ impl Conda {
             .args(["./etc/passwd", "./etc/group"]))?;
         // The result must not depend on the caller's umask.
         let script = format!("umask 022\nchmod -R go=u-w \"$1\"\n{}", self.after);
-        run(Command::new("sh").args(["-ec", &script, "after"]).arg(&root).current_dir(&root))?;
+        run(Command::new("sh").args(["-ec", &with_prelude(&script), "after"]).arg(&root).current_dir(&root))?;
         let mut pack = Command::new("tar");
         pack.args(["--sort=name", "--numeric-owner", &format!("--mtime=@{EPOCH}"), "-cf"]);
         run(pack.arg(archive).arg(".").current_dir(&root))
@@ -125,7 +126,8 @@ impl Conda {
 
 /// Links `programs` into `usr/bin` and deletes the other programs of the prefix.
 fn link_programs(programs: &[String], root: &Path) -> Result<()> {
-    let (installed, links) = (root.join(PREFIX).join("bin"), root.join("usr/bin"));
+    let installed = root.join(PREFIX).join("bin");
+    let links = root.join("usr/bin");
     for path in sorted(&installed)? {
         if !programs.iter().any(|program| path.ends_with(program)) {
             fs::remove_file(path)?;

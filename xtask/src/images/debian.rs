@@ -11,6 +11,7 @@ use anyhow::{Context, Result, anyhow};
 
 use super::recipe::Debian;
 use super::root::{EPOCH, ROOTS};
+use super::script::with_prelude;
 use super::sources::{suite, write_sources};
 
 /// Documentation and locales, which are excluded from every image.
@@ -168,7 +169,7 @@ fn bootstrap(
 /// Writes a hook script for mmdebstrap, which passes the root as its only argument.
 fn script(dir: &Path, text: &str) -> Result<PathBuf> {
     let (mut file, path) = tempfile::NamedTempFile::new_in(dir)?.keep()?;
-    write!(file, "#!/bin/bash\nset -euo pipefail\n{text}")?;
+    write!(file, "#!/bin/bash\nset -euo pipefail\n{}", with_prelude(text))?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
     Ok(path)
 }

@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use super::layout::Layout;
 use super::recipe::{self, Root};
 use super::root::{pack, run};
+use super::script::with_prelude;
 use super::sources::write_sources;
 use crate::architecture::Architecture;
 
@@ -54,7 +55,7 @@ pub(crate) fn postgres(architecture: Architecture, cache: &Path) -> Result<PathB
     let excluded = debian.exclude.iter().map(String::as_str).chain(UNUSED.split(' '));
     let remove: String = excluded.map(|pattern| format!("rm -rf \"$1\"{pattern}\n")).collect();
     for script in [debian.before.as_str(), &debian.after, &remove, LINK_RUN] {
-        run(Command::new("bash").args(["-euc", script, "hook"]).arg(&dir))?;
+        run(Command::new("bash").args(["-euc", &with_prelude(script), "hook"]).arg(&dir))?;
     }
     run(Command::new("tar").args(["--numeric-owner", "-cf"]).arg(&layer).arg(".").current_dir(&dir))?;
 

@@ -98,7 +98,6 @@ struct File {
     repository: Option<String>,
     #[serde(default)]
     on_demand: bool,
-    #[serde(with = "serde_yaml_ng::with::singleton_map")]
     root: Root,
     tags: BTreeMap<String, BTreeMap<String, String>>,
     #[serde(default)]
@@ -148,7 +147,7 @@ fn read(dir: PathBuf) -> Result<Recipe> {
     let path = dir.join("recipe.yaml");
     let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let file: File =
-        serde_yaml_ng::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
+        serde_saphyr::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))?;
     file.validate().with_context(|| format!("{} is invalid", path.display()))?;
     let mut hash = Sha256::new();
     hash_dir(&dir, &mut hash).with_context(|| format!("cannot read {}", dir.display()))?;
@@ -241,7 +240,8 @@ impl Recipe {
 
     /// Returns the image's note if it is built without its conda-forge layer on this machine.
     pub(crate) fn fallback(&self) -> Option<&str> {
-        self.conda.as_ref()?.fallback.as_deref().filter(|_| !conda_forge::is_available())
+        let note = self.conda.as_ref()?.fallback.as_deref()?;
+        (!conda_forge::is_available()).then_some(note)
     }
 
     /// Returns the paths to delete from the image with this tag.
@@ -276,7 +276,7 @@ mod tests {
             ("remove: [ps]", "remove: ps must be"),
         ] {
             let text = format!("note: x\nroot: {{from: debian}}\ntags: {{a: {{}}}}\n{field}");
-            let error = serde_yaml_ng::from_str::<File>(&text).unwrap().validate().unwrap_err();
+            let error = serde_saphyr::from_str::<File>(&text).unwrap().validate().unwrap_err();
             assert!(error.to_string().starts_with(expected), "{error}");
         }
     }

@@ -120,7 +120,7 @@ mod tests {
     fn selected(args: &Args) -> Result<Vec<String>> {
         let tiers = "{default: [], full: [{step: x, tests: [store ab]}], nightly: [store abc], seconds: {}}";
         let tests = ["a", "ab", "abc"].map(|name| Test::example(name, &[]));
-        let tests = args.select_tests(tests.into(), &serde_yaml_ng::from_str(tiers)?)?;
+        let tests = args.select_tests(tests.into(), &serde_saphyr::from_str(tiers)?)?;
         Ok(tests.into_iter().map(|test| test.name).collect())
     }
 

@@ -14,7 +14,7 @@ pub(super) const ALLOWED_SKIPS: &str = ".ci/allowed-skips.txt";
 type Probe = fn(&Session) -> bool;
 
 /// Each need with its probe, and the obstacle if that fails. `root`, `image NAME` and [`PROGRAMS`] are needs too.
-const NEEDS: [(&str, Probe, &str); 17] = [
+const NEEDS: [(&str, Probe, &str); 18] = [
     // It only keeps a plain `cargo test` short.
     ("several minutes", |_| true, ""),
     ("a registry", |session| session.has_variable(ONLINE), "only `cargo xtask examples --online` uses one"),
@@ -38,6 +38,7 @@ const NEEDS: [(&str, Probe, &str); 17] = [
         },
         "tests cannot step the clock of a static --program",
     ),
+    ("Java", |_| crate::clients::has_java(), "put `mvn` and `javac` on the PATH"),
     ("Chromium", |_| ui::has_browser(), "put a `chromium` that is not a snap on the PATH"),
     ("cgroup v1", |_| !Path::new("/sys/fs/cgroup/cgroup.controllers").exists(), "this host has only v2"),
     ("hybrid cgroups", |_| has_hybrid_cgroups(), "this host's controllers are all in one version"),
@@ -80,7 +81,7 @@ pub(super) fn obstacle(need: &str, session: &Session) -> Option<String> {
     if let Some(image) = need.strip_prefix("image ") {
         // A recipe that failed leaves no such file, so its tests run and fail.
         let marker = target_dir().join(format!("images/{image}.skipped"));
-        return fs::read_to_string(marker).ok().filter(|_| !session.has_variable(ONLINE));
+        return if session.has_variable(ONLINE) { None } else { fs::read_to_string(marker).ok() };
     }
     match NEEDS.iter().find(|(name, ..)| *name == need) {
         Some((_, is_met, obstacle)) => (!is_met(session)).then(|| (*obstacle).to_owned()),
@@ -93,8 +94,14 @@ pub(super) fn obstacle(need: &str, session: &Session) -> Option<String> {
 
 /// Returns whether the text of [`ALLOWED_SKIPS`] lists a need for the distribution with this os-release(5).
 pub(super) fn may_be_unmet(need: &str, list: &str, os_release: &str) -> bool {
-    let distribution = os_release.lines().find_map(|line| line.strip_prefix("ID=")).unwrap_or_default();
-    list.lines().any(|line| line == need || line.split_once(": ") == Some((distribution, need)))
+    let field = |name| {
+        let value = os_release.lines().find_map(|line| line.strip_prefix(name));
+        value.unwrap_or_default().trim_matches('"')
+    };
+    let distribution = field("ID=");
+    let release = format!("{distribution} {}", field("VERSION_ID="));
+    let accepted = [need.to_owned(), format!("{distribution}: {need}"), format!("{release}: {need}")];
+    list.lines().any(|line| accepted.iter().any(|accepted| accepted == line))
 }
 
 fn has_hybrid_cgroups() -> bool {
@@ -131,5 +138,19 @@ mod tests {
         let allowed = |need, os_release| may_be_unmet(need, "# root\nWireGuard\nubuntu: QEMU\n", os_release);
         assert!(allowed("WireGuard", "ID=debian") && allowed("QEMU", "ID_LIKE=debian\nID=ubuntu"));
         assert!(!allowed("QEMU", "ID=debian") && !allowed("root", "ID=ubuntu"));
+    }
+
+    #[test]
+    fn bpf_object_is_checked_in_exactly_the_hosted_jobs_that_have_its_compiler() {
+        let list = fs::read_to_string(root().join(ALLOWED_SKIPS)).unwrap();
+        for (id, version, has_compiler) in [
+            ("debian", "12", true),
+            ("debian", "13", false),
+            ("ubuntu", "24.04", true),
+            ("ubuntu", "26.04", false),
+        ] {
+            let os_release = format!("VERSION_ID=\"{version}\"\nID={id}\n");
+            assert_eq!(may_be_unmet(crate::bpf::STEP, &list, &os_release), !has_compiler, "{id} {version}");
+        }
     }
 }

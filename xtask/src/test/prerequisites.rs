@@ -13,7 +13,8 @@ use crate::shell::Runner;
 use crate::{clients, images, kernel, package, target_dir, ui, xtask};
 
 /// The programs that are unpacked instead of installed, as (program, package, purpose).
-pub(super) const PROGRAMS: [(&str, &str, &str); 8] = [
+pub(super) const PROGRAMS: [(&str, &str, &str); 9] = [
+    ("containerd", "containerd", "tests compare containers with its own"),
     ("docker-registry", "docker-registry", "tests pull images from it"),
     ("etcd", "etcd-server", "tests keep state in it"),
     ("pebble", "pebble", "tests order certificates from it"),
@@ -25,6 +26,8 @@ pub(super) const PROGRAMS: [(&str, &str, &str); 8] = [
 ];
 /// The programs that the default tier uses.
 const DEFAULT_PROGRAMS: [&str; 4] = ["docker-registry", "etcd", "restic", "runc"];
+/// The programs that only the nightly tier uses.
+const NIGHTLY_PROGRAMS: [&str; 1] = ["containerd"];
 /// The libraries of an unpacked sshd that a host may lack. Older releases neither have nor need the second.
 const SSHD_LIBRARIES: [&str; 2] = ["libwrap0", "libwtmpdb0"];
 const SSH: Requirement =
@@ -47,7 +50,7 @@ const DEFAULT_IMAGES: [&str; 3] = ["busybox", "myapp", "postgres"];
 const FULL_IMAGES: [&str; 7] =
     ["curl", "etcd", "mirrored-coreos-etcd", "prometheus", "redis", "timescaledb-ha", "traefik"];
 /// The `on_demand` images of the nightly tier, which has all others too.
-const NIGHTLY_IMAGES: [&str; 1] = ["argocd"];
+const NIGHTLY_IMAGES: [&str; 2] = ["argocd", "gitea"];
 
 /// The tests to set up for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -104,7 +107,11 @@ fn unpack_sshd_libraries(tools: &Path) -> Result<()> {
 pub(crate) fn run(&Args { scope }: &Args) -> Result<()> {
     let tools = target_dir().join("tools");
     let is_full = !matches!(scope, Scope::Default | Scope::UnprivilegedDefault);
-    let is_used = |(program, ..): &(&str, _, _)| is_full || DEFAULT_PROGRAMS.contains(program);
+    let is_used = |(program, ..): &(&str, _, _)| match scope {
+        Scope::Nightly => true,
+        _ if is_full => !NIGHTLY_PROGRAMS.contains(program),
+        _ => DEFAULT_PROGRAMS.contains(program),
+    };
     let programs: Vec<_> = PROGRAMS.into_iter().filter(is_used).collect();
     let unpack = || setup::path_with(&programs, &tools).map(drop);
     if matches!(scope, Scope::Unprivileged | Scope::UnprivilegedDefault) {
@@ -114,9 +121,11 @@ pub(crate) fn run(&Args { scope }: &Args) -> Result<()> {
         }
         return Ok(());
     }
-    let more =
-        FULL_PACKAGES.into_iter().chain(kernel::emulator()).chain(ui::browser_package()).filter(|_| is_full);
-    let mut outcomes = vec![setup::ensure(&DEFAULT_PACKAGES.into_iter().chain(more).collect::<Vec<_>>())];
+    let mut packages = Vec::from(DEFAULT_PACKAGES);
+    if is_full {
+        packages.extend(FULL_PACKAGES.into_iter().chain(kernel::emulator()).chain(ui::browser_package()));
+    }
+    let mut outcomes = vec![setup::ensure(&packages)];
     let names = match scope {
         Scope::Nightly => Vec::new(),
         Scope::Full => [&DEFAULT_IMAGES[..], &FULL_IMAGES].concat(),
@@ -133,7 +142,8 @@ pub(crate) fn run(&Args { scope }: &Args) -> Result<()> {
         outcomes.push(images.join().expect("building images does not panic"));
     });
     if scope == Scope::Nightly {
-        outcomes.push(kernel::ensure_nightly(&tools));
+        outcomes.extend([kernel::ensure_nightly(&tools), clients::ensure_java(&tools)]);
+        outcomes.push(setup::unpack("nginx", "a test compares Ingresses with it", &tools).map(drop));
         outcomes.push(images::ensure(&NIGHTLY_IMAGES, &target_dir().join("images")).map(drop));
     }
     let errors: Vec<_> =

@@ -49,7 +49,7 @@ pub(super) struct Position {
 impl Tiers {
     pub(super) fn read() -> Result<Self> {
         let text = fs::read_to_string(root().join(FILE)).with_context(|| format!("cannot read {FILE}"))?;
-        serde_yaml_ng::from_str(&text).with_context(|| format!("cannot parse {FILE}"))
+        serde_saphyr::from_str(&text).with_context(|| format!("cannot parse {FILE}"))
     }
 
     /// Returns each pattern with its tier, and the index of its step in the full tier.
@@ -116,7 +116,7 @@ mod tests {
             full: [{step: second, tests: [store b, fuzz]}, {step: last, tests: [store a]}]
             nightly: [store b::slow]
             seconds: {}";
-        serde_yaml_ng::from_str(text).unwrap()
+        serde_saphyr::from_str(text).unwrap()
     }
 
     #[test]

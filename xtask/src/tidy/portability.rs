@@ -8,7 +8,7 @@ use crate::macos::PACKAGE;
 
 /// The workspace's crates that perform I/O and compile for macOS. Pure crates always do.
 const PORTABLE: [&str; 8] =
-    ["atomic-file", "cli", "client", "node-rpc", "outbound", "restic-location", "stead-console", "tls"];
+    ["atomic-file", "cli", "informers", "node-rpc", "outbound", "restic-location", "stead-console", "tls"];
 /// The third-party crates that stead uses for Linux's own interfaces.
 const LINUX_ONLY: [&str; 3] = ["aya", "nix", "seccompiler"];
 

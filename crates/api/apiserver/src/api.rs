@@ -30,6 +30,7 @@ use crate::objects::storage::Storage;
 use crate::openapi;
 use crate::outbound::Outbound;
 use crate::user::UserInfo;
+use crate::volume_files::{FileServer, VolumeFiles};
 use crate::writer::Writer;
 
 /// The maximum number of concurrent watches across all clients. Each costs a history cursor and its connection's
@@ -85,6 +86,7 @@ struct Inner {
     watches: ClientLimit,
     ha_state: HaState,
     history: HistorySources,
+    volume_files: VolumeFiles,
     connections: AtomicU64,
     metrics: Arc<Metrics>,
     blocking: BlockingExecutor,
@@ -147,6 +149,7 @@ impl ApiServer {
             watches: ClientLimit::new(MAX_WATCHES),
             ha_state: HaState::default(),
             history: HistorySources::default(),
+            volume_files: VolumeFiles::default(),
             connections: AtomicU64::new(0),
             metrics,
             blocking: BlockingExecutor::new(),
@@ -158,6 +161,11 @@ impl ApiServer {
     /// Registers the source of a resource. Only the first call for each resource has an effect.
     pub fn set_history_source(&self, resource: HistoryResource, source: Arc<dyn HistorySource>) {
         let _ = self.history().sources[resource as usize].set(source);
+    }
+
+    /// Registers the server of `volumefiles`. Only the first call has an effect.
+    pub fn set_file_server(&self, server: Arc<dyn FileServer>) {
+        let _ = self.inner.volume_files.server.set(server);
     }
 
     /// Registers the observer of writes. Only the first call has an effect.
@@ -267,6 +275,10 @@ impl ApiServer {
 
     pub(crate) fn watches(&self) -> &ClientLimit {
         &self.inner.watches
+    }
+
+    pub(crate) fn volume_files(&self) -> &VolumeFiles {
+        &self.inner.volume_files
     }
 
     /// Returns the state used when running as one of several servers.

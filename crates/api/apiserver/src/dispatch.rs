@@ -26,7 +26,8 @@ const LARGE_BODY_BYTES: usize = 64 << 10;
 impl ApiServer {
     /// Handles a request. Returns an error response if the handler fails or panics.
     pub(crate) async fn handle_request(&self, route: Route, request: Request) -> ApiResponse {
-        let (path, is_large) = (request.path.clone(), request.body.len() >= LARGE_BODY_BYTES);
+        let path = request.path.clone();
+        let is_large = request.body.len() >= LARGE_BODY_BYTES;
         let limit = match timeout::from_request(&route, &request) {
             Ok(limit) => limit,
             Err(status) => return respond::error_response(&status),
@@ -55,6 +56,9 @@ impl ApiServer {
             Route::Images => return handlers::images::relay(self, request).await,
             Route::ImportedImages(namespace) => {
                 return handlers::imported_images::handle(self, request, &namespace).await;
+            }
+            Route::VolumeFiles(namespace, claim) => {
+                return handlers::volume_files::handle(self, request, namespace, claim).await;
             }
             Route::Tunnel => return handlers::tunnel::tunnel(self, request),
             Route::Servers(task) => return servers::admit(self, request, task.as_deref()).await,

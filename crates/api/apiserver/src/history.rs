@@ -59,7 +59,7 @@ impl HistoryResource {
 
     /// Returns the keys of [`HistoryQuery::options`].
     pub(crate) fn options(self) -> &'static [&'static str] {
-        if self == Self::Risks { &["lose", "drain", "leaveVolumes"] } else { &[] }
+        if self == Self::Risks { &["lose", "drain", "leaveVolumes", "backups"] } else { &[] }
     }
 }
 

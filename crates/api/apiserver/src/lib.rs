@@ -46,6 +46,7 @@ pub mod settings;
 mod spdy;
 mod streaming;
 mod user;
+pub mod volume_files;
 mod writer;
 
 pub use api::ha_state::Admission;

@@ -4,6 +4,7 @@ mod authority;
 mod files;
 mod inspect;
 mod issue;
+mod sec1;
 mod sign;
 #[cfg(test)]
 mod tests;
@@ -272,8 +273,9 @@ impl Pki {
     /// user and context.
     pub fn kubeconfig(&self, server: &str, name: &str) -> String {
         let Certificates { authority, admin, .. } = &*self.certificates();
+        let key = sec1::from_pkcs8(&admin.key_pem).unwrap_or_else(|| admin.key_pem.clone());
         let [ca, certificate, key] =
-            [&authority.bundle(), &admin.certificate_pem, &admin.key_pem].map(|pem| BASE64.encode(pem));
+            [&authority.bundle(), &admin.certificate_pem, &key].map(|pem| BASE64.encode(pem));
         format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: {name}\n\
              clusters:\n- name: {name}\n  cluster:\n    server: {server}\n    certificate-authority-data: {ca}\n\
@@ -287,7 +289,8 @@ impl Certificates {
     fn ensure(dir: &Path, role: Role, names: &Names, now: Timestamp) -> Result<Self, PkiError> {
         let is_fresh = |pem: &str| inspect::fresh_period(pem).contains(&now);
         let authority = Authority::ensure(dir, role, now)?;
-        let (issuer, names) = (authority.issuer()?, &(&names.server | &names.cluster));
+        let issuer = authority.issuer()?;
+        let names = &(&names.server | &names.cluster);
         let is_valid = |pem: &str| is_fresh(pem) && inspect::is_signed_by(pem, &authority.certificate);
         let server = CertKeyPair::ensure(
             dir,

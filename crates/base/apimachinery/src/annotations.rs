@@ -16,8 +16,25 @@ pub const RESTART_ON_CHANGE: &str = "stead.dev/restart-on-change";
 pub const SNAPSHOT_BEFORE_UPDATE: &str = "stead.dev/snapshot-before-update";
 /// On a StatefulSet or Deployment: the name of the one snapshot without which an update may continue.
 pub const SKIP_SNAPSHOT: &str = "stead.dev/skip-snapshot";
+/// On a PVC, PV or VolumeSnapshot: `true` omits its data from backups.
+pub const EXCLUDE_FROM_BACKUP: &str = "stead.dev/exclude-from-backup";
+/// On a PVC: `true` takes it out of the consistency group of the pods that mount it.
+pub const STANDALONE: &str = "stead.dev/standalone";
+/// On a pod: `true` hides the sockets and pipes in its `hostPath` volumes, and makes those volumes read-only.
+pub const HIDE_SOCKETS: &str = "stead.dev/hide-sockets";
 /// On a StatefulSet: how `stead connect` reaches its database.
 pub const CONNECT: &str = "stead.dev/connect";
+
+/// On a CRD: the label with which the parts of its resources name them.
+pub const LINK_LABEL: &str = "stead.dev/link-label";
+/// On a CRD: the status fields without which the operator does not recognize the data, separated by commas.
+pub const IDENTITY_FIELDS: &str = "stead.dev/identity-fields";
+/// On a CRD: the status fields that name the primary, separated by commas.
+pub const PRIMARY_FIELDS: &str = "stead.dev/primary-fields";
+/// On a CRD: the annotation that pauses the operator for one resource, as `KEY=VALUE`.
+pub const PAUSE_ANNOTATION: &str = "stead.dev/pause-annotation";
+/// The annotations with which a CRD describes its operator.
+pub const OPERATOR_ANNOTATIONS: [&str; 4] = [LINK_LABEL, IDENTITY_FIELDS, PRIMARY_FIELDS, PAUSE_ANNOTATION];
 
 /// On a pod template: the time of the last `rollout restart`.
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
@@ -30,8 +47,8 @@ pub fn is_app_armor_profile(value: &str) -> bool {
     matches!(value, "" | "runtime/default" | "unconfined") || value.starts_with("localhost/")
 }
 
-/// On a StatefulSet: the policy for a replica whose node and volumes are lost. By default the replica waits for them to
-/// return.
+/// On a StatefulSet or Deployment: the policy for a pod whose node and volumes are lost. By default the pod waits for
+/// them to return.
 pub const WHEN_NODE_LOST: &str = "stead.dev/when-node-lost";
 
 /// The [`WHEN_NODE_LOST`] value that recreates the replica on another node with empty volumes. Intended for
@@ -44,7 +61,7 @@ pub const PROMOTE: &str = "promote";
 /// The [`WHEN_NODE_LOST`] value that keeps the default also in a cluster with automatic failover.
 pub const WAIT: &str = "wait";
 
-/// On a StatefulSet: the age beyond which a standby copy is not promoted automatically.
+/// On a StatefulSet or Deployment: the age beyond which a standby copy is not promoted automatically.
 pub const MAX_STANDBY_AGE: &str = "stead.dev/max-standby-age";
 
 /// On a PVC or a StatefulSet: the size up to which a filling volume is expanded automatically.

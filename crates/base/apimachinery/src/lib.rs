@@ -33,6 +33,7 @@ pub mod fields;
 pub mod footprint;
 pub mod formats;
 pub mod hash;
+pub mod image_reference;
 pub mod inject;
 pub mod interner;
 pub mod jsonpath;

@@ -1,8 +1,12 @@
 //! API timestamps and human-readable durations. The current time is always passed as an argument.
 
+mod bound;
+
 use std::time::Duration;
 
 use jiff::Timestamp;
+
+pub use self::bound::{parse_bound, parse_end};
 
 const SECOND: u64 = 1;
 const MINUTE: u64 = 60;
@@ -48,32 +52,6 @@ pub fn parse(text: &str) -> Option<Timestamp> {
     text.parse().ok().filter(|time| *time >= EARLIEST)
 }
 
-/// Parses a bound of a time range: an age (`12h`, `7d`), a date, a date and a time, or a time of day, which stands for
-/// its latest occurrence. A time without an offset is in UTC.
-///
-/// # Errors
-///
-/// Returns a message with the accepted forms.
-pub fn parse_bound(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
-    let clock_time = |text: &str| {
-        let in_utc = || jiff::tz::Offset::UTC.to_timestamp(text.parse().ok()?).ok();
-        text.parse::<Timestamp>().ok().or_else(|| in_utc().filter(|_| !text.contains('[')))
-    };
-    let time = match (crate::duration::parse_with_days(text), text.find(':')) {
-        (Some(age), _) => now.checked_sub(age).ok().filter(|_| !age.is_negative()),
-        (None, Some(digits @ (1 | 2))) => {
-            let today = clock_time(&format!("{}T{}{text}", now.strftime("%F"), "0".repeat(2 - digits)));
-            today.and_then(|today| {
-                let days = now.duration_since(today).as_millis().div_euclid(86_400_000) as i64;
-                today.checked_add(jiff::SignedDuration::from_hours(24 * days)).ok()
-            })
-        }
-        (None, _) => clock_time(text),
-    };
-    time.filter(|time| *time >= EARLIEST)
-        .ok_or("use an age such as 90m or 7d, or a time in UTC such as 09:30, 2026-01-02 or 2026-01-02T09:30")
-}
-
 /// Formats a duration like kubectl's AGE column: `45s`, `2m30s`, `5h`, `3d4h`, `400d`, `2y30d`
 /// (`k8s.io/apimachinery/pkg/util/duration.HumanDuration`).
 pub fn human_duration(duration: Duration) -> String {
@@ -112,27 +90,6 @@ fn format_two_units(seconds: u64, big: u64, big_unit: &str, small: u64, small_un
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bounds_are_ages_dates_or_clock_times() {
-        let now = parse("2026-01-10T12:00:00Z").unwrap();
-        for (text, expected) in [
-            ("90m", "2026-01-10T10:30:00Z"),
-            ("7d", "2026-01-03T12:00:00Z"),
-            ("1d12h", "2026-01-09T00:00:00Z"),
-            ("9:30", "2026-01-10T09:30:00Z"),
-            ("23:00:05", "2026-01-09T23:00:05Z"),
-            ("13:00+02:00", "2026-01-10T11:00:00Z"),
-            ("2026-01-02", "2026-01-02T00:00:00Z"),
-            ("2026-01-02 09:30", "2026-01-02T09:30:00Z"),
-            ("2026-01-02T09:30:00+01:00", "2026-01-02T08:30:00Z"),
-        ] {
-            assert_eq!(parse_bound(text, now).map(format_seconds).as_deref(), Ok(expected), "{text}");
-        }
-        for bad in ["", "12", "d", "-1h", "-1d", "1d-1h", "1h1d", "25:00", "2026-13-01", "999999d", "soon"] {
-            assert!(parse_bound(bad, now).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn timestamps_format_in_utc() {

@@ -43,6 +43,7 @@ pub use endpoint_slice::KIND as ENDPOINT_SLICE;
 pub use metrics::{METRICS_KINDS, MetricsSource};
 pub use namespace::KIND as NAMESPACE;
 pub use node::KIND as NODE;
+pub use persistent_volume_claim::missing_class_phrase;
 pub use pod::KIND as POD;
 pub use reviews::REVIEW_KINDS;
 pub use scale::SCALE;

@@ -47,7 +47,8 @@ pub use check::MAX_ERRORS;
 pub use custom::{Catalogue, ConversionWebhook, CustomVersion, DEFINITIONS, Definition, version_rank};
 pub use kind::{ClusterView, Column, Kind, Scale, Scope, Strategy, Subresource};
 pub use kinds::{
-    Allocations, KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS, SCALE, STEAD_GROUP, with_location_of,
+    Allocations, KINDS, METRICS_KINDS, MetricsSource, REVIEW_KINDS, SCALE, STEAD_GROUP, missing_class_phrase,
+    with_location_of,
 };
 // The kinds that the API server itself looks up.
 pub use kinds::{ENDPOINT_SLICE, NAMESPACE, NODE, POD, SECRET, SERVICE};

@@ -23,6 +23,8 @@ pub struct Version {
     pub field_labels: &'static [(&'static str, &'static str)],
     to_stored: fn(&mut Map<String, Value>),
     from_stored: fn(&mut Map<String, Value>),
+    /// The required fields that Go writes as `null` if they are unset. Java's client rejects an object without them.
+    null_fields: &'static [&'static str],
     /// Version-specific validation on create, applied to the converted object in addition to the stored kind's rules.
     check_new: fn(&Value) -> Vec<FieldError>,
 }
@@ -34,6 +36,9 @@ impl Version {
     /// Turns an object of this version into one of the stored kind. An object of the stored kind stays as it is.
     pub fn to_stored(&self, object: &mut Value) {
         Self::convert(object, &self.served, self.stored, self.to_stored);
+        if let Some(fields) = object.as_object_mut() {
+            fields.retain(|field, value| !(value.is_null() && self.null_fields.contains(&field.as_str())));
+        }
     }
 
     /// Turns an object of the stored kind into one of this version, in the form that this version's types have.
@@ -41,6 +46,11 @@ impl Version {
         Self::convert(object, self.stored, &self.served, self.from_stored);
         if let Some(type_id) = Schema::builtin().gvk(&self.served.api_version(), self.served.kind) {
             normalize(object, type_id);
+        }
+        if let Some(fields) = object.as_object_mut() {
+            for field in self.null_fields {
+                fields.entry(*field).or_insert(Value::Null);
+            }
         }
     }
 

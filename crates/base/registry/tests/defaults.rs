@@ -4,14 +4,11 @@
 use std::fmt::Write as _;
 use std::{env, fs};
 
+use apimachinery::yaml::to_string as yaml;
 use serde_json::Value;
 use similar::TextDiff;
 
 use crate::common::{created, documents, files};
-
-fn yaml(value: &Value) -> String {
-    serde_yaml_ng::to_string(value).expect("JSON is YAML")
-}
 
 #[test]
 fn objects_are_stored_with_upstreams_defaults() {
@@ -20,7 +17,8 @@ fn objects_are_stored_with_upstreams_defaults() {
         let pairs: Vec<Value> = documents(&format!("defaults/{file}.yaml"));
         let mut golden = Vec::new();
         for pair in pairs.chunks(2) {
-            let (version, kind) = (pair[0]["apiVersion"].as_str(), pair[0]["kind"].as_str());
+            let version = pair[0]["apiVersion"].as_str();
+            let kind = pair[0]["kind"].as_str();
             let kind = registry::by_gvk(version.expect("a version"), kind.expect("a kind")).expect("known");
             let stored = yaml(&created(kind, pair[0].clone()));
             let expected = pair.get(1).map(yaml).unwrap_or_default();

@@ -43,6 +43,9 @@ pub struct AlertSpec {
     pub description: String,
     /// The command that the explanation advises.
     pub command: String,
+    /// Whether nothing is broken yet, as with a distant forecast. `stead status` lists such an alert as advice.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub advisory: bool,
 }
 
 /// The urgency of an alert. The most urgent sorts first.

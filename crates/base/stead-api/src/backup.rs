@@ -6,6 +6,8 @@ mod protection;
 mod repository;
 pub mod retention;
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -16,8 +18,10 @@ use serde_json::{Value, json};
 
 use self::gaps::Gap;
 pub use self::progress::{Phase, Progress, Retries};
-pub use self::protection::{ProtectedWorkload, Protection};
-pub use self::repository::{BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, PASSWORD_KEY};
+pub use self::protection::{ProtectedWorkload, Protection, RehearsalUsage};
+pub use self::repository::{
+    BackupRepository, BackupRepositorySpec, BackupRepositoryStatus, PASSWORD_KEY, RepositoryServer,
+};
 use self::retention::Retention;
 use crate::meta::namespace;
 use crate::restore::ScheduledRehearsal;
@@ -72,6 +76,9 @@ pub struct BackupStatus {
     pub id: String,
     /// The bytes in all its files.
     pub size: u64,
+    /// The bytes in each stored PVC, by `NAMESPACE/NAME`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub volume_sizes: BTreeMap<String, u64>,
     /// The bytes that it added to the repository.
     pub added: u64,
     /// The longest time for which a group of pods was frozen.
@@ -116,16 +123,16 @@ pub struct BackupScheduleSpec {
     pub suspend: bool,
     /// Whether to back up the whole cluster instead of the object's namespace. Only valid in kube-system.
     pub all_namespaces: bool,
-    /// The maximum upload rate in bytes per second, such as `10Mi`.
+    /// The maximum rate of each backup, verification, prune and rehearsal in bytes per second, such as `10Mi`.
     #[schemars(with = "Option<crate::upstream::Quantity>")]
     pub bandwidth_limit: Option<Quantity>,
-    /// The backups to keep. The default is all.
+    /// The backups to keep. The default is all. With `protection`, the default of `keepWithin` is `48h`.
     pub retention: Retention,
     /// Whether to read back a rotating share of the data after backups. The default is true.
     pub verify: Option<bool>,
     /// The restore to rehearse after each complete backup.
     pub rehearsal: Option<ScheduledRehearsal>,
-    /// Adds snapshots, standby copies and rehearsals once there is a complete backup. The first backup starts at once.
+    /// Adds snapshots, standby copies and rehearsals. The first backup starts at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
 }
@@ -134,7 +141,7 @@ pub struct BackupScheduleSpec {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BackupScheduleStatus {
-    /// The last scheduled time for which a Backup was created.
+    /// The last scheduled time or retry for which a Backup was created.
     #[schemars(with = "Option<crate::upstream::Time>")]
     pub last_schedule_time: Option<Time>,
     /// The start of the last complete backup with the schedule's scope and repository.
@@ -145,12 +152,28 @@ pub struct BackupScheduleStatus {
     /// The workloads that `spec.protection` covers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub protected: Vec<ProtectedWorkload>,
+    /// The last error in setting up the protected workloads' copies.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub protection_error: String,
+    /// The used part of `spec.protection.rehearsalBudget`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rehearsal_usage: Option<RehearsalUsage>,
 }
 
 crate::resource!(Backup, NamespaceResourceScope, "backups");
 crate::resource!(BackupSchedule, NamespaceResourceScope, "backupschedules");
 
 impl BackupSchedule {
+    /// Returns the policy of the schedule's prunes, with its defaults.
+    pub fn retention(&self) -> Retention {
+        let mut retention = self.spec.retention.clone();
+        // Otherwise a backup that follows a mistake displaces the same day's earlier one, which has the good data.
+        if self.spec.protection.is_some() && !retention.is_empty() {
+            retention.keep_within.get_or_insert_with(|| Protection::KEEP_WITHIN.to_owned());
+        }
+        retention
+    }
+
     /// Returns whether the backups include a namespace.
     pub fn covers(&self, other: &str) -> bool {
         let own = namespace(&self.metadata);

@@ -1,5 +1,7 @@
 //! The `Restore` kind of `stead.dev/v1`.
 
+mod source;
+
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::authentication::v1::UserInfo;
@@ -10,6 +12,9 @@ use serde::{Deserialize, Serialize};
 use crate::backup::Retries;
 use crate::meta::{has_finalizer, is_terminating, name, namespace, uid};
 use crate::workload::WorkloadRef;
+pub use source::{
+    CURRENT_COPY, Candidate, ChosenSource, CopyKind, EMPTY_COPY, GroupChoice, NewestCopy, RestoreSource,
+};
 
 /// The annotation that keeps pods from starting on a PVC. Its value is the Restore's `NAMESPACE/NAME`.
 pub const HOLD: &str = "stead.dev/restoring";
@@ -35,7 +40,8 @@ pub struct Restore {
     pub status: RestoreStatus,
 }
 
-/// The source and destination of a restore. At most one of `repository`, `snapshots` and `undo` is set.
+/// The source and destination of a restore. At most one of `newest`, `snapshots`, `groupSnapshot`, `copies` and `undo`
+/// is set. Without any, the data comes from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct RestoreSpec {
@@ -45,7 +51,10 @@ pub struct RestoreSpec {
     /// The ID of the backup. The default is the latest complete backup that contains the selection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
-    /// Ignores backups that were made after this time.
+    /// Has the controller choose among all kinds of copy. It refuses to choose between lineages or clusters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest: Option<NewestCopy>,
+    /// Ignores copies that were made after this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<crate::upstream::Time>")]
     pub at: Option<Time>,
@@ -59,8 +68,11 @@ pub struct RestoreSpec {
     /// that the snapshot has saved, or the current ones.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_snapshot: Option<String>,
-    /// The copies on nodes to take the data from: for each PVC, `NODE/NAME` as `stead volume copies` lists them. The
-    /// objects come from `backup` if that is set.
+    /// The GroupSnapshots of other groups to restore together with `groupSnapshot`. Their other users are stopped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub include: Vec<String>,
+    /// The copies on nodes to take the data from: for each PVC, `NODE/NAME` as `stead volume copies` lists them,
+    /// `current` or `empty`. The objects and the other PVCs come from `backup` if that is set.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, String>,
     /// The name of the Restore to undo.
@@ -179,6 +191,12 @@ pub struct RestoreStatus {
     /// The cause of the failure, or the last error of a step that is being retried.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
+    /// The result of `spec.newest` for each consistency group.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub choices: Vec<GroupChoice>,
+    /// The source that combines those choices.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<ChosenSource>,
     /// The ID of the selected backup.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<String>,
@@ -189,6 +207,9 @@ pub struct RestoreStatus {
     /// The PVCs whose data is restored.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<RestoredVolume>,
+    /// The bytes that the volumes take from the backup, before compression.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub download_size: Option<u64>,
     /// Whether all volumes have their new data.
     pub replaced: bool,
     /// Whether the target namespace gets the isolation policy.
@@ -196,6 +217,12 @@ pub struct RestoreStatus {
     /// The existing objects whose contents are reverted, such as `secret/db`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reverted: Vec<String>,
+    /// The workloads whose pods are stopped until the data and the objects are restored, such as `deployment/web`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<String>,
+    /// The reasons why a workload may fail although its rehearsal succeeds.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub unproven: Vec<String>,
     /// The risks and omissions of the restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -251,19 +278,7 @@ impl Rehearsal {
 impl ScheduledRehearsal {
     /// Returns the workload to start.
     pub fn workload(&self) -> WorkloadRef<'_> {
-        WorkloadRef::from_fields(&self.stateful_set, &self.deployment)
-    }
-}
-
-impl RestoreSpec {
-    /// Returns whether this tests a backup, and not an update on a snapshot.
-    pub fn rehearses_backup(&self) -> bool {
-        self.rehearsal.is_some() && !self.has_local_data()
-    }
-
-    /// Returns whether `groupSnapshot` or `copies` names the data.
-    pub fn has_local_data(&self) -> bool {
-        self.group_snapshot.is_some() || !self.copies.is_empty()
+        WorkloadRef::from_fields(&self.stateful_set, &self.deployment, "")
     }
 }
 
@@ -287,7 +302,7 @@ impl Restore {
     /// Returns the namespace whose data is restored.
     pub fn source_namespace(&self) -> &str {
         let own = namespace(&self.metadata);
-        self.spec.from_namespace.as_deref().filter(|_| own == crate::SYSTEM_NAMESPACE).unwrap_or(own)
+        if own == crate::SYSTEM_NAMESPACE { self.spec.from_namespace.as_deref().unwrap_or(own) } else { own }
     }
 
     /// Returns the namespace that receives the data.

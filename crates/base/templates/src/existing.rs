@@ -42,7 +42,8 @@ impl Existing {
             Error::unusable(&name, "stead new did not create it; choose another name for the database")
         })?;
         let mut record: Record = from_yaml(&format!("the annotation {RECORD_ANNOTATION} of {name}"), record)?;
-        let (options, spec) = (&mut record.options, set.map_or(&Value::Null, |set| &set["spec"]));
+        let options = &mut record.options;
+        let spec = set.map_or(&Value::Null, |set| &set["spec"]);
         let replicas = spec["replicas"].as_u64().and_then(|replicas| u32::try_from(replicas).ok());
         options.replicas = replicas.filter(|replicas| *replicas > 0).or(options.replicas);
         let claim = &spec["volumeClaimTemplates"][0]["spec"];
@@ -58,6 +59,11 @@ impl Existing {
     /// Returns the name of its template.
     pub fn app(&self) -> &str {
         &self.record.app
+    }
+
+    /// Returns its current options.
+    pub fn options(&self) -> &Options {
+        &self.record.options
     }
 
     /// Returns the number of members.

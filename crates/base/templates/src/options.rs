@@ -33,6 +33,9 @@ pub struct Options {
     pub image: Option<String>,
     /// The type of the Service for writes.
     pub service_type: Option<String>,
+    /// The address ranges of the clients that a LoadBalancer accepts; empty for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_ranges: Option<Vec<String>>,
     /// The issuer of the certificate: `stead` or `cert-manager`.
     pub tls: Option<String>,
     /// Further names and addresses for the certificate.
@@ -49,10 +52,11 @@ pub struct Options {
 impl Options {
     fn defaults(definition: &Definition, exists: bool) -> Self {
         let parameters = definition.parameters.iter().map(|(key, parameter)| {
-            (
-                key.clone(),
-                parameter.existing.as_ref().filter(|_| exists).unwrap_or(&parameter.default).clone(),
-            )
+            let value = match &parameter.existing {
+                Some(value) if exists => value,
+                _ => &parameter.default,
+            };
+            (key.clone(), value.clone())
         });
         Self {
             replicas: definition.replicas.as_ref().map(|limits| limits.default),
@@ -79,6 +83,7 @@ impl Options {
             storage_class: self.storage_class.or(fallback.storage_class),
             image: self.image.or(fallback.image),
             service_type: self.service_type.or(fallback.service_type),
+            source_ranges: self.source_ranges.or(fallback.source_ranges),
             tls: self.tls.or(fallback.tls),
             hosts: self.hosts.or(fallback.hosts),
             parameters: fallback.parameters.into_iter().chain(self.parameters).collect(),
@@ -125,6 +130,7 @@ impl Options {
             "storage_class": text(&options.storage_class),
             "image": text(&options.image),
             "service_type": options.service_type,
+            "source_ranges": options.source_ranges.as_deref().unwrap_or_default(),
             "tls": options.tls,
             "hosts": options.hosts.as_deref().unwrap_or_default(),
             "params": options.parameter_variables(),
@@ -146,6 +152,7 @@ impl Options {
             ("--replicas", self.replicas.is_some() && definition.replicas.is_none()),
             ("--size", self.size.is_some() && definition.size.is_none()),
             ("--storage-class", self.storage_class.is_some() && definition.size.is_none()),
+            ("--expose-to", self.source_ranges.is_some() && is_addon),
             ("--expose", self.service_type.is_some() && is_addon),
             ("--tls", self.tls.is_some() && is_addon),
             ("--host", self.hosts.is_some() && is_addon),
@@ -172,6 +179,19 @@ impl Options {
         check("--image", &self.image, is_image, "use the form REGISTRY/NAME:TAG")?;
         let is_type = |kind: &str| matches!(kind, "ClusterIP" | "LoadBalancer" | "NodePort");
         check("--expose", &self.service_type, is_type, "use LoadBalancer, NodePort or none")?;
+        for range in self.source_ranges.iter().flatten() {
+            if apimachinery::cidr::parse_strict(range).is_none() {
+                return Err(Error::invalid(
+                    "--expose-to",
+                    range,
+                    "use a range such as 192.0.2.0/24 or 192.0.2.7/32",
+                ));
+            }
+            if text(&self.service_type) == "NodePort" {
+                let reason = "a NodePort accepts every client: omit --expose=NodePort, or add --expose-to=''";
+                return Err(Error::invalid("--expose-to", range, reason));
+            }
+        }
         check(
             "--tls",
             &self.tls,

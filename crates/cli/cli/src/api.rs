@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use apimachinery::size::format_bytes;
 use bytes::BytesMut;
-use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT, WARNING};
-use http::{Method, Request, Response};
+use http::header::{ACCEPT, CONNECTION, CONTENT_TYPE, UPGRADE, USER_AGENT, WARNING};
+use http::{Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use kube::client::Body;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -160,6 +162,22 @@ impl Api {
         }
         let code = response.status().as_u16();
         Err(Error::from_status(code, &self.collect(response).await?))
+    }
+
+    /// Posts to `url`, and upgrades the connection to `protocol`.
+    pub(crate) async fn upgrade(&self, url: &Url, protocol: &str) -> Result<TokioIo<Upgraded>, Error> {
+        let request = Request::post(url.as_str())
+            .header(USER_AGENT, CLIENT_USER_AGENT)
+            .header(CONNECTION, "Upgrade")
+            .header(UPGRADE, protocol)
+            .body(Body::empty())
+            .map_err(|e| Error::plain(format!("cannot build the request for {}: {e}", url.as_str())))?;
+        let response = self.client.send(request).await.map_err(|e| self.unreachable(&e))?;
+        let code = response.status();
+        if code != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(Error::from_status(code.as_u16(), &self.collect(response).await?));
+        }
+        Ok(TokioIo::new(hyper::upgrade::on(response).await.map_err(|e| self.unreachable(&e))?))
     }
 
     async fn collect(&self, response: Response<Body>) -> Result<Vec<u8>, Error> {

@@ -27,6 +27,7 @@ mod follow;
 mod gateway;
 pub mod help;
 pub mod image;
+mod local_files;
 mod log_line;
 mod manifests;
 mod manual;
@@ -40,6 +41,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 mod text;
+mod time;
 mod timeline;
 mod verbs;
 
@@ -114,7 +116,10 @@ pub fn run_hidden_command(args: &[OsString], program: impl FnOnce() -> clap::Com
         let _ = io::stdout().write_all(completions.as_bytes());
         return Some(ExitCode::SUCCESS);
     }
-    let dir = rest.first().filter(|_| arg == MANUAL_COMMAND)?;
+    if arg != MANUAL_COMMAND {
+        return None;
+    }
+    let dir = rest.first()?;
     if let Err(error) = manual::write(program(), Path::new(dir)) {
         eprintln!("error: cannot write man pages into {}: {error}", dir.display());
         return Some(ExitCode::FAILURE);

@@ -19,8 +19,8 @@ const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-contai
 /// The lists of a pod's containers, in the order that they run.
 const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
-/// Returns the named pod, or the pods selected by a reference such as `sts/web` or `svc/web`. Running and ready pods
-/// come first.
+/// Returns the named pod, or the pods selected by a reference such as `sts/web` or `svc/web`. A name that no pod has
+/// can be that of a workload. Running and ready pods come first.
 ///
 /// # Errors
 ///
@@ -28,8 +28,14 @@ const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralCo
 pub(crate) async fn resolve_pods(session: &Session, reference: &str) -> Result<Vec<Value>, Error> {
     let (kind, name) = reference.split_once('/').unwrap_or(("pod", reference));
     let resource = session.resource(kind).await?;
-    let target = ObjectQuery::named(resource, &session.namespace, name);
-    let object = session.api.get(&target.url(&Filters::default())).await?;
+    let mut target = ObjectQuery::named(resource, &session.namespace, name);
+    let object = match session.api.get(&target.url(&Filters::default())).await {
+        Err(error) if error.is_not_found() && name == reference => {
+            target = selection::find_workload(session, name).await?.ok_or(error)?;
+            session.api.get(&target.url(&Filters::default())).await?
+        }
+        response => response?,
+    };
     if target.resource.kind == "Pod" {
         return Ok(vec![object]);
     }

@@ -12,6 +12,8 @@ use crate::session::Session;
 
 /// The category that expands to several kinds.
 const ALL_CATEGORY: &str = "all";
+/// The types that a name alone can have.
+const WORKLOAD_TYPES: [&str; 3] = ["sts", "deploy", "ds"];
 
 /// Flags that narrow down the objects of a kind.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -50,7 +52,7 @@ impl ObjectQuery {
         match &self.name {
             Some(name) => self.resource.url(&self.namespace, name),
             None => {
-                let namespace = Some(self.namespace.as_str()).filter(|_| !filters.all_namespaces);
+                let namespace = (!filters.all_namespaces).then_some(self.namespace.as_str());
                 self.resource
                     .collection(namespace)
                     .with("labelSelector", &filters.selector)
@@ -101,12 +103,54 @@ pub(crate) struct Selection {
     pub(crate) many_kinds: bool,
 }
 
+/// Like [`select_with_type`], but a single word that is no type can be the name of a workload.
+///
+/// # Errors
+///
+/// Also fails if several workloads have that name.
+pub(crate) async fn select(session: &Session, args: &[String], files: &Files) -> Result<Selection, Error> {
+    match (select_with_type(session, args, files).await, args) {
+        (Err(error @ Error::Plain(_)), [word]) if !files.is_given() => {
+            let query = find_workload(session, word).await?.ok_or(error)?;
+            Ok(Selection { queries: vec![query], many_kinds: false })
+        }
+        (result, _) => result,
+    }
+}
+
+/// Returns the only workload with this name.
+///
+/// # Errors
+///
+/// Fails if there are several.
+pub(crate) async fn find_workload(session: &Session, name: &str) -> Result<Option<ObjectQuery>, Error> {
+    if apimachinery::names::dns1123_subdomain(name).is_err() {
+        return Ok(None);
+    }
+    let mut found = Vec::new();
+    for kind in WORKLOAD_TYPES {
+        let query = ObjectQuery::named(session.resource(kind).await?, &session.namespace, name);
+        if session.api.quiet().get(&query.url(&Filters::default())).await.is_ok() {
+            found.push((format!("{kind}/{name}"), query));
+        }
+    }
+    if found.len() > 1 {
+        let arguments = Vec::from_iter(found.into_iter().map(|(argument, _)| argument)).join(" or ");
+        return Err(Error::plain(format!("several workloads are named {name}: write {arguments}")));
+    }
+    Ok(found.pop().map(|(_, query)| query))
+}
+
 /// Parses `TYPE`, `TYPE,TYPE`, `TYPE NAME…` and `TYPE/NAME…`, or selects the objects in files.
 ///
 /// # Errors
 ///
 /// Fails if neither or both of arguments and files are given, or a kind is unknown.
-pub(crate) async fn select(session: &Session, args: &[String], files: &Files) -> Result<Selection, Error> {
+pub(crate) async fn select_with_type(
+    session: &Session,
+    args: &[String],
+    files: &Files,
+) -> Result<Selection, Error> {
     if files.is_given() {
         if !args.is_empty() {
             return Err(Error::plain("name objects or files (-f), not both"));

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::inject::Clock;
-use client::{Clients, Executor, Informers, Recorder, send_json};
 use http::Method;
+use informers::{Clients, Executor, Informers, Recorder, send_json};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use plan_core::identity::object_ref;

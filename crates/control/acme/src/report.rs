@@ -7,7 +7,8 @@ use explain::ingress::{Problem, Reason, Report, ServedCertificate};
 use jiff::Timestamp;
 use plan_core::Key;
 use plan_core::objects::name;
-use registry::ingress::denial_message;
+use plan_core::world::to_value;
+use registry::ingress::{Options, denial_message};
 
 use crate::class::Class;
 use crate::coverage::{Coverage, NO_CERT_MANAGER, rule_hosts};
@@ -18,11 +19,14 @@ use crate::sites::{NO_SPACE, Sites};
 const MAX_PROBLEMS: usize = 20;
 
 pub(crate) fn of_class(class: &Class<'_>, sites: &Sites<'_>, now: Timestamp) -> BTreeMap<Key, Report> {
-    let (mut reports, empty) =
-        (BTreeMap::new(), Report { class: class.name.to_owned(), ..Report::default() });
+    let mut reports = BTreeMap::new();
+    let empty = Report { class: class.name.to_owned(), ..Report::default() };
     for (ingress, reason) in &sites.rejected {
-        let problems =
-            vec![Problem { reason: Reason::NotAccepted, message: format!("it is not served: {reason}") }];
+        let mut message = format!("it is not served: {reason}");
+        if Options::of(&to_value(*ingress)).is_restricted() {
+            message += "; on hosts that its namespace serves, its paths respond with 403";
+        }
+        let problems = vec![Problem { reason: Reason::NotAccepted, message }];
         reports.insert(Key::from_meta(&ingress.metadata), Report { problems, ..empty.clone() });
     }
     let outage = class.outage().map(|message| Problem { reason: Reason::ControllerUnavailable, message });
@@ -44,8 +48,8 @@ pub(crate) fn of_class(class: &Class<'_>, sites: &Sites<'_>, now: Timestamp) -> 
                     None => report.problems.extend(secret_problem(secret, now)),
                 }
             }
-            if let Some(Err(message)) =
-                class.default_certificate.clone().filter(|_| report.certificates.is_empty())
+            if report.certificates.is_empty()
+                && let Some(Err(message)) = class.default_certificate.clone()
             {
                 report.problems.push(Problem { reason: Reason::SecretUnusable, message });
             }
@@ -60,11 +64,17 @@ pub(crate) fn of_class(class: &Class<'_>, sites: &Sites<'_>, now: Timestamp) -> 
 
 fn route_problems(sites: &Sites<'_>, routes: &Routes) -> Vec<Problem> {
     let denials = routes.denials.iter().map(|reason| (Reason::AccessDenied, denial_message(reason)));
+    let users = routes.unusable_users.iter().map(|message| (Reason::AccessDenied, message.clone()));
     let errors = routes.errors.iter().map(|message| (Reason::InvalidBackend, message.clone()));
     let unlisted = (sites.has_unlisted_hosts && routes.has_rule_without_host).then(|| {
         (Reason::NotAccepted, format!("its rules without a host get no requests for other names: {NO_SPACE}"))
     });
-    denials.chain(errors).chain(unlisted).map(|(reason, message)| Problem { reason, message }).collect()
+    denials
+        .chain(users)
+        .chain(errors)
+        .chain(unlisted)
+        .map(|(reason, message)| Problem { reason, message })
+        .collect()
 }
 
 fn served_certificate(secret: &Coverage) -> Option<ServedCertificate> {

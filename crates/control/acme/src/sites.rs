@@ -10,7 +10,7 @@ use registry::ingress::{self, CANARY_MESSAGE, Options, covers};
 use crate::claims::{Claim, Claims, Space};
 use crate::class::Class;
 use crate::coverage::{self, Coverage, hosts};
-use crate::routes::{self, OwnHosts, Routes, file};
+use crate::routes::{self, OwnHosts, Routes, file, guards};
 use crate::separation::Certificates;
 
 /// The space for all namespaces in Traefik's Secret, which holds 1 MiB.
@@ -31,6 +31,7 @@ pub(crate) struct Site<'w> {
     namespace: &'w str,
     pub(crate) ingresses: Vec<(&'w Ingress, Routes)>,
     pub(crate) secrets: Vec<Coverage>,
+    guards: Option<Routes>,
 }
 
 /// The Ingresses of a class.
@@ -48,8 +49,10 @@ pub(crate) struct Sites<'w> {
 
 impl<'w> Sites<'w> {
     pub(crate) fn of(class: &Class<'w>) -> Self {
-        let (mut sites, stored) = (Self::default(), Claims::stored(class));
-        let (has_claims, claims) = (stored.is_some(), stored.unwrap_or_default());
+        let mut sites = Self::default();
+        let stored = Claims::stored(class);
+        let has_claims = stored.is_some();
+        let claims = stored.unwrap_or_default();
         let mut accepted = sites.accept(class);
         let mut secrets = sites.separate(class, &mut accepted, &claims);
         let mut candidates = Vec::new();
@@ -57,7 +60,8 @@ impl<'w> Sites<'w> {
             let secrets = Vec::from_iter(secrets.extract_if(.., |secret| secret.key.namespace == namespace));
             let mut own = OwnHosts::of(&ingresses);
             let routed = ingresses.into_iter().map(|one| (one, Routes::of(class, one, &secrets, &mut own)));
-            let site = Site { namespace, ingresses: routed.collect(), secrets };
+            let mut site = Site { namespace, ingresses: routed.collect(), secrets, guards: None };
+            site.update_guards(class);
             let size = site.size();
             candidates.push((claims.bytes(namespace).min(size), size, site));
         }
@@ -68,7 +72,14 @@ impl<'w> Sites<'w> {
         let mut space = Space::new(MAX_BYTES.saturating_sub(default.sum()), reserved, has_claims);
         for (reserved, size, mut site) in candidates {
             let allowance = space.allowance(reserved);
-            let used = if size > allowance { sites.shrink(&mut site, allowance) } else { size };
+            let mut used = size;
+            // Rejecting a restricted Ingress adds guards. If even those do not fit, the public one goes too.
+            while used > allowance && !site.ingresses.is_empty() {
+                let guards = site.guards.as_ref().map_or(0, Routes::size);
+                let without_guards = sites.shrink(&mut site, allowance.saturating_sub(guards));
+                site.update_guards(class);
+                used = without_guards + site.guards.as_ref().map_or(0, Routes::size);
+            }
             let claim = Claim { bytes: space.take(reserved, used), names: site.names() };
             sites.claims.0.extend((used > 0).then(|| (site.namespace.to_owned(), claim)));
             sites.served.push(site);
@@ -94,9 +105,11 @@ impl<'w> Sites<'w> {
         let classes = Vec::from_iter(&classes);
         let mut all = Vec::from_iter(class.world.ingresses.iter().map(|one| &**one));
         all.sort_by_key(|one| one.metadata.creation_timestamp.as_ref().map(|time| time.0));
-        let (mut accepted, mut owners) = (ByNamespace::new(), BTreeMap::<String, &str>::new());
+        let mut accepted = ByNamespace::new();
+        let mut owners = BTreeMap::<String, &str>::new();
         for one in all {
-            let (value, ns) = (to_value(one), namespace(&one.metadata));
+            let value = to_value(one);
+            let ns = namespace(&one.metadata);
             if ingress::managed_class(&value, &classes) != Some(class.name) {
                 continue;
             }
@@ -129,7 +142,8 @@ impl<'w> Sites<'w> {
         let cover = |accepted: &ByNamespace<'_>| {
             Vec::from_iter(accepted.iter().flat_map(|(ns, all)| coverage::of_namespace(class, ns, all)))
         };
-        let (mut secrets, count) = (cover(accepted), self.rejected.len());
+        let mut secrets = cover(accepted);
+        let count = self.rejected.len();
         let certificates = Certificates::new(&secrets, claims);
         for ingresses in accepted.values_mut() {
             ingresses.retain(|one| {
@@ -154,7 +168,8 @@ impl<'w> Sites<'w> {
 
     /// Rejects the Ingresses of a site that do not fit after the older ones, and returns the remaining size.
     fn shrink(&mut self, site: &mut Site<'w>, allowance: usize) -> usize {
-        let (mut used, mut kept) = (0, BTreeSet::new());
+        let mut used = 0;
+        let mut kept = BTreeSet::new();
         site.ingresses.retain(|(one, routes)| {
             let name = plan_core::objects::name(&one.metadata);
             let added =
@@ -175,7 +190,8 @@ impl<'w> Sites<'w> {
     }
 
     pub(crate) fn routes(&self) -> impl Iterator<Item = &Routes> {
-        self.served.iter().flat_map(|site| &site.ingresses).map(|(_, routes)| routes).chain(&self.fallbacks)
+        let served = self.served.iter().flat_map(|site| &site.ingresses).map(|(_, routes)| routes);
+        served.chain(self.served.iter().flat_map(|site| &site.guards)).chain(&self.fallbacks)
     }
 
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &Coverage> {
@@ -198,9 +214,17 @@ impl<'w> Sites<'w> {
 }
 
 impl Site<'_> {
+    fn update_guards(&mut self, class: &Class<'_>) {
+        let served = Vec::from_iter(self.ingresses.iter().map(|(one, _)| *one));
+        self.guards = guards::of_namespace(class.world, self.namespace, &served);
+    }
+
     fn size(&self) -> usize {
         let ingresses = self.ingresses.iter().map(|(one, routes)| ingress_size(one, routes));
-        ingresses.chain(self.secrets.iter().map(secret_size)).sum()
+        ingresses
+            .chain(self.secrets.iter().map(secret_size))
+            .chain(self.guards.iter().map(Routes::size))
+            .sum()
     }
 
     fn names(&self) -> BTreeSet<String> {

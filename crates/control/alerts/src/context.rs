@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Clients, Informers};
 use explain::measurements::Measurements;
 use futures::future::BoxFuture;
+use informers::{Clients, Informers};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use plan_core::Object;

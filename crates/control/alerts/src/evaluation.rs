@@ -6,22 +6,21 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::{Informers, send_json};
 use explain::Cause;
 use explain::measurements::Measurements;
-use explain::warnings::{Evaluation, Evaluator, Inputs, LogRequest, Warning};
+use explain::warnings::{Evaluation, Evaluator, Inputs, LogRequest, Observation, Warning};
 use futures::future::join_all;
 use futures::{AsyncReadExt, FutureExt};
 use http::{Method, Request};
+use informers::{Informers, send_json};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
-use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use plan_core::{Object, World};
-use planner::alert::{AlertSpec, AlertState, AlertSubject};
+use planner::alert::{Alert, AlertSpec, AlertState, AlertSubject};
 use serde_json::Value;
 use storage_plan::backup::SYSTEM_NAMESPACE;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
@@ -48,19 +47,26 @@ const MAX_SUMMARY_BYTES: usize = 500;
 const MAX_DESCRIPTION_BYTES: usize = 8 << 10;
 
 pub(crate) struct EvaluationLoop {
-    /// Locked after the world and the tracker.
     evaluator: Arc<Mutex<Evaluator>>,
+    /// The observations since the last evaluation. The informers' listener must not wait for the evaluator.
+    observations: Arc<parking_lot::Mutex<Vec<Observation>>>,
     world_changed: Arc<Notify>,
     measurements: watch::Receiver<Arc<Measurements>>,
 }
 
 impl EvaluationLoop {
     pub(crate) fn new(informers: &Informers, measurements: watch::Receiver<Arc<Measurements>>) -> Self {
-        let this = Self { evaluator: Arc::default(), world_changed: Arc::default(), measurements };
-        let (evaluator, changed) = (Arc::clone(&this.evaluator), Arc::clone(&this.world_changed));
+        let this = Self {
+            evaluator: Arc::default(),
+            observations: Arc::default(),
+            world_changed: Arc::default(),
+            measurements,
+        };
+        let observations = Arc::clone(&this.observations);
+        let changed = Arc::clone(&this.world_changed);
         informers.on_change(move |world, change| {
             if !matches!(change.new, Some(Object::Lease(_) | Object::Alert(_) | Object::Partial(_))) {
-                evaluator.lock().observe(world, change);
+                observations.lock().extend(Observation::of(world, change));
                 changed.notify_one();
             }
         });
@@ -83,7 +89,7 @@ impl EvaluationLoop {
         let mut events = Vec::new();
         add_events(cx, "events?fieldSelector=involvedObject.apiVersion%3Dbatch%2Fv1&", &mut events).await;
         loop {
-            let round = AssertUnwindSafe(self.round(cx, &std::mem::take(&mut events))).catch_unwind().await;
+            let round = AssertUnwindSafe(self.round(cx, std::mem::take(&mut events))).catch_unwind().await;
             let cost = round
                 .inspect_err(|_| tracing::error!("the evaluation of alerts panicked"))
                 .unwrap_or_default();
@@ -102,9 +108,9 @@ impl EvaluationLoop {
     }
 
     /// Updates the tracker, and returns the duration of one evaluation.
-    async fn round(&self, cx: &Context, events: &[Event]) -> Duration {
+    async fn round(&self, cx: &Context, events: Vec<Event>) -> Duration {
         let started = Instant::now();
-        let Evaluation { warnings, unchanged } = self.evaluate(cx, events);
+        let Evaluation { warnings, unchanged } = self.evaluate(cx, events).await;
         let problems: Vec<Problem> =
             warnings.iter().map(|warning| problem(&cx.informers.world(), warning)).collect();
         let keys = cx.tracker.lock().observe(&problems, &unchanged, cx.now());
@@ -114,7 +120,8 @@ impl EvaluationLoop {
         let (due, problems): (Vec<&Warning>, Vec<&Problem>) = due.take(MAX_EXPLAINED).unzip();
         if !due.is_empty() {
             let explained = self.explain(cx, &due).await;
-            let (world, mut tracker) = (cx.informers.world(), cx.tracker.lock());
+            let world = cx.informers.world();
+            let mut tracker = cx.tracker.lock();
             for (warning, observed) in due.into_iter().zip(problems) {
                 if let Some(warning) = explained.iter().find(|other| other.key == warning.key) {
                     tracker.fire(observed, problem(&world, warning), cx.now());
@@ -126,15 +133,26 @@ impl EvaluationLoop {
         cost
     }
 
-    fn evaluate(&self, cx: &Context, events: &[Event]) -> Evaluation {
+    async fn evaluate(&self, cx: &Context, events: Vec<Event>) -> Evaluation {
+        let mut evaluator = Arc::clone(&self.evaluator).lock_owned().await;
+        // These are taken before the snapshot, so that none is newer than the world that is evaluated.
+        let observations = std::mem::take(&mut *self.observations.lock());
+        observations.into_iter().for_each(|observation| evaluator.observe(observation));
         let measurements = Arc::clone(&self.measurements.borrow());
-        let (world, tracker) = (cx.informers.world(), cx.tracker.lock());
-        let firing: Vec<_> =
-            tracker.published().filter(|alert| alert.status.state == AlertState::Firing).collect();
-        let (delay, now) = (cx.config.delay.try_into().unwrap_or_default(), Timestamp::now());
-        let inputs =
-            Inputs { world: &world, events, measurements: &measurements, firing: &firing, delay, now };
-        self.evaluator.lock().evaluate(&inputs)
+        let is_firing = |alert: &&Alert| alert.status.state == AlertState::Firing;
+        let firing: Vec<Alert> = cx.tracker.lock().published().filter(is_firing).cloned().collect();
+        let delay = cx.config.delay.try_into().unwrap_or_default();
+        let evaluate = move |world: &World| {
+            evaluator.evaluate(&Inputs {
+                world,
+                events: &events,
+                measurements: &measurements,
+                firing: &Vec::from_iter(&firing),
+                delay,
+                now: Timestamp::now(),
+            })
+        };
+        cx.informers.scan(evaluate).await
     }
 
     /// Evaluates again, with the events and logs that concern `warnings`.
@@ -153,7 +171,7 @@ impl EvaluationLoop {
             add_events(cx, &format!("namespaces/{namespace}/events?"), &mut events).await;
         }
         join_all(logs).await;
-        self.evaluate(cx, &events).warnings
+        self.evaluate(cx, events).await.warnings
     }
 
     /// Passes a log to the evaluator. An unreadable log only shortens the explanation.
@@ -166,7 +184,7 @@ impl EvaluationLoop {
             Some(log)
         };
         if let Ok(Some(log)) = timeout(LOG_TIMEOUT, read).await {
-            self.evaluator.lock().add_log(request, &String::from_utf8_lossy(&log));
+            self.evaluator.lock().await.add_log(request, &String::from_utf8_lossy(&log));
         }
     }
 }
@@ -200,6 +218,7 @@ fn problem(world: &World, warning: &Warning) -> Problem {
     Problem {
         spec: spec(warning),
         is_immediate: warning.is_immediate,
+        percent: warning.percent,
         is_measured: warning.name.is_measured(),
         covered_by: warning.covered_by.as_ref().map(|cause| cause.name.clone()),
         has_own_receivers: namespace != SYSTEM_NAMESPACE
@@ -224,6 +243,7 @@ fn spec(warning: &Warning) -> AlertSpec {
     chain.causes.iter_mut().for_each(escape_arrows);
     let is_intact = |command: &&str| printable(command, MAX_DESCRIPTION_BYTES) == *command;
     AlertSpec {
+        advisory: warning.is_advisory,
         alert_name: warning.name.to_string(),
         key: warning.key.name.clone(),
         severity: warning.severity,

@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use client::{collection_in, send_json};
 use codec::Codec;
 use explain::warnings::{Evaluator, Evidence};
 use http::Method;
+use informers::{collection_in, send_json};
 use k8s_openapi::api::core::v1::Event;
-use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use plan_core::world::strip_group;
 use plan_core::{KindName, World};
 use serde_json::Value;
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
@@ -27,7 +27,8 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Keeps the evaluator's evidence current. Never returns.
 pub(crate) async fn run(cx: &Context, evaluator: &Mutex<Evaluator>) {
-    let (mut evidence, mut versions) = (Evidence::default(), BTreeMap::new());
+    let mut evidence = Evidence::default();
+    let mut versions = BTreeMap::new();
     loop {
         if let Some(events) = read_events(cx).await {
             evidence.set_events(events);
@@ -43,7 +44,7 @@ pub(crate) async fn run(cx: &Context, evaluator: &Mutex<Evaluator>) {
                 versions.insert(kind, version);
             }
         }
-        evaluator.lock().set_evidence(evidence.clone());
+        evaluator.lock().await.set_evidence(evidence.clone());
         sleep(cx.config.delay.max(MIN_INTERVAL)).await;
     }
 }
@@ -75,7 +76,8 @@ async fn list<T>(
     query: &str,
     extract: impl Fn(&Value) -> Option<T>,
 ) -> Option<Vec<T>> {
-    let (mut items, mut token) = (Vec::new(), String::new());
+    let mut items = Vec::new();
+    let mut token = String::new();
     loop {
         let url = format!("{path}?limit={PAGE_SIZE}{query}{token}");
         let page =

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use backoff::Backoff;
-use client::{Part, collection_path, object_path, send_json};
 use http::Method;
+use informers::{Part, collection_path, object_path, send_json};
 use plan_core::World;
 use plan_core::identity::object_ref;
 use plan_core::objects::{annotation, is_terminating, name, namespace, uid};

@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use explain::warnings::{Evaluator, Protection, Subject};
 use jiff::Timestamp;
-use parking_lot::Mutex;
-use plan_core::World;
 use risks::{Advice, Level, Report, Scope};
+use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
@@ -21,24 +20,18 @@ const IDLE_FACTOR: u32 = 20;
 pub(crate) async fn run(cx: &Context, evaluator: &Mutex<Evaluator>) {
     loop {
         let started = Instant::now();
-        let report = match snapshot(cx) {
-            Some(world) => {
-                spawn_blocking(move || risks::survey(&world, Scope::default(), Timestamp::now())).await
-            }
-            None => Ok(Report::default()),
+        let world = cx.informers.snapshot();
+        let predict = move || match risks::may_alert(&world) {
+            true => risks::survey(&world, Scope::default(), Timestamp::now()),
+            false => Report::default(),
         };
+        let report = spawn_blocking(predict).await;
         match report {
-            Ok(report) => evaluator.lock().set_protection(protection(&report)),
+            Ok(report) => evaluator.lock().await.set_protection(protection(&report)),
             Err(error) => tracing::error!("cannot predict risks: {error}"),
         }
         sleep((cx.config.delay / 2).max(MIN_INTERVAL).max(started.elapsed() * IDLE_FACTOR)).await;
     }
-}
-
-/// Copies the world, unless it has no protection that could be lost.
-fn snapshot(cx: &Context) -> Option<World> {
-    let world = cx.informers.world();
-    risks::may_alert(&world).then(|| World::clone(&world))
 }
 
 fn protection(report: &Report) -> BTreeMap<Subject, Protection> {

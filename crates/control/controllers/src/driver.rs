@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use apimachinery::inject::Clock;
 use backoff::Backoff;
-use client::{Clients, ExecuteError, Executor, Informers, Recorder};
 use futures::FutureExt;
+use informers::{Clients, ExecuteError, Executor, Informers, Recorder};
 use jiff::SignedDuration;
 use parking_lot::Mutex;
 use plan_core::scheduling::SCHEDULER_NAME;
@@ -17,6 +17,7 @@ use plan_core::{Key, Object, Planner, RejectedWrite, World};
 use planner::fencing::Fencing;
 use planner::resource_quota::namespace_to_retry;
 use tokio::sync::watch;
+use tokio::task::coop::consume_budget;
 
 use crate::fencing;
 use crate::metrics::Metrics;
@@ -75,7 +76,8 @@ pub async fn run(
             metrics: Arc::clone(metrics),
         });
         controller.listen();
-        let (steps, stepped) = (informers.clock_steps(), Arc::clone(&controller));
+        let steps = informers.clock_steps();
+        let stepped = Arc::clone(&controller);
         tasks.spawn(async move { stepped.replan_after(steps).await });
         for _ in 0..WORKERS {
             let controller = Arc::clone(&controller);
@@ -103,15 +105,15 @@ impl Controller {
                     .for_each(|namespace| controller.retry_namespace(namespace));
             }
         });
-        let world = self.informers.world();
+        let world = self.informers.snapshot();
         self.enqueue(&world, &world.objects());
     }
 
-    /// Queues every key after each clock step, which invalidates the delays that plans requested.
+    /// Queues the keys again after each clock step, which invalidates the delays that plans requested.
     async fn replan_after(&self, mut steps: watch::Receiver<SignedDuration>) {
         while steps.changed().await.is_ok() {
-            let world = self.informers.world();
-            self.enqueue(&world, &world.objects());
+            let world = self.informers.snapshot();
+            self.enqueue(&world, &world.unsettled_objects());
         }
     }
 
@@ -146,6 +148,8 @@ impl Controller {
             }
             self.metrics.record_duration(self.planner.name(), started.elapsed());
             self.queue.done(&key);
+            // Plans without writes never wait, so a long queue would keep other tasks from this thread.
+            consume_budget().await;
         }
     }
 

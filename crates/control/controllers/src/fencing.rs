@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::inject::Clock;
-use client::{Executor, Informers, Witnesses};
 use futures::StreamExt;
 use futures::future::join_all;
+use informers::{Executor, Informers, Witnesses};
 use jiff::SignedDuration;
 use parking_lot::Mutex;
 use plan_core::fencing::contacts::should_withhold;

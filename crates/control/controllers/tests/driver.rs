@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicI64, AtomicU32, Ordering};
 use std::time::Duration;
 
 use apimachinery::inject::Clock;
-use client::{Clients, Informers};
 use http::{Method, Request, Response};
 use http_body_util::Full;
+use informers::{Clients, Informers};
 use jiff::{SignedDuration, Timestamp};
 use kube::Client;
 use kube::client::Body;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use client::Informers;
 use futures::future::join_all;
+use informers::Informers;
 use node_rpc::{receive, send};
 use plan_core::nodes::SERVER;
 use plan_core::{Object, World};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use apimachinery::inject::Clock;
-use client::{Clients, Executor, Informers, Recorder};
+use informers::{Clients, Executor, Informers, Recorder};
 use jiff::Timestamp;
 use plan_core::{EventType, ObjectRef, World};
 use serde_json::{Value, json};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use client::Executor;
 use futures::FutureExt;
+use informers::Executor;
 use plan_core::identity::object_ref;
 use plan_core::{Plan, World};
 use storage_plan::operation::{HasStatus, Next, Operation, Reason, Streak};
@@ -45,6 +45,9 @@ pub(crate) trait Execute: Operation {
         false
     }
 
+    /// Logs the decisions that the status has recorded since `previous`.
+    fn log_decisions(&self, _previous: &Self) {}
+
     /// Returns the executor of the operation's plans.
     fn executor(cx: &Context) -> &Executor {
         &cx.executor
@@ -56,13 +59,18 @@ pub(crate) async fn drive<O: Execute>(cx: Arc<Context>, object: Arc<O>, cancel: 
     let reference = object_ref(&*object);
     let mut backoff = BACKOFF;
     let driver = Driver { cx, object, cancel, epoch: Instant::now() };
-    let (mut streak, mut cache) = Default::default();
+    let mut streak = Streak::default();
+    let mut cache = O::Cache::default();
+    let mut logged = Arc::clone(&driver.object);
     while let Some((current, next)) = driver.plan() {
         let outcome = tokio::select! {
-            biased;
-            outcome = driver.advance(&current, &next, &mut streak, &mut cache) => outcome,
-            () = driver.cancel.cancelled().then(|()| sleep(CANCEL_TIMEOUT)) => return,
-        };
+        biased;
+        outcome = driver.advance(&current, &next, &mut streak, &mut cache) => outcome,
+        () = driver.cancel.cancelled().then(|()| sleep(CANCEL_TIMEOUT)) => return, };
+        if let Some(latest) = driver.latest() {
+            latest.log_decisions(&logged);
+            logged = latest;
+        }
         match outcome {
             Err(error) if !driver.cancel.is_cancelled() => {
                 tracing::warn!(
@@ -86,6 +94,10 @@ struct Driver<O> {
 }
 
 impl<O: Execute> Driver<O> {
+    fn latest(&self) -> Option<Arc<O>> {
+        self.object.latest(&self.cx.informers.world()).cloned()
+    }
+
     fn unfinished<'w>(&self, world: &'w World) -> Option<&'w Arc<O>> {
         self.object.latest(world).filter(|current| current.has_work() && !self.cancel.is_cancelled())
     }

@@ -23,7 +23,7 @@ pub enum Error {
     #[error("{}", api_message(.0))]
     Api(#[from] kube::Error),
     #[error(transparent)]
-    Write(#[from] client::ExecuteError),
+    Write(#[from] informers::ExecuteError),
     #[error(transparent)]
     Connection(#[from] std::io::Error),
     #[error(transparent)]

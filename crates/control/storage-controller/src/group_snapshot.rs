@@ -7,12 +7,13 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use node_rpc::{receive, send, services};
+use plan_core::identity::object_ref;
 use plan_core::objects::namespace;
 use plan_core::snapshots::types::VolumeSnapshotStatus;
 use plan_core::{Action, Plan};
 use serde_json::Value;
 use storage_plan::backup::Phase;
-use storage_plan::group::snapshot::{record_versions, sources};
+use storage_plan::group::snapshot::{record_versions, sources_of};
 use storage_plan::group::{GroupSnapshot, GroupSnapshotExt};
 use storage_plan::operation::group_snapshot::complete;
 use tokio::time::timeout;
@@ -22,7 +23,7 @@ use tunnel::service::ServiceStream;
 
 use crate::driver::Execute;
 use crate::freeze::freeze;
-use crate::{Context, Error, Result, saved_objects};
+use crate::{Context, Error, Result, operator_state, saved_objects};
 
 /// The time for the result of a step to appear in a VolumeSnapshot's status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -72,11 +73,13 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
     let time = cx.now();
     release(&mut copies, Stage::CaughtUp).await?;
     wait_for_stage(&mut copies, Stage::Captured).await?;
-    let objects = saved_objects::capture(&cx.informers.world(), group, number, time);
+    let objects = saved_objects::capture(&cx.informers.world(), group, time);
     let duration = frozen.thaw().await?;
     // A restore that began meanwhile may have exchanged some of the volumes.
-    sources(&cx.informers.world(), namespace, group.workload()).map_err(Error::Rejected)?;
+    sources_of(&cx.informers.world(), group).map_err(Error::Rejected)?;
     release(&mut copies, Stage::Captured).await?;
+    let state =
+        operator_state::read(cx, namespace, &claims.iter().map(|(_, claim)| &**claim).collect()).await;
     let mut versions = BTreeMap::new();
     for mut copy in copies {
         // The node sends this once the copy is on disk. One of release 0.2 only closes the stream.
@@ -87,8 +90,9 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
             .await?;
     }
     if let Some((revision, objects)) = objects {
-        saved_objects::store(cx, group, revision, objects).await?;
+        saved_objects::store(cx, group, number, revision, objects).await?;
     }
+    operator_state::store(cx, &state, object_ref(&**group)).await?;
     cx.executor.execute_action(&record_versions(group, &versions)).await?;
     Ok(complete(&cx.latest(group), time, duration, cx.now()))
 }

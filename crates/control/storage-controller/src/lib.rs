@@ -1,5 +1,5 @@
 //! Runs the operations of `stead.dev/v1` in the leader: backups, restores, snapshots of groups, maintenance, volume
-//! moves and standby copies.
+//! moves, standby copies, and the [`protection`] that sets them up.
 //!
 //! Each unfinished object has one task (`driver`), which records its progress in the object's status, so that
 //! the next leader can resume it. The decisions are in `storage-plan`, and the repository format is in `restic-repo`.
@@ -13,17 +13,22 @@ mod context;
 mod copies;
 mod csi;
 mod data;
+mod decisions;
 mod driver;
 mod error;
+mod files;
 mod freeze;
 mod group_snapshot;
 pub mod layout;
 pub mod maintenance;
 mod metrics;
 mod operations;
+mod operator_state;
+pub mod protection;
 mod repositories;
 mod restore;
 mod saved_objects;
+mod snapshot_comparison;
 mod volume_moves;
 
 pub use context::{Context, ExportSettings};

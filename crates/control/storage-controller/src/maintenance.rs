@@ -7,13 +7,12 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::quantity::Quantity;
 use plan_core::Plan;
-use plan_core::objects::{label, namespace};
+use plan_core::objects::{annotation, label, name, namespace};
 use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceStatus};
-use storage_plan::backup::{Progress, SCHEDULE_LABEL};
+use storage_plan::backup::{Progress, SCHEDULE_LABEL, check};
 use storage_plan::operation::Reason;
-use storage_plan::operation::maintenance::finish;
+use storage_plan::operation::maintenance::{YIELDING, finish, yields_to_restore};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -35,7 +34,7 @@ impl Execute for BackupMaintenance {
     ) -> Result<Plan> {
         let result = match &self.spec.recover {
             Some(spec) => recover::run(cx, self, spec, cancel).await?,
-            None => attempt(cx, self, cancel).await.map_err(|error| match error.reason() {
+            None => attempt_until_restore(cx, self, cancel).await.map_err(|error| match error.reason() {
                 // The cluster's own operations take turns for as long as they need.
                 Reason::Locked if restic_repo::Lock::is_any_held() => {
                     Error::Classified(Reason::Queued, error.to_string())
@@ -47,6 +46,29 @@ impl Execute for BackupMaintenance {
     }
 }
 
+/// Runs an attempt, and interrupts a prune as soon as a restore needs its repository. That is safe at any step.
+async fn attempt_until_restore(
+    cx: &Context,
+    run: &Arc<BackupMaintenance>,
+    cancel: &CancellationToken,
+) -> Result<BackupMaintenanceStatus> {
+    let interrupt = cancel.child_token();
+    let mut work = Box::pin(attempt(cx, run, &interrupt));
+    tokio::select! {
+        biased;
+        result = &mut work => return result,
+        () = cx.wait_for(|world| yields_to_restore(run, world).then_some(())) => {}
+    }
+    tracing::info!(
+        object.namespace = namespace(&run.metadata),
+        object.name = name(&run.metadata),
+        "interrupting the prune for a restore"
+    );
+    interrupt.cancel();
+    // The prune releases its own lock after its last deletion, so the restore never reads beside it.
+    work.await.map_err(|_| Error::Classified(Reason::Queued, YIELDING.to_owned()))
+}
+
 async fn attempt(
     cx: &Context,
     run: &Arc<BackupMaintenance>,
@@ -54,6 +76,10 @@ async fn attempt(
 ) -> Result<BackupMaintenanceStatus> {
     let opening = cx.open_repository(namespace(&run.metadata), &run.spec.repository);
     let repository = with_progress(cx, run, || (0, 0), opening).await?;
+    let described = cx.find_repository(namespace(&run.metadata), &run.spec.repository)?;
+    if run.spec.list.is_some() && annotation(&run.metadata, check::ANNOTATION).is_some() {
+        with_progress(cx, run, || (0, 0), cx.check_backups(&described, &repository)).await?;
+    }
     let (report, counters) = watch::channel((0, 0));
     let limit = bandwidth_limit(cx, run);
     let started = Instant::now();
@@ -76,7 +102,14 @@ async fn attempt(
     let work = blocking(move || {
         execute(&repository, &object.spec, (&cluster, namespace(&object.metadata)), &clock, &observer)
     });
-    with_progress(cx, run, || *counters.borrow(), work).await
+    let result = with_progress(cx, run, || *counters.borrow(), work).await?;
+    // The operation's own result must not be lost: the next check finds the same.
+    if !run.spec.is_query()
+        && let Err(error) = cx.record_losses(&described, &result, run.spec.verify.is_some()).await
+    {
+        tracing::warn!("cannot record the result with the repository: {error}");
+    }
+    Ok(result)
 }
 
 /// Returns the limit of the run's schedule, in bytes per second.
@@ -84,7 +117,7 @@ fn bandwidth_limit(cx: &Context, run: &BackupMaintenance) -> Option<u64> {
     let world = cx.informers.world();
     let schedule =
         world.backup_schedules.get(namespace(&run.metadata), label(&run.metadata, SCHEDULE_LABEL)?)?;
-    Quantity::parse(&schedule.spec.bandwidth_limit.as_ref()?.0).ok()?.value().try_into().ok()
+    storage_plan::backup::bandwidth_limit(schedule)
 }
 
 /// Awaits `work`, and meanwhile writes the bytes done and the total, or an outage of the repository, to the status.
@@ -106,6 +139,7 @@ async fn with_progress<T>(
                 _ if total > 0 => (String::new(), Some(Progress::new(done, total, elapsed))),
                 _ => return,
             };
+        status.reason = None;
     };
     cx.with_progress(run, work, report).await
 }

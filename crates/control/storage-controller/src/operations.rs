@@ -35,6 +35,7 @@ fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Opt
         Object::BackupRepository(object) => task(cx, object, cancel),
         Object::GroupSnapshot(object) => task(cx, object, cancel),
         Object::Restore(object) => task(cx, object, cancel),
+        Object::SnapshotSchedule(object) => task(cx, object, cancel),
         Object::VolumeMove(object) => task(cx, object, cancel),
         Object::StandbyCopy(copy) => {
             copy.has_work().then(|| volume_moves::run_standby(cx, copy, cancel).boxed())
@@ -47,7 +48,8 @@ fn operation(cx: Arc<Context>, object: Object, cancel: CancellationToken) -> Opt
 pub async fn run(cx: Arc<Context>, stop: CancellationToken) {
     let surveys = stop.run_until_cancelled(volume_moves::run_surveys(&cx).boxed());
     let recording = stop.run_until_cancelled(cx.record_machine().boxed());
-    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys, recording);
+    let images = stop.run_until_cancelled(volume_moves::fetch_for_servers(&cx).boxed());
+    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys, recording, images);
 }
 
 async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
@@ -95,7 +97,7 @@ async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {
 
 fn own_objects(world: &World) -> Vec<Object> {
     let kinds = World::KINDS.iter().filter(|(version, _)| *version == API_VERSION);
-    kinds.flat_map(|kind| world.objects_of_kind(*kind)).collect()
+    kinds.flat_map(|kind| world.unsettled_of_kind(*kind)).collect()
 }
 
 fn find(cx: &Context, reference: &ObjectRef) -> Option<Object> {

@@ -1,5 +1,7 @@
 //! Opens the repository that a BackupRepository describes, and records the result in its status.
 
+mod check;
+
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -32,7 +34,20 @@ impl Execute for BackupRepository {
         (): &mut (),
         _: &CancellationToken,
     ) -> Result<Plan> {
-        cx.open(self).await.map(|_| Plan::default())
+        let opened = cx.open_unrecorded(self).await;
+        // A command that adds a repository waits only until it is open. An earlier failure, however, stays in the
+        // status until the whole check has passed, because it may have been that of the later part.
+        if opened.is_err() || self.status.reason.is_empty() {
+            cx.record_opening(self, opened.as_ref().err()).await?;
+        }
+        if let Err(error) = cx.check_backups(self, &opened?).await {
+            cx.record_opening(self, Some(&error)).await?;
+            return Err(error);
+        }
+        if !self.status.reason.is_empty() {
+            cx.record_opening(self, None).await?;
+        }
+        Ok(cx.latest(self).update(|status| status.check_requested = false))
     }
 }
 
@@ -52,6 +67,12 @@ impl Context {
     }
 
     async fn open(&self, object: &BackupRepository) -> Result<Repository> {
+        let opened = self.open_unrecorded(object).await;
+        self.record_opening(object, opened.as_ref().err()).await?;
+        opened
+    }
+
+    async fn open_unrecorded(&self, object: &BackupRepository) -> Result<Repository> {
         let target = object_ref(object);
         if object.spec.node.is_none() && RepositoryLocation::is_folder(&object.spec.url).unwrap_or(false) {
             // The next leader must use the same directory.
@@ -59,9 +80,15 @@ impl Context {
             let action = Action::Patch { target, patch };
             self.executor.execute_action(&action).await?;
         }
-        let opened = self.open_or_create(object).await;
-        let error = opened.as_ref().err();
+        let repository = self.open_or_create(object).await?.own_only(OBJECTS_PATH);
+        Ok(repository.owned_by(&self.cluster_id()).with_local_dir(&self.data_dir.join("volumes")))
+    }
+
+    async fn record_opening(&self, object: &BackupRepository, error: Option<&Error>) -> Result<()> {
         let record = |status: &mut BackupRepositoryStatus| {
+            // The location may be new, or may have lost backups while it was unavailable.
+            status.check_requested |=
+                status.observed_generation != object.metadata.generation || !status.reason.is_empty();
             status.observed_generation = object.metadata.generation;
             status.initialized |= error.is_none();
             (status.reason, status.message) = error
@@ -72,10 +99,7 @@ impl Context {
         if !object.update(record).actions.is_empty() {
             self.update_status(object, record).await?;
         }
-        Ok(opened?
-            .own_only(OBJECTS_PATH)
-            .owned_by(&self.cluster_id())
-            .with_local_dir(&self.data_dir.join("volumes")))
+        Ok(())
     }
 
     /// A repository is created only once: an unmounted disk looks like an empty directory, and backups would then fill
@@ -133,7 +157,10 @@ impl Context {
         move |message| {
             let executor = executor.clone();
             let reason = Reason::Unavailable.as_str().to_owned();
-            let plan = blank.update(|status| (status.reason, status.message) = (reason, message));
+            let plan = blank.update(|status| {
+                status.reason = reason;
+                status.message = message;
+            });
             runtime.spawn(async move { executor.execute(&plan).await });
         }
     }

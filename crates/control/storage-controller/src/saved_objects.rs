@@ -1,4 +1,4 @@
-//! Saves the objects and images that belong to a snapshot before an update.
+//! Saves the objects and images that belong to a snapshot.
 
 use std::time::Duration;
 
@@ -9,11 +9,12 @@ use node_rpc::images::Resolved;
 use plan_core::identity::object_ref;
 use plan_core::objects::{name, namespace, uid};
 use plan_core::workload::Workload;
-use plan_core::{Action, World};
+use plan_core::{Action, EventType, World};
 use serde_json::Value;
 use storage_plan::group::{GroupSnapshot, SnapshotRevision};
 use storage_plan::restore::adapt::{api_version, kind};
 use storage_plan::update::history;
+use storage_plan::update::record::Record;
 use storage_plan::update::saved::{SavedImage, SavedObjects};
 
 use crate::{Context, Error, ErrorContext, Result};
@@ -21,34 +22,72 @@ use crate::{Context, Error, ErrorContext, Result};
 /// The time for a node to look up an image.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Reads the state at the instant of a snapshot, if the snapshot requests it.
+/// Reads the revision at the instant of a snapshot.
 pub(crate) fn capture(
     world: &World,
     group: &GroupSnapshot,
-    attempt: u32,
     now: Timestamp,
 ) -> Option<(SnapshotRevision, SavedObjects)> {
-    let meta = &group.metadata;
-    let workload =
-        Workload::find(world, namespace(meta), group.workload()).filter(|_| group.spec.before_update)?;
-    let secret_name = format!("{}-{:.5}-{attempt}", name(meta), uid(meta));
-    Some((history::describe(world, workload, secret_name, now)?, SavedObjects::capture(world, workload)))
+    let workload = Workload::find(world, namespace(&group.metadata), group.workload())?;
+    let revision = history::describe(world, workload, String::new(), now)?;
+    let capture =
+        if group.spec.before_update { SavedObjects::capture } else { SavedObjects::capture_current };
+    Some((revision, capture(world, workload)))
 }
 
-/// Adds what the cache lacks, writes the Secret, and records it in the snapshot's status.
+/// Writes the Secret unless the revision already has one, and names it in the snapshot's status.
 pub(crate) async fn store(
     cx: &Context,
     group: &GroupSnapshot,
-    revision: SnapshotRevision,
+    attempt: u32,
+    mut revision: SnapshotRevision,
     mut saved: SavedObjects,
 ) -> Result<()> {
+    let meta = &group.metadata;
+    if group.spec.before_update {
+        revision.secret_name = format!("{}-{:.5}-{attempt}", name(meta), uid(meta));
+        complete(cx, namespace(meta), &mut saved).await?;
+        let secret = Action::Create(saved.to_secret(&revision.secret_name, &object_ref(group)));
+        cx.executor.execute_action(&secret).await.context("cannot save the workload's objects")?;
+    } else {
+        let record = Record::new(group.workload(), saved);
+        revision.secret_name.clone_from(&record.name);
+        store_record(cx, group, record).await?;
+    }
+    cx.update_status(group, |status| status.revision = Some(revision)).await
+}
+
+async fn store_record(cx: &Context, group: &GroupSnapshot, mut record: Record) -> Result<()> {
     let ns = namespace(&group.metadata);
+    if cx.informers.world().secrets.get(ns, &record.name).is_some() {
+        return Ok(());
+    }
+    complete(cx, ns, &mut record.saved).await?;
+    let path = format!("/api/v1/namespaces/{ns}/secrets");
+    match informers::send_json(&cx.client, Method::POST, &path, &record.to_secret(group)).await {
+        Ok(_) => {
+            tracing::debug!("recorded the revision of {ns}/{} in secret/{}", group.workload(), record.name);
+        }
+        Err(kube::Error::Api(status)) if status.code == 409 => {}
+        // A quota or an admission rule must not leave the data without snapshots. A restore that needs the record
+        // refuses to continue without it.
+        Err(kube::Error::Api(status)) if matches!(status.code, 400 | 403 | 413 | 422) => {
+            let message = format!("A restore cannot revert the template: {}", status.message);
+            cx.event(&object_ref(group), EventType::Warning, "RevisionNotSaved", &message);
+        }
+        Err(error) => return Err(error).context("cannot save the workload's revision"),
+    }
+    Ok(())
+}
+
+/// Adds what the cache lacks: the field managers of the objects, and the digests of the images.
+async fn complete(cx: &Context, ns: &str, saved: &mut SavedObjects) -> Result<()> {
     for object in &mut saved.objects {
         let collection =
-            client::collection_path(api_version(object), kind(object), ns).context("unknown kind")?;
+            informers::collection_path(api_version(object), kind(object), ns).context("unknown kind")?;
         let path = format!("{collection}/{}", object.name());
         // The update may have deleted the object.
-        if let Ok(mut live) = client::send_json(&cx.client, Method::GET, &path, &Value::Null).await {
+        if let Ok(mut live) = informers::send_json(&cx.client, Method::GET, &path, &Value::Null).await {
             object["metadata"]["managedFields"] = live["metadata"]["managedFields"].take();
         }
     }
@@ -58,9 +97,7 @@ pub(crate) async fn store(
         image.digest = found.filter(|found| found.id == image.id).and_then(|found| found.digest);
     }
     saved.truncate();
-    let secret = Action::Create(saved.to_secret(&revision.secret_name, &object_ref(group)));
-    cx.executor.execute_action(&secret).await.context("cannot save the workload's objects")?;
-    cx.update_status(group, |status| status.revision = Some(revision)).await
+    Ok(())
 }
 
 /// Returns the image that a saved reference now names on its node.

@@ -102,7 +102,7 @@ impl Rotate {
         let request = json!(RotationRequest { id: format!("{:016x}", rand::random::<u64>()), ca: self.ca });
         let (path, mut last, mut since) = (format!("/servers/{ROTATION}"), None, Instant::now());
         loop {
-            let obstacle = match client::send_json(&client, Method::POST, &path, &request).await {
+            let obstacle = match informers::send_json(&client, Method::POST, &path, &request).await {
                 Ok(response) => {
                     let progress: Progress = serde_json::from_value(response)?;
                     let Some(first) = progress.waiting_for.first() else { return Ok(()) };

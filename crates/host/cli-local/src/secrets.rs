@@ -80,7 +80,7 @@ async fn rotate_on_all(instance: &Instance) -> Result<()> {
     let (path, started) = (format!("/servers/{ROTATION}"), Instant::now());
     let mut key = None;
     loop {
-        match client::send_json(&client, Method::POST, &path, &json!({"key": key})).await {
+        match informers::send_json(&client, Method::POST, &path, &json!({"key": key})).await {
             Ok(response) => {
                 let progress: Progress = serde_json::from_value(response)?;
                 if progress.is_done {

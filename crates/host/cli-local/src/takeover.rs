@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use apimachinery::time::human_age;
-use cli::data::volume::{PromoteArgs, promote};
+use cli::data::volume::{PromoteArgs, find_standby, promote};
 use cluster::state::recovery::{confirm, takeover};
 use datadir::Instance;
 use futures::future::join_all;
@@ -59,6 +59,14 @@ async fn load(instance: &Instance) -> Result<ClusterView> {
         .context("stead has stopped: start it, and run this command again")
 }
 
+fn session(instance: &Instance, view: &ClusterView, namespace: &str) -> cli::Session {
+    cli::Session::local(
+        view.client.clone(),
+        namespace,
+        stead_console::advice::command_line("up", &instance.dir),
+    )
+}
+
 impl Takeover {
     fn lost(&self) -> BTreeSet<String> {
         self.nodes.iter().cloned().collect()
@@ -92,6 +100,10 @@ impl Takeover {
         for node in &self.nodes {
             cli::declare_off(node, &instance.kubeconfig()).await?;
         }
+        // After a reset, every decision waits for the nodes' reports anyway.
+        if method == Method::KeepState {
+            self.wait_for_found_copies(instance).await?;
+        }
         self.promote(instance).await?;
         outln!(
             "the takeover from {lost} is complete; a lost node rejoins when it starts and reaches this server"
@@ -112,6 +124,20 @@ impl Takeover {
             }
         }
         Ok(method)
+    }
+
+    /// Waits until the leader has recorded the copies that only the nodes' disks have.
+    async fn wait_for_found_copies(&self, instance: &Instance) -> Result<()> {
+        let view = load(instance).await?;
+        let groups = Group::all_on(&view.world, &self.lost());
+        let lookups = groups.iter().map(async |group| {
+            let session = session(instance, &view, group.namespace);
+            for claim in group.unit.volumes.keys() {
+                find_standby(&session, claim).await?;
+            }
+            Ok(())
+        });
+        join_all(lookups).await.into_iter().collect()
     }
 
     /// Returns the objects once the nodes that respond have reported their copies.
@@ -206,12 +232,7 @@ impl Takeover {
         let promotions = selected.iter().map(async |group| {
             let args =
                 PromoteArgs { accept_damage: self.accept_damage, claim: group.claim.to_owned(), yes: true };
-            let session = cli::Session::local(
-                view.client.clone(),
-                group.namespace,
-                stead_console::advice::command_line("up", &instance.dir),
-            );
-            promote(&session, &args).await
+            promote(&session(instance, &view, group.namespace), &args).await
         });
         let results = join_all(promotions).await;
         let world = load(instance).await?.world;
@@ -219,7 +240,7 @@ impl Takeover {
             // An automatic promotion, or that of an interrupted command, may have come first.
             let is_stranded =
                 Group::of(&world, namespace, claim).is_some_and(|group| group.source == *source);
-            if let Some(error) = result.err().filter(|_| is_stranded) {
+            if is_stranded && let Err(error) = result {
                 failures.push(format!(
                     "cannot promote pvc/{claim} in namespace {namespace}: {}",
                     format_error(&error)

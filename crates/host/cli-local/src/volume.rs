@@ -14,12 +14,15 @@ use std::time::SystemTime;
 
 use anyhow::{Context, Result, bail};
 use cli::data::Env;
+use cli::data::restore::warn_of_better;
 use cli::data::volume::{Format, LocalCommand, Volume};
 use datadir::Instance;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use plan_core::objects::annotation;
+use plan_core::storage::claim_record;
 use stead_console::{format_error, outln};
 use storage_plan::copies::volume_of_copy;
-use volumes::{OnDamage, VolumeSpec, Volumes};
+use volumes::{OnDamage, TrashedVolume, VolumeSpec, Volumes};
 
 pub(crate) use objects::ClusterView;
 
@@ -51,6 +54,12 @@ async fn run_local(command: &LocalCommand, connection: &cli::Connection) -> Resu
         LocalCommand::Undelete { name } => {
             on_node(connection, async |instance, volumes, objects| {
                 let name = find_trashed(volumes, name, connection.namespace())?;
+                let entry =
+                    volumes.trash()?.iter().rfind(|entry| entry.name == name).map(TrashedVolume::to_copy);
+                if let (Some(copy), Some(_)) = (entry, objects) {
+                    let claim = (copy.namespace.as_str(), copy.claim.as_str());
+                    warn_of_better(&Env::new(connection, None), claim, &name, copy.version.time).await;
+                }
                 undelete(instance, volumes, objects, &name).await
             })
             .await
@@ -129,7 +138,7 @@ async fn ls(
 
 /// Returns the last deleted volume of the PVC `name`. Any other name is returned unchanged, as that of a volume.
 fn find_trashed(volumes: &Volumes, name: &str, namespace: Option<&str>) -> Result<String> {
-    let mut copies: Vec<_> = volumes.trash()?.iter().map(volumes::TrashedVolume::to_copy).collect();
+    let mut copies: Vec<_> = volumes.trash()?.iter().map(TrashedVolume::to_copy).collect();
     if copies.iter().any(|copy| copy.name == name) {
         return Ok(name.to_owned());
     }
@@ -248,7 +257,8 @@ async fn adopt(
     if spec.snapshot.is_some() {
         return snapshots::adopt(objects, spec).await;
     }
-    let (name, claim) = (&spec.name, format!("{}/{}", spec.namespace, spec.claim));
+    let name = &spec.name;
+    let claim = format!("{}/{}", spec.namespace, spec.claim);
     let existing = objects.world.volumes.get("", name);
     // A pre-bound PV is left over from an attempt that failed to create the PVC.
     if existing.is_some_and(|volume| !is_prebound(volume, spec) && !is_released(volume)) {
@@ -259,7 +269,10 @@ async fn adopt(
         format!("there is no node {node:?}: volumes belong to the node that runs in this data directory")
     })?;
     volumes.reassign(spec)?;
-    let orphan = spec.to_orphan(&volumes.data_path(name)?);
+    let mut orphan = spec.to_orphan(&volumes.data_path(name)?);
+    let retained = existing.and_then(|volume| annotation(&volume.metadata, claim_record::ANNOTATION));
+    let record = retained.map(str::to_owned).or_else(|| volumes.claim_record(name));
+    orphan.last_claim = record.and_then(|record| serde_json::from_str(&record).ok());
     match existing {
         None => {
             objects.create_volume(&orphan, node).await?;

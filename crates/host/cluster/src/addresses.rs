@@ -148,13 +148,13 @@ pub async fn publish_new_range(instance: &Instance, settings: &Settings, client:
 
 /// Merges `flags` into the cluster's settings, and returns the Namespace that holds them.
 async fn publish_flags(instance: &Instance, flags: &AddressSettings, client: &Client) -> Result<Value> {
-    let mut namespace = client::send_json(client, Method::GET, SETTINGS_PATH, &Value::Null).await?;
+    let mut namespace = informers::send_json(client, Method::GET, SETTINGS_PATH, &Value::Null).await?;
     let current = AddressSettings::from_annotations(&namespace["metadata"]["annotations"]);
     let merged = current.merge(&Saved::load(instance).flags, flags);
     if merged != current {
         let version = namespace.meta_str("resourceVersion");
         let patch = json!({"metadata": {"resourceVersion": version, "annotations": merged.to_annotations()}});
-        namespace = client::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
+        namespace = informers::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
     }
     Ok(namespace)
 }
@@ -302,7 +302,7 @@ impl ClusterAddresses {
             while self.floating().is_empty() {
                 self.changed.notified().await;
             }
-            let request = client::send_json(&client, Method::GET, "/version", &Value::Null);
+            let request = informers::send_json(&client, Method::GET, "/version", &Value::Null);
             let is_healthy = matches!(timeout(HEALTH_CHECK_TIMEOUT, request).await, Ok(Ok(_)));
             let outcome = self.floating().iter_mut().try_for_each(|floating| floating.maintain(is_healthy));
             if let Err(error) = outcome {

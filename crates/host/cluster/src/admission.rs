@@ -46,6 +46,8 @@ pub struct StandaloneAdmission {
     restart_requested: Notify,
     /// Set by the first join request. Enrolling again would fail, because the API server is stopping.
     enrolled: OnceCell<()>,
+    /// Serializes join requests. Each probes etcd's ports by binding them, which would make another's probe fail.
+    admitting: Mutex<()>,
 }
 
 impl StandaloneAdmission {
@@ -58,7 +60,7 @@ impl StandaloneAdmission {
         state: &Arc<State>,
         certificates: Arc<CertificateCoordinator>,
     ) -> Arc<Self> {
-        let node = node.filter(|_| !settings.no_node);
+        let node = if settings.no_node { None } else { node };
         Arc::new(Self {
             instance: instance.clone(),
             node,
@@ -67,6 +69,7 @@ impl StandaloneAdmission {
             certificates,
             restart_requested: Notify::new(),
             enrolled: OnceCell::new(),
+            admitting: Mutex::default(),
         })
     }
 
@@ -108,11 +111,15 @@ impl StandaloneAdmission {
         }
         tracing::info!("another server is joining: restarting in multi-server mode");
         self.restart_requested.notify_one();
-        let message = "the server is restarting in multi-server mode: try again";
-        let mut status = Status::new(503, "ServiceUnavailable", message);
-        status.details = serde_json::json!({"retryAfterSeconds": RETRY_AFTER_SECONDS});
-        status
+        retry_later("the server is restarting in multi-server mode: try again")
     }
+}
+
+/// Returns the status that makes a joining server repeat its request.
+fn retry_later(message: &str) -> Status {
+    let mut status = Status::new(503, "ServiceUnavailable", message);
+    status.details = serde_json::json!({"retryAfterSeconds": RETRY_AFTER_SECONDS});
+    status
 }
 
 impl Admission for StandaloneAdmission {
@@ -120,7 +127,10 @@ impl Admission for StandaloneAdmission {
         Box::pin(async move {
             let local = self.local_server().map_err(Status::bad_request)?;
             validate_request(&self.instance, request)?;
-            let state = self.state.upgrade().ok_or_else(|| Status::internal("the server is stopping"))?;
+            let _guard = self.admitting.lock().await;
+            // An earlier request may have started the restart.
+            let state =
+                self.state.upgrade().ok_or_else(|| retry_later("the server is stopping: try again"))?;
             let shared = state.share(self.instance.clone(), local.address.ip()).await;
             shared.map_err(|error| Status::bad_request(format!("on server {}: {error:#}", local.name)))?;
             if self.instance.role() == Role::Standalone {

@@ -90,10 +90,10 @@ pub fn advertise_address(address: SocketAddr) -> Result<SocketAddr> {
 pub async fn publish_address(admin: &kube::Client, name: &str, listen: SocketAddr) -> Result<()> {
     let path = format!("/api/v1/nodes/{name}");
     let address = advertise_address(listen)?.to_string();
-    let node = client::send_json(admin, Method::GET, &path, &Value::Null).await?;
+    let node = informers::send_json(admin, Method::GET, &path, &Value::Null).await?;
     if node["metadata"]["annotations"][SERVER].as_str().is_some_and(|known| known != address) {
         let patch = json!({"metadata": {"annotations": {SERVER: address}}});
-        client::send_json(admin, Method::PATCH, &path, &patch).await?;
+        informers::send_json(admin, Method::PATCH, &path, &patch).await?;
     }
     Ok(())
 }

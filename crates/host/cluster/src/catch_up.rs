@@ -83,7 +83,7 @@ async fn monitor<F: Future<Output = Result<MemberHealth>>>(
         if annotated.as_ref() != Some(&annotation) {
             let patch = json!({"metadata": {"annotations": {ETCD_LAGGING: annotation}}});
             let sent =
-                client::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await;
+                informers::send_json(client, Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await;
             // Startup must not depend on the patch, which a webhook may reject.
             let sent = sent.inspect_err(|error| tracing::debug!("cannot annotate node {node}: {error}"));
             annotated = sent.is_ok().then_some(annotation);
@@ -147,7 +147,7 @@ mod tests {
             is_behind.changed().await.expect("it looks");
             assert_eq!(*is_behind.borrow(), Some(true));
             let node = json!({"metadata": {"name": "b"}});
-            client::send_json(&admin, Method::POST, "/api/v1/nodes", &node).await.expect("a node");
+            informers::send_json(&admin, Method::POST, "/api/v1/nodes", &node).await.expect("a node");
             checks.add_permits(1);
             is_behind.changed().await.expect("it looks again");
             kube::Api::<Node>::all(admin.clone()).get("b").await.expect("the node")

@@ -127,8 +127,8 @@ impl CertificateCoordinator {
         if progress.phase != RotationPhase::Distributing {
             let request = progress::request(authority);
             let patch = json!({"metadata": {"annotations": {REQUESTED_ROTATION: request}}});
-            client::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
-            let nodes = client::send_json(client, Method::GET, "/api/v1/nodes", &Value::Null).await?;
+            informers::send_json(client, Method::PATCH, SETTINGS_PATH, &patch).await?;
+            let nodes = informers::send_json(client, Method::GET, "/api/v1/nodes", &Value::Null).await?;
             progress.waiting_for = progress::unconfirmed_nodes(&nodes, &request);
         }
         if self.servers.borrow().is_empty() {
@@ -231,7 +231,7 @@ async fn follow_once(admin: &AdminKubeconfig, name: &str, client: &Client) -> Re
     let path = format!("/servers/{REPORT}");
     // There may be no leader, or one of an older release.
     if let Ok(Ok(response)) =
-        timeout(REQUEST_TIMEOUT, client::send_json(client, Method::POST, &path, &report)).await
+        timeout(REQUEST_TIMEOUT, informers::send_json(client, Method::POST, &path, &report)).await
         && let Some(newer) = Option::<Authority>::deserialize(&response["authority"])?
     {
         admin.pki.replace_authority(&current, &newer)?;

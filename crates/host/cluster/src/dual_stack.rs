@@ -10,9 +10,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use apimachinery::cidr::Ipv6Net;
 use apimachinery::meta::ObjectExt;
-use client::Informers;
 use datadir::{Instance, files};
 use http::Method;
+use informers::Informers;
 use kube::Client;
 use node::Node;
 use plan_core::Object;
@@ -178,9 +178,9 @@ async fn remove_service_cidr(store: &dyn Store) -> Result<()> {
 /// Adds the IPv6 range of `--service-cidr` to a cluster that another server may lead.
 pub async fn publish(instance: &Instance, settings: &Settings, admin: &Client) -> Result<()> {
     let (Some(range), None) = (settings.service_cidr.v6, instance.service_cidr_v6()?) else { return Ok(()) };
-    let current = client::send_json(admin, Method::GET, SERVICE_CIDR_PATH, &Value::Null).await?;
+    let current = informers::send_json(admin, Method::GET, SERVICE_CIDR_PATH, &Value::Null).await?;
     let patch = json!({"spec": {"cidrs": [current["spec"]["cidrs"][0], range.to_string()]}});
-    let patched = client::send_json(admin, Method::PATCH, SERVICE_CIDR_PATH, &patch).await;
+    let patched = informers::send_json(admin, Method::PATCH, SERVICE_CIDR_PATH, &patch).await;
     patched.with_context(|| {
         format!("cannot add {range} to the cluster, whose servers must all run this release")
     })?;
@@ -219,7 +219,7 @@ async fn save(
     client: &Client,
 ) -> Result<()> {
     if services.is_none() {
-        let object = client::send_json(client, Method::GET, SERVICE_CIDR_PATH, &Value::Null).await?;
+        let object = informers::send_json(client, Method::GET, SERVICE_CIDR_PATH, &Value::Null).await?;
         services = ipv6_range(&object["spec"]["cidrs"]);
     }
     ensure!(services.is_some(), "Services have no IPv6 range yet");

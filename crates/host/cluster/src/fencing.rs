@@ -5,7 +5,9 @@ use datadir::{Instance, Role};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams};
-use plan_core::fencing::{AUTO_FAILOVER, AUTO_FENCE_TIMEOUT, LEASE_NAMESPACE, fence_timeout};
+use plan_core::fencing::{
+    AUTO_FAILOVER, AUTO_FAILOVER_DEPLOYMENTS, AUTO_FENCE_TIMEOUT, LEASE_NAMESPACE, fence_timeout,
+};
 use plan_core::nodes::SERVER;
 use plan_core::objects::{annotation, name};
 use plan_core::servers::{FENCING_IN_PAIR, Servers};
@@ -47,13 +49,17 @@ pub async fn describe_auto_failover(membership: &Membership) -> Result<String> {
     if !nodes.iter().any(|node| name(&node.metadata) == witness && has(node, AUTO_FAILOVER)) {
         return Ok(format!(
             "this witness has joined already, and automatic failover is off: run `stead annotate node {witness} \
-             {AUTO_FAILOVER}=true` on a server"
+             {AUTO_FAILOVER}=true {AUTO_FAILOVER_DEPLOYMENTS}=true` on a server"
         ));
     }
     let has_two_servers = nodes.iter().filter(|node| has(node, SERVER)).count() > 1;
+    let workloads = match nodes.iter().any(|node| has(node, AUTO_FAILOVER_DEPLOYMENTS)) {
+        true => "Deployments and StatefulSets with one replica",
+        false => "StatefulSets with one replica",
+    };
     Ok(format!(
         "automatic failover {}: a node kills its pods after {} s without contact, also while its stead is stopped, and \
-         StatefulSets with one replica then continue on their standby copies, without the last writes; `stead annotate \
+         {workloads} then continue on their standby copies, without the last writes; `stead annotate \
          node {witness} {AUTO_FAILOVER}-` turns it off",
         if has_two_servers { "is on" } else { "begins when a second server has joined" },
         AUTO_FENCE_TIMEOUT.as_secs()

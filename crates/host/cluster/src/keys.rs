@@ -197,7 +197,7 @@ async fn follow_once(instance: &Instance, name: &str, client: &Client) -> Result
     let path = instance.encryption_keys();
     let reported = Keys::load(&path)?.map(|keys| keys.names()).unwrap_or_default();
     let report = json!(KeyReport { name: name.to_owned(), key_names: reported });
-    let response = client::send_json(client, Method::POST, &format!("/servers/{KEYS}"), &report).await?;
+    let response = informers::send_json(client, Method::POST, &format!("/servers/{KEYS}"), &report).await?;
     if let Some(keys) = response["keys"].as_str() {
         Keys::replace(&path, keys)?;
     }

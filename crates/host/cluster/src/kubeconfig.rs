@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use apiserver::pki::Pki;
-use client::Clients;
 use datadir::{Instance, files};
+use informers::Clients;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::join::{self, Membership};

@@ -94,7 +94,7 @@ impl Kubelet for LocalKubelet {
 
     fn review<'a>(&'a self, path: &'a str, review: &'a Value) -> BoxFuture<'a, Result<Value, String>> {
         Box::pin(async move {
-            client::send_json(self.node.client(), Method::POST, path, review)
+            informers::send_json(self.node.client(), Method::POST, path, review)
                 .await
                 .map_err(|error| error.to_string())
         })

@@ -19,7 +19,7 @@ pub struct NodeNetwork {
 
 /// Returns the networks of all nodes.
 pub async fn list(client: &kube::Client) -> Result<Vec<NodeNetwork>> {
-    let nodes = client::send_json(client, Method::GET, "/api/v1/nodes", &Value::Null).await?;
+    let nodes = informers::send_json(client, Method::GET, "/api/v1/nodes", &Value::Null).await?;
     let network = |node: &Value| {
         // The CIDR that the node reports overrides the one that the server assigned.
         let v4 = node.annotation(POD_CIDR).or(node["spec"]["podCIDR"].as_str())?.parse().ok()?;

@@ -77,7 +77,7 @@ async fn query(instance: &Instance, node: &str, kubelet: SocketAddr, address: Ip
     let get = async |client: anyhow::Result<Client>, path: String| {
         let client = client.ok()?;
         let response =
-            timeout(QUERY_TIMEOUT, client::send_json(&client, Method::GET, &path, &Value::Null)).await;
+            timeout(QUERY_TIMEOUT, informers::send_json(&client, Method::GET, &path, &Value::Null)).await;
         serde_json::from_value::<Presence>(response.ok()?.ok()?).ok()
     };
     let path = format!("/presence/{address}");

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver::ApiServer;
-use client::{Clients, Informers, send_json};
 use futures::future::{FutureExt, join_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 use http::Method;
+use informers::{Clients, Informers, send_json};
 use k8s_openapi::api::core::v1::Node;
 use network::Ipv4Cidr;
 use plan_core::nodes::{JOINED, OVERLAY_CONDITION, SERVER, SILENT, condition, is_ready, is_silent};

@@ -70,7 +70,7 @@ impl StoreDiscovery {
         let request = json!({"name": self.candidate.name});
         // A server without a leader would hold the request.
         let response =
-            timeout(LEADER_TIMEOUT, client::send_json(&client, Method::POST, &path, &request)).await??;
+            timeout(LEADER_TIMEOUT, informers::send_json(&client, Method::POST, &path, &request)).await??;
         self.tracker.adopt(&serde_json::from_value(response)?).await
     }
 }

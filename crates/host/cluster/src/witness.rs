@@ -199,7 +199,8 @@ impl Agent {
             auto_failover: false,
         });
         let sent =
-            timeout(REQUEST_TIMEOUT, client::send_json(&self.client, Method::POST, &path(), &request)).await;
+            timeout(REQUEST_TIMEOUT, informers::send_json(&self.client, Method::POST, &path(), &request))
+                .await;
         let response: WitnessResponse = serde_json::from_value(sent.context("no server responds")??)?;
         if let Some(issued) = response.serving {
             self.fencing.set_certificate(&issued.ca_bundle, &issued.chain, &issued.key)?;

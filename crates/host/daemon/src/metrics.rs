@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use apiserver::metrics::{MetricsSource, Usage, UsageSample};
-use client::Informers;
 use cluster::kubelet::process_metrics;
 use futures::future::BoxFuture;
+use informers::Informers;
 use serde_json::Value;
 
 use crate::node_link::NodeLink;
@@ -31,7 +31,7 @@ impl MetricsSource for Metrics {
         Box::pin(async move {
             let informers = self.informers.upgrade();
             let mut text = informers.map_or_else(String::new, |informers| {
-                let world = informers.world();
+                let world = informers.snapshot();
                 self.controllers.encode(&world)
                     + &alerts::encode_metrics(&world)
                     + &storage_controller::encode_metrics(&world, jiff::Timestamp::now())

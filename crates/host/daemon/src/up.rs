@@ -17,6 +17,7 @@ mod standalone;
 mod suspension;
 pub(crate) mod unit;
 mod volume_copies;
+mod volume_files;
 mod witness;
 mod worker;
 
@@ -69,7 +70,7 @@ pub struct Up {
     #[arg(long)]
     detach: bool,
     /// Check the flags, then restart stead with them: in its systemd unit if it has one, or else as with --detach
-    #[arg(long, conflicts_with_all = ["detach", "files", "regenerate_missing_keys"])]
+    #[arg(long, conflicts_with_all = ["files", "regenerate_missing_keys"])]
     restart: bool,
     /// Run as the background process of `--detach`
     #[arg(long, hide = true, conflicts_with = "detach")]
@@ -94,7 +95,7 @@ impl Up {
         let is_only_change = (is_only_flag || effective.changes_only("links"))
             && self.files.is_empty()
             && self.forget.is_empty();
-        effective.settings.links.filter(|_| is_only_change && instance.lock_holder().is_some())
+        if is_only_change && instance.lock_holder().is_some() { effective.settings.links } else { None }
     }
 
     /// Sets the listen address to the local address that routes to `server`.
@@ -136,7 +137,9 @@ pub fn run(up: &Up, join_config: Option<&JoinConfig>, data_dir: &Path) -> Result
     umask(Mode::S_IWGRP | Mode::S_IWOTH);
     let is_new = !data_dir.exists();
     let instance = Instance::open(data_dir)?;
-    if let Some(transport) = up.live_links_change(&effective, &instance).filter(|_| join_config.is_none()) {
+    if join_config.is_none()
+        && let Some(transport) = up.live_links_change(&effective, &instance)
+    {
         return links::change(transport, &effective, &instance);
     }
     let is_member = join_config.is_some() || instance.role().is_member();
@@ -255,7 +258,8 @@ fn check_cluster_flags(
 
 /// Validates the CIDRs. The service CIDR cannot change while pods run, because they rely on Service IPs.
 fn check_cidrs(settings: &Settings, instance: &Instance) -> Result<()> {
-    let (pods, services) = (settings.pod_cidr.v4, settings.service_cidr.v4);
+    let pods = settings.pod_cidr.v4;
+    let services = settings.service_cidr.v4;
     if let Some(previous) = instance.service_cidr()?
         && previous != services
         && instance.has_sandboxes()
@@ -327,7 +331,8 @@ async fn serve(
     if !matches!(instance.role(), Role::New | Role::Standalone) {
         tokio::spawn(notify::end_wait_for_peers());
     }
-    let (control, mut reloaded) = (Control::bind(instance), None);
+    let control = Control::bind(instance);
+    let mut reloaded = None;
     loop {
         let effective = reloaded.as_ref().unwrap_or(effective);
         let components = Components { is_for_shutdown: up.for_shutdown, ..Components::default() };
@@ -503,7 +508,8 @@ async fn apply_files(files: &[PathBuf], kubeconfig: &Path) -> Result<()> {
     if files.is_empty() {
         return Ok(());
     }
-    let (files, kubeconfig) = (files.to_owned(), kubeconfig.to_owned());
+    let files = files.to_owned();
+    let kubeconfig = kubeconfig.to_owned();
     // Use a separate task: it may block on stdin, and signals must still be handled.
     let applied = tokio::spawn(async move { cli::apply_files(&files, &kubeconfig).await }).await?;
     applied.map_err(|error| {

@@ -10,6 +10,7 @@ use network::{Obstacle, Transport};
 use node_plan::node_pressure::{Observations, Thresholds};
 use runtime::HostCgroups;
 use serde::Serialize;
+use volumes::UntrackedFile;
 
 /// An observation, or the reason why it was not possible.
 pub(crate) type Observed<T> = Result<T, String>;
@@ -78,6 +79,8 @@ pub(crate) struct Disk {
     pub(crate) writes: Writes,
     /// `None` without root.
     pub(crate) tracking: Option<volumes::TrackingMethod>,
+    /// The most costly file that write tracking has recently refused, after the path of its volume's data.
+    pub(crate) untracked: Option<(PathBuf, UntrackedFile)>,
 }
 
 /// The result of writing and syncing a temporary file.
@@ -141,4 +144,6 @@ pub(crate) struct Api {
     pub(crate) skew: Option<Skew>,
     pub(crate) nodes: usize,
     pub(crate) transport: Option<Transport>,
+    /// Each Service that is open to every client, with its ports.
+    pub(crate) open_services: Vec<(String, Vec<String>)>,
 }

@@ -46,12 +46,16 @@ pub(crate) fn is_nftables_active() -> bool {
 }
 
 pub(crate) async fn gather(target: &Target, api: Option<Observed<Api>>) -> Facts {
-    let (settings, cluster) = (&target.settings, api.iter().flatten().next());
+    let settings = &target.settings;
+    let cluster = api.iter().flatten().next();
     let transport = settings.links.or(cluster.and_then(|api| api.transport)).unwrap_or_default();
     let has_peers =
         target.role != Role::Single || settings.links.is_some() || cluster.is_some_and(|api| api.nodes > 1);
     let dirs = disk::directories(&target.instance.dir).into_iter().chain(settings.volume_path.clone());
-    let disks = dirs.map(|dir| async move { (dir.clone(), with_timeout(move || disk::examine(&dir)).await) });
+    let disks = dirs.map(|dir| {
+        let data_dir = target.instance.dir.clone();
+        async move { (dir.clone(), with_timeout(move || disk::examine(&dir, &data_dir)).await) }
+    });
     let config = || target.network.as_ref().map_err(String::clone);
     Facts {
         data_dir: target.instance.dir.clone(),
@@ -116,16 +120,17 @@ fn firewall(
     let inspection = Inspection::new(config).map_err(|error| error.to_string())?;
     let has_pods = !target.settings.no_node;
     let api = target.listen().filter(|listen| !listen.ip().is_loopback()).map(|listen| listen.port());
-    let etcd = ETCD_PORTS.into_iter().filter(|_| target.has_etcd_ports);
+    let etcd = if target.has_etcd_ports { Vec::from(ETCD_PORTS) } else { Vec::new() };
     let kubelet =
         Some(target.settings.kubelet_port).filter(|port| *port != 0 && has_pods && overlay.is_some());
     let inbound = Inbound {
         address: target.node_ip(),
         tcp_ports: api.into_iter().chain(etcd).chain(kubelet).collect(),
-        overlay_port: inspection
-            .overlay_port()
-            .or(overlay.and_then(Transport::default_port))
-            .filter(|_| has_pods),
+        overlay_port: if has_pods {
+            inspection.overlay_port().or(overlay.and_then(Transport::default_port))
+        } else {
+            None
+        },
     };
     let mut obstacles = inspection
         .legacy_firewall(has_pods, &inbound)

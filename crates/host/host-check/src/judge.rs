@@ -8,6 +8,8 @@ mod networking;
 
 use cluster::clock::Skew;
 
+use plan_core::open_ports::BYPASSES_INPUT_RULES;
+
 use crate::facts::{Api, Facts, Observed, Role};
 use crate::report::{Finding, Report, Status};
 
@@ -21,6 +23,9 @@ pub(crate) fn judge(facts: &Facts) -> Report {
         checks.extend(disk.as_ref().and_then(|disk| disk::change_tracking(facts, dir, disk)));
     }
     checks.extend(networking::judge(facts));
+    if facts.has_node {
+        checks.extend(facts.api.iter().flatten().flat_map(open_ports));
+    }
     checks.extend(ipv6::judge(&facts.ipv6));
     checks.push(clock(&facts.is_clock_synchronised, facts.api.iter().flatten().find_map(|api| api.skew)));
     if facts.has_node {
@@ -28,6 +33,15 @@ pub(crate) fn judge(facts: &Facts) -> Report {
     }
     checks.extend(facts.api.as_ref().map(api));
     Report { data_dir: facts.data_dir.display().to_string(), role: facts.role, checks }
+}
+
+fn open_ports(api: &Api) -> impl Iterator<Item = Finding> {
+    api.open_services.iter().map(|(service, ports)| {
+        let message = format!("{service} is open on {}, and {BYPASSES_INPUT_RULES}", ports.join(", "));
+        let fix = "to restrict it, use loadBalancerSourceRanges, `stead new --expose-to`, or a forward rule for the \
+                   Service's targetPort, as in `ufw route deny to any port TARGET_PORT`";
+        Status::Info.of("firewall", message).fix(fix)
+    })
 }
 
 /// Returns the problems of a check, or else one finding with the message `ok`.

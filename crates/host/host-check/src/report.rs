@@ -10,7 +10,7 @@ use crate::facts::Role;
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Status {
     Ok,
-    /// An optional feature is unavailable.
+    /// An optional feature is unavailable, or a fact may surprise.
     Info,
     /// stead runs, but a part of it does not work or is at risk.
     Warning,

@@ -2,8 +2,7 @@
 //!
 //! Every node responds to the tunnel service [`node_rpc::services::USAGE`]. The leader's [`Sampler`] turns the reports
 //! into the measurements that alerts evaluate, expands PVCs with `stead.dev/grow-up-to`, and appends coarse points to
-//! the history, which it serves as `usagehistories`. It also executes the plan of `stead protect`, which needs the
-//! sizes.
+//! the history, which it serves as `usagehistories`.
 //!
 //! **Invariant: a report counts only for its node's own pods and volumes, and a node that does not respond delays the
 //! others by at most a second.**
@@ -11,12 +10,12 @@
 mod certificates;
 mod clock;
 mod forecast;
-mod protection;
 mod query;
 mod records;
 mod report;
 mod sampler;
 mod series;
+mod sizes;
 mod state;
 
 pub use report::serve;

@@ -12,12 +12,13 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use crate::records;
-use crate::series::{Aggregate, Kind, Point, SeriesId};
+use crate::series::{Aggregate, Group, Kind, Point, SeriesId};
 
 /// The maximum number of series with points in a response.
 const MAX_SERIES: usize = 256;
 const MAX_POINTS: usize = 400;
 const STATEFUL_SET: &str = "StatefulSet";
+const DEPLOYMENT: &str = "Deployment";
 
 pub(crate) struct UsageSource {
     pub(crate) stream: Arc<Stream>,
@@ -81,10 +82,12 @@ impl Serialize for TimedPoint {
         let Self(kind, time, point) = self;
         let mut fields = json!({"time": time});
         if *kind != Kind::Claim {
-            (fields["cpu"], fields["memory"]) = ((point.microcores as f64 / 1e6).into(), point.memory.into());
+            fields["cpu"] = (point.microcores as f64 / 1e6).into();
+            fields["memory"] = point.memory.into();
         }
         if *kind != Kind::Pod {
-            (fields["used"], fields["capacity"]) = (point.used.into(), point.capacity.into());
+            fields["used"] = point.used.into();
+            fields["capacity"] = point.capacity.into();
         }
         fields.serialize(serializer)
     }
@@ -95,9 +98,9 @@ fn validate(query: &HistoryQuery) -> Result<(), Status> {
         "Node" if !query.namespace.is_empty() => {
             Err(Status::bad_request("kind \"Node\" is not namespaced: omit the namespace"))
         }
-        "" | STATEFUL_SET | "Pod" | "PersistentVolumeClaim" | "Node" => Ok(()),
+        "" | STATEFUL_SET | DEPLOYMENT | "Pod" | "PersistentVolumeClaim" | "Node" => Ok(()),
         kind => Err(Status::bad_request(format!(
-            "kind {kind:?} has no usage history: use StatefulSet, Pod, PersistentVolumeClaim or Node"
+            "kind {kind:?} has no usage history: use StatefulSet, Deployment, Pod, PersistentVolumeClaim or Node"
         ))),
     }
 }
@@ -110,7 +113,9 @@ fn passes(parameter: &str, value: &str) -> bool {
 fn selects_group(query: &HistoryQuery, namespace: &str, set: &str) -> bool {
     passes(&query.namespace, namespace)
         && match query.kind.as_str() {
-            STATEFUL_SET => !set.is_empty() && passes(&query.name, set),
+            kind @ (STATEFUL_SET | DEPLOYMENT) => {
+                Group::workload(set).is_some_and(|own| own.kind() == kind && passes(&query.name, own.name()))
+            }
             "Node" => namespace.is_empty(),
             _ => true,
         }
@@ -119,7 +124,7 @@ fn selects_group(query: &HistoryQuery, namespace: &str, set: &str) -> bool {
 fn selects(query: &HistoryQuery, id: &SeriesId) -> bool {
     selects_group(query, &id.group.namespace, &id.group.set)
         && query.namespace_uid.as_ref().is_none_or(|uid| *uid == id.group.namespace_uid)
-        && (query.kind == STATEFUL_SET
+        && ([STATEFUL_SET, DEPLOYMENT].contains(&query.kind.as_str())
             || (passes(&query.kind, id.kind.name()) && passes(&query.name, &id.name)))
 }
 
@@ -140,7 +145,8 @@ impl HistorySource for UsageSource {
         let is_current_only = query.limit == Some(0);
         let limit =
             if is_current_only { usize::MAX } else { query.limit.unwrap_or(MAX_SERIES).min(MAX_SERIES) };
-        let (mut found, mut truncated) = (BTreeMap::<_, Series>::new(), false);
+        let mut found = BTreeMap::<_, Series>::new();
+        let mut truncated = false;
         let mut update = |id: &SeriesId, change: &dyn Fn(&mut Series)| {
             if !selects(query, id) {
                 return;
@@ -176,7 +182,8 @@ impl HistorySource for UsageSource {
             current: series.current.map(|point| TimedPoint(kind, query.now.as_second(), point)),
             disks: (kind == Kind::Node).then(|| self.disks(&name)),
         });
-        let (api_version, kind) = ("stead.dev/v1", "UsageHistoryList");
+        let api_version = "stead.dev/v1";
+        let kind = "UsageHistoryList";
         let list =
             List { api_version, kind, metadata: json!({}), step_seconds, truncated, items: items.collect() };
         serde_json::to_vec(&list).map_err(Status::internal)
@@ -188,11 +195,11 @@ mod tests {
     use jiff::{SignedDuration, Timestamp};
 
     use super::*;
-    use crate::series::Group;
 
     #[test]
     fn week_is_downsampled_keeps_peaks_and_hides_an_earlier_namespace() {
-        let (dir, now) = (tempfile::tempdir().unwrap(), Timestamp::from_second(1_800_000_000).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let now = Timestamp::from_second(1_800_000_000).unwrap();
         let stream = history::History::new(dir.path()).usage;
         for age in (0..2000).rev() {
             let points = [("new", "db-0"), ("old", "db-1")].map(|(uid, name)| {
@@ -203,7 +210,8 @@ mod tests {
             });
             records::write(&stream, now - SignedDuration::from_mins(5 * age), &points).unwrap();
         }
-        let (current, measurements) = (watch::channel(BTreeMap::new()).1, watch::channel(Arc::default()).1);
+        let current = watch::channel(BTreeMap::new()).1;
+        let measurements = watch::channel(Arc::default()).1;
         let source = UsageSource { stream, step: 300, current, measurements };
         let read = |namespace_uid: Option<&str>| -> Value {
             let query = HistoryQuery {

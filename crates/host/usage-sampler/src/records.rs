@@ -69,7 +69,7 @@ pub(crate) fn write(stream: &Stream, time: Timestamp, points: &[(SeriesId, Point
     stream.append(time, &records)
 }
 
-/// Visits the points in a time range whose namespace and StatefulSet pass `filter`. Blocks.
+/// Visits the points in a time range whose namespace and [`Group::set`] pass `filter`. Blocks.
 pub(crate) fn read(
     stream: &Stream,
     (since, until): (Option<Timestamp>, Timestamp),
@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn series_starts_dense_and_is_forgotten_after_its_last_point() {
         let id = SeriesId { group: Group::default(), kind: Kind::Node, name: "a".to_owned() };
-        let (mut pending, mut points) = (Pending::default(), Vec::new());
+        let mut pending = Pending::default();
+        let mut points = Vec::new();
         for round in 1..=80 {
             let point = Point { microcores: round * 2, memory: 100 - round, used: round, capacity: 0 };
             let samples = (round <= 45).then(|| (id.clone(), point)).into_iter().collect();

@@ -8,15 +8,16 @@ use std::time::Duration;
 use apimachinery::annotations::GROW_UP_TO;
 use apimachinery::inject::Clock;
 use apiserver::history::HistorySource;
-use client::{Clients, Executor, Informers, Recorder};
 use explain::growth;
 use explain::measurements::Measurements;
 use history::Stream;
+use informers::{Clients, Executor, Informers, Recorder};
 use jiff::{SignedDuration, Timestamp};
 use plan_core::identity::object_ref;
 use plan_core::objects::name;
 use plan_core::{Action, EventType, Key};
 use serde_json::json;
+use storage_plan::protection::Usage;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -73,6 +74,7 @@ pub struct Sampler {
     /// Created for the first expansion.
     expander: Option<(Executor, Recorder)>,
     measurements: watch::Sender<Arc<Measurements>>,
+    sizes: watch::Sender<Usage>,
     current: watch::Sender<BTreeMap<SeriesId, Point>>,
 }
 
@@ -95,6 +97,7 @@ impl Sampler {
             writer: None,
             expander: None,
             measurements: watch::Sender::default(),
+            sizes: watch::Sender::default(),
             current: watch::Sender::default(),
         }
     }
@@ -102,6 +105,11 @@ impl Sampler {
     /// Returns the measurements, which change after every round.
     pub fn measurements(&self) -> watch::Receiver<Arc<Measurements>> {
         self.measurements.subscribe()
+    }
+
+    /// Returns the sizes of volumes and disks, which change after every round.
+    pub fn sizes(&self) -> watch::Receiver<Usage> {
+        self.sizes.subscribe()
     }
 
     /// Returns the handler of `usagehistories`.
@@ -115,16 +123,11 @@ impl Sampler {
     }
 
     /// Samples periodically. Never returns.
-    pub async fn run(self) {
-        let context = Arc::clone(&self.context);
-        let measurements = self.measurements();
-        tokio::join!(self.sample(), crate::protection::run(&context, measurements));
-    }
-
-    async fn sample(mut self) {
+    pub async fn run(mut self) {
         self.context.informers.synced().await;
         self.restore().await;
-        let (mut intervals, mut next_regular) = (0_u32, Instant::now());
+        let mut intervals = 0_u32;
+        let mut next_regular = Instant::now();
         loop {
             let now = Instant::now();
             let is_regular = now >= next_regular;
@@ -134,22 +137,27 @@ impl Sampler {
                 timeout_at(now + REPORT_WAIT, self.requests.join_next()).await
             {
                 self.awaited.remove(&node);
-                self.state.observe(&self.context.informers.world(), &node, sample);
+                self.state.observe(&self.context.informers.snapshot(), &node, sample);
             }
-            self.state.refresh(&self.context.informers.world());
+            self.state.refresh(&self.context.informers.snapshot());
             let is_urgent = self.grow_volumes(is_recheck).await || intervals == 0;
             self.measurements.send_replace(Arc::new(self.state.measurements.clone()));
+            let sizes = crate::sizes::usage(&self.context.informers.snapshot(), &self.state.measurements);
+            self.sizes.send_replace(sizes);
             self.current.send_replace(self.state.points());
             if is_regular {
                 self.store();
-                (intervals, next_regular) = (intervals.wrapping_add(1), now + self.interval);
+                intervals = intervals.wrapping_add(1);
+                next_regular = now + self.interval;
             }
             sleep_until(if is_urgent { next_regular.min(now + FAST_INTERVAL) } else { next_regular }).await;
         }
     }
 
     async fn restore(&mut self) {
-        let (context, interval, now) = (Arc::clone(&self.context), signed(self.interval), Timestamp::now());
+        let context = Arc::clone(&self.context);
+        let interval = signed(self.interval);
+        let now = Timestamp::now();
         let reading = spawn_blocking(move || {
             let mut state = State::new(&context.host, interval);
             let range = (Some(now - interval * LOOKBACK_INTERVALS), now);
@@ -175,7 +183,9 @@ impl Sampler {
             let with_certificates = is_recheck
                 || self.state.measurements.nodes.get(node).is_none_or(|known| known.certificates.is_none());
             let is_registered = world.nodes.get("", node).is_some();
-            let (context, node, started) = (Arc::clone(&self.context), node.to_owned(), self.started);
+            let context = Arc::clone(&self.context);
+            let node = node.to_owned();
+            let started = self.started;
             self.requests.spawn(async move {
                 let report = if is_registered {
                     report::request(&*context.nodes, &node, with_certificates).await
@@ -201,7 +211,8 @@ impl Sampler {
         let mut is_urgent = false;
         let claims: Vec<_> = self.context.informers.world().claims.iter().cloned().collect();
         for claim in claims {
-            let (context, measurements) = (&self.context, &mut self.state.measurements);
+            let context = &self.context;
+            let measurements = &mut self.state.measurements;
             // The values of a node that does not respond are old.
             if measurements
                 .of_claim(&claim)

@@ -1,5 +1,6 @@
 //! The identity and the points of a time series.
 
+use plan_core::workload::WorkloadRef;
 use serde::{Deserialize, Serialize};
 
 /// The kind of object that a series describes. The serialized names are stored.
@@ -28,8 +29,32 @@ impl Kind {
 pub(crate) struct Group {
     pub(crate) namespace: String,
     pub(crate) namespace_uid: String,
-    /// The StatefulSet; empty for other pods and PVCs.
+    /// The name of the StatefulSet, or [`DEPLOYMENT_PREFIX`] and that of the Deployment; empty for other pods and PVCs.
     pub(crate) set: String,
+}
+
+/// No name of a StatefulSet has a colon.
+const DEPLOYMENT_PREFIX: &str = "deploy:";
+
+impl Group {
+    /// Returns the value of [`Group::set`] for a workload.
+    pub(crate) fn set_of(workload: WorkloadRef<'_>) -> String {
+        match workload {
+            WorkloadRef::StatefulSet(name) => name.to_owned(),
+            WorkloadRef::Deployment(name) => format!("{DEPLOYMENT_PREFIX}{name}"),
+            // Its pods and PVCs have only series of their own.
+            WorkloadRef::Custom(_) => String::new(),
+        }
+    }
+
+    /// Reads a value of [`Group::set`].
+    pub(crate) fn workload(set: &str) -> Option<WorkloadRef<'_>> {
+        match set.strip_prefix(DEPLOYMENT_PREFIX) {
+            Some(name) => Some(WorkloadRef::Deployment(name)),
+            None if set.is_empty() => None,
+            None => Some(WorkloadRef::StatefulSet(set)),
+        }
+    }
 }
 
 /// Identifies a series by name, so that it continues when a pod is replaced.

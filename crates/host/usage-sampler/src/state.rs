@@ -3,16 +3,20 @@
 use std::collections::BTreeMap;
 
 use explain::growth::set_of;
-use explain::measurements::{ClockMeasurement, DiskMeasurement, Level, Measurements, VolumeMeasurement};
+use explain::measurements::{
+    ClockMeasurement, DiskMeasurement, Level, Measurements, PodMeasurement, VolumeMeasurement,
+};
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use node::{ResourceCounters, SpaceReport, UsageReport};
 use plan_core::nodes::pods_on;
-use plan_core::objects::{controller_of, name, namespace, uid};
+use plan_core::objects::{name, namespace, uid};
+use plan_core::pod_owners::owner_of;
 use plan_core::pods::claim_names;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner::{is_on_node, is_provisioned_by_stead};
+use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Key, World};
 
 use crate::certificates::{self, SecretCache};
@@ -25,6 +29,8 @@ use crate::series::{Group, Kind, Point, SeriesId};
 /// The numbers of disks and of certificates that are accepted from one node.
 const MAX_DISKS: usize = 64;
 const MAX_CERTIFICATES: usize = 16;
+/// The length of the periods for which the kernel enforces a CPU limit.
+const CPU_PERIOD_MILLISECONDS: u64 = 100;
 
 /// A report as the leader received it.
 pub(crate) struct Sample {
@@ -60,6 +66,8 @@ struct NodeState {
     sampled: SignedDuration,
     /// The last CPU counters by pod uid. The node's key is empty.
     cpu: BTreeMap<String, u64>,
+    /// The last counts of throttled periods by pod UID and container name.
+    throttled: BTreeMap<(String, String), u64>,
     disks: BTreeMap<Option<String>, SpaceTracker>,
     clock: ClockTracker,
     points: Vec<(SeriesId, Point)>,
@@ -123,10 +131,13 @@ impl State {
         state.points.clear();
         if let Some(Sample { report, time, offset }) = sample {
             let disks = state.observe_disks(&report, time, self.interval);
+            let pods = state.measure_pods(&report.usage, time);
             state.observe_pods(world, node, &report.usage, time);
             state.points.extend(self.observe_claims(world, node, &report.usage, time));
             let measured = self.measurements.nodes.entry(node.to_owned()).or_default();
-            (measured.disks, measured.is_partial) = (disks, report.usage.is_partial);
+            measured.disks = disks;
+            measured.pods = pods;
+            measured.is_partial = report.usage.is_partial;
             let is_leader = node == self.leader;
             measured.clock =
                 Some(ClockMeasurement { is_leader, offset, ..state.clock.observe(report.clock) });
@@ -140,6 +151,7 @@ impl State {
             }
         } else if let Some(measured) = self.measurements.nodes.get_mut(node) {
             measured.clock = None;
+            measured.pods.clear();
         }
         self.nodes.insert(node.to_owned(), state);
     }
@@ -154,10 +166,10 @@ impl State {
         let reported: BTreeMap<_, _> = usage.claims.iter().map(|claim| (claim.uid.as_str(), claim)).collect();
         let mut points = Vec::new();
         for claim in world.claims.iter() {
-            let Some(report) = reported.get(uid(&claim.metadata)).filter(|_| has_volume(world, node, claim))
-            else {
+            let Some(report) = reported.get(uid(&claim.metadata)) else { continue };
+            if !has_volume(world, node, claim) {
                 continue;
-            };
+            }
             let key = Key::from_meta(&claim.metadata);
             let previous =
                 self.measurements.volumes.remove(&key).filter(|previous| previous.uid == report.uid);
@@ -171,7 +183,9 @@ impl State {
             let growth_error = previous
                 .filter(|previous| previous.size == report.size)
                 .and_then(|previous| previous.growth_error);
-            let (uid, node, size) = (report.uid.clone(), node.to_owned(), report.size);
+            let uid = report.uid.clone();
+            let node = node.to_owned();
+            let size = report.size;
             let mut tracking = report.tracking.clone();
             if let Some(tracking) = &mut tracking {
                 let reason = tracking.forecast.iter_mut().map(|forecast| &mut forecast.reason);
@@ -186,9 +200,11 @@ impl State {
                 key,
                 VolumeMeasurement { uid, node, size, bytes, inodes, write_rate, growth_error, tracking },
             );
-            let set = set_of(world, claim).map(|set| name(&set.metadata));
+            let shared =
+                || Workload::of_claim(world, namespace(&claim.metadata), name(&claim.metadata)).next();
+            let workload = set_of(world, claim).map(Workload::StatefulSet).or_else(shared);
             let point = Point { used: bytes.used, capacity: bytes.capacity, ..Point::default() };
-            points.push((series_id(world, Kind::Claim, &claim.metadata, set), point));
+            points.push((series_id(world, Kind::Claim, &claim.metadata, workload), point));
         }
         points
     }
@@ -221,9 +237,34 @@ impl NodeState {
         disks.into_iter().map(|(_, disk)| disk).collect()
     }
 
+    /// Returns the state of the reported pods. Throttling needs two samples.
+    fn measure_pods(
+        &mut self,
+        usage: &UsageReport,
+        time: SignedDuration,
+    ) -> BTreeMap<String, PodMeasurement> {
+        let previous = std::mem::take(&mut self.throttled);
+        let mut pods = BTreeMap::new();
+        for pod in &usage.pods {
+            let mut measured =
+                PodMeasurement { listeners: pod.listeners.clone(), ..PodMeasurement::default() };
+            for (name, periods) in &pod.throttled {
+                let key = (pod.uid.clone(), name.clone());
+                let added = previous.get(&key).map_or(0, |before| periods.saturating_sub(*before));
+                let milliseconds =
+                    per_second(added.saturating_mul(CPU_PERIOD_MILLISECONDS), time - self.sampled);
+                measured.throttled_percent.insert(name.clone(), (milliseconds / 10).min(100));
+                self.throttled.insert(key, *periods);
+            }
+            pods.insert(pod.uid.clone(), measured);
+        }
+        pods
+    }
+
     /// Adds the points of the node and its pods. CPU usage needs two samples.
     fn observe_pods(&mut self, world: &World, node: &str, usage: &UsageReport, time: SignedDuration) {
-        let (previous, elapsed) = (std::mem::take(&mut self.cpu), time - self.sampled);
+        let previous = std::mem::take(&mut self.cpu);
+        let elapsed = time - self.sampled;
         self.sampled = time;
         let mut point = |uid: &str, counters: ResourceCounters| {
             self.cpu.insert(uid.to_owned(), counters.cpu);
@@ -245,10 +286,11 @@ impl NodeState {
         let reported: BTreeMap<_, _> = usage.pods.iter().map(|pod| (pod.uid.as_str(), pod.usage)).collect();
         self.points.extend(pods_on(world, node).filter_map(|pod| {
             let point = point(uid(&pod.metadata), *reported.get(uid(&pod.metadata))?)?;
-            let set = controller_of(&pod.metadata).filter(|owner| owner.kind == "StatefulSet");
+            let owner = owner_of(world, pod).unwrap_or_default();
             // Users choose the names in owner references freely.
-            let set = set.and_then(|owner| world.stateful_sets.get(namespace(&pod.metadata), &owner.name));
-            Some((series_id(world, Kind::Pod, &pod.metadata, set.map(|set| name(&set.metadata))), point))
+            let workload = WorkloadRef::parse(&owner)
+                .and_then(|owner| Workload::find(world, namespace(&pod.metadata), owner));
+            Some((series_id(world, Kind::Pod, &pod.metadata, workload), point))
         }));
     }
 }
@@ -263,13 +305,13 @@ fn has_volume(world: &World, node: &str, claim: &PersistentVolumeClaim) -> bool 
     pods.any(|pod| claim_names(pod).any(|mounted| mounted == name(&claim.metadata)))
 }
 
-fn series_id(world: &World, kind: Kind, meta: &ObjectMeta, set: Option<&str>) -> SeriesId {
+fn series_id(world: &World, kind: Kind, meta: &ObjectMeta, workload: Option<Workload<'_>>) -> SeriesId {
     let namespace_uid =
         world.namespaces.get("", namespace(meta)).map_or("", |found| uid(&found.metadata)).to_owned();
     let group = Group {
         namespace: namespace(meta).to_owned(),
         namespace_uid,
-        set: set.unwrap_or_default().to_owned(),
+        set: workload.map(|workload| Group::set_of(workload.reference())).unwrap_or_default(),
     };
     SeriesId { group, kind, name: name(meta).to_owned() }
 }

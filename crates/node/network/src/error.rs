@@ -20,19 +20,24 @@ pub struct Obstacle {
 }
 
 impl Obstacle {
-    /// Describes a firewall table that blocks traffic from the pods on `bridge`, or from other nodes to the UDP port
-    /// `overlay_port`.
-    pub(crate) fn new(table: &str, bridge: Option<&String>, overlay_port: Option<u16>) -> Obstacle {
-        let zone = bridge.map(|bridge| format!("--zone=trusted --add-interface={bridge}"));
+    /// Describes a firewall table that blocks traffic from the pods on `bridge`, from those behind the device `tunnel`,
+    /// or from other nodes to the UDP port `overlay_port`.
+    pub(crate) fn new(
+        table: &str,
+        bridge: Option<&str>,
+        tunnel: Option<&str>,
+        overlay_port: Option<u16>,
+    ) -> Obstacle {
+        let interfaces = || bridge.into_iter().chain(tunnel);
+        let zones = interfaces().map(|interface| format!("--zone=trusted --add-interface={interface}"));
         let port = overlay_port.map(|port| format!("--add-port={port}/udp"));
         let fix = if table == "firewalld" {
-            let rules =
-                [zone, port].into_iter().flatten().map(|rule| format!("firewall-cmd --permanent {rule}"));
+            let rules = zones.chain(port).map(|rule| format!("firewall-cmd --permanent {rule}"));
             rules.chain(["firewall-cmd --reload".to_owned()]).collect::<Vec<_>>().join(" && ")
         } else {
-            let interface = bridge.map(|bridge| format!("traffic from interface {bridge}"));
+            let interfaces = interfaces().map(|interface| format!("traffic from interface {interface}"));
             let port = overlay_port.map(|port| format!("traffic to UDP port {port}"));
-            let what = [interface, port].into_iter().flatten().collect::<Vec<_>>().join(" and ");
+            let what = interfaces.chain(port).collect::<Vec<_>>().join(" and ");
             format!("allow {what} in that table: nft list table {table}")
         };
         let unreachable =

@@ -116,7 +116,12 @@ impl Firewall {
         }
         // After a restart, the IPv6 table exists before its ruleset is added again. Its pods keep their exceptions.
         let ipv6_table = Table::for_bridge(&rulesets[&Family::V4].table.name, Family::V6);
-        let traffic = Traffic { has_ipv6_pods: ipv6_table.exists(socket)?, overlay_port: remote_nodes.port };
+        let traffic = Traffic {
+            has_ipv6_pods: ipv6_table.exists(socket)?,
+            overlay_port: remote_nodes.port,
+            device: remote_nodes.device.as_deref(),
+            remote_pods: &remote_nodes.pod_cidrs,
+        };
         self.host_firewall.allow_pod_traffic(socket, &deny_chains, traffic)
     }
 }

@@ -1,17 +1,19 @@
 //! Allows pod traffic in the host's other firewalls.
 //!
-//! An `accept` in stead's table does not override a drop in another table. So stead inserts rules at the top of each
-//! default-deny chain, as Docker, libvirt and netavark do. They allow forwarded pod traffic and the few host ports that
-//! every pod needs; everything else stays as the administrator configured it. The rules use only expressions that
-//! iptables-nft uses, so that it can still list its table. A firewall reload discards the rules, and the node restores
-//! them (`watch`).
+//! An `accept` in stead's table does not override a drop in another table. So stead inserts rules into each
+//! default-deny chain, as Docker, libvirt and netavark do. They allow [forwarded](forward) pod traffic and the few host
+//! ports that every pod needs; everything else stays as the administrator configured it. The rules use only expressions
+//! that iptables-nft uses, so that it can still list its table. A firewall reload discards the rules, and the node
+//! restores them (`watch`).
 //!
 //! Since version 2.2, firewalld owns its table, and other programs cannot modify it. In that case stead reports the
 //! command for the administrator to run ([`Obstacle`]).
 
+mod forward;
+
 use std::sync::Arc;
 
-use apimachinery::cidr::Family;
+use apimachinery::cidr::{Family, IpNet};
 use parking_lot::Mutex;
 
 use crate::error::Obstacle;
@@ -32,13 +34,17 @@ pub(crate) struct HostFirewall {
 
 /// The traffic that needs exceptions, besides the IPv4 traffic of pods.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Traffic {
+pub(crate) struct Traffic<'a> {
     pub(crate) has_ipv6_pods: bool,
     /// The overlay's UDP port. Other nodes may use either family, whichever the pods have.
     pub(crate) overlay_port: Option<u16>,
+    /// The tunnel device on which the packets of other nodes' pods arrive.
+    pub(crate) device: Option<&'a str>,
+    /// The addresses of those pods.
+    pub(crate) remote_pods: &'a [IpNet],
 }
 
-impl Traffic {
+impl Traffic<'_> {
     fn has_pods_in(self, chain: &ForeignChain) -> bool {
         self.has_ipv6_pods || chain.table.handles(Family::V4)
     }
@@ -65,7 +71,7 @@ impl HostFirewall {
         &self,
         socket: &mut Socket,
         deny_chains: &[ForeignChain],
-        traffic: Traffic,
+        traffic: Traffic<'_>,
     ) -> Result<(), NetlinkError> {
         let mut obstacles: Vec<Obstacle> = Vec::new();
         for chain in deny_chains {
@@ -86,15 +92,18 @@ impl HostFirewall {
         &self,
         socket: &mut Socket,
         chain: &ForeignChain,
-        traffic: Traffic,
+        traffic: Traffic<'_>,
     ) -> Result<Option<Obstacle>, NetlinkError> {
         let rules = chain.table.all_rules(socket)?;
         // If the table already mentions the bridge and the port, the administrator has configured them deliberately.
-        let bridge = Some(&self.bridge).filter(|bridge| {
-            traffic.has_pods_in(chain) && !rules.iter().any(|rule| rule.matches_interface(bridge))
-        });
+        let is_unknown = |interface: &&str| {
+            traffic.has_pods_in(chain) && !rules.iter().any(|rule| rule.matches_interface(interface))
+        };
+        let bridge = Some(self.bridge.as_str()).filter(is_unknown);
+        let tunnel = traffic.device.filter(is_unknown);
         let port = traffic.overlay_port.filter(|port| !rules.iter().any(|rule| rule.matches_port(*port)));
-        Ok((bridge.is_some() || port.is_some()).then(|| Obstacle::new(&chain.table.name, bridge, port)))
+        let is_blocked = bridge.is_some() || tunnel.is_some() || port.is_some();
+        Ok(is_blocked.then(|| Obstacle::new(&chain.table.name, bridge, tunnel, port)))
     }
 
     /// Returns the firewalls that block pod traffic.
@@ -106,8 +115,11 @@ impl HostFirewall {
         &self,
         socket: &mut Socket,
         chain: &ForeignChain,
-        traffic: Traffic,
+        traffic: Traffic<'_>,
     ) -> Result<(), NetlinkError> {
+        if chain.hook == Hook::Forward && traffic.has_pods_in(chain) {
+            return forward::sync(socket, chain, &self.bridge, traffic);
+        }
         let existing = own_rules(socket, chain, &self.bridge)?;
         let desired = self.desired_rules(chain, traffic);
         let missing =
@@ -115,31 +127,26 @@ impl HostFirewall {
         let mut messages: Vec<Message> = missing.map(|(_, message)| message.clone()).collect();
         let stale =
             existing.iter().filter(|rule| !desired.iter().any(|(comment, _)| rule.comment == *comment));
-        messages.extend(stale.map(|rule| chain.table.delete_rule(&chain.name, rule.handle)));
+        messages.extend(stale.map(|rule| chain.table.delete_rule(&rule.chain, rule.handle)));
         commit(socket, messages)
             .map_err(|errno| NetlinkError::new(format!("cannot add rules to chain {}", chain.name), errno))
     }
 
     /// Returns the rules that the chain needs, each with its identifying comment.
-    fn desired_rules(&self, chain: &ForeignChain, traffic: Traffic) -> Vec<(String, Message)> {
+    fn desired_rules(&self, chain: &ForeignChain, traffic: Traffic<'_>) -> Vec<(String, Message)> {
         let rule = |suffix: &str, fill: &dyn Fn(Expressions) -> Expressions| {
             let comment = format!("{}{suffix}", comment_prefix(&self.bridge));
             let accept = |rule| fill(rule).counter().verdict(Verdict::Accept);
             (comment.clone(), chain.table.insert_rule(&chain.name, &comment, accept))
         };
-        let overlay_rule = traffic.overlay_port.filter(|_| chain.hook == Hook::Input).map(|port| {
+        let overlay_port = if chain.hook == Hook::Input { traffic.overlay_port } else { None };
+        let overlay_rule = overlay_port.map(|port| {
             rule(&format!(", from other machines: {port}"), &|rule| {
                 rule.protocol(Protocol::Udp as u8).destination_port(port)
             })
         });
         if !traffic.has_pods_in(chain) {
             return Vec::from_iter(overlay_rule);
-        }
-        if chain.hook == Hook::Forward {
-            return vec![
-                rule("", &|rule| rule.input_interface(CmpOp::Equal, &self.bridge)),
-                rule(", to them", &|rule| rule.output_interface(CmpOp::Equal, &self.bridge)),
-            ];
         }
         let port = |(protocol, port): &(Protocol, u16)| {
             rule(&format!(", {protocol:?} {port}"), &|rule| {
@@ -162,7 +169,7 @@ impl HostFirewall {
 pub(crate) fn remove_rules(socket: &mut Socket, bridge: &str) -> Result<(), NetlinkError> {
     for chain in foreign_chains(socket)? {
         let rules = own_rules(socket, &chain, bridge)?;
-        let deletions = rules.iter().map(|rule| chain.table.delete_rule(&chain.name, rule.handle)).collect();
+        let deletions = rules.iter().map(|rule| chain.table.delete_rule(&rule.chain, rule.handle)).collect();
         commit(socket, deletions).map_err(|errno| {
             NetlinkError::new(format!("cannot remove rules from chain {}", chain.name), errno)
         })?;
@@ -171,7 +178,10 @@ pub(crate) fn remove_rules(socket: &mut Socket, bridge: &str) -> Result<(), Netl
 }
 
 fn own_rules(socket: &mut Socket, chain: &ForeignChain, bridge: &str) -> Result<Vec<Rule>, NetlinkError> {
-    let mut rules = chain.table.rules(socket, &chain.name)?;
+    let mut rules = match chain.hook {
+        Hook::Forward => forward::path(socket, chain)?,
+        _ => chain.table.rules(socket, &chain.name)?,
+    };
     rules.retain(|rule| rule.comment.starts_with(&comment_prefix(bridge)));
     Ok(rules)
 }
@@ -242,15 +252,15 @@ mod tests {
             create_dropping_firewall(&mut socket);
             let dir = tempfile::tempdir().unwrap();
             let bridge = open(dir.path()).bridge().to_owned();
-            assert_eq!(count_own_rules(&mut socket, &bridge), 3);
+            assert_eq!(count_own_rules(&mut socket, &bridge), 4);
             let network = open(dir.path());
-            assert_eq!(count_own_rules(&mut socket, &bridge), 3, "not again after a restart");
+            assert_eq!(count_own_rules(&mut socket, &bridge), 4, "not again after a restart");
             let other = HostFirewall::new(&bridge, &[(Protocol::Udp, 5353)]);
             let deny_chains = HostFirewall::default_deny_chains(&mut socket).unwrap();
             other.allow_pod_traffic(&mut socket, &deny_chains, Traffic::default()).unwrap();
             assert_eq!(
                 count_own_rules(&mut socket, &bridge),
-                3,
+                4,
                 "another port in the place of the one before"
             );
             network.teardown().unwrap();
@@ -272,7 +282,8 @@ mod tests {
 
         let dir = tempfile::tempdir().unwrap();
         let network = open(dir.path());
-        let (a, b) = (Namespace::new(), Namespace::new());
+        let a = Namespace::new();
+        let b = Namespace::new();
         for (uid, pod) in [("a", &a), ("b", &b)] {
             let pod_ref = PodRef { uid: uid.into(), namespace: "default".into(), name: uid.into() };
             network.attach(pod_ref, pod.tid).await.unwrap();
@@ -327,6 +338,13 @@ mod tests {
             commit(&mut firewalld, vec![trust]).unwrap();
             network.restore_rules().await.unwrap();
             assert_eq!(network.obstacles(), []);
+
+            let socket = &mut Socket::netfilter().unwrap();
+            let chain = HostFirewall::default_deny_chains(socket).unwrap().remove(0);
+            let traffic = Traffic { device: Some("links-012345"), ..Traffic::default() };
+            let obstacle =
+                HostFirewall::new(network.bridge(), &[]).obstacle_in(socket, &chain, traffic).unwrap();
+            assert_eq!(obstacle.unwrap().fix, fix.replace("stead-", "links-"));
         });
     }
 }

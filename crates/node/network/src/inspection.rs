@@ -60,7 +60,8 @@ impl<'a> Inspection<'a> {
     /// Lists the host's links.
     pub fn new(config: &'a Config) -> Result<Self, NetworkError> {
         let instance = instance_tag(&config.instance)?;
-        let (name, links) = (host::bridge_name(&instance), route::links(&mut Socket::route()?)?);
+        let name = host::bridge_name(&instance);
+        let links = route::links(&mut Socket::route()?)?;
         let (index, mtu) =
             links.iter().find(|link| link.name == name).map_or((0, 0), |link| (link.index, link.mtu));
         let bridge = Bridge { name, index, mtu, port_prefix: host::port_prefix(&instance) };
@@ -71,7 +72,9 @@ impl<'a> Inspection<'a> {
     pub fn conflicts(&self) -> Result<Vec<NetworkError>, NetworkError> {
         let socket = &mut Socket::route()?;
         let mut conflicts = Vec::from_iter(host::check_pod_cidr(socket, &self.instance, self.config).err());
-        if let Some(cidr) = self.config.service_cidr.filter(|_| !self.config.shares_service_cidr) {
+        if !self.config.shares_service_cidr
+            && let Some(cidr) = self.config.service_cidr
+        {
             let owner = host::service_cidr_owner(socket, &self.instance, cidr)?;
             conflicts.extend(owner.map(|bridge| NetworkError::ServiceCidrInUse { cidr, bridge }));
         }
@@ -112,7 +115,13 @@ impl<'a> Inspection<'a> {
         let firewall = HostFirewall::new(&self.bridge.name, &self.config.host_ports);
         let mut obstacles = Vec::new();
         let has_ipv6_pods = Table::for_bridge(&self.bridge.name, Family::V6).exists(socket)?;
-        let traffic = Traffic { has_ipv6_pods, overlay_port: inbound.overlay_port };
+        let tunnel = inbound.overlay_port.map(|_| crate::overlay::device_name(&self.instance));
+        let traffic = Traffic {
+            device: tunnel.as_deref(),
+            has_ipv6_pods,
+            overlay_port: inbound.overlay_port,
+            ..Traffic::default()
+        };
         let family = inbound.address.map_or(Family::V4, Family::of);
         for chain in HostFirewall::default_deny_chains(socket)? {
             if has_pods && chain.table.has_owner(socket)? {
@@ -148,7 +157,8 @@ fn closed_ports(
     chain: &ForeignChain,
     ports: &[u16],
 ) -> Result<Vec<Obstacle>, NetlinkError> {
-    let (table, name) = (&chain.table, &chain.table.name);
+    let table = &chain.table;
+    let name = &chain.table.name;
     let mut rules = table.all_rules(socket)?;
     rules.retain(|rule| !rule.comment.starts_with(&comment_prefix(host::BRIDGE_PREFIX)));
     let mut closed = ports.to_vec();

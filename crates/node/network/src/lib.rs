@@ -59,6 +59,7 @@ mod policies;
 mod port_reservations;
 mod service_rules;
 mod services;
+pub mod socket_table;
 mod sysctls;
 mod watch;
 

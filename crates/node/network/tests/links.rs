@@ -11,6 +11,7 @@ use network::{
 
 mod common;
 mod ipv6_routing;
+mod underlay_mtu;
 use common::{Namespace, config, ip, read_banner};
 
 /// A simulated node.
@@ -42,8 +43,10 @@ impl Lan {
 
     /// Connects a host, which gets this address.
     fn connect(&self, host: &Namespace, address: Ipv4Addr) {
-        let (tid, [a, b, c, d]) = (host.tid, address.octets());
-        let (port, is_routed) = (format!("h{d}"), self.is_routed);
+        let tid = host.tid;
+        let [a, b, c, d] = address.octets();
+        let port = format!("h{d}");
+        let is_routed = self.is_routed;
         self.namespace.run(move || {
             ip(&format!("link add {port} type veth peer name eth0 netns {tid}"));
             if is_routed {
@@ -118,7 +121,8 @@ impl Host {
 
     fn pod(&self, name: &str) -> (Namespace, PodNetwork) {
         let pod = Namespace::new();
-        let (tid, name) = (pod.tid, name.to_owned());
+        let tid = pod.tid;
+        let name = name.to_owned();
         let reference = PodRef { uid: name.clone(), namespace: "default".into(), name };
         let attachment =
             self.block_on(move |network| async move { network.attach(reference, tid).await.unwrap() });
@@ -182,7 +186,8 @@ fn largest_packet(from: &Namespace, to: &Namespace, destination: impl Into<IpAdd
 
 fn pods_reach_each_other(is_routed: bool, transport: Transport) {
     let lan = Lan::new(is_routed);
-    let (one, two) = (lan.host(1), lan.host(2));
+    let one = lan.host(1);
+    let two = lan.host(2);
     let (a, a_net) = one.pod("a");
     sync_all_overlays(transport, &[&one, &two]);
     one.block_on({
@@ -241,8 +246,10 @@ fn wireguard_follows_an_address_change() {
 
 fn link_follows_address_change(is_routed: bool, transport: Transport) {
     let lan = Lan::new(is_routed);
-    let (one, mut two) = (lan.host(1), lan.host(2));
-    let ((a, _), (b, b_net)) = (one.pod("a"), two.pod("b"));
+    let one = lan.host(1);
+    let mut two = lan.host(2);
+    let (a, _) = one.pod("a");
+    let (b, b_net) = two.pod("b");
     b.serve(80, None);
     sync_all_overlays(transport, &[&one, &two]);
     a.read_banner(b_net.ip, 80).unwrap();
@@ -273,10 +280,14 @@ fn removing_nodes_removes_their_overlay_state() {
     for is_routed in [true, false] {
         let lan = Lan::new(is_routed);
         let transport = unencrypted_transport(is_routed);
-        let (one, two, three) = (lan.host(1), lan.host(2), lan.host(3));
+        let one = lan.host(1);
+        let two = lan.host(2);
+        let three = lan.host(3);
         assert_eq!(overlay_state(&one), "", "one machine has nothing of this");
         sync_all_overlays(transport, &[&one, &two, &three]);
-        let ((a, _), (b, b_net), (c, c_net)) = (one.pod("a"), two.pod("b"), three.pod("c"));
+        let (a, _) = one.pod("a");
+        let (b, b_net) = two.pod("b");
+        let (c, c_net) = three.pod("c");
         b.serve(80, None);
         c.serve(80, None);
         a.read_banner(b_net.ip, 80).unwrap();
@@ -299,8 +310,10 @@ fn removing_nodes_removes_their_overlay_state() {
 #[ignore = "needs root"]
 fn overlay_survives_restart() {
     let lan = Lan::new(true);
-    let (one, two) = (lan.host(1), lan.host(2));
-    let ((a, a_net), (b, b_net)) = (one.pod("a"), two.pod("b"));
+    let one = lan.host(1);
+    let two = lan.host(2);
+    let (a, a_net) = one.pod("a");
+    let (b, b_net) = two.pod("b");
     b.serve(80, None);
     sync_all_overlays(Transport::Vxlan, &[&one, &two]);
     let before = one.namespace.run(|| ip("-o link show dev links-012345"));
@@ -329,9 +342,11 @@ fn overlay_survives_restart() {
 #[ignore = "needs root"]
 fn services_reach_pods_on_other_nodes() {
     let lan = Lan::new(true);
-    let (one, two) = (lan.host(1), lan.host(2));
+    let one = lan.host(1);
+    let two = lan.host(2);
     sync_all_overlays(Transport::Vxlan, &[&one, &two]);
-    let ((a, a_net), (b, b_net)) = (one.pod("a"), two.pod("b"));
+    let (a, a_net) = one.pod("a");
+    let (b, b_net) = two.pod("b");
     b.serve(8080, None);
     let service = Ipv4Addr::new(10, 43, 0, 1);
     let rule = |address, port| ServiceRule {
@@ -362,7 +377,8 @@ fn services_reach_pods_on_other_nodes() {
 #[ignore = "needs root"]
 fn unroutable_nodes_are_reported() {
     let lan = Lan::new(true);
-    let (one, two) = (lan.host(1), lan.host(2));
+    let one = lan.host(1);
+    let two = lan.host(2);
     let other_subnet = one.sync_overlay(Transport::Routes, &[two.remote_node()]).unwrap();
     assert_eq!(
         other_subnet.problems,

@@ -1,13 +1,15 @@
 //! The services through which the leader changes a node's volumes, with their locks and guards.
 //!
-//! [`placement`] decides which copy is writable, [`replace`] exchanges a volume's data for a restore, and [`freeze`]
-//! pauses the writers of a copy. The crate knows pods only through [`Machine`], so the storage simulator runs it
-//! unchanged. It does not provision or mount volumes.
+//! [`placement`] decides which copy is writable, [`replace`] exchanges a volume's data for a restore, [`files`] reads
+//! and writes single files, and [`freeze`] pauses the writers of a copy. The crate knows pods only through [`Machine`],
+//! so the storage simulator runs it unchanged. It does not provision volumes.
 //!
 //! **Invariant: a volume's data is replaced, set aside or handed over only while no process uses it, and no pod can
 //! start on it.**
 
+pub mod comparison;
 mod error;
+pub mod files;
 pub mod freeze;
 mod machine;
 pub mod placement;
@@ -17,7 +19,7 @@ mod writers;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::Informers;
+use informers::Informers;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::storage::provisioner::is_provisioned_by_stead;
 use volumes::Volumes;
@@ -33,10 +35,13 @@ pub struct Storage {
     volumes: Arc<Volumes>,
     sessions: placement::Sessions,
     replacements: replace::Locks,
+    /// Held while single files of a volume are being replaced.
+    file_commits: replace::Locks,
     /// Serializes freezes that run pod hooks. Otherwise a pod could resume writing after one copy while another is
     /// still running.
     hooks_lock: Arc<tokio::sync::Mutex<()>>,
     last_freezes: freeze::LastFreezes,
+    comparisons: tokio::sync::Semaphore,
 }
 
 impl Storage {
@@ -48,14 +53,21 @@ impl Storage {
             volumes,
             sessions: placement::Sessions::default(),
             replacements: replace::Locks::default(),
+            file_commits: replace::Locks::default(),
             hooks_lock: Arc::default(),
             last_freezes: freeze::LastFreezes::default(),
+            comparisons: tokio::sync::Semaphore::new(comparison::MAX_CONCURRENT),
         }
     }
 
     /// Waits until no freeze is between its hooks, and keeps others from running theirs.
     pub async fn lock_hooks(&self) -> tokio::sync::OwnedMutexGuard<()> {
         Arc::clone(&self.hooks_lock).lock_owned().await
+    }
+
+    /// Waits for a commit of single files that has passed its checks. The caller has made later ones fail them.
+    async fn wait_for_file_commit(&self, volume: &str) {
+        drop(self.file_commits.of(volume).lock_owned().await);
     }
 
     /// Runs blocking work on the disk.
@@ -67,7 +79,10 @@ impl Storage {
 
 /// Returns the path of a statically provisioned `local` or `hostPath` volume.
 pub fn static_volume_path(volume: &PersistentVolume) -> Option<PathBuf> {
-    let spec = volume.spec.as_ref().filter(|_| !is_provisioned_by_stead(volume))?;
+    if is_provisioned_by_stead(volume) {
+        return None;
+    }
+    let spec = volume.spec.as_ref()?;
     let path =
         spec.local.as_ref().map(|local| &local.path).or(spec.host_path.as_ref().map(|host| &host.path))?;
     Some(PathBuf::from(path))

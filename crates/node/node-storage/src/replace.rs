@@ -23,7 +23,7 @@ use crate::{Error, Machine};
 pub(crate) struct Locks(Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>);
 
 impl Locks {
-    fn of(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
+    pub(crate) fn of(&self, volume: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.0.lock();
         locks.retain(|_, volume_lock| Arc::strong_count(volume_lock) > 1);
         Arc::clone(locks.entry(volume.to_owned()).or_default())
@@ -82,6 +82,7 @@ async fn execute(
     let mut external = None;
     if matches!(request.step, ReplaceStep::Commit { .. }) {
         let volume = check_unused(&*machine, &request).await?;
+        machine.storage().wait_for_file_commit(&request.volume).await;
         external = Arc::clone(&machine).open_external(volume).await?;
         if external.is_some() {
             // The restore may have been deleted while the volume was being attached.

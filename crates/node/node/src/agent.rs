@@ -27,6 +27,7 @@ pub struct Node {
     pub(crate) host: Arc<Host>,
     pub(crate) manager: Arc<Manager>,
     pub(crate) samples: Arc<metrics::Samples>,
+    pub(crate) listeners: Arc<metrics::listeners::Listeners>,
     pub(crate) sizes: Arc<sizes::DiskUsageCache>,
     pub(crate) sessions: Arc<sessions::Sessions>,
 }

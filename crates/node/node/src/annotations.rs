@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backoff::Backoff;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use plan_core::Object;
 use plan_core::image_sharing::IMPORTED_IMAGES;
 use plan_core::nodes::{DATA_DIR, is_ready};

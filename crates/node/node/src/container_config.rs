@@ -13,7 +13,7 @@ use crate::expansion::Budget;
 use crate::{offline_termination, probes, records, resources};
 
 /// The `PATH` of a container whose image sets none.
-const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// The image properties that are needed to run a container.
 #[derive(Clone, Debug, Default)]
@@ -56,6 +56,11 @@ pub(crate) struct ContainerInputs<'a> {
 /// The runtime's id of a run.
 pub(crate) fn runtime_id(id: &ContainerId) -> String {
     format!("{}.{}", id.name, id.attempt)
+}
+
+/// Returns the container's name in a [`runtime_id`].
+pub(crate) fn container_name(runtime_id: &str) -> &str {
+    runtime_id.rsplit_once('.').map_or(runtime_id, |(name, _)| name)
 }
 
 /// Returns the `containerID` of a new run. Log collectors match it with the names in `/var/log/containers`.
@@ -110,7 +115,7 @@ pub(crate) fn container_config(inputs: ContainerInputs<'_>) -> Result<ContainerC
         env: environment(container, &image.env, &inputs.env, &inputs.hostname),
         cwd,
         mounts: inputs.mounts,
-        image_volumes: image.volumes.into_iter().map(PathBuf::from).collect(),
+        image_volumes: image.volumes.iter().map(|dir| Path::new("/").join(dir)).collect(),
         devices: inputs.devices,
         security: inputs.security,
         resources: inputs.resources,
@@ -153,27 +158,29 @@ fn expand_commands(
     Ok(expanded)
 }
 
-/// Merges the container's environment over the image's. Always sets PATH and HOSTNAME, and TERM if there is a terminal.
+/// Returns each variable once. The container overrides the image, and the image overrides the defaults: PATH, HOSTNAME,
+/// and TERM if there is a terminal. An entry without `=` unsets its variable, as in containerd's `WithEnv`.
 fn environment(
     container: &Container,
     image: &[String],
     container_env: &[(String, String)],
     hostname: &str,
 ) -> Vec<String> {
-    let is_set = |key: &str| container_env.iter().any(|(name, _)| name == key);
-    let key = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let mut out: Vec<String> = image.iter().filter(|entry| !is_set(&key(entry))).cloned().collect();
-    if !is_set("PATH") && !out.iter().any(|entry| entry.starts_with("PATH=")) {
-        out.insert(0, DEFAULT_PATH.to_owned());
+    let terminal = (container.tty == Some(true)).then_some(("TERM", Some("xterm")));
+    let defaults = [("PATH", Some(DEFAULT_PATH)), ("HOSTNAME", Some(hostname))].into_iter().chain(terminal);
+    let of_image = image.iter().map(|entry| match entry.split_once('=') {
+        Some((name, value)) => (name, Some(value)),
+        None => (entry.as_str(), None),
+    });
+    let of_container = container_env.iter().map(|(name, value)| (name.as_str(), Some(value.as_str())));
+    let mut names = Vec::new();
+    let mut values = BTreeMap::new();
+    for (name, value) in defaults.chain(of_image).chain(of_container) {
+        if values.insert(name, value).is_none() {
+            names.push(name);
+        }
     }
-    if container.tty == Some(true) && !is_set("TERM") && !out.iter().any(|entry| entry.starts_with("TERM=")) {
-        out.push("TERM=xterm".to_owned());
-    }
-    if !is_set("HOSTNAME") {
-        out.push(format!("HOSTNAME={hostname}"));
-    }
-    out.extend(container_env.iter().map(|(key, value)| format!("{key}={value}")));
-    out
+    names.into_iter().filter_map(|name| Some(format!("{name}={}", values[name]?))).collect()
 }
 
 #[cfg(test)]
@@ -227,6 +234,17 @@ mod tests {
         for (container, expected) in cases {
             assert_eq!(argv(container.clone()).unwrap(), expected, "{container}");
         }
+    }
+
+    #[test]
+    fn each_variable_has_one_value() {
+        let image = ["HOSTNAME=0.0.0.0", "A=1", "A=2", "B=1", "C=1", "C", "TERM=vt100"].map(str::to_owned);
+        let own = [("B", "2"), ("PATH", "/bin")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let container = Container { tty: Some(true), ..Container::default() };
+        assert_eq!(
+            environment(&container, &image, &own, "web-0"),
+            ["PATH=/bin", "HOSTNAME=0.0.0.0", "TERM=vt100", "A=2", "B=2"]
+        );
     }
 
     #[test]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::send_json;
 use futures::future::BoxFuture;
 use http::Method;
+use informers::send_json;
 use plan_core::nodes::condition;
 use plan_core::objects::{name, namespace};
 use serde_json::Value;

@@ -67,7 +67,7 @@ async fn announce(host: &Host, announcer: &Announcer) {
 /// A node without the API may have outdated endpoints, so other nodes are preferred. Never returns.
 async fn check_health(host: &Host, announcer: &Announcer) {
     loop {
-        let request = client::send_json(&host.client, Method::GET, "/version", &Value::Null);
+        let request = informers::send_json(&host.client, Method::GET, "/version", &Value::Null);
         if matches!(timeout(HEALTH_CHECK_TIMEOUT, request).await, Ok(Ok(_))) {
             announcer.report_healthy();
         }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use apimachinery::cidr::Ipv6Net;
 use apimachinery::inject::Clock;
-use client::{Clients, Executor, Informers, Recorder};
 use images::{ImageStore, Mirror};
+use informers::{Clients, Executor, Informers, Recorder};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use network::{Network, Transport};
@@ -38,6 +38,7 @@ use crate::metrics::operations::Operations;
 use crate::overlay::state::OverlayHandle;
 use crate::policies::state::Policies;
 use crate::pressure::state::{PressureConfig, PressureMonitor};
+use crate::provisioning::expired_snapshots::ExpiredSnapshots;
 use crate::provisioning::group_requests::GroupCopies;
 use crate::services::state::ProxySyncState;
 use crate::tokens::Tokens;
@@ -150,6 +151,7 @@ pub(crate) struct Host {
     pub(crate) volumes: Arc<Volumes>,
     /// The UIDs of volumes whose data was moved to the trash, while their objects are still in the cache.
     pub(crate) trashed: Mutex<HashSet<String>>,
+    pub(crate) expired_snapshots: ExpiredSnapshots,
     /// The state of the storage services.
     pub(crate) storage: node_storage::Storage,
     /// The leader's requests for snapshots of groups.
@@ -243,6 +245,7 @@ impl Host {
             volumes: dependencies.volumes,
             group_copies: GroupCopies::default(),
             trashed: Mutex::default(),
+            expired_snapshots: ExpiredSnapshots::default(),
             images: dependencies.images,
             image_copy_lock: tokio::sync::Mutex::default(),
             shared_images_changed: Arc::default(),
@@ -291,7 +294,8 @@ impl Host {
     /// Reads a localhost seccomp profile by its path relative to the profile directory. Rejects paths that escape that
     /// directory.
     pub(crate) fn seccomp_profile(&self, file: &str) -> Result<String, String> {
-        let (dir, path) = (self.data_dir().join("seccomp"), Path::new(file));
+        let dir = self.data_dir().join("seccomp");
+        let path = Path::new(file);
         let load_error =
             |load_error: String| format!("cannot load seccomp profile {:?}: {load_error}", dir.join(file));
         if !path.components().all(|part| matches!(part, Component::Normal(_))) {
@@ -305,7 +309,8 @@ impl Host {
 
     /// Returns the downward API values for a pod with these addresses.
     pub(crate) fn downward_context<'a>(&'a self, pod_ips: &'a [IpAddr]) -> DownwardContext<'a> {
-        let (node_memory, node_cpu_millis) = (self.memory, self.cpu_millis);
+        let node_memory = self.memory;
+        let node_cpu_millis = self.cpu_millis;
         let node_disk = i64::try_from(disk_bytes(self)).unwrap_or(i64::MAX);
         // A host has few addresses over time, so they are interned.
         let host_ips = apimachinery::interner::intern(&crate::downward::join(&self.host_ips()));

@@ -8,8 +8,8 @@ pub(crate) mod state;
 use std::sync::Arc;
 
 use apimachinery::cidr::Ipv6Net;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use k8s_openapi::api::core::v1::Node;
 use network::{Ipv6Ranges, NetworkError};
 use plan_core::overlay::addresses::{POD_CIDR_V6, first_ipv6_range, pod_cidr_v6_of, service_cidr_v6};

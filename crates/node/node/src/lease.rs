@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use plan_core::fencing::witnesses::FencePolicy;
 use plan_core::fencing::{FENCE_AFTER, LEASE_NAMESPACE};
 use runtime::fence::uptime;

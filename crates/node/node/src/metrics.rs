@@ -3,6 +3,7 @@
 mod cadvisor;
 mod disk_cache;
 mod endpoints;
+pub(crate) mod listeners;
 pub(crate) mod operations;
 pub(crate) mod probes;
 mod resource;

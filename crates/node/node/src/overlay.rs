@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use apimachinery::time::format_seconds;
 use backoff::Backoff;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use jiff::Timestamp;
 use network::{Ipv4Cidr, NetworkError, OverlayStatus, RemoteNode};
 use plan_core::Object;

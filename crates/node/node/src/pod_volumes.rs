@@ -14,7 +14,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
+use apimachinery::annotations::HIDE_SOCKETS;
 use k8s_openapi::api::core::v1::{Pod, Volume};
+use plan_core::objects::annotation;
 use plan_core::references::is_used;
 use volumes::{EmptyDir, FsGroupChangePolicy, Medium, VolumeError};
 
@@ -25,7 +27,9 @@ use crate::tokens::PodTokens;
 use crate::volume_plan::{Source, source};
 use crate::volume_plugin::{SetUpRequest, check_disk_is_mounted};
 use crate::work::blocking;
-pub(crate) use containers::{container_devices, container_mounts, missing_sub_paths};
+pub(crate) use containers::{
+    container_devices, container_mounts, create_nested_mount_points, missing_sub_paths,
+};
 pub(crate) use teardown::{keep_only_logs, remove_logs, remove_orphaned_dirs, remove_pod_dir, teardown};
 
 /// An error from setting up a pod's volumes.
@@ -155,10 +159,14 @@ fn set_up_built_in(
         let content_digest = digest(&source);
         let (path, read_only) = match source {
             Source::EmptyDir { size_limit, .. } => {
-                let (path, medium) = (dir.join(&name), medium(pod, &name)?);
+                let path = dir.join(&name);
+                let medium = medium(pod, &name)?;
                 volumes::set_up_empty_dir(&path, &EmptyDir { medium, size_limit }).map_err(disk_error)?;
-                if !in_use {
-                    set_ownership(pod, &path).map_err(disk_error)?;
+                // Like the kubelet, do this only once. After a reboot, it would make the pod's private keys readable by
+                // the group, which PostgreSQL and OpenSSH refuse.
+                if !in_use && let Some(gid) = fs_group(pod) {
+                    volumes::apply_fs_group(&path, gid, FsGroupChangePolicy::OnRootMismatch, false)
+                        .map_err(disk_error)?;
                 }
                 (path, false)
             }
@@ -180,7 +188,11 @@ fn set_up_built_in(
                     .host_path(&path)
                     .map_err(|reason| VolumeNotReady { volume: name.clone(), reason })?;
                 host_path::check(&name, &path, &kind)?;
-                (path, read_only)
+                if hides_sockets(pod, &name) {
+                    (volumes::without_sockets(&path, &dir.join(&name)).map_err(disk_error)?, true)
+                } else {
+                    (path, read_only)
+                }
             }
             Source::Plugin { .. } => continue,
         };
@@ -196,6 +208,12 @@ fn set_up_built_in(
         );
     }
     Ok(mounts)
+}
+
+/// Returns whether the pod is a copy, and the volume is a `hostPath` instead of a PVC whose volume is one.
+fn hides_sockets(pod: &Pod, name: &str) -> bool {
+    annotation(&pod.metadata, HIDE_SOCKETS) == Some("true")
+        && pod_volumes(pod).any(|volume| volume.name == name && volume.host_path.is_some())
 }
 
 fn medium(pod: &Pod, name: &str) -> Result<Medium, VolumeNotReady> {
@@ -260,7 +278,8 @@ pub(crate) async fn refresh_files(
                 }
                 // If the write fails, the content is unknown.
                 mount.content_digest = None;
-                let (host, pod) = (Arc::clone(host), Arc::clone(pod));
+                let host = Arc::clone(host);
+                let pod = Arc::clone(pod);
                 let written = blocking(move || set_up_built_in(&host, &pod, vec![(name, source)], true));
                 written.await.map(|written| mounts.extend(written))
             }

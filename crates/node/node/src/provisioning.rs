@@ -5,6 +5,7 @@ mod copies;
 pub(crate) mod creation;
 pub(crate) mod deletion;
 pub(crate) mod expansion;
+pub(crate) mod expired_snapshots;
 pub(crate) mod failure;
 mod group_copy;
 pub(crate) mod group_requests;
@@ -72,7 +73,8 @@ async fn provision(host: &Arc<Host>, changed: &Notify, mut reporter: FailureRepo
     let mut backoff = BACKOFF;
     let mut copies = Copies::new();
     // Run the `after-snapshot` hooks of interrupted copies before starting new ones.
-    let (resuming, mut has_resumed) = (snapshot_hooks::resume_interrupted(host), false);
+    let resuming = snapshot_hooks::resume_interrupted(host);
+    let mut has_resumed = false;
     tokio::pin!(resuming);
     loop {
         let actions = {

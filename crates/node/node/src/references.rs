@@ -53,7 +53,7 @@ pub(crate) fn volumes_to_refetch(world: &World, pod: &Pod) -> Vec<ObjectRef> {
 }
 
 /// Returns the ConfigMaps and Secrets that a pod refers to, which are the ones that its node may read.
-pub fn referenced_config_objects(pod: &Pod) -> Vec<client::PodReference> {
+pub fn referenced_config_objects(pod: &Pod) -> Vec<informers::PodReference> {
     pod_references(pod).into_iter().map(|(kind, name)| (kind, name.to_owned())).collect()
 }
 

@@ -6,10 +6,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::send_json;
 use futures::StreamExt;
 use http::Method;
 use images::{Image, Reference};
+use informers::send_json;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{WatchEvent, WatchParams};
 use kube::{Api, Client};

@@ -68,6 +68,7 @@ impl Node {
                 host,
                 manager,
                 samples: Arc::default(),
+                listeners: Arc::default(),
                 sizes: Arc::default(),
                 sessions: Arc::default(),
             })

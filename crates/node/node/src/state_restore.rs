@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use k8s_openapi::api::core::v1::Node;
 use plan_core::objects::annotation;
 use plan_core::phases::volume_phase;

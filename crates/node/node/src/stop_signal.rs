@@ -31,7 +31,7 @@ pub(crate) fn termination_grace_period(config: &SandboxConfig) -> Duration {
 /// `SIGRTMIN` and `SIGRTMAX`, as the C library defines them.
 const REAL_TIME_SIGNALS: (i32, i32) = (34, 64);
 
-/// Parses a signal such as `SIGINT`, `INT`, `2` or `SIGRTMIN+3`.
+/// Parses a signal such as `SIGINT`, `int`, `2` or `SIGRTMIN+3`.
 fn parse_signal(name: &str) -> Option<i32> {
     let (first, last) = REAL_TIME_SIGNALS;
     if let Ok(number) = name.parse::<i32>() {
@@ -43,7 +43,8 @@ fn parse_signal(name: &str) -> Option<i32> {
             text.strip_prefix(sign)?.parse::<i32>().ok().filter(|offset| (0..=last - first).contains(offset))
         }
     };
-    let name = name.strip_prefix("SIG").unwrap_or(name);
+    let name = name.to_ascii_uppercase();
+    let name = name.strip_prefix("SIG").unwrap_or(&name);
     if let Some(rest) = name.strip_prefix("RTMIN") {
         return offset(rest, '+').map(|offset| first + offset);
     }
@@ -68,6 +69,7 @@ mod tests {
         for (name, expected) in [
             ("SIGINT", Some(2)),
             ("QUIT", Some(3)),
+            ("sigquit", Some(3)),
             ("15", Some(15)),
             ("SIGRTMIN+3", Some(37)),
             ("RTMAX-1", Some(63)),

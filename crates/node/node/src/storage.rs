@@ -43,6 +43,24 @@ impl Node {
         node_storage::placement::serve_check(&self.host.storage, stream).await
     }
 
+    /// Serves `SNAPSHOT_COMPARISON`.
+    pub async fn serve_snapshot_comparison(self, stream: ServiceStream) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            () = self.host.work.stopped() => Ok(()),
+            served = node_storage::comparison::serve(&self.host.storage, stream) => served,
+        }
+    }
+
+    /// Serves `VOLUME_FILES`.
+    pub async fn serve_files(self, stream: ServiceStream) -> io::Result<()> {
+        tokio::select! {
+            biased;
+            () = self.host.work.stopped() => Ok(()),
+            served = node_storage::files::serve(Arc::clone(&self.host) as _, stream) => served,
+        }
+    }
+
     /// Serves `REPLACE_VOLUME`.
     pub async fn serve_replace(self, stream: ServiceStream) -> io::Result<()> {
         node_storage::replace::serve(self.host, stream).await

@@ -144,7 +144,7 @@ async fn request(
         "boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": meta.name, "uid": meta.uid},
     }});
     let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token");
-    let response = client::send_json(client, Method::POST, &path, &body).await?;
+    let response = informers::send_json(client, Method::POST, &path, &body).await?;
     let status_field = |field: &str| response["status"][field].as_str().unwrap_or_default().to_owned();
     let issued_at = now();
     let fallback = issued_at + SignedDuration::from_secs(*seconds);

@@ -16,6 +16,8 @@ pub struct SandboxMetrics {
     pub containers: BTreeMap<String, (CgroupMetrics, Resources)>,
     /// The network interfaces except loopback. Empty on the host's network.
     pub interfaces: Vec<InterfaceMetrics>,
+    /// A process in the pod's network namespace, unless that is the host's.
+    pub network_pid: Option<u32>,
 }
 
 /// The counters of a cgroup. A value is `None` if the kernel does not provide it.

@@ -204,3 +204,22 @@ async fn volume_replaces_default_mount() {
     config.mounts = vec![mount(&host, "devices", "/dev", true)];
     assert_eq!(output_of(&host, &runtime, config).await, "mine\n");
 }
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn image_volume_allows_renames_and_never_covers_a_pod_volume() {
+    let host = TestHost::new();
+    for dir in ["volume/data", "layers/top/srv/data", "layers/top/cache/old", "layers/top/var"] {
+        fs::create_dir_all(host.path(dir)).unwrap();
+    }
+    std::os::unix::fs::symlink("/srv", host.path("layers/top/var/db")).unwrap();
+    // After EXDEV, mv would copy the directory and delete the working directory.
+    let script = "cd /cache/old; busybox mv /cache/old /cache/new; busybox readlink /proc/self/cwd; \
+                  echo kept > /var/db/data/row";
+    let mut config = host.shell("c.0", script);
+    config.security.read_only_root = true;
+    config.mounts = vec![mount(&host, "volume", "/srv", false)];
+    config.image_volumes = ["/cache", "/var/db/data"].map(Into::into).into();
+    assert_eq!(output_of(&host, &host.daemon(), config).await, "/cache/new\n");
+    assert_eq!(fs::read_to_string(host.path("volume/data/row")).unwrap(), "kept\n");
+}

@@ -1,13 +1,15 @@
-//! Explains backups, and adds their state to the explanation of a StatefulSet.
+//! Explains backups, and adds their state to the explanation of a workload.
 
 use plan_core::cause::BackupWait;
 use plan_core::cause::Sentence::{self, Clause, Predicate};
 use plan_core::nodes::is_ready;
 use plan_core::objects::{is_terminating, label};
 use plan_core::snapshots::MANAGED_BY;
+use plan_core::workload::Workload;
 use plan_core::{Key, Object, Planner};
+use storage_plan::backup::coverage::{self, Catalog, Coverage, Problem, UsableBackup};
 use storage_plan::backup::maintenance::MaintenanceExt;
-use storage_plan::backup::{BackupExt, BackupSchedulePlanner, LastBackup};
+use storage_plan::backup::{BackupExt, BackupSchedulePlanner};
 use storage_plan::operation::Reason;
 
 use super::fix::shell_quote;
@@ -33,6 +35,15 @@ pub(crate) fn sentence(wait: &BackupWait) -> Sentence {
             "is suspended because it was restored from backup {backup}, and the original may still be running"
         ),
         BackupWait::LastIncomplete => return Clause("the latest backup did not complete".to_owned()),
+        BackupWait::RetryScheduled { time } => {
+            return Clause(format!("the latest backup did not complete, and is retried at {time}"));
+        }
+        BackupWait::RetryAwaitsVolume => {
+            return Clause(
+                "the latest backup did not complete, and is retried once a missing volume is available"
+                    .to_owned(),
+            );
+        }
         BackupWait::Repository { error } => return Clause(error.clone()),
     })
 }
@@ -74,20 +85,27 @@ impl Explainer<'_> {
         is_relevant.then(|| self.explain_object("Restore", &namespace, &name))
     }
 
-    /// Returns the last complete backup of a StatefulSet. Returns `None` if backups are not in use.
-    pub(crate) fn last_backup(&self, namespace: &str, name: &str) -> Option<Cause> {
-        let set = self.world.stateful_sets.get(namespace, name)?;
-        self.describe_backup(&format!("statefulset/{name}"), LastBackup::of(&set.metadata))
+    /// Returns the last complete backup of a workload, unless it is a Deployment without volumes or backups are not in
+    /// use.
+    pub(crate) fn last_backup(&self, catalog: &Catalog<'_>, workload: Workload<'_>) -> Option<Cause> {
+        if matches!(workload, Workload::Deployment(_)) && workload.shared_claims().next().is_none() {
+            return None;
+        }
+        self.describe_backup(&workload.reference().to_string(), catalog.of_workload(workload))
     }
 
-    pub(crate) fn describe_backup(&self, subject: &str, last: Option<LastBackup>) -> Option<Cause> {
-        Some(Cause::healthy(match last {
-            Some(LastBackup { id, time, repository, .. }) => format!(
+    pub(crate) fn describe_backup(&self, subject: &str, coverage: Coverage) -> Option<Cause> {
+        let is_in_use = !self.world.backup_schedules.is_empty() || !self.world.backups.is_empty();
+        Some(Cause::healthy(match coverage {
+            Coverage::Backup(UsableBackup { id, time, repository }) => format!(
                 "{subject}: the last complete backup is {id} in repository {repository}, {} ago",
                 self.age(time)
             ),
-            None if self.world.backup_schedules.is_empty() && self.world.backups.is_empty() => return None,
-            None => format!("{subject} has no complete backup"),
+            Coverage::Problem(Problem { reason, message }) => match reason {
+                coverage::Reason::NeverBackedUp | coverage::Reason::Skipped if !is_in_use => return None,
+                coverage::Reason::NeverBackedUp => format!("{subject} has no complete backup"),
+                _ => format!("{subject} has no complete backup: {message}"),
+            },
         }))
     }
 
@@ -114,9 +132,10 @@ impl Explainer<'_> {
             .collect()
     }
 
-    /// Returns the last complete backup of a StatefulSet, and the problems of the backups that cover it.
-    pub(crate) fn backups_of_set(&mut self, namespace: &str, name: &str) -> Vec<Cause> {
-        self.with_backup_problems(namespace, self.last_backup(namespace, name))
+    /// Returns the last complete backup of a workload, and the problems of the backups that cover it.
+    pub(crate) fn backups_of(&mut self, workload: Workload<'_>) -> Vec<Cause> {
+        let last = self.last_backup(&Catalog::new(self.world), workload);
+        self.with_backup_problems(workload.namespace(), last)
     }
 
     pub(crate) fn with_backup_problems(&mut self, namespace: &str, last: Option<Cause>) -> Vec<Cause> {

@@ -1,19 +1,18 @@
-//! Reports the ConfigMaps and Secrets that have changed since a StatefulSet's pods started.
+//! Reports the ConfigMaps and Secrets that have changed since a workload's pods started.
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::Pod;
 use node_plan::network_policy::join_list;
 use plan_core::objects::name;
+use plan_core::workload::Workload;
 use planner::restart_on_change::{changed_objects, has_update_revision};
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag, suggested_fix};
 
 impl Explainer<'_> {
-    pub(crate) fn changed_config(&self, namespace: &str, set_name: &str) -> Option<Cause> {
-        let set = self.world.stateful_sets.get(namespace, set_name)?;
-        let pods = self.world.pods.owned_by(&set.metadata).map(|pod| &**pod);
-        let pods: Vec<&Pod> = pods.filter(|pod| changed_objects(pod).next().is_some()).collect();
+    pub(crate) fn changed_config(&self, workload: Workload<'_>) -> Option<Cause> {
+        let mut pods = workload.pods(self.world);
+        pods.retain(|pod| changed_objects(pod).next().is_some());
         let started = match pods[..] {
             [] => return None,
             [pod] => format!("pod/{}", name(&pod.metadata)),
@@ -23,11 +22,22 @@ impl Explainer<'_> {
         let verb = if objects.len() == 1 { "has" } else { "have" };
         let objects = join_list(&Vec::from_iter(objects), "and");
         let cause = Cause::new(format!("{objects} {verb} changed since {started} started"));
-        let strategy = set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref()?.type_.as_deref());
-        Some(cause.fix(if strategy == Some("OnDelete") {
+        let (is_on_delete, has_current_pod) = match workload {
+            Workload::StatefulSet(set) => {
+                let strategy =
+                    set.spec.as_ref().and_then(|spec| spec.update_strategy.as_ref()?.type_.as_deref());
+                (strategy == Some("OnDelete"), pods.iter().any(|pod| has_update_revision(set, pod)))
+            }
+            Workload::Deployment(_) => {
+                let latest = workload.revisions(self.world).pop()?;
+                (false, pods.iter().any(|pod| latest.has_created(pod)))
+            }
+        };
+        Some(cause.fix(if is_on_delete {
             suggested_fix::replace_pod("to apply the change, recreate the pods one at a time", pods[0])
-        } else if pods.iter().any(|pod| has_update_revision(set, pod)) {
-            let command = format!("stead rollout restart sts/{set_name}{}", namespace_flag(namespace));
+        } else if has_current_pod {
+            let flag = namespace_flag(workload.namespace());
+            let command = format!("stead rollout restart {}{flag}", workload.reference().argument());
             Fix::run(
                 Remedy::RestartRollout,
                 "restart the pods, unless they reload the data themselves",

@@ -3,17 +3,22 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::Object;
-use plan_core::objects::{annotation, name};
+use plan_core::objects::{name, uid};
+use plan_core::operator::Kinds;
 use plan_core::pods::{claim_names, is_running_and_ready, is_terminal};
+use plan_core::workload::Workload;
+use plan_core::world::strip_group;
 use serde_json::{Value, json};
-use storage_plan::backup::{EXCLUDE_ANNOTATION, LastBackup};
+use storage_plan::backup::coverage::Catalog;
+use storage_plan::backup::selection::is_excluded;
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 
 /// The condition types that indicate a problem when `True`.
-const NEGATIVE_CONDITIONS: [&str; 7] =
-    ["Degraded", "Error", "Failed", "Failing", "ReconcileError", "Stalled", "Terminating"];
+const NEGATIVE_CONDITIONS: [&str; 8] =
+    ["Degraded", "Error", "Failed", "Failing", "NotReady", "ReconcileError", "Stalled", "Terminating"];
 /// The condition types that raise an alert when `False`. For others, such as `Paused`, that may be the normal state.
 const POSITIVE_CONDITIONS: [&str; 6] = ["Accepted", "Available", "Healthy", "Programmed", "Ready", "Synced"];
 
@@ -24,10 +29,23 @@ const DEPENDENT_KINDS: [&str; 6] = ["StatefulSet", "Deployment", "DaemonSet", "J
 impl Explainer<'_> {
     /// Explains a custom resource, the workloads, pods and PVCs that it owns, and their backups.
     pub(crate) fn custom_with_dependents(&mut self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
-        let (world, display_name) = (self.world, format!("{}/{object}", kind.to_lowercase()));
+        let world = self.world;
+        let display_name = format!("{}/{object}", kind.to_lowercase());
         let mut causes = vec![self.explain_object(kind, ns, object)];
         let Some(owner) = world.find(kind, ns, object) else { return causes };
         let mut owned = world.owned_by(owner.metadata());
+        // Some operators link the parts of a resource only by a label.
+        let kinds = Kinds::of(world);
+        let is_part = |meta: &ObjectMeta| {
+            kinds
+                .resource_of(meta)
+                .is_some_and(|whole| whole.kind == strip_group(kind) && whole.name == object)
+        };
+        let is_owned = |meta: &ObjectMeta| {
+            meta.owner_references.iter().flatten().any(|reference| reference.uid == uid(owner.metadata()))
+        };
+        let parts = ["Pod", CLAIM].into_iter().flat_map(|kind| world.list(kind, Some(ns)));
+        owned.extend(parts.filter(|part| is_part(part.metadata()) && !is_owned(part.metadata())));
         owned.sort_by(|a, b| name(a.metadata()).cmp(name(b.metadata())));
         let of_kind = |kind: &'static str| {
             owned.iter().filter(move |other| other.kind().1 == kind).map(Object::metadata)
@@ -48,7 +66,8 @@ impl Explainer<'_> {
                 }
             }
         }
-        let pods: Vec<_> = active().filter(|pod| self.includes_pod(kind, object, pod)).collect();
+        let pods: Vec<_> =
+            active().filter(|pod| self.includes_pod(kind, object, pod) || is_part(&pod.metadata)).collect();
         if !pods.is_empty() || !details.is_empty() {
             let ready = pods.iter().filter(|pod| is_running_and_ready(pod)).count();
             let text = format!("{display_name}: {ready} of {} pods are Ready", pods.len());
@@ -58,11 +77,13 @@ impl Explainer<'_> {
             }
             causes.push(Cause::healthy(text).because(details));
         }
-        let claims = of_kind(CLAIM).filter(|meta| annotation(meta, EXCLUDE_ANNOTATION) != Some("true"));
-        let backups: Vec<_> = claims.chain(of_kind("StatefulSet")).map(LastBackup::of).collect();
-        if !backups.is_empty() {
-            let last = backups.into_iter().flatten().max_by_key(|last| last.time);
-            causes.extend(self.with_backup_problems(ns, self.describe_backup(&display_name, last)));
+        let sets = of_kind("StatefulSet").filter_map(|set| world.stateful_sets.get(ns, name(set)));
+        let mut claims: Vec<_> = sets.flat_map(|set| Workload::StatefulSet(set).claims(world)).collect();
+        claims.extend(of_kind(CLAIM).filter_map(|claim| Some(&**world.claims.get(ns, name(claim))?)));
+        claims.retain(|claim| !is_excluded(world, claim));
+        if !claims.is_empty() {
+            let coverage = Catalog::new(world).of_owner(owner.metadata(), claims.into_iter());
+            causes.extend(self.with_backup_problems(ns, self.describe_backup(&display_name, coverage)));
         }
         causes
     }
@@ -82,13 +103,7 @@ impl Explainer<'_> {
             .into_iter()
             .flatten()
             .filter(is_problem)
-            .map(|condition| {
-                let [kind, status, reason, message] =
-                    ["type", "status", "reason", "message"].map(|field| text(condition, field));
-                let detail = if message.is_empty() { reason } else { message };
-                Cause::new(format!("its condition {kind} is {status}: {detail}"))
-                    .expected_if(!is_failure(condition))
-            })
+            .map(|condition| Cause::new(describe_condition(condition)).expected_if(!is_failure(condition)))
             .collect();
         let (kind, _) = display_name.split_once('/').unwrap_or_default();
         let command = format!("stead get {kind} {name}{} -o yaml", namespace_flag(namespace));
@@ -114,6 +129,12 @@ impl Explainer<'_> {
             command,
         ))
     }
+}
+
+pub(crate) fn describe_condition(condition: &Value) -> String {
+    let [kind, status, reason, message] =
+        ["type", "status", "reason", "message"].map(|field| condition[field].as_str().unwrap_or_default());
+    format!("its condition {kind} is {status}: {}", if message.is_empty() { reason } else { message })
 }
 
 fn is_failure(condition: &Value) -> bool {

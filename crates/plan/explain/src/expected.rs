@@ -4,6 +4,7 @@ use plan_core::cause::{BackupWait, HoldWait, JobWait, RolloutWait, StorageWait, 
 use plan_core::objects::controller_of;
 use plan_core::{ObjectRef, SuggestedFix, Waiting, World};
 use storage_plan::backup::BackupExt;
+use storage_plan::operation::Reason;
 use storage_plan::restore::RestoreWait;
 use storage_plan::standby::StandbyWait;
 use storage_plan::volume_move::MoveWait;
@@ -15,6 +16,7 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
         WaitCause::Hold(hold) => !matches!(hold, HoldWait::DeletingWithPods | HoldWait::DeletingStatefulSet),
         WaitCause::Job(JobWait::ManagedBy { .. } | JobWait::PodsRunning { .. } | JobWait::Backoff { .. })
         | WaitCause::Rollout(RolloutWait::MinReadySeconds { .. } | RolloutWait::PodsUnavailable { .. })
+        | WaitCause::Rollout(RolloutWait::RelatedSnapshots)
         | WaitCause::NewPodsUnavailable { .. }
         | WaitCause::ScalingDisabled { .. }
         | WaitCause::Storage(StorageWait::SnapshotCopying)
@@ -27,7 +29,12 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
         }
         WaitCause::Backup(BackupWait::InProgress { message, .. }) => {
             let backup = world.backups.get(namespace, name);
-            message.is_empty() || backup.is_some_and(|backup| backup.queued_behind(world).is_some())
+            let run = world.backup_maintenances.get(namespace, name);
+            let is_queued =
+                run.is_some_and(|run| run.status.reason.as_deref() == Some(Reason::Queued.as_str()));
+            message.is_empty()
+                || is_queued
+                || backup.is_some_and(|backup| backup.queued_behind(world).is_some())
         }
         WaitCause::Rollout(RolloutWait::UpdateSnapshot { is_running, .. }) => *is_running,
         WaitCause::Standby(StandbyWait::FirstSync { error, .. }) => error.is_empty(),

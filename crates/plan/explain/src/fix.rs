@@ -41,7 +41,10 @@ impl Fix {
 
     /// Directs the commands, which need a data directory, to one node. With a single node that is the client's own.
     pub(crate) fn on_node(mut self, world: &World, node: Option<&str>) -> Self {
-        let Some(node) = node.filter(|_| world.nodes.iter().nth(1).is_some()) else { return self };
+        let Some(node) = node else { return self };
+        if world.nodes.iter().nth(1).is_none() {
+            return self;
+        }
         let dir = world.nodes.get("", node).and_then(|node| annotation(&node.metadata, DATA_DIR));
         let flag = dir.map(|dir| format!(" --data-dir {}", shell_quote(dir))).unwrap_or_default();
         for step in &mut self.steps {
@@ -114,7 +117,7 @@ impl Serialize for Fix {
 }
 
 /// Quotes an argument for a POSIX shell, on one line. Trailing newlines are lost to command substitution.
-pub(crate) fn shell_quote(word: &str) -> String {
+pub fn shell_quote(word: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.to_owned();

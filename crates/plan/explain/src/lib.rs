@@ -9,6 +9,7 @@
 // Public for the tests of the crates that write these messages.
 #[doc(hidden)]
 pub mod api_text;
+mod archive;
 mod backup;
 mod budget;
 mod cause;
@@ -22,6 +23,7 @@ mod csi;
 mod custom;
 mod data_version;
 mod disk;
+mod events;
 mod expected;
 mod fix;
 mod full_volume;
@@ -67,6 +69,7 @@ mod volume_move;
 mod wait;
 pub mod warnings;
 mod webhook;
+mod workload;
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -77,10 +80,10 @@ use k8s_openapi::api::core::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use node_plan::full_volume::{VOLUME_FULL, reports_no_space, volume_full_message};
 use plan_core::actors::is_acted_on;
-use plan_core::objects::{FOREGROUND, ORPHAN, annotation, is_terminating, name, namespace, uid};
+use plan_core::objects::{FOREGROUND, ORPHAN, annotation, is_terminating, name, namespace};
 use plan_core::pods::claim_names;
 use plan_core::storage::{SELECTED_NODE, VOLUME_FINALIZER};
-use plan_core::world::strip_group;
+use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Key, Object, ObjectRef, Plan, Planner, Waiting, World, snapshots};
 use planner::custom_resources::CLEANUP_FINALIZER;
 use planner::garbage_collector::GarbageCollector;
@@ -93,7 +96,7 @@ use serde_json::Value;
 pub use cause::{Cause, Chain, render_chains};
 pub use crashes::RECENT_CRASH_PERIOD;
 pub use data_version::reports_version_mismatch;
-pub use fix::Fix;
+pub use fix::{Fix, shell_quote};
 pub use image::is_current_pull;
 use kinds::canonical_kind;
 pub use moving::MOVE_ANNOTATION;
@@ -126,9 +129,11 @@ pub fn explain(
             }));
             let warnings = explainer.warnings_about(kind, namespace, name, &chain);
             chain.causes.extend(warnings);
-            if kind == "StatefulSet" {
-                chain.causes.extend(explainer.changed_config(namespace, name));
-                chain.causes.extend(explainer.backups_of_set(namespace, name));
+            if let Some(workload) =
+                WorkloadRef::new(kind, name).and_then(|one| Workload::find(world, namespace, one))
+            {
+                chain.causes.extend(explainer.changed_config(workload));
+                chain.causes.extend(explainer.backups_of(workload));
             }
             chain
         }
@@ -170,6 +175,8 @@ struct Explainer<'w> {
     /// The full requested object, or null. For some kinds, `World` caches only metadata.
     requested_object: &'w Value,
     events: &'w [Event],
+    /// An index of `events`, if many objects are explained.
+    events_by_name: Option<events::EventsByName<'w>>,
     now: Timestamp,
     /// The objects already visited in this chain, to break cycles.
     visited: BTreeSet<ObjectId>,
@@ -188,11 +195,13 @@ struct Explainer<'w> {
 
 impl<'w> Explainer<'w> {
     fn new(world: &'w World, events: &'w [Event], now: Timestamp) -> Self {
-        let (visited, explained) = (BTreeSet::new(), BTreeSet::new());
+        let visited = BTreeSet::new();
+        let explained = BTreeSet::new();
         Self {
             world,
             requested_object: &Value::Null,
             events,
+            events_by_name: None,
             now,
             visited,
             explained,
@@ -213,6 +222,7 @@ impl<'w> Explainer<'w> {
     fn explain(&mut self, kind: &str, namespace: &str, name: &str) -> Chain {
         let mut causes = match kind {
             "StatefulSet" => self.stateful_set(namespace, name),
+            "Deployment" => self.deployment(namespace, name),
             "Pod" => {
                 let mut causes = vec![self.explain_object(kind, namespace, name)];
                 causes.extend(self.unevictable(namespace, name));
@@ -249,8 +259,10 @@ impl<'w> Explainer<'w> {
     /// Explains one object in one line, with its underlying causes.
     fn explain_object(&mut self, kind: &str, namespace: &str, name: &str) -> Cause {
         let namespace = if self.world.is_cluster_scoped(kind) { "" } else { namespace };
-        let volume = self.world.volumes.get("", name).filter(|_| kind == "PersistentVolume");
-        if let Some(foreign) = volume.and_then(|volume| self.foreign_volume(volume)) {
+        if kind == "PersistentVolume"
+            && let Some(volume) = self.world.volumes.get("", name)
+            && let Some(foreign) = self.foreign_volume(volume)
+        {
             return foreign;
         }
         if !self.is_in_scope(namespace) {
@@ -310,8 +322,7 @@ impl<'w> Explainer<'w> {
                     self.explain_object(&self.world.kind_of(target), &target.namespace, &target.name)
                 })
             });
-            let failed_job =
-                Some(&waiting.waiter).filter(|_| waiting.reason == planner::job::reasons::FAILED);
+            let failed_job = (waiting.reason == planner::job::reasons::FAILED).then_some(&waiting.waiter);
             let deleted = failed_job.and_then(|job| self.deleted_pod_of_job(&job.namespace, &job.name));
             let cause = cause.because(underlying).because(deleted.map(Cause::past));
             let unused = waiting.reason == snapshots::reasons::IN_USE && self.has_no_selected_node(target);
@@ -356,9 +367,11 @@ impl<'w> Explainer<'w> {
         let (version, _) = object.kind();
         let planners = || ALL_PLANNERS.iter().filter(|planner| planner.acts_on().contains(&object.kind()));
         // Skip namespace-wide and cluster-wide plans, whose actions are not steps for this object.
-        for planner in planners().filter(|_| !namespace.is_empty()) {
-            let plan = planner.plan(self.world, &Key::new(namespace, name), self.now);
-            causes.extend(self.next_step(kind, namespace, name, &plan));
+        if !namespace.is_empty() {
+            for planner in planners() {
+                let plan = planner.plan(self.world, &Key::new(namespace, name), self.now);
+                causes.extend(self.next_step(kind, namespace, name, &plan));
+            }
         }
         causes.extend(self.explain_waits(self.waits_of(&object)));
         causes.extend(self.unavailable_data_node(&object));
@@ -412,43 +425,6 @@ impl<'w> Explainer<'w> {
         GarbageCollector.plan(self.world, &Key::new(namespace, &format!("{kind} {name}")), self.now)
     }
 
-    /// Returns the object's latest event with one of `reasons`, or its latest Warning if `reasons` is empty.
-    fn latest_event(&self, kind: &str, namespace: &str, name: &str, reasons: &[&str]) -> Option<&'w Event> {
-        self.latest_event_matching(kind, namespace, name, reasons, |_| true)
-    }
-
-    /// Returns the object's latest event that matches both `reasons` and `predicate`.
-    fn latest_event_matching(
-        &self,
-        kind: &str,
-        namespace: &str,
-        name: &str,
-        reasons: &[&str],
-        predicate: impl Fn(&Event) -> bool,
-    ) -> Option<&'w Event> {
-        let current = self.world.find(kind, namespace, name);
-        let is_about = |event: &&Event| {
-            let object = &event.involved_object;
-            // Ignore events of an earlier object with the same name.
-            let uid_matches = match (object.uid.as_deref(), &current) {
-                (Some(event_uid), Some(current)) if !event_uid.is_empty() => {
-                    event_uid == uid(current.metadata())
-                }
-                _ => true,
-            };
-            object.kind.as_deref() == Some(strip_group(kind))
-                && object.name.as_deref() == Some(name)
-                && object.namespace.as_deref().unwrap_or_default() == namespace
-                && uid_matches
-        };
-        let has_reason = |event: &&Event| match reasons {
-            [] => event.type_.as_deref() == Some("Warning"),
-            reasons => event.reason.as_deref().is_some_and(|reason| reasons.contains(&reason)),
-        };
-        let events = self.events.iter().filter(is_about).filter(has_reason);
-        events.filter(|event| predicate(event)).max_by_key(|event| last_observed(event))
-    }
-
     /// Formats the time elapsed since `then`.
     fn age(&self, then: Timestamp) -> String {
         match apimachinery::time::human_age(then, self.now) {
@@ -481,8 +457,8 @@ fn external_finalizers(kind: &str, meta: &ObjectMeta) -> Option<Cause> {
         BUILTIN_FINALIZERS.contains(&finalizer) || snapshot::FINALIZERS.contains(&finalizer)
     };
     let others = meta.finalizers.iter().flatten().filter(|finalizer| !is_builtin(finalizer));
-    let others: Vec<&str> = others.map(String::as_str).filter(|_| is_terminating(meta)).collect();
-    (!others.is_empty()).then(|| {
+    let others: Vec<&str> = others.map(String::as_str).collect();
+    (is_terminating(meta) && !others.is_empty()).then(|| {
         let object = format!("{} {}", kind.to_lowercase(), fix::shell_quote(name(meta)));
         let text = "their controllers must remove them; if those no longer exist, edit metadata.finalizers \
                     (this deletes the object and any data that goes with it)";

@@ -1,13 +1,15 @@
-//! The facts that warnings need and API objects lack: how full volumes and disks are, clocks, and certificates.
+//! The facts that warnings need and API objects lack: how full volumes and disks are, the state of pods, clocks, and
+//! certificates.
 //!
 //! The crate `usage-sampler` collects them. A missing entry is unknown, and a node that stops responding keeps its last
 //! values.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use plan_core::Key;
 use plan_core::objects::uid;
 use plan_core::storage::provisioner::{disk, is_provisioned_by_stead};
@@ -31,9 +33,17 @@ impl Measurements {
         self.volumes.get(&Key::from_meta(&claim.metadata)).filter(|volume| volume.uid == uid(&claim.metadata))
     }
 
+    /// Returns the state of a pod, if its own node has reported it.
+    pub fn of_pod(&self, pod: &Pod) -> Option<&PodMeasurement> {
+        self.nodes.get(plan_core::pods::node_name(pod)?)?.pods.get(uid(&pod.metadata))
+    }
+
     /// Returns the disk of `node` that stores a volume, if stead provisioned it.
     pub fn disk_of(&self, node: &str, volume: &PersistentVolume) -> Option<&DiskMeasurement> {
-        let mut disks = self.nodes.get(node).filter(|_| is_provisioned_by_stead(volume))?.disks.iter();
+        if !is_provisioned_by_stead(volume) {
+            return None;
+        }
+        let mut disks = self.nodes.get(node)?.disks.iter();
         disks.find(|measured| measured.volume_paths.iter().any(|path| path.as_deref() == disk(volume)))
     }
 }
@@ -81,8 +91,11 @@ impl Level {
     /// Returns the time until the capacity is reached, if the usage is rising.
     pub fn full_in(&self) -> Option<Duration> {
         let Trend::Rising(per_day) = self.trend else { return None };
+        if self.capacity == 0 {
+            return None;
+        }
         let seconds = (u128::from(self.available()) * 86_400).checked_div(per_day.into())?;
-        u64::try_from(seconds).ok().filter(|_| self.capacity > 0).map(Duration::from_secs)
+        u64::try_from(seconds).ok().map(Duration::from_secs)
     }
 }
 
@@ -112,12 +125,23 @@ pub struct VolumeMeasurement {
 pub struct NodeMeasurement {
     /// One entry for each file system that responded, the data directory's first.
     pub disks: Vec<DiskMeasurement>,
+    /// The pods by uid, unless the node did not respond to the last request.
+    pub pods: BTreeMap<String, PodMeasurement>,
     /// Whether `disks` lacks one that has not responded yet.
     pub is_partial: bool,
     /// The clock, unless the node did not respond to the last request.
     pub clock: Option<ClockMeasurement>,
     /// stead's certificates, by their names in `stead certificate ls`, and those of an external etcd, by path.
     pub certificates: Option<BTreeMap<String, Certificate>>,
+}
+
+/// The state of a running pod.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PodMeasurement {
+    /// Its listening TCP sockets. It is also empty if they are unknown.
+    pub listeners: Vec<SocketAddr>,
+    /// The share of the time since the last sample in which a container reached its CPU limit, by its name.
+    pub throttled_percent: BTreeMap<String, u64>,
 }
 
 /// The usage of a file system with the data directory or with volumes.

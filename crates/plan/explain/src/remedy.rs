@@ -46,12 +46,14 @@ pub enum Remedy {
     RetrySnapshot,
     /// Lets an update continue without its snapshot.
     SkipSnapshot,
-    /// Replaces the pods of a StatefulSet whose configuration has changed.
+    /// Replaces the pods of a workload whose configuration has changed.
     RestartRollout,
     /// Sets the partition to 0.
     LowerPartition,
     /// Returns to the previous revision.
     UndoRollout,
+    /// Returns to the revision and the data from before the last update.
+    UndoWithData,
     /// Deletes an outdated pod, which its controller recreates.
     ReplacePod,
     /// Deletes a pod that occupies a replica's name.
@@ -151,6 +153,7 @@ impl Remedy {
                 "this deletes the PVC's data, unless its reclaim policy is Retain"
             }
             Self::RevertToVolume => "this deletes the data written since the rebuild",
+            Self::UndoWithData => "this loses the writes since the update",
             Self::PromoteStandby => "this loses the writes since the last sync",
             Self::CancelRestore => "this deletes the snapshot's data, unless its deletion policy is Retain",
             Self::CancelClone => "this deletes the source's data, unless its reclaim policy is Retain",

@@ -4,12 +4,13 @@ use apimachinery::annotations::RESERVE_ORDINALS;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use plan_core::namespaces::is_namespace_terminating;
-use plan_core::objects::{controller_of, is_terminating, name, namespace, uid};
-use plan_core::pods::{availability_summary, container_statuses, is_running_and_ready, stuck_reason};
+use plan_core::objects::{is_terminating, name, namespace};
+use plan_core::pods::{availability_summary, container_statuses, stuck_reason};
 use plan_core::stateful_sets::identity::{pod_name, pod_revision, revision_label};
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::stateful_sets::ordinals::{Ordinals, replicas};
 use plan_core::template::revision_template;
+use plan_core::workload::Workload;
 use plan_core::{Key, Planner, Waiting};
 use planner::stateful_set::{StatefulSetPlanner, reasons};
 use serde_json::json;
@@ -43,11 +44,12 @@ impl Explainer<'_> {
             None if causes.is_empty() => causes.push(healthy_summary(set)),
             None => {}
         }
-        causes.extend(self.terminating_claims_of_set(set));
+        causes.extend(self.terminating_claims_of(Workload::StatefulSet(set)));
         let pod_of = |claim: &str| ordinal_of_claim(set, claim).map(|ordinal| pod_name(set, ordinal));
         causes.extend(self.retained_volumes(namespace, pod_of));
         if !is_terminating(&set.metadata) {
             causes.extend(self.governing_service_problem(set));
+            causes.extend(crate::archive::problem(self.world, set));
         }
         causes
     }
@@ -75,9 +77,9 @@ impl Explainer<'_> {
         let mut unscheduled = 0;
         if self.scope.is_some() {
             others.retain(|Waiting { blocker, .. }| {
-                let pod = self.world.pods.get(ns, &blocker.name).filter(|_| blocker.kind == "Pod");
-                let is_unscheduled =
-                    pod.and_then(|pod| pod.spec.as_ref()).is_some_and(|spec| spec.node_name.is_none());
+                let pod = self.world.pods.get(ns, &blocker.name);
+                let is_unscheduled = blocker.kind == "Pod"
+                    && pod.and_then(|pod| pod.spec.as_ref()).is_some_and(|spec| spec.node_name.is_none());
                 unscheduled += usize::from(is_unscheduled);
                 !is_unscheduled || unscheduled <= MAX_UNSCHEDULED
             });
@@ -93,17 +95,6 @@ impl Explainer<'_> {
             causes.push(Cause::new(format!("{unscheduled} pods in total are not scheduled")));
         }
         causes
-    }
-
-    /// Explains the terminating PVCs of healthy pods, which are deleted when those pods stop.
-    fn terminating_claims_of_set(&mut self, set: &StatefulSet) -> Vec<Cause> {
-        let ns = namespace(&set.metadata);
-        let pods = self.world.pods.owned_by(&set.metadata).filter(|pod| {
-            let is_owned = controller_of(&pod.metadata).is_some_and(|owner| owner.uid == uid(&set.metadata));
-            is_owned && is_running_and_ready(pod) && !self.has_visited("Pod", ns, name(&pod.metadata))
-        });
-        let pods: Vec<_> = pods.collect();
-        pods.into_iter().flat_map(|pod| self.terminating_claims(pod)).collect()
     }
 
     /// Returns whether `revision` also uses an image that the pod cannot pull.
@@ -126,15 +117,16 @@ impl Explainer<'_> {
     /// Returns advice for a rollout whose pods are stuck.
     fn rollback_fix(&self, set: &StatefulSet, waiting: &Waiting) -> Option<Fix> {
         let status = set.status.as_ref()?;
-        let (current, update) = (status.current_revision.as_deref()?, status.update_revision.as_deref()?);
+        let current = status.current_revision.as_deref()?;
+        let update = status.update_revision.as_deref()?;
         let target = Some(&waiting.blocker).filter(|target| target.kind == "Pod")?;
         let pod = self.world.pods.get(&target.namespace, &target.name)?;
-        let flag = namespace_flag(namespace(&set.metadata));
         if pod_revision(pod) == revision_label(update) {
-            stuck_reason(pod, self.now)
-                .filter(|_| current != update && !self.revision_has_failing_image(pod, current))?;
-            let command = format!("stead rollout undo sts/{}{flag}", name(&set.metadata));
-            return Some(Fix::run(Remedy::UndoRollout, "or roll back", command));
+            stuck_reason(pod, self.now)?;
+            if current == update || self.revision_has_failing_image(pod, current) {
+                return None;
+            }
+            return Some(self.undo_fix(Workload::StatefulSet(set)));
         }
         // The pod has an abandoned revision, but other replicas still wait for it because they may need it.
         let is_replaced = pod_revision(pod) != revision_label(current) && !is_terminating(&pod.metadata);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use plan_core::World;
+use plan_core::workload::{Workload, WorkloadRef};
 use planner::ALL_PLANNERS;
 use serde::Serialize;
 
@@ -43,7 +44,7 @@ pub struct Survey {
     pub waiting: Vec<ExplainedObject>,
     /// Recent crashes of containers that are ready again.
     pub crashes: Vec<Cause>,
-    /// The namespace and the last complete backup of each StatefulSet, if backups are in use.
+    /// The namespace and the last complete backup of each workload, if backups are in use.
     pub backups: Vec<(String, Cause)>,
     /// The objects that `waiting` explains.
     pub(crate) explained: BTreeSet<ObjectId>,
@@ -81,6 +82,7 @@ pub fn survey(
         None => [&namespaced_kinds(world), CLUSTER_SCOPED_KINDS].concat(),
     };
     let mut explainer = Explainer::new(world, events, now);
+    explainer.index_events();
     let crashes = explainer.recent_crashes(|pod| {
         namespace.is_none_or(|namespace| pod.metadata.namespace.as_deref() == Some(namespace))
             && (kinds.contains(&"Pod")
@@ -90,19 +92,25 @@ pub fn survey(
     });
     let mut survey = Survey { crashes, ..Survey::default() };
     // The backups of the whole cluster concern every namespace.
-    let covering = namespace.filter(|_| kind.is_none()).map(|namespace| explainer.backup_problems(namespace));
+    let covering =
+        if kind.is_none() { namespace.map(|namespace| explainer.backup_problems(namespace)) } else { None };
+    let catalog = storage_plan::backup::coverage::Catalog::new(world);
     for kind in kinds {
-        let scope = namespace.filter(|_| !world.is_cluster_scoped(kind));
-        let mut objects = scope.map_or_else(|| world.objects(), |namespace| world.objects_in(namespace));
-        objects.retain(|object| object.kind().1 == kind);
+        let scope = if world.is_cluster_scoped(kind) { None } else { namespace };
+        let mut objects = world.list(kind, scope);
         let outside =
             covering.iter().flatten().filter(|(other, key)| *other == kind && Some(&*key.namespace) != scope);
         objects.extend(outside.filter_map(|(_, key)| world.find(kind, &key.namespace, &key.name)));
         for object in objects {
             survey.checked += 1;
+            if object.is_settled() {
+                continue;
+            }
             let reference = object.reference();
-            if kind == "StatefulSet" {
-                let last = explainer.last_backup(&reference.namespace, &reference.name);
+            let workload = WorkloadRef::new(kind, &reference.name);
+            if let Some(workload) = workload.and_then(|one| Workload::find(world, &reference.namespace, one))
+            {
+                let last = explainer.last_backup(&catalog, workload);
                 survey.backups.extend(last.map(|cause| (reference.namespace.clone(), cause)));
             }
             let key = (kind.to_owned(), reference.namespace.clone(), reference.name.clone());

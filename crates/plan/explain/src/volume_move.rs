@@ -2,6 +2,7 @@
 
 use apimachinery::annotations::MAX_STANDBY_AGE;
 use apimachinery::time::human_duration;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use plan_core::Waiting;
 use plan_core::cause::Sentence::{self, Predicate};
@@ -11,10 +12,10 @@ use plan_core::pods::{claim_names, node_name, phase};
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::storage::inventory::pods_using_claim;
 use plan_core::storage::matching::volume_of;
+use plan_core::workload::Workload;
 use storage_plan::failover::replication_warning;
-use storage_plan::placement::{
-    DATA_MISSING, DISPUTED, Doubt, LOCATION_UNKNOWN, Location, UNVERIFIED, home, kept,
-};
+use storage_plan::placement::{DATA_MISSING, DISPUTED, Doubt, LOCATION_UNKNOWN, Location, home, kept};
+use storage_plan::protection::recorded_backup;
 use storage_plan::standby::StandbyWait;
 use storage_plan::volume_move::images::SHARE_WITH_STANDBY;
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
@@ -43,6 +44,15 @@ pub(crate) fn standby_sentence(wait: &StandbyWait) -> Sentence {
         StandbyWait::FirstSync { progress: Some(progress), .. } => format!("is not complete yet: {progress}"),
         StandbyWait::FirstSync { error, .. } => format!("is not complete yet{}", failure(error)),
         StandbyWait::Stale { age, error } => format!("is {} old{}", human_duration(*age), failure(error)),
+        StandbyWait::Paused { age, node, error } => format!(
+            "is {} old and is kept, but its syncs are paused until the changes fit on node {node}: {error}",
+            human_duration(*age)
+        ),
+        StandbyWait::Unrecorded => {
+            "was found on a disk without the record of its syncs, so it is not promoted automatically: start its \
+             volume's node, or give up the later writes with `stead volume promote`"
+                .to_owned()
+        }
         StandbyWait::MissedFinalSync => {
             "missed the final sync when its volume's node shut down, so it is not promoted automatically: start that \
              node, or give up the last writes with `stead volume promote`"
@@ -68,8 +78,8 @@ fn list_copies(claim: &PersistentVolumeClaim) -> Fix {
 
 /// Reports the copies that are set aside. They have their own alert.
 pub(crate) fn kept_copies(claim: &PersistentVolumeClaim) -> Option<Cause> {
-    let (claim_name, copies) =
-        (name(&claim.metadata), kept::of(claim).map(kept::message).collect::<Vec<_>>());
+    let claim_name = name(&claim.metadata);
+    let copies = kept::of(claim).map(kept::message).collect::<Vec<_>>();
     let advice =
         "on that node, give it to a PVC with `stead volume adopt`, or delete it with `stead volume rm`";
     (!copies.is_empty()).then(|| {
@@ -79,9 +89,10 @@ pub(crate) fn kept_copies(claim: &PersistentVolumeClaim) -> Option<Cause> {
 }
 
 impl<'w> Explainer<'w> {
-    /// Returns the moves, standby copies and promotions of the PVCs of a StatefulSet or a pod, or of one PVC.
+    /// Returns the moves, standby copies and promotions of the PVCs of a workload or a pod, or of one PVC.
     pub(crate) fn volume_copies(&mut self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
-        let (world, mut causes) = (self.world, Vec::new());
+        let world = self.world;
+        let mut causes = Vec::new();
         let claims: Vec<String> = match (kind, world.stateful_sets.get(ns, object)) {
             ("StatefulSet", Some(set)) if self.is_brief => world
                 .pods
@@ -92,6 +103,10 @@ impl<'w> Explainer<'w> {
             ("StatefulSet", Some(set)) => {
                 let names = world.claims.in_namespace(ns).map(|claim| name(&claim.metadata));
                 names.filter(|claim| ordinal_of_claim(set, claim).is_some()).map(str::to_owned).collect()
+            }
+            ("Deployment", _) => {
+                let deployment = world.deployments.get(ns, object).map(|found| Workload::Deployment(found));
+                deployment.into_iter().flat_map(Workload::shared_claims).map(str::to_owned).collect()
             }
             ("Pod", _) => world
                 .pods
@@ -140,8 +155,9 @@ impl<'w> Explainer<'w> {
     }
 
     fn unconfirmed_location(&self, claim: &'w PersistentVolumeClaim) -> Option<Cause> {
-        let (ns, claim_name, volume) =
-            (namespace(&claim.metadata), name(&claim.metadata), volume_of(self.world, claim));
+        let ns = namespace(&claim.metadata);
+        let claim_name = name(&claim.metadata);
+        let volume = volume_of(self.world, claim);
         let event = self.latest_event(PVC, ns, claim_name, &[LOCATION_UNKNOWN])?;
         // The API does not show a handoff that only a node has recorded, but a pod that cannot mount the volume does.
         let is_refused = |pod: &Pod| {
@@ -166,9 +182,9 @@ impl<'w> Explainer<'w> {
         {
             let choose = |text: &str, choice: Doubt| {
                 let command = format!(
-                    "stead annotate pv {} --overwrite {UNVERIFIED}={}",
+                    "stead annotate pv {} --overwrite {}",
                     name(&volume.metadata),
-                    choice.as_str()
+                    choice.assignment()
                 );
                 Fix::run(Remedy::ChooseCopy, text, command)
             };
@@ -192,7 +208,8 @@ impl<'w> Explainer<'w> {
 
     /// Reports the pods that a restored state has bound to a node that the volume has left.
     fn pods_left_behind(&self, claim: &'w PersistentVolumeClaim) -> Vec<Cause> {
-        let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+        let ns = namespace(&claim.metadata);
+        let claim_name = name(&claim.metadata);
         let moved = volume_of(self.world, claim)
             .filter(|volume| Location::of(volume).generation > 0 && !Location::of(volume).is_unsettled());
         let Some(node) = moved.map(|volume| home(self.world, volume)) else { return Vec::new() };
@@ -212,13 +229,13 @@ impl<'w> Explainer<'w> {
     /// Advises a promotion if the PVC's node or data is lost. A user who cannot see nodes gets the advice once the pod
     /// has lost its node and the syncs fail.
     fn possible_promotion(&self, claim: &'w PersistentVolumeClaim) -> Option<Cause> {
-        let (world, ns, claim_name) = (self.world, namespace(&claim.metadata), name(&claim.metadata));
+        let world = self.world;
+        let ns = namespace(&claim.metadata);
+        let claim_name = name(&claim.metadata);
         let copy = world.standby_copies.get(ns, claim_name)?;
         let age = self.age(copy.sync_time()?);
-        let problem = match volume_of(world, claim)
-            .filter(|_| !world.is_hidden("Node"))
-            .map(|volume| home(world, volume))
-        {
+        let volume = if world.is_hidden("Node") { None } else { volume_of(world, claim) };
+        let problem = match volume.map(|volume| home(world, volume)) {
             _ if moves_of(world, claim).any(|running| running.spec.promote) => return None,
             Some(node) if is_lost(world, node) => format!("is on node {node}, which is lost"),
             _ if copy.status.message.contains(DATA_MISSING) => "has lost its data or its disk".to_owned(),
@@ -230,19 +247,32 @@ impl<'w> Explainer<'w> {
             _ => return None,
         };
         let warning = Unit::of(world, ns, claim_name).replica.and_then(|(set, _)| replication_warning(set));
-        Some(Cause::new(format!("pvc/{claim_name} {problem}")).because(warning.map(Cause::new)).fix(
-            Fix::run(
-                Remedy::PromoteStandby,
-                format!("continue with its standby copy on node {}, which is {age} old", copy.spec.node_name),
-                format!("stead volume promote {claim_name}{} --yes", namespace_flag(ns)),
-            ),
-        ))
+        let cause = Cause::new(format!("pvc/{claim_name} {problem}")).because(warning.map(Cause::new));
+        Some(cause.because(self.newer_backup(ns, claim_name, copy.sync_time()?)).fix(Fix::run(
+            Remedy::PromoteStandby,
+            format!("continue with its standby copy on node {}, which is {age} old", copy.spec.node_name),
+            format!("stead volume promote {claim_name}{} --yes", namespace_flag(ns)),
+        )))
+    }
+
+    /// Names a backup that has writes which a standby copy lacks, as after its syncs have paused.
+    fn newer_backup(&self, ns: &str, claim: &str, synced: Timestamp) -> Option<Cause> {
+        let workloads = Workload::of_claim(self.world, ns, claim);
+        // A backup whose repository is down for now has those writes too.
+        let backup =
+            workloads.filter_map(|one| recorded_backup(self.world, one)).find(|last| last.time > synced)?;
+        Some(Cause::new(format!(
+            "backup {} is {} old, and so newer than the standby copy: a promotion loses writes that it has",
+            backup.id,
+            self.age(backup.time)
+        )))
     }
 
     fn missing_standby_image(&self, claim: &PersistentVolumeClaim) -> Option<Cause> {
         let copy = self.world.standby_copies.get(namespace(&claim.metadata), name(&claim.metadata))?;
         let error = Some(&*copy.status.image_error).filter(|error| !error.is_empty())?;
-        let (node, claim) = (&copy.spec.node_name, name(&claim.metadata));
+        let node = &copy.spec.node_name;
+        let claim = name(&claim.metadata);
         let advice = match pull::classify("", error) {
             PullFailure::Unauthorized => format!(
                 "to let node {node} use the pod's pull Secret before a promotion, annotate that Secret with \
@@ -261,7 +291,9 @@ impl<'w> Explainer<'w> {
             .flat_map(|found| &found.status.volumes)
             .filter(|moved| moved.claim == name(&claim.metadata));
         let causes = volumes.filter_map(|moved| {
-            let (claim, node, old) = (&moved.claim, &moved.source_node, moved.kept_as.as_ref()?);
+            let claim = &moved.claim;
+            let node = &moved.source_node;
+            let old = moved.kept_as.as_ref()?;
             Some(Cause::healthy(format!(
                 "pvc/{claim} was promoted from its standby copy; node {node} keeps the old data as volume {old} until \
                  you delete it"

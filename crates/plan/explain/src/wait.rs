@@ -126,8 +126,9 @@ fn deletion(wait: &DeletionWait, waiting: &Waiting) -> Sentence {
 }
 
 fn storage(wait: &StorageWait, waiting: &Waiting) -> Sentence {
-    let (waiter, blocker, namespace) =
-        (&waiting.waiter.name, &waiting.blocker.name, &waiting.blocker.namespace);
+    let waiter = &waiting.waiter.name;
+    let blocker = &waiting.blocker.name;
+    let namespace = &waiting.blocker.namespace;
     match wait {
         StorageWait::ClaimInUse => {
             Clause(format!("pvc/{waiter} will be deleted once pod/{blocker} no longer uses it"))
@@ -165,6 +166,7 @@ fn scheduling(wait: &SchedulingWait, blocker: &str) -> Sentence {
         SchedulingWait::Gated { gates } => {
             Clause(format!("scheduling gates must be removed first: {}", gates.join(", ")))
         }
+        SchedulingWait::Restoring => Clause(format!("it stays stopped until restore/{blocker} has finished")),
         SchedulingWait::NoNodeFits { message, .. } => Clause(message.clone()),
         SchedulingWait::Preempting { count: 1, node } => {
             Clause(format!("a lower-priority pod must terminate first on node {node}"))

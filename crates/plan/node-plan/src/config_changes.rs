@@ -1,4 +1,4 @@
-//! Detects changes to the ConfigMaps and Secrets that the containers of a StatefulSet's pod started with.
+//! Detects changes to the ConfigMaps and Secrets that the containers of a StatefulSet or Deployment started with.
 //!
 //! **Invariant: fingerprints stay on the node.** The API receives only the names of the changed objects, because the
 //! hash of a password can be guessed.
@@ -7,29 +7,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::hash::fnv1a_64;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Container, KeyToPath, Pod, PodCondition, PodStatus, Volume};
+use k8s_openapi::api::core::v1::{Container, Pod, PodCondition, PodStatus};
 use plan_core::World;
+use plan_core::configuration::{CONFIG_MAP, entries, references};
 use plan_core::numbers::time;
 use plan_core::objects::{controller_of, namespace};
 use plan_core::pods::CONFIG_CHANGED;
 
-const CONFIG_MAP: &str = "configmap";
-const SECRET: &str = "secret";
 /// Every pod mounts this ConfigMap with its token. A CA rotation is not a change of the workload's configuration.
 const ROOT_CA: (&str, &str) = (CONFIG_MAP, "kube-root-ca.crt");
 
 /// A hash of the keys that a container uses, by object (`secret/a`); `None` for an object that does not exist.
 pub type Fingerprints = BTreeMap<String, Option<u64>>;
 
-/// A resource and a name, and one key or all.
-type Reference<'p> = ((&'static str, &'p str), Option<&'p str>);
-
 /// Returns the fingerprints of the data that the container would start with now.
 pub fn fingerprints(world: &World, pod: &Pod, container: &Container) -> Fingerprints {
-    if controller_of(&pod.metadata).is_none_or(|owner| owner.kind != "StatefulSet") {
+    let owner = controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
+    let (Some("StatefulSet" | "ReplicaSet"), Some(spec)) = (owner, &pod.spec) else {
         return Fingerprints::new();
-    }
-    let references = references(pod, container);
+    };
+    let references = references(spec, container);
     let objects: BTreeSet<_> =
         references.iter().map(|(object, _)| *object).filter(|o| *o != ROOT_CA).collect();
     let hashes = objects.into_iter().map(|object| {
@@ -67,61 +64,6 @@ pub fn set_condition(status: &mut PodStatus, changed: BTreeSet<String>, now: Tim
             ..PodCondition::default()
         });
     }
-}
-
-fn entries<'w>(
-    world: &'w World,
-    ns: &str,
-    (resource, name): (&str, &str),
-) -> Option<BTreeMap<&'w str, &'w [u8]>> {
-    let (text, binary) = if resource == SECRET {
-        (None, &world.secrets.get(ns, name)?.data)
-    } else {
-        let map = world.config_maps.get(ns, name)?;
-        (map.data.as_ref(), &map.binary_data)
-    };
-    let text = text.into_iter().flatten().map(|(key, value)| (key.as_str(), value.as_bytes()));
-    Some(text.chain(binary.iter().flatten().map(|(key, value)| (key.as_str(), value.0.as_slice()))).collect())
-}
-
-fn references<'p>(pod: &'p Pod, container: &'p Container) -> BTreeSet<Reference<'p>> {
-    let mut all = BTreeSet::new();
-    for source in container.env.iter().flatten().filter_map(|env| env.value_from.as_ref()) {
-        all.extend(source.secret_key_ref.iter().map(|key| ((SECRET, &*key.name), Some(&*key.key))));
-        all.extend(source.config_map_key_ref.iter().map(|key| ((CONFIG_MAP, &*key.name), Some(&*key.key))));
-    }
-    for source in container.env_from.iter().flatten() {
-        all.extend(source.secret_ref.iter().map(|secret| ((SECRET, &*secret.name), None)));
-        all.extend(source.config_map_ref.iter().map(|map| ((CONFIG_MAP, &*map.name), None)));
-    }
-    for mount in container.volume_mounts.iter().flatten() {
-        let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-        let sub_path = mount.sub_path.as_deref().and_then(first_component);
-        for (object, items) in volumes.filter(|volume| volume.name == mount.name).flat_map(sources) {
-            let items = items.unwrap_or_default();
-            let mounted =
-                items.iter().filter(|item| sub_path.is_none() || first_component(&item.path) == sub_path);
-            all.extend(mounted.map(|item| (object, Some(&*item.key))));
-            all.extend(items.is_empty().then_some((object, sub_path)));
-        }
-    }
-    all
-}
-
-fn first_component(path: &str) -> Option<&str> {
-    path.split('/').find(|component| !matches!(*component, "" | "."))
-}
-
-/// Returns the objects of a volume with their selected items.
-fn sources(volume: &Volume) -> impl Iterator<Item = ((&'static str, &str), Option<&[KeyToPath]>)> {
-    let secret =
-        volume.secret.iter().filter_map(|s| Some(((SECRET, s.secret_name.as_deref()?), s.items.as_deref())));
-    let map = volume.config_map.iter().map(|map| ((CONFIG_MAP, &*map.name), map.items.as_deref()));
-    let projected = volume.projected.iter().flat_map(|projected| projected.sources.iter().flatten());
-    secret.chain(map).chain(projected.flat_map(|source| {
-        let secret = source.secret.iter().map(|secret| ((SECRET, &*secret.name), secret.items.as_deref()));
-        secret.chain(source.config_map.iter().map(|map| ((CONFIG_MAP, &*map.name), map.items.as_deref())))
-    }))
 }
 
 #[cfg(test)]

@@ -41,6 +41,8 @@ pub const FENCED_ANNOTATION: &str = "stead.dev/given-up";
 pub const LAST_CONTACT: &str = "stead.dev/last-contact";
 /// The annotation of a witness that joined with `--auto-failover`.
 pub const AUTO_FAILOVER: &str = "stead.dev/auto-failover";
+/// The annotation of such a witness that extends automatic promotions to Deployments. Release 0.4 did not set it.
+pub const AUTO_FAILOVER_DEPLOYMENTS: &str = "stead.dev/auto-failover-deployments";
 /// The fence timeout that [`AUTO_FAILOVER`] gives to nodes without `--fence-after`.
 pub const AUTO_FENCE_TIMEOUT: SignedDuration = SignedDuration::from_secs(30);
 
@@ -55,7 +57,17 @@ pub fn failover_timeout(fence_after: SignedDuration) -> SignedDuration {
 /// Returns whether all nodes fence themselves, and standby copies are promoted by default. That ends when the witness
 /// stops voting, because one of two servers could then no longer keep its pods.
 pub fn has_auto_failover(world: &World) -> bool {
-    world.nodes.iter().any(|node| {
+    failover_witnesses(world).next().is_some()
+}
+
+/// Like [`has_auto_failover`], for the workloads that mount their PVCs by name.
+pub fn has_auto_failover_of_deployments(world: &World) -> bool {
+    failover_witnesses(world)
+        .any(|node| annotation(&node.metadata, AUTO_FAILOVER_DEPLOYMENTS) == Some("true"))
+}
+
+fn failover_witnesses(world: &World) -> impl Iterator<Item = &Node> {
+    world.nodes.iter().map(|node| &**node).filter(|node| {
         is_witness(node)
             && annotation(&node.metadata, VOTER).is_some()
             && annotation(&node.metadata, AUTO_FAILOVER) == Some("true")

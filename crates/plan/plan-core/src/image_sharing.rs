@@ -8,11 +8,12 @@
 
 use std::cmp::Reverse;
 
+use apimachinery::image_reference::Reference;
 use k8s_openapi::api::core::v1::{Node, Pod, SecurityContext};
 use serde::{Deserialize, Serialize};
 
 use crate::nodes::{is_ready, is_worker};
-use crate::objects::{annotation, name};
+use crate::objects::{annotation, name, uid};
 use crate::world::World;
 
 /// The Node annotation with a JSON list of [`SharedImage`]s.
@@ -45,7 +46,8 @@ pub struct SharedImage {
 }
 
 impl SharedImage {
-    fn version(&self) -> u64 {
+    /// Returns the time of the import in Unix milliseconds.
+    pub fn version(&self) -> u64 {
         if self.imported_at == 0 { self.added_at.saturating_mul(1000) } else { self.imported_at }
     }
 
@@ -65,6 +67,37 @@ pub struct ImageSource {
     pub node: String,
     /// The image on that node.
     pub image: SharedImage,
+}
+
+/// The imported images of all nodes.
+pub struct Imports<'w> {
+    world: &'w World,
+    offers: Vec<(&'w Node, SharedImage)>,
+}
+
+impl<'w> Imports<'w> {
+    /// Reads the nodes' annotations.
+    pub fn new(world: &'w World) -> Self {
+        let of_node = |node: &'w Node| offered_by(node).into_iter().map(move |image| (node, image));
+        Self { world, offers: world.nodes.iter().flat_map(|node| of_node(node)).collect() }
+    }
+
+    /// Returns the nodes that have the import which a pod of the namespace gets for `image`.
+    pub fn holders(&self, namespace: &str, image: &str) -> Vec<(&'w Node, &SharedImage)> {
+        let Ok(reference) = Reference::parse(image) else { return Vec::new() };
+        let shared = reference.key();
+        // This is the format of `node_rpc::images::scoped`.
+        let own = self
+            .world
+            .namespaces
+            .get("", namespace)
+            .map(|found| format!("{namespace}.{}#{shared}", uid(&found.metadata)));
+        let find = |key: &str| {
+            let matching = self.offers.iter().filter(|(_, image)| image.matches(key));
+            Vec::from_iter(matching.map(|(node, image)| (*node, image)))
+        };
+        own.map(|key| find(&key)).filter(|holders| !holders.is_empty()).unwrap_or_else(|| find(&shared))
+    }
 }
 
 /// Returns the images that a node offers. Those of a worker are untrusted, whatever it reports.

@@ -211,6 +211,14 @@ pub fn availability_summary(desired: i64, available: i64) -> String {
     }
 }
 
+/// Returns the images of the containers and of the image volumes.
+pub fn images(spec: &PodSpec) -> impl Iterator<Item = &str> {
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let volumes =
+        spec.volumes.iter().flatten().filter_map(|volume| volume.image.as_ref()?.reference.as_deref());
+    containers.filter_map(|container| container.image.as_deref()).chain(volumes)
+}
+
 /// Returns the pod's PVC and generic ephemeral volumes, each with its PVC name.
 pub fn claimed_volumes(pod: &Pod) -> impl Iterator<Item = (&Volume, Cow<'_, str>)> {
     let volumes = spec(pod).into_iter().flat_map(|spec| spec.volumes.iter().flatten());

@@ -3,6 +3,7 @@
 pub mod actions;
 pub mod adoption;
 pub mod capacity;
+pub mod claim_record;
 pub mod consumers;
 pub mod expansion;
 pub mod inventory;

@@ -81,3 +81,10 @@ pub fn revision_template(revision: &ControllerRevision) -> PodTemplateSpec {
     // An unparsable template becomes the empty one, which never equals a real template.
     raw_template(revision).and_then(|t| PodTemplateSpec::read(t.into()).ok()).unwrap_or_default()
 }
+
+/// Returns the names of the PVCs that all pods of a template mount.
+pub(crate) fn shared_claims(template: Option<&PodTemplateSpec>) -> impl Iterator<Item = &str> {
+    let spec = template.and_then(|template| template.spec.as_ref());
+    let volumes = spec.into_iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.filter_map(|volume| Some(&*volume.persistent_volume_claim.as_ref()?.claim_name))
+}

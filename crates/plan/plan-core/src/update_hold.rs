@@ -3,12 +3,17 @@
 //! A held workload records the new revision, so that `rollout undo` works as usual. It keeps scaling and replacing pods
 //! with the active one, and does not advance `status.observedGeneration`, so that clients keep waiting.
 //!
-//! **Invariant: no pod of the new revision is created before the snapshot is complete or skipped.**
+//! **Invariant: no pod of the new revision is created before its snapshots are complete or skipped.** No change counts
+//! as harmless: a restart can pull another image, and an old version can migrate the data as well.
 
-use apimachinery::annotations::{SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
+use std::collections::BTreeSet;
+
+use apimachinery::annotations::{EXCLUDE_FROM_BACKUP, SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
+use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
-use stead_api::backup::Phase;
-use stead_api::group::{CONSISTENCY_LABEL, GroupSnapshot};
+use stead_api::backup::{BackupSchedule, Phase, ProtectedWorkload};
+use stead_api::group::GroupSnapshot;
+use stead_api::restore::REHEARSAL_LABEL;
 
 use crate::cause::{RolloutWait, Waiting};
 use crate::identity::{Key, object_ref};
@@ -16,10 +21,11 @@ use crate::namespaces::is_self_or_namespace_terminating;
 use crate::objects::{annotation, label, name, namespace, uid};
 use crate::phases::claim_phase;
 use crate::plan::Plan;
+use crate::related::{self, Related};
 use crate::suggested_fix::SuggestedFix;
-use crate::template;
 use crate::workload::{Revision, Workload, WorkloadRef};
 use crate::world::{Object, World};
+use crate::{group, template};
 
 /// The `waiting_on` reasons for held updates.
 pub mod reasons {
@@ -31,6 +37,12 @@ pub mod reasons {
 
 /// The part of a workload's name that fits into the names of its snapshots and Secrets.
 const MAX_PREFIX_LEN: usize = 30;
+/// The number of related databases that an update snapshots, so that a large release is not quadratic.
+const MAX_DATABASES: usize = 8;
+/// The annotation of a ReplicaSet with the revision number under which its rollout has completed.
+pub const SERVED: &str = "stead.dev/served";
+/// The reason of a Deployment's `Progressing` condition once its rollout is complete.
+pub const NEW_REPLICA_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
 
 /// The effect of a failed snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,10 +72,89 @@ pub fn policy(world: &World, workload: Workload<'_>) -> Option<Policy> {
     if let Some(value) = annotation(workload.metadata(), SNAPSHOT_BEFORE_UPDATE) {
         return (value == "true").then_some(Policy::Required);
     }
-    let mut entries = world.backup_schedules.iter().flat_map(|schedule| &schedule.status.protected);
-    entries
-        .any(|entry| entry.snapshots && entry.is_about(workload.namespace(), workload.reference()))
-        .then_some(Policy::BestEffort)
+    let ns = workload.namespace();
+    let mut schedules = world.backup_schedules.iter();
+    if !schedules.any(|schedule| schedule.spec.protection.is_some() && schedule.covers(ns)) {
+        return None;
+    }
+    // An application without volumes is protected through its database.
+    let is_protected = gets_snapshots(world, workload)
+        || (protection(world, workload).is_none()
+            && workload.claims(world).next().is_none()
+            && world.claims.in_namespace(ns).next().is_some()
+            && databases(world, workload).iter().any(|database| gets_snapshots(world, database.workload)));
+    is_protected.then_some(Policy::BestEffort)
+}
+
+/// A protection lists a new workload only after its next measurement, and the first update may come sooner.
+fn gets_snapshots(world: &World, workload: Workload<'_>) -> bool {
+    if let Some(entry) = protection(world, workload) {
+        return entry.snapshots;
+    }
+    let ns = workload.namespace();
+    let selects = |schedule: &BackupSchedule| {
+        schedule.covers(ns)
+            && schedule.spec.protection.as_ref().is_some_and(|one| one.selects(workload.reference()))
+    };
+    world.backup_schedules.iter().any(|schedule| selects(schedule))
+        && world.namespaces.get("", ns).is_none_or(|found| label(&found.metadata, REHEARSAL_LABEL).is_none())
+        && workload.claims(world).any(|claim| {
+            claim_phase(claim) == Some("Bound")
+                && annotation(&claim.metadata, EXCLUDE_FROM_BACKUP) != Some("true")
+        })
+}
+
+fn protected(world: &World) -> impl Iterator<Item = &ProtectedWorkload> {
+    world.backup_schedules.iter().flat_map(|schedule| &schedule.status.protected)
+}
+
+fn protection<'w>(world: &'w World, workload: Workload<'_>) -> Option<&'w ProtectedWorkload> {
+    let entries = protected(world).filter(|entry| entry.is_about(workload.namespace(), workload.reference()));
+    entries.max_by_key(|entry| entry.snapshots)
+}
+
+/// Returns the related databases that get a snapshot before a workload's update. One that has opted out, or whose disk
+/// has no room for snapshots, gets none.
+pub fn databases<'w>(world: &'w World, workload: Workload<'w>) -> Vec<Related<'w>> {
+    let mut databases = related::databases(world, workload);
+    databases.retain(|database| match annotation(database.workload.metadata(), SNAPSHOT_BEFORE_UPDATE) {
+        Some(value) => value == "true",
+        None => protection(world, database.workload).is_none_or(|entry| entry.snapshots),
+    });
+    databases.truncate(MAX_DATABASES);
+    databases
+}
+
+/// Returns the PVCs of a workload's group, with those that its running pods mount but its new template does not.
+pub fn claims_before_update(world: &World, workload: Workload<'_>) -> BTreeSet<String> {
+    let ns = workload.namespace();
+    let mut claims = group::of_workload(world, ns, workload.reference()).unwrap_or_default().claims;
+    if let Some(active) = workload.active_revision(world) {
+        let mounted = active.shared_claims().filter_map(|claim| world.claims.get(ns, claim));
+        let own = mounted.filter(|claim| !group::is_standalone(claim));
+        claims.extend(own.map(|claim| name(&claim.metadata).to_owned()));
+    }
+    claims
+}
+
+/// Returns whether the rollout of the active revision has completed, even if its pods have failed since.
+pub fn has_served(workload: Workload<'_>, active: &Revision<'_>) -> bool {
+    match workload {
+        Workload::StatefulSet(set) => {
+            let current = set.status.as_ref().and_then(|status| status.current_revision.as_deref());
+            current == Some(name(active.metadata))
+        }
+        Workload::Deployment(deployment) => {
+            is_rolled_out(deployment)
+                || annotation(active.metadata, SERVED) == Some(&active.number.to_string())
+        }
+    }
+}
+
+/// Returns whether a Deployment's status reports a complete rollout. A hold removes that condition.
+pub fn is_rolled_out(deployment: &Deployment) -> bool {
+    let mut conditions = deployment.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.reason.as_deref() == Some(NEW_REPLICA_SET_AVAILABLE))
 }
 
 /// Returns a prefix for the names of a workload's objects, which a successor with the same name does not share.
@@ -73,24 +164,28 @@ pub fn name_prefix(workload: Workload<'_>) -> String {
 }
 
 impl<'w> PendingUpdate<'w> {
-    /// Returns the workload's pending update. Restarts, undos and restores need no snapshot.
+    /// Returns the workload's pending update. Only the template that a Restore writes needs no snapshot.
     pub fn of(world: &'w World, workload: Workload<'w>) -> Option<Self> {
         if workload.is_observed() {
             return None;
         }
-        let policy = policy(world, workload)?;
+        let mut policy = policy(world, workload).or_else(|| policy_of_running_snapshot(world, workload))?;
         let active = workload.active_revision(world)?;
         let template = workload.template()?;
         let snapshot_name = format!("{}-r{}", name_prefix(workload), active.number);
-        let is_exempt = active.is_same_version(template)
+        let is_exempt = active.has_template(template)
             || annotation(workload.metadata(), SKIP_SNAPSHOT) == Some(&snapshot_name)
             || is_self_or_namespace_terminating(world, workload.metadata())
             || is_paused_deployment(workload)
             || is_being_restored(world, workload)
-            || !has_data(world, workload)
-            || is_undo(&workload.revisions(world), template, &active.template);
+            || !has_data(world, workload);
         if is_exempt {
             return None;
+        }
+        // These repair a broken workload, which is also when its snapshots fail.
+        if active.is_same_version(template) || is_undo(&workload.revisions(world), template, &active.template)
+        {
+            policy = Policy::BestEffort;
         }
         let snapshot = world.group_snapshots.get(workload.namespace(), &snapshot_name).map(|found| &**found);
         Some(Self { workload, active, policy, snapshot_name, snapshot })
@@ -98,7 +193,9 @@ impl<'w> PendingUpdate<'w> {
 
     /// Returns the pending update if it must not begin yet.
     pub fn held(world: &'w World, workload: Workload<'w>) -> Option<Self> {
-        Self::of(world, workload).filter(|update| update.snapshot.and_then(GroupSnapshot::taken_at).is_none())
+        let is_complete =
+            |snapshot: &GroupSnapshot| snapshot.taken_at().is_some() && !snapshot.awaits_related();
+        Self::of(world, workload).filter(|update| !update.snapshot.is_some_and(is_complete))
     }
 
     /// Reports the hold.
@@ -107,26 +204,42 @@ impl<'w> PendingUpdate<'w> {
         let has_failed = self.policy == Policy::Required
             && self.snapshot.is_some_and(|snapshot| snapshot.status.phase == Phase::Failed);
         let snapshot = self.snapshot_name.clone();
-        let is_running = self.snapshot.is_some_and(GroupSnapshot::has_work);
+        let cause = match self.snapshot {
+            Some(own) if own.taken_at().is_some() => RolloutWait::RelatedSnapshots,
+            own => RolloutWait::UpdateSnapshot {
+                snapshot: snapshot.clone(),
+                is_running: own.is_some_and(GroupSnapshot::has_work),
+            },
+        };
         plan.waiting_on.push(Waiting {
             blocker: self.snapshot.map_or_else(|| waiter.clone(), object_ref),
             waiter,
             reason: if has_failed { reasons::SNAPSHOT_FAILED } else { reasons::AWAITING_SNAPSHOT },
-            cause: RolloutWait::UpdateSnapshot { snapshot: snapshot.clone(), is_running }.into(),
+            cause: cause.into(),
             since: None,
             fix: Some(SuggestedFix::SkipSnapshot(snapshot)),
         });
     }
 }
 
-/// Returns whether `new` first appeared before `active` did. A repeated attempt also reuses a revision, but a later
-/// one.
+/// A protection drops a workload whose new template has no bound PVC yet. That must not release its update.
+fn policy_of_running_snapshot(world: &World, workload: Workload<'_>) -> Option<Policy> {
+    let prefix = Key::new(workload.namespace(), &format!("{}-r", name_prefix(workload)));
+    let mut snapshots = world.group_snapshots.with_prefix(prefix);
+    let is_running = snapshots.any(|snapshot| snapshot.has_work() || snapshot.awaits_related());
+    let has_opted_out = annotation(workload.metadata(), SNAPSHOT_BEFORE_UPDATE).is_some();
+    (is_running && !has_opted_out).then_some(Policy::BestEffort)
+}
+
+/// Returns whether `new` first appeared before `active` did, and has not itself been undone.
 fn is_undo(history: &[Revision<'_>], new: &PodTemplateSpec, active: &PodTemplateSpec) -> bool {
     let first_seen = |template| {
         let equal = history.iter().filter(|revision| revision.is_same_version(template));
         equal.map(Revision::first_number).min()
     };
-    first_seen(new).is_some_and(|new| Some(new) < first_seen(active))
+    let Some(first) = first_seen(new) else { return false };
+    let was_undone = history.iter().any(|older| older.first_number() < first && older.number > first);
+    Some(first) < first_seen(active) && !was_undone
 }
 
 /// A paused Deployment creates no pods of a new template. Its snapshot is taken when it is resumed.
@@ -144,14 +257,11 @@ fn is_being_restored(world: &World, workload: Workload<'_>) -> bool {
     })
 }
 
-/// An application without volumes can migrate the database in its consistency group.
+/// An application without volumes can migrate a database, in its consistency group or outside.
 fn has_data(world: &World, workload: Workload<'_>) -> bool {
-    let template = workload.template().and_then(|template| template.metadata.as_ref());
-    workload.claims(world).any(|claim| claim_phase(claim) == Some("Bound"))
-        || template
-            .into_iter()
-            .chain([workload.metadata()])
-            .any(|meta| label(meta, CONSISTENCY_LABEL).is_some())
+    let claims = claims_before_update(world, workload);
+    let mut claims = claims.iter().filter_map(|claim| world.claims.get(workload.namespace(), claim));
+    claims.any(|claim| claim_phase(claim) == Some("Bound")) || !databases(world, workload).is_empty()
 }
 
 /// Returns the workloads of one kind whose hold depends on `object`.

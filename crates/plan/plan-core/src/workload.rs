@@ -2,7 +2,7 @@
 
 use apimachinery::annotations::RESTARTED_AT;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec};
+use k8s_openapi::api::core::v1::{Container, PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::Value;
 pub use stead_api::workload::WorkloadRef;
@@ -10,13 +10,13 @@ pub use stead_api::workload::WorkloadRef;
 use crate::identity::{Key, ObjectRef, object_ref};
 use crate::objects::{annotation, controller_of, name, namespace, uid};
 use crate::pods::is_terminal;
-use crate::stateful_sets::identity::{pod_revision, revision_label};
-use crate::stateful_sets::ordinal_of_claim;
+use crate::stateful_sets::identity::{parent_and_ordinal, pod_revision, revision_label};
 use crate::stateful_sets::ordinals::replicas;
-use crate::template::{FIRST_REVISION, normalize_template, revision_template};
+use crate::stateful_sets::{claim_templates, ordinal_of_claim};
+use crate::template::{FIRST_REVISION, hash, normalize_template, revision_template, shared_claims};
 use crate::world::{World, to_value};
 
-/// A workload that can have data.
+/// A workload with a pod template. A [custom resource](WorkloadRef::Custom) has only a [group](crate::group).
 #[derive(Clone, Copy, Debug)]
 pub enum Workload<'w> {
     /// A StatefulSet.
@@ -39,11 +39,12 @@ pub struct Revision<'w> {
 }
 
 impl<'w> Workload<'w> {
-    /// Looks up a workload.
+    /// Looks up a StatefulSet or a Deployment.
     pub fn find(world: &'w World, namespace: &str, workload: WorkloadRef<'_>) -> Option<Self> {
         Some(match workload {
             WorkloadRef::StatefulSet(name) => Self::StatefulSet(world.stateful_sets.get(namespace, name)?),
             WorkloadRef::Deployment(name) => Self::Deployment(world.deployments.get(namespace, name)?),
+            WorkloadRef::Custom(_) => return None,
         })
     }
 
@@ -57,6 +58,16 @@ impl<'w> Workload<'w> {
     pub fn in_namespace(world: &'w World, namespace: &'w str) -> impl Iterator<Item = Self> {
         let sets = world.stateful_sets.in_namespace(namespace).map(|set| Self::StatefulSet(set));
         sets.chain(world.deployments.in_namespace(namespace).map(|deployment| Self::Deployment(deployment)))
+    }
+
+    /// Returns the workloads that [have](Self::has_claim) a PVC, in the order of [`Self::in_namespace`].
+    pub fn of_claim(world: &'w World, namespace: &str, claim: &str) -> impl Iterator<Item = Self> + use<'w> {
+        let mut sets = sets_with_template_for(world, namespace, claim);
+        sets.extend(world.stateful_sets.sharing(namespace, claim));
+        sets.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        sets.dedup_by(|a, b| a.metadata.name == b.metadata.name);
+        let deployments = world.deployments.sharing(namespace, claim).map(Self::Deployment);
+        sets.into_iter().map(Self::StatefulSet).chain(deployments)
     }
 
     /// Returns the metadata.
@@ -109,6 +120,20 @@ impl<'w> Workload<'w> {
         self.template()?.spec.as_ref()
     }
 
+    /// Returns the images that a restart of a pod may update.
+    pub fn mutable_images(self) -> Vec<&'w str> {
+        let containers = self
+            .pod_spec()
+            .into_iter()
+            .flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+        let mut images: Vec<_> = containers
+            .filter(|container| has_mutable_tag(container))
+            .filter_map(|container| container.image.as_deref())
+            .collect();
+        images.dedup();
+        images
+    }
+
     /// Returns the desired number of pods.
     pub fn replicas(self) -> i64 {
         match self {
@@ -145,17 +170,29 @@ impl<'w> Workload<'w> {
 
     /// Returns the names of the PVCs that all pods share.
     pub fn shared_claims(self) -> impl Iterator<Item = &'w str> {
-        let volumes = self.pod_spec().into_iter().flat_map(|spec| spec.volumes.iter().flatten());
-        volumes.filter_map(|volume| Some(&*volume.persistent_volume_claim.as_ref()?.claim_name))
+        shared_claims(self.template())
     }
 
     /// Returns the existing PVCs, including those of replicas that were scaled down.
     pub fn claims(self, world: &'w World) -> impl Iterator<Item = &'w PersistentVolumeClaim> {
-        world.claims.in_namespace(self.namespace()).map(|claim| &**claim).filter(move |claim| {
-            let claim = name(&claim.metadata);
-            matches!(self, Self::StatefulSet(set) if ordinal_of_claim(set, claim).is_some())
-                || self.shared_claims().any(|shared| shared == claim)
-        })
+        let mut claims: Vec<_> =
+            self.shared_claims().filter_map(|claim| world.claims.get(self.namespace(), claim)).collect();
+        if let Self::StatefulSet(set) = self {
+            for template in claim_templates(set) {
+                let prefix = format!("{}-{}-", name(&template.metadata), name(&set.metadata));
+                let similar = world.claims.with_prefix(Key::new(self.namespace(), &prefix));
+                claims.extend(similar.filter(|claim| ordinal_of_claim(set, name(&claim.metadata)).is_some()));
+            }
+        }
+        claims.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        claims.dedup_by(|a, b| a.metadata.name == b.metadata.name);
+        claims.into_iter().map(|claim| &**claim)
+    }
+
+    /// Returns whether a PVC with this name would be one of [`Self::claims`].
+    pub fn has_claim(self, claim: &str) -> bool {
+        matches!(self, Self::StatefulSet(set) if ordinal_of_claim(set, claim).is_some())
+            || self.shared_claims().any(|shared| shared == claim)
     }
 
     /// Returns the pods that have not terminated.
@@ -215,18 +252,24 @@ impl Revision<'_> {
         earlier.and_then(|numbers| numbers.split(',').next()?.parse().ok()).unwrap_or(self.number)
     }
 
+    /// Returns whether the revision has this template.
+    pub fn has_template(&self, template: &PodTemplateSpec) -> bool {
+        normalize_template(self.template.clone()) == normalize_template(template.clone())
+    }
+
     /// Returns whether the revision differs from `template` by at most a `rollout restart`.
     pub fn is_same_version(&self, template: &PodTemplateSpec) -> bool {
-        let normalize = |mut template: PodTemplateSpec| {
-            template
-                .metadata
-                .get_or_insert_default()
-                .annotations
-                .get_or_insert_default()
-                .remove(RESTARTED_AT);
-            normalize_template(template)
-        };
-        normalize(self.template.clone()) == normalize(template.clone())
+        without_restart(&self.template) == without_restart(template)
+    }
+
+    /// Returns a hash of the template, which a `rollout restart` does not change.
+    pub fn version_hash(&self) -> String {
+        hash(without_restart(&self.template).to_string().as_bytes())
+    }
+
+    /// Returns the names of the PVCs that all of its pods share.
+    pub fn shared_claims(&self) -> impl Iterator<Item = &str> {
+        shared_claims(Some(&self.template))
     }
 
     /// Returns whether a pod of the workload was created from this revision.
@@ -234,6 +277,20 @@ impl Revision<'_> {
         controller_of(&pod.metadata).is_some_and(|owner| owner.uid == uid(self.metadata))
             || pod_revision(pod) == revision_label(name(self.metadata))
     }
+}
+
+fn without_restart(template: &PodTemplateSpec) -> Value {
+    let mut template = template.clone();
+    template.metadata.get_or_insert_default().annotations.get_or_insert_default().remove(RESTARTED_AT);
+    normalize_template(template)
+}
+
+/// Returns whether a container that starts again may get another image under the same name.
+fn has_mutable_tag(container: &Container) -> bool {
+    let image = container.image.as_deref().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or_default();
+    let is_latest = !last.contains(':') || last.ends_with(":latest");
+    !image.contains('@') && (is_latest || container.image_pull_policy.as_deref() == Some("Always"))
 }
 
 /// The label that distinguishes pods of different templates.
@@ -245,8 +302,16 @@ pub const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";
 
 /// Returns the StatefulSets whose PVC naming pattern matches `claim`.
 pub fn stateful_sets_for_claim(world: &World, ns: &str, claim: &str) -> Vec<Key> {
-    let sets = world.stateful_sets.in_namespace(ns);
-    sets.filter(|set| ordinal_of_claim(set, claim).is_some())
-        .map(|set| Key::from_meta(&set.metadata))
-        .collect()
+    sets_with_template_for(world, ns, claim).iter().map(|set| Key::from_meta(&set.metadata)).collect()
+}
+
+/// Like [`stateful_sets_for_claim`], but returns the objects, by name.
+pub fn sets_with_template_for<'w>(world: &'w World, ns: &str, claim: &str) -> Vec<&'w StatefulSet> {
+    let Some((template_and_set, _)) = parent_and_ordinal(claim) else { return Vec::new() };
+    // Both names may contain hyphens.
+    let names = template_and_set.match_indices('-').map(|(position, _)| &template_and_set[position + 1..]);
+    let candidates = names.filter_map(|set| world.stateful_sets.get(ns, set)).map(|set| &**set);
+    let mut sets: Vec<_> = candidates.filter(|set| ordinal_of_claim(set, claim).is_some()).collect();
+    sets.sort_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+    sets
 }

@@ -6,13 +6,16 @@
 
 pub mod affinity_terms;
 pub mod cached_pod_fields;
+pub mod claim_users;
 pub mod heartbeats;
 mod index;
+mod list;
 mod partial;
 pub mod placements;
 pub mod pod_index;
 pub mod quotas;
 pub mod services;
+pub mod snapshot_index;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,15 +48,18 @@ use stead_api::standby::StandbyCopy;
 use stead_api::volume_move::VolumeMove;
 
 use self::cached_pod_fields::CachedPodFields;
+use self::claim_users::ClaimUsers;
 use self::heartbeats::Heartbeats;
 use self::placements::Placements;
 use self::quotas::QuotaTrackers;
 use self::services::{ServicesByLabel, SlicesByService};
+use self::snapshot_index::SnapshotIndex;
 use crate::autoscaling::AutoscalerStates;
 use crate::definitions::CustomResourceDefinition;
 use crate::identity::{Key, KindName, ObjectRef, object_ref};
 use crate::snapshots::types::{VolumeSnapshot, VolumeSnapshotClass, VolumeSnapshotContent};
 use index::{Slot, revision};
+pub use list::List;
 pub use partial::{Partial, strip_group};
 use partial::{PartialTable, PartialTables};
 use table::AnyTable;
@@ -157,7 +163,7 @@ macro_rules! world {
             }
         }
 
-        /// The objects of a cluster.
+        /// The objects of a cluster. A clone is cheap, because it shares the tables.
         #[derive(Clone, Debug, Default)]
         pub struct World {
             $(#[doc = concat!("Each ", stringify!($type), ".")]
@@ -170,6 +176,8 @@ macro_rules! world {
             pub accounts: QuotaTrackers,
             /// The admission webhook configurations, loaded only for `stead why`.
             pub webhooks: Webhooks,
+            /// The leader's answers about backups, loaded only by a client that lacks the objects to derive them.
+            pub reported_coverage: crate::backup_coverage::ReportedCoverage,
             others: PartialTables,
             hidden: BTreeSet<&'static str>,
         }
@@ -274,6 +282,25 @@ impl World {
         self.table_of(kind).into_iter().flat_map(|table| objects(table, table.index().iter())).collect()
     }
 
+    /// Returns the objects of this kind (`Pod`), in one namespace or in all.
+    pub fn list(&self, kind: &str, namespace: Option<&str>) -> Vec<Object> {
+        let Some(table) = self.table(kind) else { return Vec::new() };
+        match namespace {
+            Some(namespace) => objects(table, table.index().in_namespace(namespace)).collect(),
+            None => objects(table, table.index().iter()).collect(),
+        }
+    }
+
+    /// Returns every object that is not [settled](Object::is_settled), kind by kind.
+    pub fn unsettled_objects(&self) -> Vec<Object> {
+        self.tables().flat_map(AnyTable::unsettled_objects).collect()
+    }
+
+    /// Like [`World::unsettled_objects`], for one kind.
+    pub fn unsettled_of_kind(&self, kind: KindName) -> Vec<Object> {
+        self.table_of(kind).map(AnyTable::unsettled_objects).unwrap_or_default()
+    }
+
     /// Returns whether a watch event for this revision is already cached, so that decoding can be skipped.
     pub fn skip_known_event(&mut self, kind: KindName, key: &Key, revision: u64) -> bool {
         self.table_of_mut(kind).is_some_and(|table| table.index_mut().skip_known_event(key, revision))
@@ -297,7 +324,8 @@ impl World {
 
     /// Like [`World::apply`], for a decoded object.
     pub fn apply_object(&mut self, object: Object) -> Option<Change> {
-        let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
+        let key = Key::from_meta(object.metadata());
+        let revision = revision(object.metadata());
         let index = self.table_of_mut(object.kind())?.index_mut();
         index.advance_revision(revision);
         if index.contains_revision(&key, revision) { None } else { self.put(object) }
@@ -321,51 +349,9 @@ impl World {
 
     /// Like [`World::observe`], for a decoded object.
     pub fn observe_object(&mut self, object: Object) -> Option<Change> {
-        let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
+        let key = Key::from_meta(object.metadata());
+        let revision = revision(object.metadata());
         if self.has_observed(object.kind(), &key, revision) { None } else { self.put(object) }
-    }
-
-    /// Replaces all objects of a kind with a list taken at revision `list_revision`. An object that cannot be decoded
-    /// keeps its cached version, and its error is returned.
-    pub fn replace(
-        &mut self,
-        kind: KindName,
-        objects: Vec<Value>,
-        list_revision: u64,
-    ) -> (Vec<Change>, Vec<serde_json::Error>) {
-        let (mut changes, mut unreadable) = (Vec::new(), Vec::new());
-        let mut removed = self.table_of(kind).map(|table| table.index().keys()).unwrap_or_default();
-        for object in objects {
-            removed.remove(&Key::from_value(&object));
-            match Object::read(kind, object) {
-                Ok(object) if self.is_rolled_back(&object, list_revision) => changes.extend(self.put(object)),
-                Ok(object) => changes.extend(self.upsert(object)),
-                Err(error) => unreadable.push(error),
-            }
-        }
-        changes.extend(removed.iter().filter_map(|key| self.remove(kind, key, list_revision)));
-        if let Some(table) = self.table_of_mut(kind) {
-            table.index_mut().advance_revision(list_revision);
-        }
-        (changes, unreadable)
-    }
-
-    /// Whether the server lost the cached version in a crash: it is newer than the `listed` object, but older than the
-    /// list's revision `list_revision`.
-    fn is_rolled_back(&self, listed: &Object, list_revision: u64) -> bool {
-        let (key, next) = (Key::from_meta(listed.metadata()), revision(listed.metadata()).saturating_add(1));
-        let Some(table) = self.table_of(listed.kind()) else { return false };
-        next < list_revision
-            && table.index().contains_revision(&key, next)
-            && !table.index().contains_revision(&key, list_revision)
-    }
-
-    /// Inserts an object, unless the same or a newer revision is cached.
-    fn upsert(&mut self, object: Object) -> Option<Change> {
-        let (key, revision) = (Key::from_meta(object.metadata()), revision(object.metadata()));
-        let is_cached =
-            self.table_of(object.kind()).is_some_and(|table| table.index().contains_revision(&key, revision));
-        if is_cached { None } else { self.put(object) }
     }
 
     /// Starts caching metadata of a kind that no planner acts on, for the garbage collector. Owners of unregistered
@@ -417,7 +403,8 @@ impl World {
     /// owners could not be checked before the kind was registered.
     pub fn owned_by_kind(&self, (api_version, kind): KindName) -> Vec<Change> {
         let group = |version: &str| version.split('/').next().unwrap_or_default().to_owned();
-        let (kind, owner_group) = (partial::strip_group(kind), group(api_version));
+        let kind = partial::strip_group(kind);
+        let owner_group = group(api_version);
         let is_owned = |object: &Object| {
             let owners = object.metadata().owner_references.iter().flatten();
             owners.into_iter().any(|owner| owner.kind == kind && group(&owner.api_version) == owner_group)
@@ -457,13 +444,13 @@ world! {
     csi_nodes: CSINode;
     csi_storage_capacities: CSIStorageCapacity;
     volume_attachments: VolumeAttachment;
-    snapshots: VolumeSnapshot;
+    snapshots: VolumeSnapshot => (), SnapshotIndex;
     snapshot_classes: VolumeSnapshotClass;
-    snapshot_contents: VolumeSnapshotContent;
+    snapshot_contents: VolumeSnapshotContent => (), SnapshotIndex;
     cluster_roles: ClusterRole;
-    stateful_sets: StatefulSet;
+    stateful_sets: StatefulSet => (), ClaimUsers;
     controller_revisions: ControllerRevision;
-    deployments: Deployment;
+    deployments: Deployment => (), ClaimUsers;
     replica_sets: ReplicaSet;
     replication_controllers: ReplicationController;
     daemon_sets: DaemonSet;
@@ -479,7 +466,7 @@ world! {
     ip_addresses: IPAddress;
     resource_quotas: ResourceQuota;
     runtime_classes: RuntimeClass;
-    group_snapshots: GroupSnapshot;
+    group_snapshots: GroupSnapshot => (), SnapshotIndex;
     snapshot_schedules: SnapshotSchedule;
     backup_repositories: BackupRepository;
     backup_schedules: BackupSchedule;

@@ -1,114 +1,136 @@
 //! The backups and archives that survive a loss, and the time that a restore takes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::annotations::ARCHIVE;
 use apimachinery::replication::Archive;
 use apimachinery::time::human_duration;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::World;
-use plan_core::nodes::is_worker;
 use plan_core::objects::{annotation, name, namespace};
-use storage_plan::backup::{Backup, BackupRepository, LastBackup, Phase, selection};
-use storage_plan::restore::RestorePhase;
+use plan_core::storage::matching::volume_of;
+use storage_plan::backup::coverage::{CLAIM_KIND, Catalog, Problem, UsableBackup};
+use storage_plan::copies::list::{CopyList, ListedCopy};
+use storage_plan::copies::{Role, StoredCopy, Version};
+use storage_plan::restore::{RestorePhase, choice};
 
+use crate::Scope;
 use crate::loss::{Loss, is_up};
-use crate::report::{Mode, Recovery};
+use crate::report::{BackupState, Mode, Recovery, Report, Subject};
 use crate::workload::Workload;
 
 /// The advice for data that has no backup elsewhere.
-pub(crate) const SCHEDULE: &str = "schedule backups to storage outside the cluster (docs/backup/create.md)";
+pub(crate) const SCHEDULE: &str =
+    "schedule backups to storage outside the cluster, with `stead protect --backup-to`";
 
-/// Returns the time of the newest usable backup of the whole cluster, or the reason why there is none.
-pub(crate) fn of_cluster(world: &World, loss: &Loss) -> Result<Timestamp, String> {
-    newest(world, loss, completed(world, |backup| backup.scope().is_none()))
-}
-
-/// Returns the time of the newest usable backup of a PVC, or the reason why there is none.
-pub(crate) fn of_claim(
-    world: &World,
-    loss: &Loss,
-    workload: &Workload<'_>,
-    (claim, bound): (&PersistentVolumeClaim, &PersistentVolume),
-) -> Result<Timestamp, String> {
-    let (ns, volume) = (namespace(&claim.metadata), name(&bound.metadata));
-    let lacks_volume = |backup: &Backup| backup.status.gaps.iter().any(|gap| gap.volume == volume);
-    let created = claim.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    let mut backups = completed(world, |backup| backup.scope().is_none_or(|scope| scope == ns));
-    backups.retain(|backup| Some(backup.time) > created);
-    let recorded = [&workload.metadata, &claim.metadata].into_iter().filter_map(LastBackup::of);
-    backups.extend(recorded.filter(|backup| Some(backup.time) >= created));
-    if backups.is_empty() {
-        return newest(world, loss, backups);
-    }
-    backups.retain(|last| {
-        !world.backups.iter().any(|backup| backup.status.id == last.id && lacks_volume(backup))
-    });
-    if backups.is_empty() || matches!(selection::claim_source(world, claim), Some(Err(_))) {
-        return Err(format!("backups skip pvc/{}", name(&claim.metadata)));
-    }
-    newest(world, loss, backups)
-}
-
-fn completed(world: &World, covers: impl Fn(&Backup) -> bool) -> Vec<LastBackup> {
-    let backups =
-        world.backups.iter().filter(|backup| backup.status.phase == Phase::Completed && covers(backup));
-    let described = backups.map(|backup| &backup.status).filter_map(|status| {
-        let (id, repository) = (status.id.clone(), status.repository.clone());
-        Some(LastBackup { uid: String::new(), id, time: status.start_time.as_ref()?.0, repository })
-    });
-    described.collect()
-}
-
-fn newest(world: &World, loss: &Loss, mut backups: Vec<LastBackup>) -> Result<Timestamp, String> {
-    backups.sort_by_key(|backup| std::cmp::Reverse(backup.time));
-    let mut reason = None;
-    for backup in &backups {
-        match obstacle(world, loss, backup) {
-            None => return Ok(backup.time),
-            Some(obstacle) => reason = reason.or(Some(obstacle)),
+/// Reports whether each workload and PVC in the scope is backed up, before any loss.
+pub fn backup_states(world: &World, scope: Scope<'_>) -> Report {
+    let catalog = Catalog::new(world);
+    let mut states = BTreeMap::new();
+    for workload in plan_core::workload::Workload::all(world) {
+        let reference = workload.reference();
+        let subject = Subject::new(reference.kind(), workload.namespace(), reference.name());
+        if scope.includes(&subject) {
+            states.insert(subject, catalog.of_workload(workload));
         }
     }
-    Err(reason.unwrap_or_else(|| "there is no backup".to_owned()))
-}
-
-/// Returns the reason why a backup could not be restored after the loss.
-fn obstacle(world: &World, loss: &Loss, backup: &LastBackup) -> Option<String> {
-    let repository = world.backup_repositories.get("", &backup.repository);
-    let Some(repository) = repository.filter(|repository| repository.status.reason.is_empty()) else {
-        return Some(format!("repository {} is unavailable", backup.repository));
-    };
-    let runs = world.backup_maintenances.iter().filter(|run| !run.spec.is_query());
-    let mut unusable = runs.flat_map(|run| run.status.damaged.iter().chain(&run.status.removed));
-    if unusable.any(|id| *id == backup.id) {
-        return Some(format!("backup {} is damaged or removed", backup.id));
+    for workload in Workload::all(world).iter().filter(|workload| scope.includes(&workload.subject)) {
+        let claims = workload.volumes().map(|(claim, _)| claim);
+        states
+            .entry(workload.subject.clone())
+            .or_insert_with(|| catalog.of_owner(&workload.metadata, claims));
     }
-    let hosts = world.nodes.iter().filter(|node| stores(node, repository)).map(|node| name(&node.metadata));
-    let mut hosts =
-        hosts.chain(repository.spec.node.as_deref().filter(|_| repository.spec.url.starts_with('/')));
-    let host = hosts.find(|node| loss.includes(node, Some(&repository.spec.url)) || !is_up(world, node))?;
-    Some(match world.backup_repositories.len() {
-        1 => format!("the only repository is on node {host}"),
-        _ => format!("repository {} is on node {host}", backup.repository),
-    })
+    for claim in world.claims.iter() {
+        let subject = Subject::new(CLAIM_KIND, namespace(&claim.metadata), name(&claim.metadata));
+        if scope.includes(&subject) {
+            states.insert(subject, catalog.of_claim(claim));
+        }
+    }
+    let backups = states.into_iter().map(|(subject, coverage)| BackupState { subject, coverage });
+    Report { backups: backups.collect(), ..Report::default() }
 }
 
-/// Returns whether the URL of a remote repository names this node. Servers resolve a loopback address.
-fn stores(node: &Node, repository: &BackupRepository) -> bool {
-    let url = &repository.spec.url;
-    let Some((_, rest)) = url.split_once(':').filter(|_| !url.starts_with("s3://") && !url.starts_with('/'))
-    else {
-        return false;
+/// Returns the time of the newest backup of the whole cluster that survives, or the reason why there is none.
+pub(crate) fn of_cluster(world: &World, loss: &Loss) -> Result<Timestamp, String> {
+    let catalog = Catalog::new(world);
+    surviving(world, loss, &catalog, catalog.all_of_cluster()).map(|backups| backups[0].time)
+}
+
+/// Returns the time of the backup that `stead restore` would choose for these lost PVCs of one group, or the reason why
+/// there is none.
+pub(crate) fn of_claims(
+    world: &World,
+    loss: &Loss,
+    claims: &[&PersistentVolumeClaim],
+) -> Result<Timestamp, String> {
+    let catalog = Catalog::new(world);
+    let mut by_claim = BTreeMap::new();
+    for claim in claims {
+        by_claim
+            .insert(name(&claim.metadata), surviving(world, loss, &catalog, catalog.all_of_claim(claim))?);
+    }
+    let listed = |claim: &str, backup: &UsableBackup| {
+        let copy = StoredCopy {
+            role: Role::Backup,
+            name: backup.id.clone(),
+            volume: claim.to_owned(),
+            namespace: String::new(),
+            claim: claim.to_owned(),
+            version: Version { time: backup.time, ..Version::default() },
+            deleted_claim: None,
+        };
+        let is_group_partial =
+            by_claim.values().any(|others| others.iter().all(|other| other.id != backup.id));
+        ListedCopy {
+            is_group_partial,
+            ..ListedCopy::new(format!("backuprepository/{}", backup.repository), copy)
+        }
     };
-    let rest = rest.trim_start_matches("https:").trim_start_matches("http:").trim_start_matches('/');
-    let authority =
-        rest.split('/').next().and_then(|authority| authority.rsplit('@').next()).unwrap_or_default();
-    let end = if authority.starts_with('[') { ']' } else { ':' };
-    let host = authority.trim_start_matches('[').split(end).next().unwrap_or_default();
-    let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    let is_loopback = host == "localhost" || host.starts_with("127.") || host == "::1";
-    (is_loopback && !is_worker(node)) || addresses.any(|address| address.address == host)
+    let mut lists = BTreeMap::new();
+    for (claim, backups) in &by_claim {
+        let items = backups.iter().map(|backup| listed(claim, backup)).collect();
+        lists.insert((*claim).to_owned(), CopyList { items, ..CopyList::default() });
+    }
+    let decision = choice::choose(&choice::Subject::of_lost(lists), &choice::Request::default());
+    decision.chosen.map(|state| state.time).map_err(|_| "no backup has all of its PVCs".to_owned())
+}
+
+/// Returns the backups that survive, or the reason why none does.
+fn surviving(
+    world: &World,
+    loss: &Loss,
+    catalog: &Catalog<'_>,
+    newest_first: Result<Vec<UsableBackup>, Problem>,
+) -> Result<Vec<UsableBackup>, String> {
+    let mut reason = None;
+    let mut backups = Vec::new();
+    for backup in newest_first.map_err(|problem| problem.message)? {
+        let Some(place) = lost_place(world, loss, catalog, &backup.repository) else {
+            backups.push(backup);
+            continue;
+        };
+        reason.get_or_insert_with(|| match world.backup_repositories.len() {
+            1 => format!("the only repository is {place}"),
+            _ => format!("repository {} is {place}", backup.repository),
+        });
+    }
+    if backups.is_empty() { Err(reason.unwrap_or_default()) } else { Ok(backups) }
+}
+
+/// Describes the place of a repository, if the loss includes it. The server's own namespace is never named.
+fn lost_place(world: &World, loss: &Loss, catalog: &Catalog<'_>, repository: &str) -> Option<String> {
+    let site = catalog.site(repository)?;
+    let url = &world.backup_repositories.get("", repository)?.spec.url;
+    if let Some(node) = site.nodes.iter().find(|node| loss.includes(node, Some(url)) || !is_up(world, node)) {
+        return Some(format!("on node {node}"));
+    }
+    let claims = site.claims.iter().filter_map(|key| world.claims.get(&key.namespace, &key.name));
+    let loses_volume =
+        claims.filter_map(|claim| volume_of(world, claim)).any(|one| loss.destroys(world, one));
+    // A server without a running pod may have its data anywhere.
+    (loses_volume || site.nodes.is_empty()).then(|| "in this cluster".to_owned())
 }
 
 /// Returns the lag of the workload's archive, if that is current and survives the loss.

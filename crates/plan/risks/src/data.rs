@@ -113,7 +113,10 @@ fn standby(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Member<'_>
     };
     let losses = member.volumes.iter().map(|(claim, volume)| {
         let is_known = claim.metadata.creation_timestamp.as_ref().is_none_or(|created| created.0 < state);
-        let copy = forecast.at(Stage::Unattended).standby_copy(volume).filter(|_| is_known)?;
+        if !is_known {
+            return None;
+        }
+        let copy = forecast.at(Stage::Unattended).standby_copy(volume)?;
         Some(DataLoss::after(copy.sync_time()?, copy.interval() + SYNC_TIME, forecast.now))
     });
     let loss = losses.collect::<Option<Vec<_>>>()?.into_iter().min_by_key(|loss| loss.since)?;
@@ -142,11 +145,9 @@ fn restorable(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Member<
     {
         return (Source::Archive, DataLoss::after(since, Duration::ZERO, now));
     }
-    let mut lost = member.volumes.iter().filter(|(_, volume)| forecast.destroys(volume));
-    let oldest = lost.try_fold(Timestamp::MAX, |oldest, bound| {
-        backups::of_claim(world, loss, workload, *bound).map(|time| oldest.min(time))
-    });
-    match oldest {
+    let lost = member.volumes.iter().filter(|(_, volume)| forecast.destroys(volume));
+    let claims: Vec<_> = lost.map(|(claim, _)| *claim).collect();
+    match backups::of_claims(world, loss, &claims) {
         Ok(time) => (Source::Backup, DataLoss::after(time, Duration::ZERO, now)),
         Err(reason) => (Source::Nowhere, DataLoss::everything(&reason)),
     }

@@ -34,13 +34,19 @@ pub fn worsened_by_drain(
         });
         Vec::from_iter(serving.map(|workload| workload.subject))
     };
-    let (mut stopped, remaining) = (in_service(world), in_service(&drained));
+    let mut stopped = in_service(world);
+    let remaining = in_service(&drained);
     stopped.retain(|subject| !remaining.contains(subject));
-    let (before, mut items) = (survey(world, scope, now).items, survey(&drained, scope, now).items);
+    let before = survey(world, scope, now).items;
+    let mut items = survey(&drained, scope, now).items;
     // A risk that only follows its volume to another node is not worse.
     let source = format!("node/{node}");
     let severity = |risk: &Risk| (risk.data_loss.extent, risk.recovery.mode);
     let unknown = (Extent::Unknown, Mode::Unknown);
+    // A workload without data is replaced anywhere, so its risks only follow its pods.
+    let stateless =
+        Vec::from_iter(Workload::stateless(&drained).into_iter().map(|workload| workload.subject));
+    items.retain(|risk| !stateless.contains(&risk.subject));
     items.retain(|risk| {
         let own = before.iter().filter(|old| old.subject == risk.subject);
         let mut comparable = own.filter(|old| old.lose == risk.lose || old.lose == source).map(severity);
@@ -49,7 +55,7 @@ pub fn worsened_by_drain(
             comparable.any(|old| if old == unknown { new == old } else { new.0 <= old.0 && new.1 <= old.1 });
         !is_known && !stopped.contains(&risk.subject)
     });
-    Report { items, degraded: Vec::new(), stopped }
+    Report { items, stopped, ..Report::default() }
 }
 
 /// Returns the world after a drain. The move controller selects the targets, and a volume without one stays in use.
@@ -63,7 +69,8 @@ fn drain(world: &World, node: &str, leaves_volumes: bool, now: Timestamp) -> Wor
     }));
     claims.sort_by_key(|claim| (name(&claim.metadata).len(), name(&claim.metadata)));
     for claim in claims.into_iter().rev() {
-        let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata).to_owned());
+        let ns = namespace(&claim.metadata);
+        let claim_name = name(&claim.metadata).to_owned();
         let spec =
             VolumeMoveSpec { claim_name, from_node: Some(node.to_owned()), ..VolumeMoveSpec::default() };
         let Some(started) = simulation.start_move(ns, &spec) else { continue };

@@ -8,6 +8,7 @@ use plan_core::World;
 use plan_core::fencing::LEASE_NAMESPACE;
 use plan_core::fencing::witnesses::WitnessReport;
 use plan_core::identity::object_ref;
+use plan_core::image_sharing::Imports;
 use plan_core::nodes::{DECLARED_OFF, OUT_OF_SERVICE, pods_on, taints};
 use plan_core::objects::name;
 use plan_core::pods::{node_name, ready_since};
@@ -45,6 +46,7 @@ pub(crate) struct Forecast<'w> {
     pub(crate) control_plane: ControlPlane,
     /// The nodes that stop their pods because the API is down.
     pub(crate) self_fenced: BTreeSet<String>,
+    pub(crate) imports: Imports<'w>,
     destroyed: BTreeSet<String>,
     /// The settled cluster after each stage that is possible.
     stages: Vec<Simulation<'w>>,
@@ -58,8 +60,11 @@ impl<'w> Forecast<'w> {
         // Objects store whole seconds.
         let start = Timestamp::from_second(now.as_second() + 1).unwrap_or(now) + delay;
         let mut simulation = Simulation::new(world, loss, start);
-        let (destroyed, self_fenced, stages) = (simulation.lost_volumes.clone(), BTreeSet::new(), Vec::new());
-        let mut this = Self { world, loss, now, control_plane, self_fenced, destroyed, stages };
+        let destroyed = simulation.lost_volumes.clone();
+        let self_fenced = BTreeSet::new();
+        let stages = Vec::new();
+        let imports = Imports::new(world);
+        let mut this = Self { world, loss, now, control_plane, self_fenced, imports, destroyed, stages };
         if this.control_plane.is_up() {
             this.fence(&mut simulation);
         } else {
@@ -77,7 +82,8 @@ impl<'w> Forecast<'w> {
 
     /// Marks each lost node's lease when it expires, if enough witnesses remain.
     fn fence(&self, simulation: &mut Simulation<'_>) {
-        let (mut observations, mut elapsed) = (LeaseObservations::default(), SignedDuration::ZERO);
+        let mut observations = LeaseObservations::default();
+        let mut elapsed = SignedDuration::ZERO;
         for lease in
             self.loss.nodes.iter().filter_map(|node| simulation.world.leases.get(LEASE_NAMESPACE, node))
         {
@@ -171,7 +177,10 @@ impl<'w> Forecast<'w> {
         let of_member = |member: &Member<'_>| {
             let has_data =
                 member.node.is_some() && !member.volumes.iter().any(|(_, volume)| simulation.is_lost(volume));
-            workload.pods(&simulation.world, member).into_iter().filter(|_| has_data).filter_map(of_pod).min()
+            if !has_data {
+                return None;
+            }
+            workload.pods(&simulation.world, member).into_iter().filter_map(of_pod).min()
         };
         workload.members.iter().map(of_member).collect()
     }

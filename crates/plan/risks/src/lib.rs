@@ -25,10 +25,11 @@ mod workload;
 use jiff::Timestamp;
 use plan_core::World;
 
+pub use backups::backup_states;
 pub use drain::worsened_by_drain;
 use forecast::Forecast;
 pub use loss::Loss;
-pub use report::{Advice, DataLoss, Extent, Level, Mode, Recovery, Report, Risk, Subject};
+pub use report::{Advice, BackupState, DataLoss, Extent, Level, Mode, Recovery, Report, Risk, Subject};
 use workload::Workload;
 
 /// Selects workloads. An empty field matches all.
@@ -65,11 +66,18 @@ pub fn predict(world: &World, losses: &[Loss], scope: Scope<'_>, now: Timestamp)
     let all = Workload::all(world);
     let selected: Vec<&Workload<'_>> =
         all.iter().filter(|workload| scope.includes(&workload.subject)).collect();
+    let mut stateless = Workload::stateless(world);
+    stateless.retain(|workload| scope.includes(&workload.subject));
     let mut items = Vec::new();
     for loss in losses {
-        if !selected.is_empty() {
+        let mut assessed = selected.clone();
+        // A workload without data depends on no disk, and without any node there is nothing to predict for it.
+        if !loss.is_all && (1..world.nodes.len()).contains(&loss.nodes.len()) {
+            assessed.extend(&stateless);
+        }
+        if !assessed.is_empty() {
             let forecast = Forecast::new(world, loss, &all, now);
-            items.extend(selected.iter().map(|workload| recovery::assess(&forecast, workload)));
+            items.extend(assessed.iter().map(|workload| recovery::assess(&forecast, workload)));
         }
         items.extend(control_plane::risk(world, loss, now).filter(|risk| scope.includes(&risk.subject)));
     }
@@ -78,7 +86,7 @@ pub fn predict(world: &World, losses: &[Loss], scope: Scope<'_>, now: Timestamp)
     Report {
         items,
         degraded: degraded.map(|workload| workload.subject.clone()).collect(),
-        stopped: Vec::new(),
+        ..Report::default()
     }
 }
 

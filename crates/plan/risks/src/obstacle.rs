@@ -4,7 +4,7 @@ use apimachinery::replication::Failover;
 use explain::Remedy;
 use plan_core::nodes::{is_cordoned, is_witness};
 use plan_core::objects::name;
-use plan_core::pods::{condition, node_name};
+use plan_core::pods::{condition, images, node_name};
 use plan_core::references::missing_object;
 use storage_plan::standby;
 use storage_plan::volume_move::{MoveWait, Step, VolumeMoveSpec, moves_of, next_step};
@@ -39,10 +39,8 @@ impl Obstacle {
 pub(crate) fn find(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Obstacle {
     let members = &workload.members;
     let spared = Vec::from_iter(members.iter().map(|member| member.node.is_some() && !forecast.hits(member)));
-    let (is_hit, unready) = (
-        !workload.is_in_service(&spared, true),
-        members.iter().filter(|member| member.node.is_none()).count(),
-    );
+    let is_hit = !workload.is_in_service(&spared, true);
+    let unready = members.iter().filter(|member| member.node.is_none()).count();
     if unready == members.len() {
         return Obstacle::new("no pod is Ready now");
     }
@@ -60,8 +58,7 @@ pub(crate) fn find(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Obstacle
     let down = Vec::from_iter(
         members.iter().zip(downtimes).filter(|(_, down)| down.is_none()).map(|(member, _)| member),
     );
-    if let Some(obstacle) =
-        down.iter().filter(|_| is_hit).find_map(|member| missing_copy(forecast, workload, member))
+    if is_hit && let Some(obstacle) = down.iter().find_map(|member| missing_copy(forecast, workload, member))
     {
         return obstacle;
     }
@@ -111,10 +108,12 @@ fn placement(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Obstacle {
     if nodes.is_empty() {
         return Obstacle::new(reason);
     }
-    let (ns, nothing) = (&workload.subject.namespace, Loss::default());
+    let ns = &workload.subject.namespace;
+    let nothing = Loss::default();
     let mut trial = Simulation::new(world, &nothing, now);
     let moved = nodes.iter().find_map(|node| {
-        let (claim, node) = (name(&member.volumes.first()?.0.metadata), name(&node.metadata));
+        let claim = name(&member.volumes.first()?.0.metadata);
+        let node = name(&node.metadata);
         let spec = VolumeMoveSpec {
             claim_name: claim.to_owned(),
             to_node: Some(node.to_owned()),
@@ -149,11 +148,14 @@ fn uncordon(forecast: &Forecast<'_>, node: &str) -> Option<Advice> {
 
 /// Explains that a member loses data, and lacks a standby copy of a volume.
 fn missing_copy(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Member<'_>) -> Option<Obstacle> {
-    let mut volumes = member.volumes.iter().filter(|_| forecast.loses_data(member));
+    if !forecast.loses_data(member) {
+        return None;
+    }
+    let mut volumes = member.volumes.iter();
     let (claim, volume) =
         volumes.find(|(_, volume)| forecast.at(Stage::Unattended).standby_copy(volume).is_none())?;
-    let (claim, is_configured) =
-        (name(&claim.metadata), |volume| standby::interval(forecast.world, volume).is_some());
+    let claim = name(&claim.metadata);
+    let is_configured = |volume| standby::interval(forecast.world, volume).is_some();
     if is_configured(volume) {
         return Some(Obstacle::new(format!("no complete standby copy of pvc/{claim} remains")));
     }
@@ -166,7 +168,8 @@ fn missing_copy(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Membe
 /// Reports why the promotion or the scheduler found no place for a member's new pod.
 fn unschedulable(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Member<'_>) -> Option<Obstacle> {
     let simulation = forecast.at(Stage::Promoted);
-    let (world, pods) = (&simulation.world, workload.pods(&simulation.world, member));
+    let world = &simulation.world;
+    let pods = workload.pods(&simulation.world, member);
     let standby = member
         .volumes
         .iter()
@@ -210,10 +213,24 @@ pub(crate) fn missing_images(forecast: &Forecast<'_>, workload: &Workload<'_>) -
     let copy = promoted
         .filter_map(|(_, volume)| simulation.standby_copy(volume))
         .find(|copy| !copy.status.images_fetched)?;
-    let (reason, error) =
-        (format!("node {} does not have the pod's images", copy.spec.node_name), &copy.status.image_error);
+    let reason = format!("node {} does not have the pod's images", copy.spec.node_name);
+    let error = &copy.status.image_error;
     Some(match error.is_empty() {
         true => Obstacle::new(reason + " yet"),
         false => Obstacle::with_advice(reason, Advice::new(error), true),
     })
+}
+
+/// Reports an image of a pod that must be replaced, if only the lost nodes have imported it.
+pub(crate) fn lost_import(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Option<Obstacle> {
+    let Forecast { world, loss, .. } = *forecast;
+    let hit = workload.members.iter().filter(|member| forecast.hits(member));
+    let specs = hit.flat_map(|member| workload.pods(world, member)).filter_map(|pod| pod.spec.as_ref());
+    let image = specs.flat_map(images).find(|image| {
+        let holders = forecast.imports.holders(&workload.subject.namespace, image);
+        !holders.is_empty() && holders.iter().all(|(node, _)| loss.nodes.contains(name(&node.metadata)))
+    })?;
+    let advice = "import it on a server, and keep a second server running (docs/apps/images.md)";
+    let reason = format!("no other node has the imported image {image}");
+    Some(Obstacle::with_advice(reason, Advice::new(advice), false))
 }

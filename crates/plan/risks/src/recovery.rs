@@ -35,7 +35,8 @@ impl Verdict {
 }
 
 pub(crate) fn assess(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Risk {
-    let (loss, (source, data_loss)) = (forecast.loss, data::remaining(forecast, workload));
+    let loss = forecast.loss;
+    let (source, data_loss) = data::remaining(forecast, workload);
     let Verdict { recovery, advice, breaks_protection } = verdict(forecast, workload, source);
     let has_survivor = loss.nodes.len() < forecast.world.nodes.len();
     let expects_failover = workload.replicates().is_some_and(|(_, failover)| failover != Failover::Manual);
@@ -51,10 +52,11 @@ pub(crate) fn assess(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Risk {
         true => (level.max(Level::Warning), Some(Advice::new(PROMOTED_MEMBER))),
         false => (level, advice),
     };
-    let advice = advice
-        .filter(|_| has_survivor)
-        .or((source == Source::Nowhere).then(|| Advice::new(backups::SCHEDULE)));
-    let (subject, lose, loss) = (workload.subject.clone(), loss.argument(), loss.to_string());
+    let advice = if has_survivor { advice } else { None };
+    let advice = advice.or((source == Source::Nowhere).then(|| Advice::new(backups::SCHEDULE)));
+    let subject = workload.subject.clone();
+    let lose = loss.argument();
+    let loss = loss.to_string();
     let mut risk = Risk { subject, lose, loss, data_loss, recovery, level, advice };
     let paths = data::lost_paths(forecast, workload);
     if let Some(first) = paths.first() {
@@ -74,7 +76,8 @@ pub(crate) fn assess(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Risk {
 }
 
 fn verdict(forecast: &Forecast<'_>, workload: &Workload<'_>, source: Source) -> Verdict {
-    let (ready, downtimes) = (workload.ready(), forecast.downtimes(Stage::Unattended, workload));
+    let ready = workload.ready();
+    let downtimes = forecast.downtimes(Stage::Unattended, workload);
     let is_untouched = source == Source::Volumes
         && ready.iter().zip(&downtimes).all(|(was_ready, down)| !was_ready || *down == Some(0))
         && workload.is_in_service(&ready, true)
@@ -98,6 +101,7 @@ fn verdict(forecast: &Forecast<'_>, workload: &Workload<'_>, source: Source) -> 
     if let Some(recovered) = recovered {
         let Some(Obstacle { reason, advice, breaks_protection }) =
             obstacle::missing_images(forecast, workload)
+                .or_else(|| obstacle::lost_import(forecast, workload))
         else {
             return recovered;
         };
@@ -139,10 +143,9 @@ fn manual(forecast: &Forecast<'_>, workload: &Workload<'_>, others_run: bool) ->
         return (has_replica && forecast.control_plane != ControlPlane::Lost)
             .then(|| Verdict::new(recovery, None));
     };
-    let lost = workload
-        .members
+    let promoted = if stage == Stage::Promoted { &workload.members[..] } else { &[] };
+    let lost = promoted
         .iter()
-        .filter(|_| stage == Stage::Promoted)
         .filter_map(|member| member.volumes.iter().find(|(_, volume)| forecast.destroys(volume)));
     let claims = lost.map(|(claim, _)| name(&claim.metadata));
     let promotion = |claim: &str| format!("`stead volume promote {claim}`");
@@ -169,7 +172,7 @@ fn manual(forecast: &Forecast<'_>, workload: &Workload<'_>, others_run: bool) ->
         })
     } else {
         let arguments = format!("annotate {subject} {WHEN_NODE_LOST}={PROMOTE} --overwrite");
-        (subject.kind == "StatefulSet"
+        (["StatefulSet", "Deployment"].contains(&subject.kind.as_str())
             && workload.members.len() == 1
             && !workload.promotes
             && !loss.nodes.is_empty())

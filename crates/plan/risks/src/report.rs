@@ -20,6 +20,20 @@ pub struct Report {
     /// The workloads that a drain takes out of service.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub stopped: Vec<Subject>,
+    /// Whether each workload and PVC is backed up. It is reported on request, in place of the risks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<BackupState>,
+}
+
+/// The backup of a workload or a PVC, or the reason why it has none.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BackupState {
+    /// The workload or PVC.
+    #[serde(flatten)]
+    pub subject: Subject,
+    /// The field `backup` or `problem`.
+    #[serde(flatten)]
+    pub coverage: storage_plan::backup::coverage::Coverage,
 }
 
 impl Report {

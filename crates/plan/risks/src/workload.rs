@@ -1,4 +1,4 @@
-//! The workloads that have volumes, and the members that each needs to be in service.
+//! The workloads, and the members that each needs to be in service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,11 +9,12 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::inventory::{self, UnprotectedPath};
 use plan_core::objects::{annotation, controller_of, is_terminating, name, namespace};
-use plan_core::operator::{api_group, custom_controller};
+use plan_core::operator::{Kinds, ResourceRef, custom_controller};
 use plan_core::pods::{claim_names, is_ready, is_terminal, node_name};
 use plan_core::stateful_sets::identity::pod_name;
 use plan_core::stateful_sets::ordinals::Ordinals;
 use plan_core::storage::matching::volume_of;
+use plan_core::workload::WorkloadRef;
 use plan_core::{World, stateful_sets};
 use storage_plan::restore::is_ephemeral_claim;
 
@@ -48,19 +49,44 @@ pub(crate) struct Workload<'w> {
 }
 
 impl<'w> Workload<'w> {
+    /// Returns the workloads that have data.
     pub(crate) fn all(world: &'w World) -> Vec<Self> {
+        let mut all = Self::with_pods(world, |pod| {
+            claim_names(pod).next().is_some() || !inventory::of_pod(pod).is_empty()
+        });
+        all.retain(Self::has_data);
+        all
+    }
+
+    /// Returns the StatefulSets and Deployments that have pods, but no data.
+    pub(crate) fn stateless(world: &'w World) -> Vec<Self> {
+        let mut all = Self::with_pods(world, |pod| {
+            controller_of(&pod.metadata).is_some_and(|owner| owner.kind == "ReplicaSet")
+        });
+        all.retain(|workload| {
+            ["StatefulSet", "Deployment"].contains(&workload.subject.kind.as_str())
+                && !workload.has_data()
+                && workload.ready().contains(&true)
+        });
+        all
+    }
+
+    pub(crate) fn has_data(&self) -> bool {
+        self.members.iter().any(|member| !member.volumes.is_empty() || !member.unprotected.is_empty())
+    }
+
+    /// Returns all StatefulSets, and the other owners of the selected pods.
+    fn with_pods(world: &'w World, is_selected: impl Fn(&Pod) -> bool) -> Vec<Self> {
         let mut others = BTreeMap::new();
-        let is_stateful = |pod: &Pod| claim_names(pod).next().is_some() || !inventory::of_pod(pod).is_empty();
-        for pod in world.pods.iter().filter(|pod| !is_terminal(pod) && is_stateful(pod)) {
+        for pod in world.pods.iter().filter(|pod| !is_terminal(pod) && is_selected(pod)) {
             let Some(subject) = owner(world, pod) else { continue };
-            let custom = custom_controller(&pod.metadata);
+            let custom = resource_of(world, pod);
             let workload = others.entry(subject.clone()).or_insert_with(|| {
-                let group =
-                    custom.map(|owner| format!(".{}", api_group(&owner.api_version))).unwrap_or_default();
+                let group = custom.map(|resource| format!(".{}", resource.group)).unwrap_or_default();
                 let object =
                     world.find(&format!("{}{group}", subject.kind), &subject.namespace, &subject.name);
                 let metadata = object.map(|object| object.metadata().clone()).unwrap_or_default();
-                Self { has_operator: custom.is_some(), ..Self::new(subject, metadata) }
+                Self { has_operator: custom.is_some(), ..Self::new(world, subject, metadata) }
             });
             let has_identity = custom.is_some() || controller_of(&pod.metadata).is_none();
             if has_identity || workload.members.is_empty() {
@@ -69,18 +95,13 @@ impl<'w> Workload<'w> {
             }
         }
         let sets = world.stateful_sets.iter().map(|set| Self::of_set(world, set));
-        let has_data = |workload: &Self| {
-            workload.members.iter().any(|member| !member.volumes.is_empty() || !member.unprotected.is_empty())
-                && !is_terminating(&workload.metadata)
-        };
-        sets.chain(others.into_values()).filter(has_data).collect()
+        sets.chain(others.into_values()).filter(|workload| !is_terminating(&workload.metadata)).collect()
     }
 
     pub(crate) fn of_set(world: &'w World, set: &StatefulSet) -> Self {
         let meta = &set.metadata;
-        let mut workload = Self::new(Subject::new("StatefulSet", namespace(meta), name(meta)), meta.clone());
-        workload.promotes = storage_plan::failover::promotes(world, set);
-        workload.requests_promotion = annotation(meta, WHEN_NODE_LOST) == Some(PROMOTE);
+        let subject = Subject::new("StatefulSet", namespace(meta), name(meta));
+        let mut workload = Self::new(world, subject, meta.clone());
         let template =
             Pod { spec: set.spec.as_ref().and_then(|spec| spec.template.spec.clone()), ..Pod::default() };
         for ordinal in Ordinals::for_set(set).iter().take(MAX_MEMBERS) {
@@ -91,14 +112,16 @@ impl<'w> Workload<'w> {
         workload
     }
 
-    fn new(subject: Subject, metadata: ObjectMeta) -> Self {
+    fn new(world: &World, subject: Subject, metadata: ObjectMeta) -> Self {
         let replication = annotation(&metadata, REPLICATION).and_then(Replication::parse);
+        let object = WorkloadRef::new(&subject.kind, &subject.name)
+            .and_then(|reference| plan_core::workload::Workload::find(world, &subject.namespace, reference));
         Self {
+            promotes: object.is_some_and(|object| storage_plan::failover::promotes(world, object)),
+            requests_promotion: object.is_some() && annotation(&metadata, WHEN_NODE_LOST) == Some(PROMOTE),
             subject,
             metadata,
             members: Vec::new(),
-            promotes: false,
-            requests_promotion: false,
             has_operator: false,
             replication,
         }
@@ -193,6 +216,12 @@ pub(crate) fn serving_node<'p>(world: &World, pod: &'p Pod) -> Option<&'p str> {
     node_name(pod).filter(|node| is_ready(pod) && !is_terminating(&pod.metadata) && is_up(world, node))
 }
 
+/// Returns the custom resource of a pod that an operator controls directly.
+fn resource_of<'w>(world: &'w World, pod: &'w Pod) -> Option<ResourceRef<'w>> {
+    custom_controller(&pod.metadata)?;
+    Kinds::of(world).resource_of(&pod.metadata)
+}
+
 /// Returns the workload of a pod that belongs to a Deployment, a ReplicaSet, a custom resource or nothing.
 fn owner(world: &World, pod: &Pod) -> Option<Subject> {
     let ns = namespace(&pod.metadata);
@@ -201,7 +230,9 @@ fn owner(world: &World, pod: &Pod) -> Option<Subject> {
         Some(owner) if owner.kind == "ReplicaSet" => {
             controller_of(&world.replica_sets.get(ns, &owner.name)?.metadata).unwrap_or(owner)
         }
-        Some(_) => custom_controller(&pod.metadata)?,
+        Some(_) => {
+            return resource_of(world, pod).map(|resource| Subject::new(resource.kind, ns, resource.name));
+        }
     };
     Some(Subject::new(&owner.kind, ns, &owner.name))
 }

@@ -21,6 +21,12 @@ const TOLERATED_FREEZE: Duration = Duration::from_secs(5);
 /// A longer freeze of a tracked volume is reported, because a native snapshot would avoid it.
 pub const SLOW_FREEZE: Duration = Duration::from_secs(1);
 
+/// The advice for a file that write tracking refuses.
+pub const UNTRACKED_REMEDY: &str =
+    "move the volume to another disk: ext4 or XFS with default options, or btrfs";
+/// Rereading a smaller file needs no warning.
+const COSTLY_BYTES: u64 = 32 << 20;
+
 /// The state of a volume at its last freeze, and the findings in its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -33,6 +39,34 @@ pub struct TrackingReport {
     pub damage: Option<Damage>,
     /// The duration of the last freeze, if it listed the files of a tracked volume and exceeded [`SLOW_FREEZE`].
     pub slow_freeze: Option<Duration>,
+    /// The most costly file that write tracking has refused within [`FINDING_TTL`].
+    pub untracked: Option<UntrackedFile>,
+}
+
+/// A file that write tracking has refused, on a disk where it works.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UntrackedFile {
+    /// The name of the file.
+    pub file: String,
+    /// Its size.
+    pub bytes: u64,
+    /// Whether it is being written, so that copies read it completely.
+    pub is_changing: bool,
+    /// The reason for the refusal.
+    pub reason: String,
+}
+
+impl UntrackedFile {
+    /// Orders files by the cost of their refusal.
+    pub fn cost(&self) -> (bool, u64) {
+        (self.is_changing, self.bytes)
+    }
+
+    /// Returns whether the file prolongs each freeze noticeably.
+    pub fn is_costly(&self) -> bool {
+        self.is_changing && self.bytes >= COSTLY_BYTES
+    }
 }
 
 /// A block of a copy that has failed its checksum, or cannot be read.
@@ -94,7 +128,10 @@ pub fn tolerated_freeze(world: &World, namespace: &str, claim: &str, default: Du
 fn limits(world: &World, namespace: &str, claim: &str, default: Duration) -> Option<(Duration, Duration)> {
     let group = groups(world, namespace).into_iter().find(|group| group.claims.contains(claim))?;
     let pods: Vec<_> = group.pods.iter().filter_map(|pod| Some(&**world.pods.get(namespace, pod)?)).collect();
-    let limit = freeze_limit(&pods).ok().filter(|_| !pods.is_empty())?;
+    if pods.is_empty() {
+        return None;
+    }
+    let limit = freeze_limit(&pods).ok()?;
     let is_chosen = pods.iter().any(|pod| annotation(&pod.metadata, MAX_FREEZE_ANNOTATION).is_some());
     Some((if is_chosen { limit / 2 } else { default }, limit))
 }

@@ -7,11 +7,15 @@
 //! that copy.** Every such decision goes through [`compare`].
 
 pub mod list;
+mod name;
 
 use std::cmp::Ordering;
 
 use jiff::{SignedDuration, Timestamp};
+use plan_core::storage::claim_record::ClaimRecord;
 use serde::{Deserialize, Serialize};
+
+pub use self::name::{CopyName, Origin};
 
 /// The number of forks that a lineage keeps. A copy from before them counts as diverged.
 const MAX_FORKS: usize = 32;
@@ -155,19 +159,31 @@ pub struct StoredCopy {
     pub claim: String,
     /// The writes that it has.
     pub version: Version,
+    /// The last labels and annotations of the PVC, if its deletion has moved the volume to the trash.
+    #[serde(default, rename = "deletedClaim", skip_serializing_if = "Option::is_none")]
+    pub deleted_claim: Option<Box<ClaimRecord>>,
 }
 
 impl StoredCopy {
+    /// Returns whether it is a snapshot in the trash.
+    pub fn is_deleted_snapshot(&self) -> bool {
+        self.role == Role::Trash && volume_of_copy(&self.name) != self.volume && self.name != self.volume
+    }
+
     /// Returns whether a restore or a rollback has replaced this data, which the user therefore gave up.
     pub fn is_replaced(&self) -> bool {
-        self.name.strip_prefix(&self.volume).is_some_and(|suffix| suffix.starts_with(".replaced-"))
+        self.has_origin(Origin::Replaced)
+    }
+
+    /// Returns whether its name is that of a copy of its PV with this origin.
+    pub fn has_origin(&self, origin: Origin) -> bool {
+        CopyName::matches(&self.name, &self.volume, origin)
     }
 }
 
 /// Returns the PV from whose name the name of a copy on disk is derived.
 pub fn volume_of_copy(name: &str) -> &str {
-    let suffixes = ["-superseded-", "-moved-", "-standby", ".replaced-"];
-    &name[..suffixes.iter().filter_map(|suffix| name.rfind(suffix)).max().unwrap_or(name.len())]
+    CopyName::parse(name).map_or(name, |copy| copy.volume)
 }
 
 /// Converts the capture time of a replica or a snapshot.

@@ -1,29 +1,29 @@
 //! The decision about the volumes of a lost node. The standby planner, `stead takeover` and `stead risks` all call
 //! [`decide`].
 //!
-//! The PVs and StandbyCopies that it reads follow the nodes' disks ([`crate::placement`]), and the promotion reads the
-//! disks once more. **Invariant: nothing is promoted while its source may write, or before the nodes that respond have
-//! reported their copies after a reset.**
+//! The PVs and StandbyCopies that it reads follow the nodes' disks ([`crate::placement`]): a complete copy of a lost
+//! volume gets a StandbyCopy even if it had none. The promotion reads the disks once more. **Invariant: nothing is
+//! promoted while its source may write, or before the nodes that respond have reported their copies after a reset.**
+
+mod policy;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use apimachinery::annotations::{MAX_STANDBY_AGE, PROMOTE, REPLICATION, WHEN_NODE_LOST};
-use apimachinery::replication::Replication;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::apps::v1::StatefulSet;
 use plan_core::World;
 use plan_core::fencing::{
-    LEASE_NAMESPACE, failover_timeout, fence_timeout_of, has_auto_failover, has_later_contact, is_lost,
-    last_seen,
+    LEASE_NAMESPACE, failover_timeout, fence_timeout_of, has_later_contact, is_lost, last_seen,
 };
-use plan_core::namespaces::is_self_or_namespace_terminating;
-use plan_core::objects::{annotation, name, namespace};
-use plan_core::stateful_sets::ordinals::{Ordinals, replicas};
+use plan_core::objects::{name, namespace};
+use plan_core::pods::node_name;
+use plan_core::storage::inventory::pods_using_claim;
+use plan_core::workload::Workload;
 
 use crate::placement::{Doubt, Location, home};
 use crate::standby::{self, StandbyCopy, shutdown};
 use crate::volume_move::{Obstacle, Unit};
+pub use policy::{promotes, replication_warning};
 
 /// The time that a node which reaches only the witness needs to lose its backing, beyond the failover timeout.
 const BACKING_MARGIN: SignedDuration = SignedDuration::from_secs(15);
@@ -78,6 +78,8 @@ pub enum Refusal {
     Replicated(String),
     /// The workload does not allow automatic promotions.
     NotEnabled,
+    /// Only a node's own report names a copy, and nothing records whether it missed a final sync.
+    Unrecorded,
     /// The node was shut down with writes that the copies may lack.
     MissedFinalSync,
     /// The copies may lack the writes of too long a time.
@@ -101,7 +103,8 @@ impl<'w> Group<'w> {
     pub fn all_on(world: &'w World, nodes: &BTreeSet<String>) -> Vec<Self> {
         let mut groups: Vec<Self> = Vec::new();
         for claim in world.claims.iter() {
-            let (ns, claim) = (namespace(&claim.metadata), name(&claim.metadata));
+            let ns = namespace(&claim.metadata);
+            let claim = name(&claim.metadata);
             let is_covered =
                 groups.iter().any(|group| group.namespace == ns && group.unit.volumes.contains_key(claim));
             if !is_covered {
@@ -109,6 +112,29 @@ impl<'w> Group<'w> {
             }
         }
         groups
+    }
+
+    /// Returns the StatefulSets and Deployments that mount any of the volumes, that of the replica first.
+    pub fn workloads(&self, world: &'w World) -> Vec<Workload<'w>> {
+        let mut workloads = Vec::from_iter(self.unit.replica.map(|(set, _)| Workload::StatefulSet(set)));
+        for workload in
+            self.unit.volumes.keys().flat_map(|claim| Workload::of_claim(world, self.namespace, claim))
+        {
+            if workloads.iter().all(|known| known.reference() != workload.reference()) {
+                workloads.push(workload);
+            }
+        }
+        workloads
+    }
+
+    /// Returns whether a pod with a volume of the lost node has been started on a node that is not lost.
+    fn has_unfenced_pod(&self, world: &World) -> bool {
+        let stranded = self.unit.volumes.iter().filter(|(_, (_, volume))| home(world, volume) == self.source);
+        let mut pods = stranded.flat_map(|(claim, _)| pods_using_claim(world, self.namespace, claim));
+        pods.any(|pod| {
+            plan_core::pods::phase(pod) == "Running"
+                && node_name(pod).is_some_and(|node| !is_lost(world, node))
+        })
     }
 
     fn copies(&self, world: &'w World) -> impl Iterator<Item = &'w StandbyCopy> {
@@ -119,26 +145,33 @@ impl<'w> Group<'w> {
 /// Decides whether a group continues with its standby copies.
 pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Timestamp) -> Decision<'w> {
     let Group { claim, source, unit, .. } = group;
-    // The deletion of a Node does not prove that its pods have stopped.
-    if !is_lost(world, source) || world.nodes.get("", source).is_none() {
+    // A source that still writes would diverge from the promoted copy, and those writes would be lost. The deletion
+    // of a Node does not prove that its pods have stopped.
+    if !is_lost(world, source) || world.nodes.get("", source).is_none() || group.has_unfenced_pod(world) {
         return Decision::Keep;
     }
+    // The surviving server may have missed a move or a later sync. Its StandbyCopy would then name an older copy than
+    // the newest.
     if unit.volumes.values().any(|(_, volume)| Location::of(volume).doubt == Some(Doubt::Reset)) {
         return Decision::AwaitNodes;
     }
     let copy =
         standby::of_volume(world, unit.volumes[claim].1).filter(|copy| !is_lost(world, &copy.spec.node_name));
+    // A replica without a sync time is an incomplete first copy.
     let Some((copy, synced)) = copy.and_then(|copy| Some((copy, copy.sync_time()?))) else {
         return Decision::Refuse(Refusal::NoCopy((*claim).to_owned()));
     };
     let node = &*copy.spec.node_name;
+    // A promotion is never taken back. Promoting only some volumes would leave the pod's data on two nodes.
     if let Some(claim) = unit.claim_without_copy_on(world, node) {
         return Decision::Refuse(Refusal::NoCopy(claim.to_owned()));
     }
     let refusal = match trigger {
         Trigger::Automatic => refuse_automatic(world, group, synced, now),
+        // A promoted primary can be behind its replicas, which have the newer writes.
         Trigger::Takeover => {
-            let set = unit.replica.map(|(set, _)| set).filter(|set| !promotes(world, set));
+            let set =
+                unit.replica.map(|(set, _)| set).filter(|set| !promotes(world, Workload::StatefulSet(set)));
             set.and_then(replication_warning).map(Refusal::Replicated)
         }
     };
@@ -152,15 +185,19 @@ pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Ti
 }
 
 fn refuse_automatic(world: &World, group: &Group<'_>, synced: Timestamp, now: Timestamp) -> Option<Refusal> {
-    let is_enabled = |(set, ordinal): &(&StatefulSet, i64)| {
-        promotes(world, set)
-            && Ordinals::for_set(set).contains(*ordinal)
-            && !is_self_or_namespace_terminating(world, &set.metadata)
-    };
-    let Some((set, _)) = group.unit.replica.filter(is_enabled) else { return Some(Refusal::NotEnabled) };
+    if !policy::is_enabled(world, group) {
+        return Some(Refusal::NotEnabled);
+    }
+    // A node that could name itself would attract the pods and their Secrets.
+    if group.copies(world).any(standby::is_found) {
+        return Some(Refusal::Unrecorded);
+    }
+    // After an orderly shutdown, the last writes are intact on a node that is likely to return. Only the user may
+    // give them up.
     if group.copies(world).any(|copy| shutdown::lacks_final_sync(world, copy)) {
         return Some(Refusal::MissedFinalSync);
     }
+    // After a final sync the copies lack nothing, however old they are, unless the node has run again since.
     let may_have_run =
         world.leases.get(LEASE_NAMESPACE, group.source).is_some_and(|lease| has_later_contact(lease));
     if !may_have_run && group.copies(world).all(|copy| copy.status.final_sync.is_some()) {
@@ -169,40 +206,18 @@ fn refuse_automatic(world: &World, group: &Group<'_>, synced: Timestamp, now: Ti
     // The time that the whole site was down loses no writes.
     let age = last_seen(world, group.source).unwrap_or(now).duration_since(synced);
     let interval = group.copies(world).map(StandbyCopy::interval).min().unwrap_or_default();
-    let limit = max_age(set, interval, fence_timeout_of(world, group.source));
+    let limit = policy::max_age(&group.workloads(world))
+        .unwrap_or_else(|| default_max_age(interval, fence_timeout_of(world, group.source)));
     let age = Duration::try_from(age).unwrap_or_default();
+    // Syncs may have been failing for days. Promoting then would silently lose all writes of that time.
     (age > limit).then_some(Refusal::TooOld { age, limit })
 }
 
-/// Returns the age up to which a set's copies are promoted automatically. By default, that is the age at which they
-/// count as stale, unless a node that is cut off can keep writing for longer.
-fn max_age(set: &StatefulSet, interval: Duration, fence_timeout: Option<SignedDuration>) -> Duration {
-    let configured = annotation(&set.metadata, MAX_STANDBY_AGE).and_then(apimachinery::duration::parse);
+/// Returns the age up to which copies are promoted automatically by default. That is the age at which they count as
+/// stale, unless a node that is cut off can keep writing for longer.
+fn default_max_age(interval: Duration, fence_timeout: Option<SignedDuration>) -> Duration {
     let backed = fence_timeout.map(|timeout| failover_timeout(timeout) + BACKING_MARGIN).unwrap_or_default();
-    configured
-        .map_or(interval * 2 + backed.max(standby::STALE_MARGIN).unsigned_abs(), SignedDuration::unsigned_abs)
-}
-
-/// Returns whether a set's standby copies are promoted automatically.
-pub fn promotes(world: &World, set: &StatefulSet) -> bool {
-    match annotation(&set.metadata, WHEN_NODE_LOST) {
-        Some(policy) => policy == PROMOTE,
-        None => has_auto_failover(world) && replication_warning(set).is_none(),
-    }
-}
-
-/// Returns the warning for the promotion of one replica, if the set has several that may share their data.
-pub fn replication_warning(set: &StatefulSet) -> Option<String> {
-    let has_shards =
-        annotation(&set.metadata, REPLICATION).and_then(Replication::parse) == Some(Replication::None);
-    (replicas(set) > 1 && !has_shards).then(|| {
-        format!(
-            "statefulset/{} has {} replicas: if they replicate their own data, a promoted primary can be behind its \
-             replicas; let the application fail over, and rebuild the lost replica instead",
-            name(&set.metadata),
-            replicas(set)
-        )
-    })
+    interval * 2 + backed.max(standby::STALE_MARGIN).unsigned_abs()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub mod backup;
 pub mod change_tracking;
 pub mod copies;
 pub mod failover;
+pub mod file_access;
 pub mod group;
 pub mod manifests;
 pub mod operation;
@@ -14,6 +15,7 @@ pub mod passes;
 pub mod placement;
 pub mod protection;
 pub mod restore;
+pub mod server_images;
 pub mod standby;
 pub mod update;
 pub mod volume_move;
@@ -26,6 +28,7 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &group::GroupSnapshotPlanner,
     &update::UpdateSnapshotPlanner,
     &update::baseline::BaselinePlanner,
+    &update::record::RecordPlanner,
     &restore::RestorePlanner,
     &restore::RehearsalPlanner,
     &volume_move::VolumeMovePlanner,

@@ -74,6 +74,7 @@ cases! {
         storage::ephemeral_name => [DeleteConflictingClaim],
         storage::old_volume => [RevertToVolume],
         restores::held_update => [RetrySnapshot, SkipSnapshot],
+        restores::crashed_deployment => [UndoWithData],
     }
     failures_are_traced_to_their_cause: concurrently, "needs root" {
         diagnoses::sidecar => [],

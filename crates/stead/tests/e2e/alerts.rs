@@ -5,6 +5,7 @@ mod delivery;
 mod failures;
 mod formats;
 mod mail_server;
+mod pods;
 mod receiver;
 mod stuck;
 mod usage;

@@ -2,6 +2,7 @@
 
 pub(crate) mod bucket;
 mod capture;
+mod coverage;
 mod custom;
 mod disaster;
 mod faults;
@@ -10,6 +11,7 @@ mod newest;
 mod partial;
 mod schedules;
 mod selective;
+mod slow_link;
 mod storage;
 
 use std::fs;
@@ -211,10 +213,8 @@ fn restore_from_s3_covers_every_backing_and_is_atomic() {
     offsite.repository = "s3://backups/of/one".to_owned();
     let mut stead = Stead::start("backup-backings", &["busybox"]);
     stead.set_env(bucket.env_vars());
-    let (mount, device) = (
-        "volumeMounts: [{name: it, mountPath: /data}]",
-        "volumeDevices: [{name: it, devicePath: /dev/disk}]",
-    );
+    let mount = "volumeMounts: [{name: it, mountPath: /data}]";
+    let device = "volumeDevices: [{name: it, devicePath: /dev/disk}]";
     stead.apply(
         &("{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: image}, \
            provisioner: stead.dev/local, parameters: {backing: image}}\n---\n"

@@ -47,9 +47,9 @@ fn overview_leads_with_problems_and_a_backup_is_restored() {
     let stead = hosts.up(0, &["busybox"], &["--alert-delay", "2s"]);
     stead.apply(include_str!("../../../../ui/test/browser/overview.yaml"));
     stead.wait_for_pod_ready("db-0");
-    stead.shell("db-0", "echo saved > /data/row");
+    stead.shell("db-0", r#"cd /data; mkdir "my site"; echo saved | tee row "my site/a+b.html""#);
     stead.run(&format!("backup create --init '{}'", stead.dir().with_extension("backups").display()));
-    stead.shell("db-0", "echo damaged > /data/row");
+    stead.shell("db-0", r#"cd /data; echo damaged | tee row "my site/a+b.html""#);
     run_browser_scenario("overview.mjs", &hosts, &stead, "");
     stead.wait_for_pod_ready("db-0");
     assert_eq!(stead.shell("db-0", "cat /data/row").trim(), "saved");

@@ -34,8 +34,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use serde::Deserialize;
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use crate::harness::{Stead, TIMEOUT_SECS, example, until};
 pub(crate) use writer::{Writer, assert_no_lost_writes, missing};
@@ -107,8 +106,8 @@ fn images_in(manifests: &[String]) -> BTreeSet<String> {
     // Client pods use busybox.
     let mut images = BTreeSet::from(["busybox".to_owned()]);
     for text in manifests {
-        for document in serde_yaml_ng::Deserializer::from_str(text) {
-            collect(&Value::deserialize(document).expect("YAML"), &mut images);
+        for document in apimachinery::yaml::parse(text).expect("YAML") {
+            collect(&document, &mut images);
         }
     }
     images
@@ -126,10 +125,10 @@ fn every_example_has_a_test_module() {
 
 fn collect(value: &Value, images: &mut BTreeSet<String>) {
     match value {
-        Value::Mapping(fields) => {
+        Value::Object(fields) => {
             for (key, value) in fields {
                 match (key.as_str(), value.as_str()) {
-                    (Some("image"), Some(image)) => {
+                    ("image", Some(image)) => {
                         let last = image.rsplit('/').next().unwrap_or(image);
                         images.insert(last.split([':', '@']).next().unwrap_or(last).to_owned());
                     }
@@ -137,7 +136,7 @@ fn collect(value: &Value, images: &mut BTreeSet<String>) {
                 }
             }
         }
-        Value::Sequence(items) => items.iter().for_each(|item| collect(item, images)),
+        Value::Array(items) => items.iter().for_each(|item| collect(item, images)),
         _ => {}
     }
 }

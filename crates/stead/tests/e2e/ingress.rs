@@ -1,5 +1,7 @@
 //! The requests that Traefik serves for real applications' Ingresses. Their private names need no CA.
 
+mod like_nginx;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
@@ -141,10 +143,8 @@ fn annotations_are_translated_or_fail_closed() {
         visitor.expect(args, expected);
     }
 
-    let (dir, own) = (
-        tempfile::tempdir_in(root()).unwrap(),
-        rcgen::generate_simple_self_signed(["web.test".to_owned()]).unwrap(),
-    );
+    let dir = tempfile::tempdir_in(root()).unwrap();
+    let own = rcgen::generate_simple_self_signed(["web.test".to_owned()]).unwrap();
     let file = dir.path().join("all.pem").display().to_string();
     std::fs::write(&file, own.cert.pem() + &own.signing_key.serialize_pem()).unwrap();
     stead.run(&format!("-n kube-system create secret tls all --cert '{file}' --key '{file}'"));
@@ -157,7 +157,8 @@ fn annotations_are_translated_or_fail_closed() {
 #[ignore = "needs root, image traefik, local images"]
 fn nightly_updates_and_slow_uploads_lose_no_request() {
     let hosts = Hosts::new(2);
-    let (stead, visitor) = (hosts.up(0, IMAGES, &[]), Visitor(&hosts[1], hosts[0].address()));
+    let stead = hosts.up(0, IMAGES, &[]);
+    let visitor = Visitor(&hosts[1], hosts[0].address());
     publish(&stead, "");
     visitor.expect("http://web.test", "web\n200");
     let dir = tempfile::tempdir_in(root()).unwrap();

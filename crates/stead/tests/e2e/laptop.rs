@@ -9,7 +9,7 @@ use crate::harness::{Hosts, IDLE_SCRIPT, Pebble, Stead, example, images, poll, r
 const LAPTOP: usize = 1;
 
 /// Installs the client on the laptop, with the kubeconfig of a new user in `~/.kube/config`.
-fn laptop(hosts: &Hosts, server: &Stead, user: &str) -> Stead {
+pub(crate) fn laptop(hosts: &Hosts, server: &Stead, user: &str) -> Stead {
     let client = Path::new(env!("CARGO_BIN_EXE_stead")).with_file_name("stead-client");
     assert!(client.exists(), "{} is missing: run `cargo xtask test`", client.display());
     hosts[LAPTOP].install(&client);
@@ -23,7 +23,7 @@ fn laptop(hosts: &Hosts, server: &Stead, user: &str) -> Stead {
 }
 
 #[track_caller]
-fn assert_contains(text: &str, expected: &str) {
+pub(crate) fn assert_contains(text: &str, expected: &str) {
     assert!(text.contains(expected), "{expected:?} is not in: {text}");
 }
 

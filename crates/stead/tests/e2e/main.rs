@@ -18,6 +18,7 @@ mod chaos;
 mod check;
 mod clients;
 mod completion;
+mod containerd_parity;
 mod crash_recovery;
 mod daemon_sets;
 mod deployments;

@@ -2,10 +2,10 @@
 
 #![expect(clippy::needless_pass_by_value, reason = "json! literals read best as they are")]
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod};
 use serde_json::{Value, json};
 
-use crate::harness::{TestNamespace, is_ready};
+use crate::harness::{TestNamespace, is_ready, until};
 
 /// Creates a sleeping pod with `extra_spec` merged into its spec, and waits until it is ready.
 fn start(fixture: &TestNamespace, name: &str, extra_spec: Value) {
@@ -102,4 +102,27 @@ fn a_claim_is_written_and_read_by_several_pods_at_once() {
     assert_eq!(shell(&fixture, "reader", "cat /data/rows"), "one\ntwo\n");
     let error = fixture.expect_failure("exec reader -- touch /data/more");
     assert!(error.contains("Read-only file system"), "{error}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn volumes_below_a_config_map_stay_mounted_through_its_updates() {
+    let fixture = TestNamespace::new("around-nested");
+    fixture.create::<ConfigMap>(json!({"metadata": {"name": "app"}, "data": {"main": "old"}}));
+    let items = json!([{"key": "main", "path": "main"}, {"key": "main", "path": "sites/default"}]);
+    let mounts = json!([
+        {"name": "config", "mountPath": "/etc/app"},
+        {"name": "scratch", "mountPath": "/etc/app/conf.d"},
+        {"name": "scratch", "mountPath": "/etc/app/sites/own"},
+    ]);
+    let container = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never",
+        "command": ["sleep", "infinity"], "volumeMounts": mounts});
+    let volumes = json!([{"name": "config", "configMap": {"name": "app", "items": items}},
+        {"name": "scratch", "emptyDir": {}}]);
+    start(&fixture, "p", json!({"containers": [container], "volumes": volumes}));
+    shell(&fixture, "p", "echo kept > /etc/app/conf.d/row");
+    fixture.patch::<ConfigMap>("app", &json!({"data": {"main": "new"}}));
+    until("the old files are removed", || shell(&fixture, "p", "cat /etc/app/..2*/main; true") == "new");
+    let output = shell(&fixture, "p", "cd /etc/app; cat conf.d/row sites/own/row sites/default");
+    assert_eq!(output, "kept\nkept\nnew");
 }

@@ -1,6 +1,8 @@
 //! Tests container environments, termination, restarts and graceful shutdown.
 
-use crate::harness::{IDLE_SCRIPT, Stead};
+use serde_json::json;
+
+use crate::harness::{IDLE_SCRIPT, Stead, kill_daemon_and_pods};
 
 /// Returns the manifest of a pod that runs `script`. `container` and `spec` are extra fields in flow YAML.
 fn pod(name: &str, script: &str, container: &str, spec: &str) -> String {
@@ -361,4 +363,24 @@ fn image_change_restarts_container() {
     wait_for_container_status(&stead, "one", "restartCount", "1");
     stead.wait("condition=Ready", "pod/one");
     assert!(stead.event("pod/one", "Killing").contains("definition changed, will be restarted"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn files_in_an_empty_dir_keep_their_modes_through_a_restart_of_the_node() {
+    let mut stead = Stead::start("empty-dir-modes", &["busybox"]);
+    let script = format!("[ -e /keys/key ] || (umask 077; touch /keys/key); {IDLE_SCRIPT}");
+    let container = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never",
+        "command": ["sh", "-c", script], "volumeMounts": [{"name": "keys", "mountPath": "/keys"}],
+        "readinessProbe": {"exec": {"command": ["cat", "/keys/key"]}, "periodSeconds": 1, "timeoutSeconds": 30}});
+    let spec = json!({"securityContext": {"fsGroup": 26}, "containers": [container],
+        "volumes": [{"name": "keys", "emptyDir": {}}]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "keys"}, "spec": spec});
+    stead.apply(&pod.to_string());
+    stead.wait_for_pod_ready("keys");
+    kill_daemon_and_pods(&mut stead);
+    stead.up();
+    stead.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/keys");
+    stead.wait_for_pod_ready("keys");
+    assert_eq!(stead.shell("keys", "stat -c %a:%g /keys/key"), "600:26\n");
 }

@@ -1,13 +1,21 @@
 //! `stead protect`, `stead status`, `stead restore`, and updates that are undone with their data.
 
+mod abandoned;
+mod after_a_year;
+mod applications;
 mod inventory;
+mod kinds;
+mod lineages;
+mod objects;
 mod recovery;
 mod restore;
+mod space;
+mod unchanged;
 mod updates;
 
 use serde_json::{Value, json};
 
-use crate::harness::{IDLE_SCRIPT, Stead, poll};
+use crate::harness::{IDLE_SCRIPT, Stead, poll, until};
 
 /// Returns what `stead status` reports as broken or unprotected, apart from the test's host.
 pub(crate) fn findings(stead: &Stead, flags: &str) -> Vec<String> {
@@ -35,7 +43,7 @@ pub(crate) fn expect_findings(stead: &Stead, flags: &str, expected: &[&str]) {
 }
 
 /// Returns the stdout and stderr of a command that must succeed.
-fn output_of(stead: &Stead, line: &str) -> String {
+pub(crate) fn output_of(stead: &Stead, line: &str) -> String {
     let output = stead.try_run(line);
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{line}: {text}");
@@ -43,7 +51,7 @@ fn output_of(stead: &Stead, line: &str) -> String {
 }
 
 #[track_caller]
-fn assert_contains(text: &str, expected: &str) {
+pub(crate) fn assert_contains(text: &str, expected: &str) {
     assert!(text.contains(expected), "no {expected:?} in:\n{text}");
 }
 
@@ -54,7 +62,7 @@ fn add_editor(stead: &Stead) {
 
 /// Returns the objects of `sts/NAME` or `deploy/NAME`. Each start records the versions of the template, the ConfigMap
 /// and the Secret in `/data/log`. The version `bad` then crashes.
-fn manifest(workload: &str, version: &str) -> Value {
+pub(crate) fn manifest(workload: &str, version: &str) -> Value {
     let (kind, name) = workload.split_once('/').expect("a kind");
     let script = format!(
         "echo {version}-$CONFIG-$SECRET >>/data/log; [ {version} != bad ] || exit 1; touch /started; {IDLE_SCRIPT}"
@@ -87,9 +95,32 @@ fn manifest(workload: &str, version: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "List", "items": items})
 }
 
+/// Returns the workload of a [`manifest`].
+fn workload_of(list: &mut Value) -> &mut Value {
+    list["items"].as_array_mut().and_then(|items| items.last_mut()).expect("a workload")
+}
+
+fn container_of(list: &mut Value) -> &mut Value {
+    &mut workload_of(list)["spec"]["template"]["spec"]["containers"][0]
+}
+
+/// Runs `script` at each start, before the pod becomes Ready.
+pub(crate) fn with_script(mut list: Value, script: &str) -> Value {
+    let command = &mut container_of(&mut list)["command"][2];
+    *command = format!("{script}; {}", command.as_str().expect("a script")).into();
+    list
+}
+
 fn deploy(stead: &Stead, workload: &str, version: &str) {
     stead.apply(&manifest(workload, version).to_string());
     stead.run(&format!("rollout status {workload} --timeout=3m"));
+}
+
+fn require_snapshots(stead: &Stead, workload: &str) {
+    let secrets = || stead.run("get secrets -o name").matches("-baseline").count();
+    let before = secrets();
+    stead.run(&format!("annotate {workload} stead.dev/snapshot-before-update=true"));
+    until("the configuration is recorded", || secrets() > before);
 }
 
 /// Waits until a started pod has these lines in `/data/log`, without repetitions.

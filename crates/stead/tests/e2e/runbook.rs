@@ -1,5 +1,6 @@
 //! Causes the disasters of `docs/operate/runbook.md`, and recovers with the page's commands.
 
+mod application;
 mod competing;
 mod pair;
 mod production;

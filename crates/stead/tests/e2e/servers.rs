@@ -3,6 +3,7 @@
 mod drain;
 mod etcd_versions;
 mod outages;
+mod parallel_joins;
 
 use std::path::Path;
 use std::process::{Child, Stdio};

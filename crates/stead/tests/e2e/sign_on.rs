@@ -54,7 +54,7 @@ impl Provider {
     /// Returns a kubeconfig whose credential plugin prints `token`, and appends its flags to the file `runs`.
     fn kubeconfig(&self, server: &Stead, token: &str) -> String {
         let mut config: Value =
-            serde_yaml_ng::from_slice(&std::fs::read(server.kubeconfig()).unwrap()).unwrap();
+            serde_saphyr::from_slice(&std::fs::read(server.kubeconfig()).unwrap()).unwrap();
         let version = "client.authentication.k8s.io/v1";
         let credential = json!({"apiVersion": version, "kind": "ExecCredential", "status": {"token": token}});
         let script = format!("echo \"$@\" >> '{}/runs'; echo '{credential}'", self.dir.path().display());
@@ -80,8 +80,10 @@ fn wait_for_username(user: &Stead, expected: &str) {
 #[test]
 #[ignore = "needs root"]
 fn tokens_work_for_clients_and_the_kubelet_port_behind_a_proxy() {
-    let (hosts, mut provider) = (Hosts::new(2), Provider::new("sso.test"));
-    let (host, mut stead) = (hosts.share(0), hosts.up(0, &[], &[]));
+    let hosts = Hosts::new(2);
+    let mut provider = Provider::new("sso.test");
+    let host = hosts.share(0);
+    let mut stead = hosts.up(0, &[], &[]);
     stead.stop();
     let error = stead.expect_failure("up --authentication-config /no/such/file");
     assert!(error.contains("cannot read --authentication-config /no/such/file"), "{error}");
@@ -123,7 +125,8 @@ fn tokens_work_for_clients_and_the_kubelet_port_behind_a_proxy() {
 fn settings_of_one_server_apply_after_a_failover() {
     let hosts = Hosts::new(4);
     let mut provider = Provider::new(&hosts.share(2).address().to_string());
-    let (tokens, config) = (provider.start(&hosts.share(2)), provider.write_config("sso:"));
+    let tokens = provider.start(&hosts.share(2));
+    let config = provider.write_config("sso:");
     let a = hosts.up(0, &[], &["--links=vxlan", "--store=etcd", "--authentication-config", &config]);
     let line = format!("{} --control-plane", a.run("node token").trim_end());
     let mut servers =

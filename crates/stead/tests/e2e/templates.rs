@@ -10,7 +10,7 @@ use crate::harness::{Client, Hosts, Stead, StreamingCommand, example, root, unti
 /// Names that need quotes or reach the length limit, with the flags that change a manifest's structure.
 const VARIANTS: [&str; 3] = [
     "shop --replicas 3",
-    "no --replicas 1 --expose --host db.example --storage-class fast",
+    "no --replicas 1 --expose-to 192.0.2.0/24 --host db.example --storage-class fast",
     "a-name-with-exactly-forty-characters-0-1 --replicas 5 --expose=NodePort --memory 64Gi --size 2Ti",
 ];
 
@@ -76,7 +76,8 @@ fn namespace_admin_can_apply_every_database_twice_but_not_the_ingress_controller
 fn kube_apiserver_accepts_every_manifest() {
     let clients = std::env::var_os("STEAD_CLIENTS").unwrap_or_default();
     let program = Path::new(&clients).join("kubernetes/bin/kube-apiserver");
-    let (dir, hosts) = (tempfile::tempdir_in(root()).expect("a directory"), Hosts::new(1));
+    let dir = tempfile::tempdir_in(root()).expect("a directory");
+    let hosts = Hosts::new(1);
     let key = rcgen::KeyPair::generate().expect("a key");
     fs::write(dir.path().join("key"), key.serialize_pem() + &key.public_key_pem()).expect("a file");
     fs::write(dir.path().join("tokens"), "token,admin,1,system:masters").expect("a file");
@@ -97,4 +98,33 @@ fn kube_apiserver_accepts_every_manifest() {
     until("kube-apiserver is ready", || cluster.try_run("get service kubernetes").status.success());
     cluster.run("new postgres applied --apply --wait=false");
     assert_dry_runs_pass(&cluster.with_client(Client::Kubectl));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn open_ports_are_named_until_they_are_restricted() {
+    let stead = Stead::start("expose-to", &[]);
+    // No pod may start, because the image is missing.
+    stead.run(&format!("cordon {}", stead.field("nodes", ".items[0].metadata.name")));
+    let new = "new redis shop --apply --wait=false";
+    let reports = || {
+        ["status --all", "check"]
+            .map(|line| String::from_utf8_lossy(&stead.try_run(line).stdout).into_owned())
+    };
+    stead.run(&format!("{new} --expose"));
+    let ports = format!("6379/tcp, {}/tcp", stead.field("service/shop", ".spec.ports[0].nodePort"));
+    assert!(reports().iter().all(|report| report.contains(&ports)), "{:?}", reports());
+
+    for (flags, advice) in [("192.0.2.7", "192.0.2.7/32"), ("192.0.2.0/24 --expose=NodePort", "every client")]
+    {
+        let error = stead.expect_failure(&format!("{new} --expose-to {flags}"));
+        assert!(error.contains("--expose-to") && error.contains(advice), "{error}");
+    }
+    stead.run(&format!("{new} --expose-to 192.0.2.0/24"));
+    stead.run(&format!("{new} --cpu 200m"));
+    assert_eq!(stead.field("service/shop", ".spec.loadBalancerSourceRanges[*]"), "192.0.2.0/24");
+    assert_eq!(stead.field("service/shop", ".spec.ports[*].nodePort"), "");
+    assert!(reports().iter().all(|report| !report.contains("is open")), "{:?}", reports());
+    stead.run(&format!("{new} --expose-to="));
+    assert_eq!(stead.field("service/shop", ".spec.loadBalancerSourceRanges"), "");
 }

@@ -7,6 +7,7 @@ mod devices;
 mod disks;
 mod ephemeral;
 mod expansion;
+mod files;
 mod full_disk;
 mod groups;
 mod images;
@@ -126,9 +127,10 @@ fn data_is_removed_only_with_reclaim_policy_delete() {
         stead.wait("condition=Ready", &format!("pod/{name}"));
         stead.shell(&name, "echo row > /data/x");
     }
-    let (retained, deleted) =
-        (wait_for_bound_volume(&stead, "retain"), wait_for_bound_volume(&stead, "delete"));
-    let (retained_path, deleted_path) = (volume_path(&stead, &retained), volume_path(&stead, &deleted));
+    let retained = wait_for_bound_volume(&stead, "retain");
+    let deleted = wait_for_bound_volume(&stead, "delete");
+    let retained_path = volume_path(&stead, &retained);
+    let deleted_path = volume_path(&stead, &deleted);
     // Deleting a pod keeps the data for its replacement.
     stead.run("delete pod retain delete");
     for name in ["retain", "delete"] {

@@ -18,6 +18,11 @@ impl Unproven {
     pub fn insert(&mut self, file: ListedFile<'_>) {
         self.0.entry(file.dir.to_owned()).or_default().insert(file.entry.key);
     }
+
+    /// Returns whether the versions of all files prove their content.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 /// The state that a copy has after a complete live pass.
@@ -40,6 +45,11 @@ pub struct Difference {
 }
 
 impl Baseline {
+    /// Returns whether a later listing of the same tree is identical, and its versions prove all files.
+    pub fn is_current(&self, listing: &Listing) -> bool {
+        self.unproven.0.is_empty() && self.listing.root == listing.root && self.listing.dirs == listing.dirs
+    }
+
     /// Compares a later listing of the same tree.
     pub fn difference(&self, listing: &Listing) -> Difference {
         let mut dirs = BTreeMap::new();

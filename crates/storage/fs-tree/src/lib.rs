@@ -11,6 +11,7 @@
 
 mod beneath;
 mod btrfs;
+mod cache;
 mod difference;
 mod direct_io;
 pub mod entry;
@@ -20,6 +21,7 @@ mod forecast;
 mod items;
 mod listing;
 mod parallel;
+mod priority;
 mod proof;
 mod scan;
 pub mod scrub;
@@ -38,6 +40,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 pub use btrfs::Btrfs;
+pub use cache::{CacheGuard, cold_ranges};
 pub use difference::{Baseline, Difference, Unproven};
 pub use direct_io::wait_for_direct_writes;
 pub use file::{OpenFile, SEGMENT_BYTES, drop_cache};
@@ -46,11 +49,12 @@ pub use forecast::FreezeForecast;
 pub use items::Item;
 pub use listing::{Details, DirEntry, Entries, ListedFile, Listing};
 pub use parallel::{for_each, threads};
+pub use priority::at_idle_priority;
 pub use proof::{MIN_TRACKED_BYTES, Proof};
 pub use scan::Root;
 pub use stage::{Reflink, Stage, Staged};
 pub use stored::{StoredFile, StoredTree, Visit};
-pub use sys::start_writeback;
+pub use sys::{is_open_elsewhere, start_writeback};
 pub use target::{Target, set_metadata, write_sparse};
 pub use tracking::{Changes, FullScan, Mark, Tracker, nonce};
 pub use version::{FileKey, Time, Version};

@@ -28,19 +28,75 @@ fn check(result: impl Into<i64>) -> io::Result<()> {
     if result.into() < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
+pub(crate) fn page_size() -> u64 {
+    // SAFETY: no pointer is passed.
+    u64::try_from(unsafe { libc::sysconf(libc::_SC_PAGESIZE) }).unwrap_or(4096)
+}
+
+/// Returns a byte for each page of a part of a file, whose lowest bit is set if the page is cached.
+pub(crate) fn cached_pages(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {
+    let offset = offset.try_into().map_err(io::Error::other)?;
+    let mut pages = vec![0; length.div_ceil(page_size() as usize)];
+    // SAFETY: the kernel chooses the address, and the mapping is never accessed.
+    let address = unsafe {
+        libc::mmap(std::ptr::null_mut(), length, libc::PROT_READ, libc::MAP_SHARED, file.as_raw_fd(), offset)
+    };
+    if address == libc::MAP_FAILED {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: `pages` has a byte for each page of the mapping.
+    let result = check(unsafe { libc::mincore(address, length, pages.as_mut_ptr()) });
+    // SAFETY: this is the mapping from above, to which nothing else refers.
+    unsafe { libc::munmap(address, length) };
+    result.map(|()| pages)
+}
+
+/// `IOPRIO_WHO_PROCESS`. With the ID zero, it selects the calling thread.
+const IOPRIO_THREAD: libc::c_long = 1;
+
+/// Returns the I/O priority of the calling thread.
+pub(crate) fn io_priority() -> io::Result<libc::c_long> {
+    // SAFETY: no pointer is passed.
+    let priority = unsafe { libc::syscall(libc::SYS_ioprio_get, IOPRIO_THREAD, 0_i64) };
+    check(priority).map(|()| priority)
+}
+
+/// Sets the I/O priority of the calling thread.
+pub(crate) fn set_io_priority(priority: libc::c_long) -> io::Result<()> {
+    // SAFETY: no pointer is passed.
+    check(unsafe { libc::syscall(libc::SYS_ioprio_set, IOPRIO_THREAD, 0_i64, priority) })
+}
+
 pub(crate) fn descriptor(file: &File) -> u64 {
     file.as_raw_fd().cast_unsigned().into()
 }
 
-/// Returns false only if no process has the file open for writing, which is the condition for a read lease.
-pub(crate) fn may_have_writers(file: &File) -> bool {
+/// Takes a lease on a file, and releases it at once.
+fn probe_lease(file: &File, kind: i32) -> io::Result<()> {
     const F_SETSIG: i32 = 10;
     // SAFETY: the descriptor is open, and both commands take an integer.
-    let set = |command, value: i32| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
+    let set = |command, value: i32| check(unsafe { libc::fcntl(file.as_raw_fd(), command, value) });
     // A broken lease raises a signal. SIGURG is ignored by default, whereas SIGIO terminates the process.
-    !(set(F_SETSIG, libc::SIGURG)
-        && set(libc::F_SETLEASE, libc::F_RDLCK)
-        && set(libc::F_SETLEASE, libc::F_UNLCK))
+    set(F_SETSIG, libc::SIGURG)?;
+    set(libc::F_SETLEASE, kind)?;
+    set(libc::F_SETLEASE, libc::F_UNLCK)
+}
+
+/// Returns false only if no process has the file open for writing, which is the condition for a read lease.
+pub(crate) fn may_have_writers(file: &File) -> bool {
+    probe_lease(file, libc::F_RDLCK).is_err()
+}
+
+/// Returns whether a regular file is open or mapped other than through `file`, which rules out a write lease.
+///
+/// # Errors
+///
+/// Fails if the kernel grants no leases on the file.
+pub fn is_open_elsewhere(file: &File) -> io::Result<bool> {
+    match probe_lease(file, libc::F_WRLCK) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+        probed => probed.map(|()| false),
+    }
 }
 
 /// Calls `EXT4_IOC_MOVE_EXT` for a block that no file can have.

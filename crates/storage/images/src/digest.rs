@@ -42,10 +42,7 @@ impl TryFrom<String> for Digest {
     type Error = DigestError;
 
     fn try_from(text: String) -> Result<Self, DigestError> {
-        let good = text.strip_prefix("sha256:").is_some_and(|digits| {
-            digits.len() == 64 && digits.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'))
-        });
-        if good { Ok(Self(text)) } else { Err(DigestError(text)) }
+        if apimachinery::image_reference::is_digest(&text) { Ok(Self(text)) } else { Err(DigestError(text)) }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::repository::Repository;
 
 /// The maximum number of interruptions per blob.
 const MAX_INTERRUPTIONS: u32 = 100;
-/// The maximum number of consecutive attempts without progress, unless the network is interrupted.
+/// The maximum number of consecutive attempts without progress, unless the network or the registry is down.
 const MAX_ATTEMPTS_WITHOUT_PROGRESS: u32 = 4;
 /// The backoff after an attempt without progress.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
@@ -125,9 +125,18 @@ impl<'a> Download<'a> {
         self.attempts_without_progress += 1;
         let may_pass = matches!(
             fault,
-            Fault::Unreachable(_) | Fault::Proxy(_) | Fault::Certificate(_) | Fault::Refused(_)
+            Fault::Unreachable(_)
+                | Fault::Proxy(_)
+                | Fault::Certificate(_)
+                | Fault::Refused(_)
+                | Fault::Outage(_)
         );
-        let is_offline = matches!(fault, Fault::Unreachable(_) | Fault::Proxy(_));
+        let is_offline = match fault {
+            Fault::Unreachable(_) | Fault::Proxy(_) => true,
+            // A mirror may fail for each layer that it has not cached.
+            Fault::Outage(_) => self.received > 0 || self.repository.is_worth_waiting_for(),
+            _ => false,
+        };
         let has_attempts = self.attempts_without_progress <= MAX_ATTEMPTS_WITHOUT_PROGRESS
             || (is_offline && self.resume_timeout.lasts(self.interrupted_at));
         if !may_pass || !has_attempts || self.interruptions > MAX_INTERRUPTIONS {

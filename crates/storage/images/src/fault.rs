@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::ReferenceError;
 use crate::layers::LayerError;
 use crate::manifest::ManifestError;
-use crate::reference::ReferenceError;
 
 /// The failure of one registry or mirror.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +23,8 @@ pub enum Fault {
     Proxy(String),
     /// The wrapped connection failure was caused by an untrusted or unusable certificate.
     Certificate(Box<Fault>),
+    /// The wrapped error response means that the endpoint is down, as during a restart behind a gateway.
+    Outage(Box<Fault>),
     /// The endpoint returned another error.
     Refused(String),
     /// The content is corrupt, or not an image for this platform.
@@ -40,7 +42,7 @@ impl fmt::Display for Fault {
             Self::Busy(cause) => write!(f, "is busy: {cause}"),
             Self::Unreachable(cause) => write!(f, "cannot be reached: {cause}"),
             Self::Proxy(cause) => write!(f, "was not reached through {cause}"),
-            Self::Certificate(fault) => write!(f, "{fault}"),
+            Self::Certificate(fault) | Self::Outage(fault) => write!(f, "{fault}"),
             Self::Refused(cause) => write!(f, "refused: {cause}"),
             Self::Bad(cause) => write!(f, "sent an unusable image: {cause}"),
             Self::Store(cause) => write!(f, "sent the image, but it cannot be stored: {cause}"),
@@ -93,7 +95,11 @@ fn joined(attempts: &[Attempt]) -> String {
 
 /// Returns advice for the last failure, if there is any.
 fn advice(attempts: &[Attempt]) -> &'static str {
-    match attempts.last().map(|attempt| &attempt.fault) {
+    let last = attempts.last().map(|attempt| match &attempt.fault {
+        Fault::Outage(fault) => fault,
+        fault => fault,
+    });
+    match last {
         Some(Fault::Unauthorized) => "; check the name, or give credentials (imagePullSecrets, --creds)",
         Some(Fault::Denied) => "; check the name and the credentials (imagePullSecrets, --creds)",
         Some(Fault::Busy(_)) => {

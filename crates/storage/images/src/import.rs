@@ -17,9 +17,9 @@ use crate::manifest::{
 };
 use crate::owners::Owner;
 use crate::platform::Platform;
-use crate::reference::{Reference, ReferenceError};
 use crate::store::{ImageStore, StoreError};
 use crate::{Image, ImportLabel, ImportVersion, Progress};
+use crate::{Reference, ReferenceError};
 
 /// containerd's and docker's annotation: the full name.
 const FULL_NAME: &str = "io.containerd.image.name";
@@ -310,7 +310,9 @@ pub(crate) fn candidates(
 /// So are unreadable images, which [`candidates`] reports.
 pub(crate) fn platforms(archive: &Archive) -> Vec<Platform> {
     let read = |name: &str| archive.read(name, MAX_DOCUMENT).ok();
-    let (mut pending, mut seen, mut configs) = (vec!["index.json".to_owned()], HashSet::new(), Vec::new());
+    let mut pending = vec!["index.json".to_owned()];
+    let mut seen = HashSet::new();
+    let mut configs = Vec::new();
     while let Some(name) = pending.pop() {
         match read(&name).and_then(|bytes| Document::parse(&bytes).ok()) {
             Some(Document::Index(index)) => {
@@ -423,7 +425,8 @@ fn docker(archive: &Archive) -> Result<Vec<Candidate>, Fault> {
     let image = |image: DockerImage| {
         let config = archive.read(&image.config, MAX_DOCUMENT)?;
         let diff_ids = Configuration::diff_ids(&config)?;
-        let (layers, wanted) = (image.layers.len(), diff_ids.len());
+        let layers = image.layers.len();
+        let wanted = diff_ids.len();
         if layers != wanted {
             return Err(ManifestError::LayerCount { layers, diff_ids: wanted }.into());
         }

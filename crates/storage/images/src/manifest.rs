@@ -1,16 +1,16 @@
 //! Manifests, indexes and configurations: the parts of them that stead reads.
 //!
-//! Both the OCI's and docker's documents (they differ in their media types alone). Everything optional may
-//! also be `null`: docker writes that.
+//! Both the OCI's and docker's documents (they differ in their media types alone). They are decoded by
+//! [`go_json`].
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
-use crate::ImageConfig;
 use crate::digest::Digest;
 use crate::platform::Platform;
+use crate::{ImageConfig, go_json};
 
 /// The maximum size of a manifest, index or configuration, in bytes. Registries allow 4 MiB.
 pub(crate) const MAX_DOCUMENT: u64 = 8 << 20;
@@ -59,7 +59,7 @@ pub(crate) struct Descriptor {
     pub(crate) size: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) platform: Option<Platform>,
-    #[serde(default, deserialize_with = "null", skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) annotations: BTreeMap<String, String>,
 }
 
@@ -71,15 +71,22 @@ pub(crate) struct Manifest {
     #[serde(default)]
     pub(crate) media_type: String,
     pub(crate) config: Descriptor,
-    #[serde(default, deserialize_with = "null")]
+    #[serde(default)]
     pub(crate) layers: Vec<Descriptor>,
 }
 
 /// Images for several platforms; in a layout also the list of all that is in it.
 #[derive(Clone, Debug, Deserialize)]
 pub(crate) struct Index {
-    #[serde(default, deserialize_with = "null")]
+    #[serde(default)]
     pub(crate) manifests: Vec<Descriptor>,
+}
+
+/// The fields that distinguish an index from a manifest.
+#[derive(Deserialize)]
+struct DocumentFields {
+    manifests: Option<IgnoredAny>,
+    config: Option<IgnoredAny>,
 }
 
 /// A manifest or an index.
@@ -91,11 +98,11 @@ pub(crate) enum Document {
 impl Document {
     /// Parses a document, detecting its type from its fields.
     pub(crate) fn parse(bytes: &[u8]) -> Result<Self, ManifestError> {
-        let fields: BTreeMap<String, IgnoredAny> = json(bytes, "manifest")?;
-        if fields.contains_key("manifests") {
+        let fields: DocumentFields = json(bytes, "manifest")?;
+        if fields.manifests.is_some() {
             return json(bytes, "index").map(Self::Index);
         }
-        if !fields.contains_key("config") {
+        if fields.config.is_none() {
             return Err(ManifestError::NotAnImage("a document without a configuration".into()));
         }
         Manifest::parse(bytes).map(|manifest| Self::Manifest(Box::new(manifest)))
@@ -144,8 +151,10 @@ impl Index {
 impl Descriptor {
     /// Returns the [`Platform::rank`] of an index entry. An entry without a platform matches last.
     pub(crate) fn rank(&self) -> Option<usize> {
-        let rank = self.platform.as_ref().map_or(Some(usize::MAX), |platform| platform.rank(architecture()));
-        rank.filter(|_| !is_attestation(self))
+        if is_attestation(self) {
+            return None;
+        }
+        self.platform.as_ref().map_or(Some(usize::MAX), |platform| platform.rank(architecture()))
     }
 }
 
@@ -178,11 +187,16 @@ impl Configuration {
         let Some(rootfs) = file.rootfs else {
             return Err(ManifestError::NotAnImage(manifest.config.media_type.clone()));
         };
-        let (layers, diff_ids) = (manifest.layers.len(), rootfs.diff_ids.len());
+        let layers = manifest.layers.len();
+        let diff_ids = rootfs.diff_ids.len();
         if layers != diff_ids {
             return Err(ManifestError::LayerCount { layers, diff_ids });
         }
-        let run = file.config;
+        let mut run = file.config;
+        // `ENTRYPOINT [""]` clears the entrypoint of the base image (containerd's `WithProcessArgs`).
+        if run.entrypoint == [""] {
+            run.entrypoint.clear();
+        }
         Ok(Self {
             config: ImageConfig {
                 entrypoint: run.entrypoint,
@@ -192,7 +206,7 @@ impl Configuration {
                 user: run.user,
                 exposed_ports: run.exposed_ports.into_keys().collect(),
                 volumes: run.volumes.into_keys().collect(),
-                stop_signal: run.stop_signal.filter(|signal| !signal.is_empty()),
+                stop_signal: Some(run.stop_signal).filter(|signal| !signal.is_empty()),
                 labels: run.labels,
             },
             diff_ids: rootfs.diff_ids,
@@ -208,7 +222,7 @@ impl Configuration {
 
 #[derive(Deserialize)]
 struct ConfigFile {
-    #[serde(default, deserialize_with = "null")]
+    #[serde(default)]
     config: RunConfig,
     rootfs: Option<RootFs>,
 }
@@ -216,51 +230,40 @@ struct ConfigFile {
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 struct RunConfig {
-    #[serde(deserialize_with = "null")]
     entrypoint: Vec<String>,
-    #[serde(deserialize_with = "null")]
     cmd: Vec<String>,
-    #[serde(deserialize_with = "null")]
     env: Vec<String>,
-    #[serde(deserialize_with = "null")]
     working_dir: String,
-    #[serde(deserialize_with = "null")]
     user: String,
-    #[serde(deserialize_with = "null")]
     exposed_ports: BTreeMap<String, IgnoredAny>,
-    #[serde(deserialize_with = "null")]
     volumes: BTreeMap<String, IgnoredAny>,
-    stop_signal: Option<String>,
-    #[serde(deserialize_with = "null")]
+    stop_signal: String,
     labels: BTreeMap<String, String>,
 }
 
 #[derive(Deserialize)]
 struct RootFs {
-    #[serde(default, deserialize_with = "null")]
+    #[serde(default)]
     diff_ids: Vec<Digest>,
 }
 
-/// `null` where a value is expected means that there is none.
-fn null<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
-    Option::<T>::deserialize(deserializer).map(Option::unwrap_or_default)
-}
-
 /// Parses JSON; `what` is for the message.
-pub(crate) fn json<'a, T: Deserialize<'a>>(bytes: &'a [u8], what: &'static str) -> Result<T, ManifestError> {
+pub(crate) fn json<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, ManifestError> {
     if count_values(bytes) > MAX_VALUES {
         return Err(ManifestError::Malformed {
             what,
             cause: format!("it has more than {MAX_VALUES} values"),
         });
     }
-    serde_json::from_slice(bytes)
+    go_json::from_slice(bytes)
         .map_err(|error| ManifestError::Malformed { what, cause: truncate(&error.to_string()) })
 }
 
 /// Counts the separators and opening brackets outside strings.
 fn count_values(json: &[u8]) -> usize {
-    let (mut bytes, mut in_string, mut count) = (json.iter(), false, 0);
+    let mut bytes = json.iter();
+    let mut in_string = false;
+    let mut count = 0;
     while let Some(byte) = bytes.next() {
         match byte {
             b'\\' => _ = bytes.next(),

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::go_json;
+
 /// The platform that an image was built for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Platform {
@@ -18,7 +20,7 @@ pub(crate) struct Platform {
 impl Platform {
     /// Returns the platform that an image's configuration declares, if any, without its variant.
     pub(crate) fn of_config(config: &[u8]) -> Option<Self> {
-        let platform: Self = serde_json::from_slice(config).ok()?;
+        let platform: Self = go_json::from_slice(config).ok()?;
         // BuildKit's attestations have the architecture "unknown".
         let is_declared = !matches!(platform.architecture.as_str(), "" | "unknown");
         is_declared.then_some(Self { variant: None, ..platform })

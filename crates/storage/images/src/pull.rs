@@ -14,6 +14,7 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::Reference;
 use crate::access::{Origin, PullSecret};
 use crate::credentials::Auth;
 use crate::digest::Digest;
@@ -22,7 +23,6 @@ use crate::fault::{Attempt, Fault, PullError};
 use crate::layers::Expected;
 use crate::manifest::{Configuration, Descriptor, Document, MAX_NESTING, Manifest};
 use crate::owners::Owner;
-use crate::reference::Reference;
 use crate::registry::{Endpoint, Mirror, endpoints};
 use crate::repository::Repository;
 use crate::store::{ImageStore, StoreError};
@@ -152,7 +152,8 @@ impl ImageStore {
         }
         let meter = Arc::new(Meter::default());
         meter.listen(listener);
-        let (store, options) = (Arc::clone(self), options.clone());
+        let store = Arc::clone(self);
+        let options = options.clone();
         let pull = Pull { store, name, options, meter: Arc::clone(&meter) };
         let pulling = async move { pull.run().await }.boxed().shared();
         if let Some(weak) = pulling.downgrade() {
@@ -217,7 +218,9 @@ impl Pull {
                 .collect();
             stream::iter(layers).buffer_unordered(MAX_PARALLEL_LAYERS).try_collect::<()>().await?;
             let store = Arc::clone(&self.store);
-            let (name, bytes, config) = (self.name.clone(), bytes.clone(), config.clone());
+            let name = self.name.clone();
+            let bytes = bytes.clone();
+            let config = config.clone();
             let index = index.clone();
             let secret = |uid| PullSecret { uid, auth: self.options.auth.clone() };
             let origin = Origin::Pulled(self.options.secret_uid.clone().map(secret));
@@ -231,7 +234,8 @@ impl Pull {
 
     /// Returns the stored documents of this name, if it was pulled and the registry still has the same.
     async fn unchanged_documents(&self, repository: &Repository) -> Result<Option<Documents>, Fault> {
-        let (store, name) = (Arc::clone(&self.store), self.name.key());
+        let store = Arc::clone(&self.store);
+        let name = self.name.key();
         let Some(stored) = blocking(move || Documents::load(&store, &name)).await? else { return Ok(None) };
         let digest = stored.index.clone().unwrap_or_else(|| Digest::compute(&stored.manifest));
         let current = repository.manifest_digest(&self.name).await?;
@@ -268,7 +272,8 @@ impl Pull {
         }
         let (sender, receiver) = mpsc::channel(MAX_WAITING_CHUNKS);
         let expected = Expected { digest: layer.digest.clone(), size: layer.size };
-        let (store, diff_id) = (Arc::clone(&self.store), diff_id.clone());
+        let store = Arc::clone(&self.store);
+        let diff_id = diff_id.clone();
         let eviction_threshold = self.options.eviction_threshold;
         let unpacking = blocking(move || {
             store.layers.put(

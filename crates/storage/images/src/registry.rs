@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
+use crate::Reference;
 use crate::certs;
 use crate::credentials::Auth;
 use crate::pull::PullOptions;
-use crate::reference::Reference;
 use crate::retry::RETRY_TIMEOUT;
 
 /// Docker Hub's registry, which no image names.

@@ -6,21 +6,22 @@ use apimachinery::size::format_bytes;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use reqwest::header::{ACCEPT, AUTHORIZATION, RANGE, WWW_AUTHENTICATE};
+use reqwest::header::{ACCEPT, AUTHORIZATION, HeaderValue, RANGE};
 use reqwest::{Client, Method, Response, StatusCode, Url};
 
+use crate::Reference;
 use crate::authorizer::Authorizer;
 use crate::certs;
-use crate::challenge::{Challenge, challenges};
+use crate::challenge::Challenge;
 use crate::credentials::Auth;
 use crate::digest::Digest;
 use crate::download::BlobStream;
 use crate::fault::Fault;
 use crate::manifest::{ACCEPTED, MAX_DOCUMENT};
-use crate::reference::Reference;
+use crate::redirect::RedirectTargets;
 use crate::registry::Endpoint;
 use crate::resolver::Resolver;
-use crate::response::{classify, transport_fault};
+use crate::response::{challenges_in, classify, transport_fault};
 use crate::retry;
 
 /// The connect timeout.
@@ -37,6 +38,7 @@ pub(crate) struct Repository {
     name: String,
     auth: Auth,
     authorizer: Authorizer,
+    redirect_targets: RedirectTargets,
     retry_budget: Duration,
 }
 
@@ -50,6 +52,8 @@ impl Repository {
         let client = Client::builder()
             .proxy(reqwest::Proxy::custom(select_proxy))
             .dns_resolver(Resolver)
+            // See `location`.
+            .redirect(reqwest::redirect::Policy::none())
             .connect_timeout(CONNECT_TIMEOUT)
             .read_timeout(READ_TIMEOUT)
             .user_agent(concat!("stead/", env!("CARGO_PKG_VERSION")))
@@ -62,10 +66,16 @@ impl Repository {
             client: client.build().map_err(|error| transport_fault(&error))?,
             root: root.parse().map_err(|error| Fault::Unreachable(format!("{root}: {error}")))?,
             authorizer: Authorizer::new(endpoint.auth.clone(), &name, endpoint.retry_budget),
+            redirect_targets: RedirectTargets::new(&name, endpoint.retry_budget),
             name,
             auth: endpoint.auth.clone(),
             retry_budget: endpoint.retry_budget,
         })
+    }
+
+    /// Returns whether a pull waits while this endpoint is busy. It does not for a mirror, which has a fallback.
+    pub(crate) fn is_worth_waiting_for(&self) -> bool {
+        !self.retry_budget.is_zero()
     }
 
     /// Fetches the manifest or index of a digest or tag.
@@ -119,20 +129,25 @@ impl Repository {
     /// Sends a request, and authenticates if the registry challenges it.
     async fn send(&self, method: Method, path: &str, accept: &str, offset: u64) -> Result<Response, Fault> {
         let url = format!("{}{}/{path}", self.root, self.name);
+        let url: Url = url.parse().map_err(|error| Fault::Unreachable(format!("{url}: {error}")))?;
+        let request = |url: Url, authorization: Option<&HeaderValue>| {
+            let mut request = self.client.request(method.clone(), url).header(ACCEPT, accept);
+            if let Some(authorization) = authorization {
+                request = request.header(AUTHORIZATION, authorization);
+            }
+            if offset > 0 {
+                request = request.header(RANGE, format!("bytes={offset}-"));
+            }
+            request
+        };
         let mut is_answered = false;
         loop {
             let header = self.authorizer.header().await;
-            let request = || {
-                let mut request = self.client.request(method.clone(), &url).header(ACCEPT, accept);
-                if let Some(header) = &header {
-                    request = request.header(AUTHORIZATION, header);
-                }
-                if offset > 0 {
-                    request = request.header(RANGE, format!("bytes={offset}-"));
-                }
-                request
-            };
-            let response = retry::send(request, self.retry_budget, "it").await?;
+            let mut response =
+                retry::send(|| request(url.clone(), header.as_ref()), self.retry_budget, "it").await?;
+            if !self.is_from_registry(&response) {
+                response = self.redirect_targets.authenticate(&self.client, response, request).await?;
+            }
             let status = response.status();
             if status.is_success() || (offset > 0 && status == StatusCode::RANGE_NOT_SATISFIABLE) {
                 return Ok(response);
@@ -184,11 +199,6 @@ impl Repository {
 fn content_digest(response: &Response) -> Option<String> {
     let digest = response.headers().get("docker-content-digest")?.to_str().ok()?;
     digest.starts_with("sha256:").then(|| digest.to_owned())
-}
-
-fn challenges_in(response: &Response) -> Vec<Challenge> {
-    let fields = response.headers().get_all(WWW_AUTHENTICATE);
-    challenges(fields.iter().filter_map(|field| field.to_str().ok()))
 }
 
 fn body_chunks(response: Response) -> BoxStream<'static, Result<Bytes, Fault>> {

@@ -1,9 +1,11 @@
 //! Classifies failed registry responses by what the user can do about them.
 
 use futures::StreamExt;
+use reqwest::header::WWW_AUTHENTICATE;
 use reqwest::{Response, StatusCode, Url};
 use serde_json::Value;
 
+use crate::challenge::{Challenge, challenges};
 use crate::credentials::Auth;
 use crate::fault::Fault;
 
@@ -29,9 +31,21 @@ pub(crate) async fn classify(response: Response, auth: &Auth) -> Fault {
     {
         return Fault::NotFound;
     }
-    Fault::Refused(
-        format!("HTTP status {status} {}", single_line(&parse_message(&body))).trim_end().to_owned(),
-    )
+    let cause = format!("HTTP status {status} {}", single_line(&parse_message(&body)));
+    mark_outage(status, Fault::Refused(cause.trim_end().to_owned()))
+}
+
+/// Marks a fault as an outage if a server or its gateway responds with this status while it is down. Cloudflare uses
+/// 520 to 524 for that.
+pub(crate) fn mark_outage(status: StatusCode, fault: Fault) -> Fault {
+    let is_outage = matches!(status.as_u16(), 408 | 500 | 502..=504 | 520..=524);
+    if is_outage { Fault::Outage(Box::new(fault)) } else { fault }
+}
+
+/// Returns the challenges of a response.
+pub(crate) fn challenges_in(response: &Response) -> Vec<Challenge> {
+    let fields = response.headers().get_all(WWW_AUTHENTICATE);
+    challenges(fields.iter().filter_map(|field| field.to_str().ok()))
 }
 
 /// Returns the fault for denied access, with or without credentials.

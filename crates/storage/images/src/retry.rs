@@ -9,7 +9,8 @@ use reqwest::header::RETRY_AFTER;
 use reqwest::{RequestBuilder, Response, StatusCode};
 
 use crate::fault::Fault;
-use crate::response::{message, proxy_fault, single_line, transport_fault};
+use crate::location;
+use crate::response::{mark_outage, message, proxy_fault, single_line};
 
 /// The maximum total time that a request waits for a busy registry.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,10 +30,11 @@ pub(crate) async fn send(
     retry_budget: Duration,
     server: &str,
 ) -> Result<Response, Fault> {
-    let (mut left, mut tries) = (retry_budget, 0);
+    let mut left = retry_budget;
+    let mut tries = 0;
     loop {
         tries += 1;
-        let response = request().send().await.map_err(|error| transport_fault(&error))?;
+        let response = location::follow(request()).await?;
         // Without a TLS tunnel, a proxy reports its own failures as responses.
         if response.url().scheme() == "http"
             && matches!(response.status().as_u16(), 407 | 502..=504)
@@ -80,7 +82,9 @@ async fn busy(response: Response, requested: Option<Duration>, server: &str) -> 
     let delay = requested.map(|delay| format!(", and requests a delay of {} s", delay.as_secs()));
     let output = single_line(&message(response).await);
     let output = if output.is_empty() { output } else { format!(" ({output})") };
-    Fault::Busy(format!("{server} returned HTTP status {status}{output}{}", delay.unwrap_or_default()))
+    let cause = format!("{server} returned HTTP status {status}{output}{}", delay.unwrap_or_default());
+    // A server that has requested a delay must not get further requests.
+    if requested.is_some() { Fault::Busy(cause) } else { mark_outage(status, Fault::Busy(cause)) }
 }
 
 #[cfg(test)]

@@ -19,12 +19,12 @@ use rustix::fs::{FlockOperation, flock};
 
 use self::removal::StateReserve;
 use crate::Image;
+use crate::Reference;
 use crate::access::Origin;
 use crate::digest::Digest;
 use crate::layers::Layers;
 use crate::manifest::{Configuration, MAX_DOCUMENT, Manifest, ManifestError};
 use crate::pull::Flights;
-use crate::reference::Reference;
 use crate::refs::{CopyRecord, ImportVersion, Refs, Stamp, Target};
 use crate::reserve::Reserve;
 
@@ -204,7 +204,8 @@ impl ImageStore {
         if let Origin::Pulled(secret) = origin {
             names.iter().try_for_each(|name| self.record_pull(name, &image.id, secret.as_ref()))?;
         }
-        let (imported, version) = (label.is_some(), label.map(|label| label.version));
+        let imported = label.is_some();
+        let version = label.map(|label| label.version);
         for bytes in [config, manifest] {
             let path = self.blob_path(&Digest::compute(bytes));
             if !path.exists() {

@@ -10,8 +10,8 @@ use crate::challenge::Challenge;
 use crate::credentials::Auth;
 use crate::fault::Fault;
 use crate::repository::read_body;
-use crate::response::{message, no_access, single_line};
-use crate::retry;
+use crate::response::{mark_outage, message, no_access, single_line};
+use crate::{go_json, retry};
 
 /// The OAuth 2 client ID.
 const CLIENT_ID: &str = "stead";
@@ -116,13 +116,12 @@ async fn parse_response(response: Response, auth: &Auth, server: &str) -> Result
     }
     if !status.is_success() {
         let detail = single_line(&message(response).await);
-        return Err(Fault::Refused(
-            format!("{server} returned HTTP status {status} {detail}").trim_end().to_owned(),
-        ));
+        let cause = format!("{server} returned HTTP status {status} {detail}").trim_end().to_owned();
+        return Err(mark_outage(status, Fault::Refused(cause)));
     }
     let no_token = || Fault::Refused(format!("{server} returned no token"));
     let body: TokenResponse =
-        serde_json::from_slice(&read_body(response, "token").await?).map_err(|_| no_token())?;
+        go_json::from_slice(&read_body(response, "token").await?).map_err(|_| no_token())?;
     let access = [body.access_token, body.token].into_iter().flatten().find(|token| !token.is_empty());
     Ok(Tokens {
         access: access.ok_or_else(no_token)?,

@@ -5,6 +5,7 @@
 //!
 //! **Invariant: text that looks remote is never a directory, and an error never repeats a password.**
 
+pub mod endpoint;
 pub mod settings;
 
 use std::net::Ipv6Addr;
@@ -194,7 +195,7 @@ fn is_name(text: &str, also_allowed: &str) -> bool {
 pub fn http_url(text: &str) -> Option<Url> {
     let uri = text.parse::<http::Uri>().ok()?;
     let is_plain = !text.contains(['?', '#']) && !uri.authority()?.as_str().contains('@');
-    Url::parse(text).ok().filter(|_| is_plain && matches!(uri.scheme_str(), Some("http" | "https")))
+    if is_plain && matches!(uri.scheme_str(), Some("http" | "https")) { Url::parse(text).ok() } else { None }
 }
 
 /// Returns the region in a host name like `s3.eu-west-1.amazonaws.com`.

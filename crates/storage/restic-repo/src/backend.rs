@@ -11,7 +11,7 @@ use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, Result};
 
-use crate::fault::optional;
+use crate::fault::{Fault, optional};
 use crate::format::id::Id;
 use crate::storage::{Kind, NO_ID};
 
@@ -87,6 +87,14 @@ impl Backend for Objects {
     }
 
     async fn write(&self, kind: Kind, id: Id, content: PutPayload) -> Result<()> {
+        // A write creates missing directories. After an unmount, it would fill the disk below the mount point.
+        if let Some(folder) = &self.folder
+            && !matches!(kind, Kind::Config | Kind::Key)
+            && !tokio::fs::try_exists(folder.join(Kind::Config.root().as_ref())).await.unwrap_or(true)
+        {
+            let message = "the whole repository has disappeared: check that its disk is mounted";
+            return Err(Fault::Permanent(message.to_owned()).into());
+        }
         self.store.put(&self.prefixed(&kind.path(&id)), content).await.map(drop)
     }
 

@@ -27,6 +27,7 @@
 //! ```
 
 mod attributes;
+mod backdate;
 mod backend;
 mod blob_table;
 mod bucket;
@@ -60,7 +61,7 @@ mod transport;
 mod tree_reader;
 mod writer;
 
-pub use restic_location::settings;
+pub use restic_location::{endpoint, settings};
 
 pub use error::Error;
 pub use lock::Lock;
@@ -72,7 +73,7 @@ pub use repository_location::RepositoryLocation;
 pub use restore::Contents;
 pub use store::Part;
 pub use transfer::{Progress, Transfer};
-pub use writer::{Content, Writer};
+pub use writer::{Checkpoint, Content, Writer};
 
 /// Yields the results of `next` up to its first `None` or error.
 fn until_error<T>(

@@ -3,6 +3,7 @@
 //! Pruning does not use `rustic_core`. Version 0.13 identifies a used blob by its ID without its type, so it deletes a
 //! directory listing or a file if another blob has the same bytes, and any pod can write such a file.
 
+mod check;
 mod plan;
 mod prune;
 #[cfg(test)]

@@ -152,7 +152,7 @@ impl Packer {
             };
         }
         let ciphertext = self.files.key.encrypt(&blob.bytes);
-        self.limiter.admit(ciphertext.len(), &self.transfer)?;
+        self.limiter.admit(ciphertext.len() as u64, self.transfer.bytes_per_second, &self.transfer.cancel)?;
         let pack_bytes =
             self.transfer.bytes_per_second.unwrap_or(u64::MAX).clamp(MIN_PACK_BYTES, TARGET_PACK_BYTES);
         self.with_state(|state| {

@@ -34,6 +34,8 @@ pub struct Backup {
     pub id: String,
     /// The time at which the backup started.
     pub started_at: Timestamp,
+    /// The time at which it was stored. Without a record of that, it is the start.
+    pub finished_at: Timestamp,
     /// The host that created the backup.
     pub host: String,
     /// A human-readable description of the contents.
@@ -285,7 +287,8 @@ impl Repository {
             };
             backups.extend(is_listed.then_some(backup));
         }
-        backups.sort_by(|a, b| (a.started_at, &a.id).cmp(&(b.started_at, &b.id)));
+        // The checkpoints of a backup have its start time.
+        backups.sort_by_cached_key(|backup| (backup.started_at, backup.finished_at, backup.id.clone()));
         Ok(backups)
     }
 
@@ -339,11 +342,12 @@ pub(crate) fn short_id(snapshot: &Id) -> String {
     snapshot.to_string()[..SHORT_ID_LEN].to_owned()
 }
 
-fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
+pub(crate) fn backup_from_snapshot((id, snapshot): (Id, Snapshot)) -> Backup {
     let summary = snapshot.summary.unwrap_or_default();
     Backup {
         id: short_id(&id),
         started_at: snapshot.time,
+        finished_at: summary.backup_end.max(snapshot.time),
         host: snapshot.hostname,
         description: snapshot.description.unwrap_or_default(),
         size: summary.total_bytes_processed,
@@ -365,7 +369,7 @@ pub(crate) mod tests {
     /// A temporary repository, deleted on drop.
     pub(crate) struct Fixture {
         repository: Repository,
-        _dir: tempfile::TempDir,
+        dir: tempfile::TempDir,
         _runtime: Runtime,
     }
 
@@ -376,7 +380,7 @@ pub(crate) mod tests {
             let location =
                 RepositoryLocation::parse(&dir.path().display().to_string(), runtime.handle()).unwrap();
             let repository = Repository::create(&location, "secret").unwrap();
-            Self { repository, _dir: dir, _runtime: runtime }
+            Self { repository, dir, _runtime: runtime }
         }
 
         pub(crate) fn files(&self) -> EncryptedFiles {
@@ -388,6 +392,17 @@ pub(crate) mod tests {
     fn unfinished_start_hours(repository: &Repository) -> Vec<i64> {
         let backups = repository.snapshots().unwrap().into_iter().filter(|(_, entry)| is_unfinished(entry));
         backups.map(|(_, entry)| entry.time.duration_since(Timestamp::now()).as_hours()).collect()
+    }
+
+    #[test]
+    fn nothing_is_written_to_the_mount_point_of_an_unmounted_folder() {
+        let fixture = Fixture::new();
+        let folder = fixture.dir.path();
+        std::fs::remove_dir_all(folder).unwrap();
+        std::fs::create_dir(folder).unwrap();
+        let error = fixture.files().storage.write(Kind::Pack, &NO_ID, vec![1].into()).unwrap_err();
+        assert!(error.to_string().contains("the whole repository has disappeared"), "{error}");
+        assert_eq!(folder.read_dir().unwrap().count(), 0);
     }
 
     #[test]

@@ -3,11 +3,13 @@
 mod batches;
 mod checkpoint;
 mod extract;
+mod files;
 
 use std::ffi::OsStr;
 use std::path::{Component, Path};
 
 use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
 use crate::format::FormatError;
@@ -16,7 +18,7 @@ use crate::format::pack;
 use crate::format::tree::{self, Kind, Node};
 use crate::index::Index;
 use crate::storage::{EncryptedFiles, StorageError};
-use crate::transfer::Progress;
+use crate::transfer::{Progress, RateLimiter};
 pub(crate) use extract::{Entry, Extractor, Target, Write};
 
 /// A reader for the contents of one backup.
@@ -26,9 +28,17 @@ pub struct Contents {
     pub(crate) tree: Id,
     pub(crate) backup: String,
     pub(crate) location: String,
+    pub(crate) bytes_per_second: Option<u64>,
+    pub(crate) limiter: RateLimiter,
 }
 
 impl Contents {
+    /// Limits the average rate at which all restores from this reader together download the data of files.
+    #[must_use]
+    pub fn with_bandwidth_limit(self, bytes_per_second: Option<u64>) -> Self {
+        Self { bytes_per_second, ..self }
+    }
+
     /// Returns the entry names of a directory, or an empty list if it does not exist.
     ///
     /// # Errors
@@ -71,7 +81,8 @@ impl Contents {
     pub fn resume(&self, from: &Path, to: &Path, progress_file: Option<&Path>) -> Result<(), Error> {
         let progress = Progress::default();
         let extractor = Extractor::new(to, 0, progress_file, &progress);
-        extractor.finish(self.restore_to(from, &extractor, &|number, _| Some(number) < extractor.resumed))
+        let skip = |number, _| Some(number) < extractor.resumed;
+        extractor.finish(self.restore_to(from, &extractor, &skip, &CancellationToken::new()))
     }
 
     /// Identifies the restore of `from` to the volume `spec`.
@@ -109,7 +120,7 @@ impl Contents {
     }
 
     /// Attributes an error to a path. A failed request is not damage.
-    fn error_at(&self, path: &Path) -> impl Fn(StorageError) -> Error {
+    fn error_at(&self, path: &Path) -> impl Fn(StorageError) -> Error + use<> {
         let location = self.location.clone();
         let backup = self.backup.clone();
         let path = path.to_owned();

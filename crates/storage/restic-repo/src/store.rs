@@ -7,7 +7,7 @@ use crate::format::tree::Kind;
 use crate::index::Index;
 use crate::repository::{Backup, Repository};
 use crate::restore::Contents;
-use crate::transfer::Transfer;
+use crate::transfer::{RateLimiter, Transfer};
 use crate::writer::Content;
 
 /// A file or directory tree to back up.
@@ -98,6 +98,8 @@ impl Repository {
             tree: backup.tree,
             backup: backup.id.clone(),
             location: self.location().to_owned(),
+            bytes_per_second: None,
+            limiter: RateLimiter::new(),
         })
     }
 }

@@ -77,9 +77,14 @@ impl RateLimiter {
         Self(Mutex::new(Instant::now()))
     }
 
-    /// Waits until `bytes` more may be sent.
-    pub(crate) fn admit(&self, bytes: usize, transfer: &Transfer) -> Result<(), Error> {
-        let Some(limit) = transfer.bytes_per_second.filter(|limit| *limit > 0) else { return Ok(()) };
+    /// Waits until `bytes` more may be transferred at `limit` bytes per second.
+    pub(crate) fn admit(
+        &self,
+        bytes: u64,
+        limit: Option<u64>,
+        cancel: &CancellationToken,
+    ) -> Result<(), Error> {
+        let Some(limit) = limit.filter(|limit| *limit > 0) else { return Ok(()) };
         let deadline = {
             let mut paid_at = self.0.lock();
             // Up to a second of unused bandwidth carries over.
@@ -88,7 +93,9 @@ impl RateLimiter {
             *paid_at
         };
         while let Some(left) = deadline.checked_duration_since(Instant::now()) {
-            transfer.check_cancelled()?;
+            if cancel.is_cancelled() {
+                return Err(Error::Cancelled);
+            }
             std::thread::sleep(left.min(CANCEL_CHECK_INTERVAL));
         }
         Ok(())

@@ -14,7 +14,7 @@ use object_store::client::{HttpError, HttpRequest, HttpService};
 use object_store::{ClientConfigKey, ClientOptions};
 use outbound::Proxy;
 use parking_lot::Mutex;
-use reqwest::redirect::Policy;
+use reqwest::redirect::{Action, Attempt, Policy};
 use reqwest::{Client, NoProxy};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -95,7 +95,7 @@ impl Transport {
         let agent = option(ClientConfigKey::UserAgent).unwrap_or_else(|| agent.to_owned());
         let mut builder = Client::builder().user_agent(agent).http1_only().no_proxy();
         builder = match is_download {
-            true => builder.read_timeout(READ_TIMEOUT),
+            true => builder.read_timeout(READ_TIMEOUT).redirect(Policy::custom(check_redirect)),
             // Nothing arrives during an upload, and a redirect can turn it into a GET that succeeds.
             false => builder.redirect(Policy::none()),
         };
@@ -118,6 +118,19 @@ impl Transport {
         }
         Ok(clients.entry(key).or_insert(builder.build()?).clone())
     }
+}
+
+/// Refuses a redirect within another server. reqwest removes the credentials only from a request that changes the
+/// server, and would send them with the next one.
+fn check_redirect(attempt: Attempt<'_>) -> Action {
+    let target = attempt.url().origin();
+    if let [first, .., last] = attempt.previous()
+        && last.origin() == target
+        && first.origin() != target
+    {
+        return attempt.error("it redirects to another server, which redirects again");
+    }
+    Policy::default().redirect(attempt)
 }
 
 /// Trusts only the certificates in `pem`, as botocore and restic do.
@@ -172,7 +185,57 @@ fn upload_timeout(length: usize) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+    use std::sync::mpsc;
+
+    use object_store::client::HttpRequestBody;
+
     use super::*;
+
+    /// Starts a server that redirects `/to/URL` to `URL`. Returns its URL, and the heads of the requests.
+    fn redirector() -> (String, mpsc::Receiver<String>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let (heads, received) = mpsc::channel();
+        std::thread::spawn(move || {
+            for mut stream in listener.incoming().flatten() {
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+                let status = match head.split(' ').nth(1).and_then(|path| path.strip_prefix("/to/")) {
+                    Some(target) => format!("307 Temporary Redirect\r\nLocation: {target}"),
+                    None => "200 OK".to_owned(),
+                };
+                heads.send(head).unwrap();
+                write!(stream, "HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+                    .unwrap();
+            }
+        });
+        (url, received)
+    }
+
+    #[tokio::test]
+    async fn credentials_do_not_follow_redirects_to_another_server() {
+        let _ = tls::provider().install_default();
+        let (own, own_requests) = redirector();
+        let (other, other_requests) = redirector();
+        let transport = Transport::new(ClientOptions::new(), None);
+        let get = |url: String| {
+            let request = http::Request::get(url).header("Authorization", "Basic secret");
+            transport.send(request.body(HttpRequestBody::empty()).unwrap())
+        };
+        assert!(
+            get(format!("{own}/to/{own}/to/{other}/pack"))
+                .await
+                .is_ok_and(|response| response.status() == 200)
+        );
+        assert!(get(format!("{own}/to/{other}/to/{other}/pack")).await.is_err());
+        let has_secret = |heads: mpsc::Receiver<String>| {
+            Vec::from_iter(heads.try_iter().map(|head| head.contains("secret")))
+        };
+        assert_eq!(has_secret(own_requests), [true; 3]);
+        assert_eq!(has_secret(other_requests), [false; 2]);
+    }
 
     #[test]
     fn upload_timeout_allows_slow_links() {

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use jiff::Timestamp;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 
 use crate::capture::{BlobStore, Capture, Captured, Pipeline, Totals};
@@ -37,15 +38,24 @@ pub struct Writer {
     pub(crate) packer: Packer,
     pub(crate) parents: Parents,
     pub(crate) journal: Journal,
+    /// Shared while a capture adds a blob, and exclusive while a checkpoint is stored.
+    pub(crate) captures: RwLock<()>,
     started_at: Timestamp,
     root: Mutex<Directory>,
     catalog: Mutex<Value>,
     lock: Lock,
 }
 
+/// The contents of a [`Writer`] at one moment. They can be stored as a backup of their own while it continues.
+pub struct Checkpoint {
+    writer: Arc<Writer>,
+    root: Directory,
+}
+
 /// A directory that is only implied by the paths in a backup.
 type Directory = BTreeMap<OsString, Child>;
 
+#[derive(Clone)]
 enum Child {
     Implied(Directory),
     Stored(Box<Captured>),
@@ -66,6 +76,7 @@ impl Repository {
             packer: Packer::new(self.files.clone(), index, transfer),
             parents: Parents::new(parents),
             journal: Journal::new(self.files.clone()),
+            captures: RwLock::default(),
             started_at,
             root: Mutex::default(),
             catalog: Mutex::default(),
@@ -91,13 +102,22 @@ impl Writer {
     ///
     /// Fails if the content cannot be read, the path is taken, or the repository cannot be written.
     pub fn add(&self, path: &Path, content: Content) -> Result<(), Error> {
+        self.insert(path, self.store(content)?)
+    }
+
+    /// Returns the paths that have been added so far.
+    pub fn checkpoint(self: &Arc<Self>) -> Checkpoint {
+        Checkpoint { writer: Arc::clone(self), root: self.root.lock().clone() }
+    }
+
+    fn store(&self, content: Content) -> Result<Captured, Error> {
         let pipeline = Pipeline {
             blobs: &self.packer,
             chunker: &self.repository.chunker,
             progress: &self.transfer().progress,
             checkpoint: &|| self.transfer().check_cancelled(),
         };
-        let captured = match content {
+        Ok(match content {
             Content::Disk(source) => {
                 Capture::store_unused(&source, self.packer.files.scratch_dir(), &pipeline)?
             }
@@ -116,8 +136,7 @@ impl Writer {
                 pipeline.progress.add_done(node.size);
                 Captured { totals: Totals { files: 1, dirs: 0, bytes: node.size }, node }
             }
-        };
-        self.insert(path, captured)
+        })
     }
 
     /// Takes a path whose data never changes from a parent. Returns `false` if that copy is missing or incomplete.
@@ -130,25 +149,8 @@ impl Writer {
         self.insert(path, tree).map(|()| true)
     }
 
-    pub(crate) fn insert(&self, path: &Path, mut captured: Captured) -> Result<(), Error> {
-        let taken = || Error::Source(format!("the backup already has {}", path.display()));
-        let mut names =
-            path.components().filter(|part| matches!(part, Component::Normal(_))).map(Component::as_os_str);
-        let name = names.next_back().ok_or_else(taken)?;
-        let mut root = self.root.lock();
-        let mut dir = &mut *root;
-        for parent in names {
-            match dir.entry(parent.to_owned()).or_insert(Child::Implied(Directory::new())) {
-                Child::Implied(child) => dir = child,
-                Child::Stored(_) => return Err(taken()),
-            }
-        }
-        if dir.contains_key(name) {
-            return Err(taken());
-        }
-        captured.node.set_name(name);
-        dir.insert(name.to_owned(), Child::Stored(Box::new(captured)));
-        Ok(())
+    pub(crate) fn insert(&self, path: &Path, captured: Captured) -> Result<(), Error> {
+        insert(&mut self.root.lock(), path, captured)
     }
 
     /// Completes the backup, which does not exist until then.
@@ -157,8 +159,22 @@ impl Writer {
     ///
     /// Fails if the repository cannot be written or the lock was lost.
     pub fn commit(&self, host: &str, description: &str, tags: Vec<String>) -> Result<Backup, Error> {
+        let catalog = self.catalog.lock().clone();
+        let backup = self.commit_tree(&self.root.lock(), catalog, host, description, tags)?;
+        self.journal.clear();
+        Ok(backup)
+    }
+
+    fn commit_tree(
+        &self,
+        root: &Directory,
+        catalog: Value,
+        host: &str,
+        description: &str,
+        tags: Vec<String>,
+    ) -> Result<Backup, Error> {
         let mut totals = Totals::default();
-        let tree = self.store_directory(&self.root.lock(), &mut totals)?;
+        let tree = self.store_directory(root, &mut totals)?;
         let added = self.packer.finish()?;
         self.transfer().check_cancelled()?;
         let summary = Summary {
@@ -172,10 +188,9 @@ impl Writer {
         };
         let host = host.to_owned();
         let description = description.to_owned();
-        let catalog = self.catalog.lock().clone();
         let backup =
             NewBackup { started_at: self.started_at, host, description, tags, catalog, tree, summary };
-        self.repository.commit(&self.lock, backup).inspect(|_| self.journal.clear())
+        self.repository.commit(&self.lock, backup)
     }
 
     fn store_directory(&self, dir: &Directory, totals: &mut Totals) -> Result<Id, Error> {
@@ -198,4 +213,47 @@ impl Writer {
         }
         self.packer.put(pack::Kind::Tree, &tree.finish())
     }
+}
+
+impl Checkpoint {
+    /// Adds `files`, and stores the checkpoint as a backup with the writer's start time. `catalog` is as in
+    /// [`Writer::set_catalog`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Writer::add`] and [`Writer::commit`].
+    pub fn commit(
+        mut self,
+        files: Vec<(PathBuf, Content)>,
+        catalog: Value,
+        host: &str,
+        description: &str,
+        tags: Vec<String>,
+    ) -> Result<Backup, Error> {
+        // On a slow link, each small blob of the checkpoint would otherwise wait for an upload of the capture.
+        let _paused = self.writer.captures.write();
+        for (path, content) in files {
+            insert(&mut self.root, &path, self.writer.store(content)?)?;
+        }
+        self.writer.commit_tree(&self.root, catalog, host, description, tags)
+    }
+}
+
+fn insert(mut dir: &mut Directory, path: &Path, mut captured: Captured) -> Result<(), Error> {
+    let taken = || Error::Source(format!("the backup already has {}", path.display()));
+    let mut names =
+        path.components().filter(|part| matches!(part, Component::Normal(_))).map(Component::as_os_str);
+    let name = names.next_back().ok_or_else(taken)?;
+    for parent in names {
+        match dir.entry(parent.to_owned()).or_insert(Child::Implied(Directory::new())) {
+            Child::Implied(child) => dir = child,
+            Child::Stored(_) => return Err(taken()),
+        }
+    }
+    if dir.contains_key(name) {
+        return Err(taken());
+    }
+    captured.node.set_name(name);
+    dir.insert(name.to_owned(), Child::Stored(Box::new(captured)));
+    Ok(())
 }

@@ -55,6 +55,8 @@ pub(crate) enum Message {
     TryCapture,
     /// Has the target keep the origins and the scrub's progress for an unchanged volume.
     Confirm { digest: Hash },
+    /// Sets whether the target leaves space for its node's workloads. It needs [`Outcome::has_reserve`].
+    KeepReserve(bool),
     /// Precedes the records of a pass, with the space that the volume's data needs.
     BeginPass(Usage),
     /// Follows the records of a pass.
@@ -134,6 +136,8 @@ pub(crate) struct Outcome {
     pub(crate) is_postponed: bool,
     /// The node's release has [`Detail::Content`].
     pub(crate) can_verify: bool,
+    /// From the target: its release has [`Message::KeepReserve`].
+    pub(crate) has_reserve: bool,
     /// From the source: the ID of an unexplained difference, because of which the target keeps what it replaces.
     pub(crate) difference: Option<i64>,
 }

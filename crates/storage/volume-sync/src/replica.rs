@@ -1,5 +1,6 @@
 //! Operations on a node's replicas. All calls block. Those that change a replica first end its session.
 
+pub(crate) mod checksums;
 pub(crate) mod differences;
 pub(crate) mod journal;
 pub(crate) mod lock;
@@ -13,7 +14,7 @@ use fs_tree::{Item, Root, split};
 use serde::{Deserialize, Serialize};
 use storage_plan::change_tracking::Damage;
 use tokio_util::sync::CancellationToken;
-use volumes::{Checksums, Replica, VolumeSpec, Volumes};
+use volumes::{Replica, VolumeSpec, Volumes};
 
 use crate::Error;
 use journal::Journal;
@@ -98,12 +99,9 @@ pub fn check(volumes: &Volumes, name: &str) -> Result<Option<Damage>, Error> {
 }
 
 fn find_damage(replica: &Replica) -> Result<Option<Damage>, Error> {
-    if !Checksums::exist(&replica.dir) {
-        return Ok(None);
-    }
+    let Some(mut checksums) = checksums::open(replica)? else { return Ok(None) };
     let started = Instant::now();
     let root = Root::open(&replica.data_path()?)?;
-    let mut checksums = Checksums::open(&replica.dir);
     for item in root.scan(false)?.items().filter(Item::is_file) {
         let file = root.open_file(item.listed)?;
         fs_tree::drop_cache(&file.file);

@@ -80,6 +80,8 @@ pub struct Session {
     pub(crate) can_verify: bool,
     /// Whether all content has been compared since the last commit.
     is_verified: bool,
+    /// The last [`Message::KeepReserve`], or `None` if the target's release lacks it.
+    keeps_reserve: Option<bool>,
 }
 
 impl Session {
@@ -106,7 +108,7 @@ impl Session {
             tokio::try_join!(Node::connect(nodes, source_node), Node::connect(nodes, target_node))?;
         let opened = source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
         let request = Message::OpenTarget { spec: Box::new(spec.clone()), is_same_node, seed };
-        let Outcome { is_committed, has_origins, is_scrub_due, can_verify, .. } =
+        let Outcome { is_committed, has_origins, is_scrub_due, can_verify, has_reserve, .. } =
             target.call(request).await?;
         Ok(Self {
             source,
@@ -121,6 +123,7 @@ impl Session {
             is_scrub_due,
             can_verify: can_verify && opened.can_verify,
             is_verified: false,
+            keeps_reserve: has_reserve.then_some(false),
         })
     }
 
@@ -142,6 +145,21 @@ impl Session {
     /// Returns a handle that follows the progress.
     pub fn progress(&self) -> Progress {
         self.progress.clone()
+    }
+
+    /// Sets whether all but small syncs leave space for the target's workloads, as those of a standby copy must.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the target is unavailable.
+    pub async fn keep_reserve(&mut self, is_kept: bool) -> Result<(), Error> {
+        if self.keeps_reserve == Some(!is_kept) {
+            let phase = std::mem::replace(&mut self.phase, Phase::Broken);
+            self.target.call(Message::KeepReserve(is_kept)).await?;
+            self.keeps_reserve = Some(is_kept);
+            self.phase = phase;
+        }
+        Ok(())
     }
 
     /// Sends the changes while the writers run. If the volume is unchanged, this also counts as a capture.

@@ -5,6 +5,7 @@ mod diff;
 mod output;
 mod pass;
 mod plan;
+mod versions;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -47,6 +48,10 @@ pub(crate) struct Source {
     /// The latest one for which the target has kept all pages that differed.
     kept_after: Option<i64>,
     passes: u64,
+    /// Whether a live pass has queried all files of this index. After a reboot, none of their marks is valid.
+    has_queried_all: bool,
+    /// Selects the unchanged files that a pass queries.
+    turn: u64,
     /// Those of the last complete listing.
     measures: Measures,
     /// The last pass, if it was live and the index is still its result.
@@ -114,6 +119,8 @@ impl Source {
             inherited,
             kept_after: None,
             passes: 0,
+            has_queried_all: false,
+            turn: 0,
             measures: Measures::default(),
             baseline: None,
             unmeasured: None,
@@ -158,6 +165,7 @@ impl Source {
             self.spool = None;
             self.baseline = None;
             self.unmeasured = None;
+            self.has_queried_all = false;
             self.has_origins = detail.is_some();
             self.has_fingerprints = matches!(detail, Some(Detail::Fingerprints | Detail::Content));
             // The target discards the repairs of a comparison that has not been committed.

@@ -2,6 +2,7 @@
 
 mod describe;
 mod limits;
+mod reserve;
 
 use std::fs::File;
 use std::io::Write;
@@ -18,7 +19,8 @@ use crate::replica::writer::Writer;
 use crate::replica::{check_not_live, origins};
 use crate::serve::Leader;
 use crate::{Error, tree};
-use limits::{Reserve, check_fits, check_record};
+use limits::{check_fits, check_record};
+use reserve::Reserve;
 
 pub(crate) struct Target {
     journal: Journal,
@@ -31,6 +33,7 @@ pub(crate) struct Target {
     next_usage: Usage,
     /// An upper bound for the space that applying the journal takes from the disk.
     replay_bytes: u64,
+    reserve: Reserve,
     /// The scrub's cursor after the next commit.
     scrubbed_until: u64,
     /// Whether the source has compared all content, so that the next commit repairs any damage.
@@ -72,6 +75,7 @@ impl Target {
             next_usage: Usage::default(),
             is_compared: false,
             replay_bytes: 0,
+            reserve: Reserve::default(),
             _lock: lock,
         })
     }
@@ -81,6 +85,7 @@ impl Target {
             leader.send(Message::Done(Outcome {
                 is_committed: self.is_committed(),
                 has_origins: true,
+                has_reserve: true,
                 is_scrub_due: self.is_scrub_due(),
                 ..Outcome::default()
             }))?;
@@ -95,6 +100,7 @@ impl Target {
                 Message::Index => self.send_index(leader, seed, None)?,
                 Message::Describe(Detail::Samples) => self.send_samples(leader, seed)?,
                 Message::Describe(detail) => self.send_index(leader, seed, Some(detail))?,
+                Message::KeepReserve(is_kept) => self.reserve.includes_workloads = is_kept,
                 Message::Sync => self.receive_passes(leader)?,
                 Message::Prepare { captured_at, digest, difference } => {
                     if let Some(id) = difference {
@@ -102,6 +108,7 @@ impl Target {
                     }
                     if self.replay_bytes > 0 {
                         replica.check_space(self.replay_bytes)?;
+                        self.reserve.check(replica, self.growth_bytes())?;
                     }
                     self.journal.prepare(captured_at, digest)?;
                 }
@@ -125,7 +132,16 @@ impl Target {
         self.journal.state.captured_at.is_some()
     }
 
+    /// Returns the space that the data takes from the disk beside the journal, once that is applied.
+    fn growth_bytes(&self) -> u64 {
+        match self.spec.backing {
+            Backing::Directory => self.next_usage.bytes.saturating_sub(self.usage.bytes),
+            Backing::Image => 0,
+        }
+    }
+
     fn finish_commit(&mut self) -> Result<(), Error> {
+        self.reserve.reset();
         self.usage = self.next_usage;
         self.replay_bytes = 0;
         let replica = &self.journal.replica;
@@ -140,7 +156,7 @@ impl Target {
         loop {
             match leader.request()? {
                 Message::BeginPass(usage) => {
-                    check_fits(&self.journal.replica, self.usage, usage)?;
+                    check_fits(&self.journal.replica, &self.reserve, self.usage, usage)?;
                     self.journal.unprepare()?;
                     self.receive_pass(leader)?;
                     self.next_usage = usage;
@@ -158,9 +174,8 @@ impl Target {
         let replica = &self.journal.replica;
         let data = replica.data_path()?;
         let mut decoder = Decoder::new(tree::FORMAT);
-        let mut reserve = Reserve::new(replica);
         let mut destination = if self.is_committed() {
-            reserve.take(1)?;
+            self.reserve.take(replica, 1)?;
             Destination::Journal(self.journal.create_pass()?)
         } else {
             Destination::Data(Box::new(Writer::open(replica)?))
@@ -186,13 +201,14 @@ impl Target {
                 let bytes = if is_in_image { 0 } else { bytes };
                 match &mut destination {
                     Destination::Data(writer) => {
-                        reserve.take(bytes).and_then(|()| Ok(writer.apply(&change)?))?;
+                        self.reserve.take(replica, bytes)?;
+                        writer.apply(&change)?;
                     }
                     Destination::Journal(_) => self.replay_bytes += bytes,
                 }
             }
             if let Destination::Journal(file) = &mut destination {
-                reserve.take(frame.len() as u64)?;
+                self.reserve.take(replica, frame.len() as u64)?;
                 file.write_all(&frame)?;
             }
         }

@@ -7,4 +7,5 @@ mod direct;
 mod faults;
 mod harness;
 mod random;
+mod standby;
 mod syncs;

@@ -1,13 +1,14 @@
 //! Lists a node's copies with their versions ([`storage_plan::copies`]).
 
 use std::cmp::Reverse;
-use std::fs;
 use std::path::Path;
 
 use jiff::Timestamp;
+use plan_core::storage::claim_record::ClaimRecord;
 use storage_plan::copies::{Role, StoredCopy, Version, from_nanoseconds, volume_of_copy};
 use storage_plan::placement::History;
 
+use crate::trash::CLAIM_RECORD;
 use crate::{TrashedVolume, VolumeError, VolumeSpec, Volumes};
 
 /// The number of entries of the trash in a [`History`], which must fit into a message.
@@ -39,7 +40,9 @@ impl Volumes {
                 copies.push(describe(Role::Standby, name, replica.spec, time));
             }
         }
-        copies.extend(self.trash()?.iter().map(TrashedVolume::to_copy));
+        for entry in self.trash()? {
+            copies.push(StoredCopy { deleted_claim: entry.claim_record(), ..entry.to_copy() });
+        }
         Ok(copies)
     }
 
@@ -72,11 +75,15 @@ impl Volumes {
 }
 
 impl TrashedVolume {
+    fn claim_record(&self) -> Option<Box<ClaimRecord>> {
+        serde_json::from_slice(&std::fs::read(self.dir.join(CLAIM_RECORD)).ok()?).ok()
+    }
+
     /// Describes the entry. Data that was live until its deletion has the time of that.
     pub fn to_copy(&self) -> StoredCopy {
         let mut spec = self.spec.clone().unwrap_or_default();
-        spec.time =
-            spec.time.filter(|_| volume_of_copy(&self.name) != self.name).or(self.deleted_at.try_into().ok());
+        let recorded = if volume_of_copy(&self.name) != self.name { spec.time } else { None };
+        spec.time = recorded.or(self.first_deleted_at().try_into().ok());
         let time = spec.version().time;
         describe(Role::Trash, self.name.clone(), spec, time)
     }
@@ -93,7 +100,15 @@ impl VolumeSpec {
 fn describe(role: Role, name: String, spec: VolumeSpec, time: Timestamp) -> StoredCopy {
     let VolumeSpec { namespace, claim, lineage, snapshot, .. } = spec;
     let volume = snapshot.map_or_else(|| volume_of_copy(&name).to_owned(), |snapshot| snapshot.volume);
-    StoredCopy { role, name, volume, namespace, claim, version: Version { lineage, time } }
+    StoredCopy {
+        role,
+        name,
+        volume,
+        namespace,
+        claim,
+        version: Version { lineage, time },
+        deleted_claim: None,
+    }
 }
 
 /// Release 0.2 recorded no time, but rewrote the record when it set a volume aside.
@@ -103,7 +118,6 @@ fn renamed_at(data: &Path) -> Option<Timestamp> {
 
 /// Reads the time of the last commit from the state that `volume-sync` keeps.
 fn captured_at(replica: &Path) -> Option<Timestamp> {
-    let state: serde_json::Value =
-        serde_json::from_slice(&fs::read(replica.join("replica.json")).ok()?).ok()?;
+    let state: serde_json::Value = crate::sector_file::read(&replica.join("replica.json")).ok()??;
     state["capturedAt"].as_i64().map(from_nanoseconds)
 }

@@ -4,6 +4,7 @@
 //! From then on its absence means that the disk is not mounted. Nothing below it is created recursively, so a disk that
 //! disappears during an operation causes an error, and no write to the mount point.
 
+use std::collections::HashMap;
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
@@ -15,6 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{DiskProblem, VolumeError};
 use crate::files::{ensure_dir, sync};
+use crate::packed::KnownPools;
+use crate::snapshots::Sources;
 use crate::{VolumeSpec, Volumes, fstab, mounts, tear_down};
 
 /// The file in the data directory's volume directory that lists the other disks.
@@ -64,6 +67,10 @@ pub(crate) struct DiskTable {
     default_dir: PathBuf,
     entries: Mutex<Vec<Entry>>,
     pub(crate) tracking: Arc<write_tracking::Tracking>,
+    /// The sources of the snapshots on each disk.
+    pub(crate) sources: Mutex<HashMap<PathBuf, Arc<Sources>>>,
+    /// The pools of each disk, as last listed.
+    pub(crate) pools: Mutex<HashMap<PathBuf, KnownPools>>,
 }
 
 impl DiskTable {
@@ -78,6 +85,8 @@ impl DiskTable {
             default_dir: default_dir.to_owned(),
             entries: Mutex::new(entries),
             tracking: Arc::default(),
+            sources: Mutex::default(),
+            pools: Mutex::default(),
         })
     }
 

@@ -22,6 +22,7 @@ impl VolumeSpec {
             mount_options: self.mount_options.clone(),
             disk: self.disk.as_ref().map(|disk| disk.display().to_string()),
             enforce_size: self.enforce_size,
+            last_claim: None,
         }
     }
 
@@ -38,7 +39,11 @@ impl VolumeSpec {
             storage_class: spec.storage_class_name.unwrap_or_default(),
             access_modes: spec.access_modes.unwrap_or_default(),
             backing: if is_image { Backing::Image } else { Backing::Directory },
-            fs_type: spec.local.filter(|_| is_image).and_then(|local| FsType::from_name(&local.fs_type?)),
+            fs_type: if is_image {
+                spec.local.and_then(|local| FsType::from_name(&local.fs_type?))
+            } else {
+                None
+            },
             mount_options: spec.mount_options.unwrap_or_default(),
             disk: provisioner::disk(volume).map(Into::into),
             enforce_size: provisioner::enforces_size(volume),

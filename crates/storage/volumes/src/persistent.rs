@@ -245,6 +245,10 @@ impl Volumes {
         if !volume_dir.is_dir() {
             return Err(VolumeError::Missing { name: spec.name.clone(), path: volume_dir });
         }
+        // Only a volume that nothing writes to has a time.
+        if spec.time.is_none() {
+            crate::trash::forget_first_deletion(&volume_dir)?;
+        }
         if record::read(&volume_dir).as_ref() == Some(spec) {
             // Skip the redundant write, which would fail on a full disk.
             return Ok(());
@@ -296,7 +300,10 @@ impl Volumes {
 
     /// Returns the disk space allocated to volume images, regardless of how full they are.
     pub fn allocated(&self) -> u64 {
-        let volume_dirs = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        // This runs every few seconds, and snapshots outnumber the volumes a hundredfold.
+        let is_volume =
+            |entry: &fs::DirEntry| !entry.file_name().as_encoded_bytes().starts_with(b"snapshot-");
+        let volume_dirs = fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(is_volume);
         let images =
             volume_dirs.filter_map(|volume_dir| fs::metadata(volume_dir.path().join(image::IMAGE)).ok());
         images.map(|image| image.blocks() * 512).sum()

@@ -13,10 +13,10 @@ use std::path::{Component, Path, PathBuf};
 use crate::empty_dir::create_world_writable_dir;
 use crate::error::VolumeError;
 use crate::fs_group::{FsGroupChangePolicy, apply_fs_group};
+use crate::projected_links::{DATA, update_links};
 use crate::teardown::tear_down;
 use crate::{Medium, mounts};
 
-const DATA: &str = "..data";
 const DATA_NEW: &str = "..data_tmp";
 const PATH_MAX: usize = 4096;
 
@@ -64,7 +64,7 @@ pub fn write_projected(
     if let Some(old_dir) = &old_dir
         && is_up_to_date(&volume.join(old_dir), &files, fs_group).unwrap_or(false)
     {
-        create_visible_links(volume, &files)?;
+        update_links(volume)?;
         return Ok(false);
     }
     let new_dir = new_timestamp_dir(volume)?;
@@ -73,8 +73,7 @@ pub fn write_projected(
         let _ = tear_down(&new_dir);
         return Err(error);
     }
-    create_visible_links(volume, &files)?;
-    remove_stale_links(volume, &files)?;
+    update_links(volume)?;
     if let Some(old_dir) = old_dir {
         tear_down(&volume.join(old_dir))?;
     }
@@ -206,37 +205,6 @@ fn write_payload(
     remove_file(&link)?;
     symlink(name, &link).map_err(VolumeError::io("create", &link))?;
     fs::rename(&link, volume.join(DATA)).map_err(VolumeError::io("replace", &volume.join(DATA)))
-}
-
-/// Creates the missing top-level links.
-fn create_visible_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
-    for name in top_names(files) {
-        let link = volume.join(name);
-        let target = Path::new(DATA).join(name);
-        if read_link(&link)?.as_deref() != Some(&target) {
-            symlink(&target, &link).map_err(VolumeError::io("create", &link))?;
-        }
-    }
-    Ok(())
-}
-
-/// Removes the top-level links to files that no longer exist.
-fn remove_stale_links(volume: &Path, files: &Files<'_>) -> Result<(), VolumeError> {
-    let entries = fs::read_dir(volume).map_err(VolumeError::io("read", volume))?;
-    for entry in entries {
-        let path = entry.map_err(VolumeError::io("read", volume))?.path();
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let visible = top_names(files).any(|visible| visible == name);
-        let is_managed = read_link(&path)?.is_some_and(|target| target.starts_with(DATA));
-        if is_managed && !visible {
-            remove_file(&path)?;
-        }
-    }
-    Ok(())
-}
-
-fn top_names<'a>(files: &Files<'a>) -> impl Iterator<Item = &'a str> {
-    files.keys().map(|path| path.split('/').next().unwrap_or(path))
 }
 
 /// Returns the target of a symbolic link, or `None` if there is no link.

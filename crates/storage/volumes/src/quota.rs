@@ -31,6 +31,15 @@ pub(crate) fn usage(data: &Path) -> Option<TreeSize> {
     sys::usage(&data, sys::project(&data).ok().filter(|project| *project >= FIRST_PROJECT)?).ok()
 }
 
+/// Puts a new directory into the project of a volume's `data`, if that has one. No rename crosses projects.
+pub(crate) fn share_project(data: &Path, dir: &Path) -> io::Result<()> {
+    // File systems without projects reject the query.
+    match sys::project(&File::open(data)?) {
+        Ok(project) if project >= FIRST_PROJECT => sys::set_project(&File::open(dir)?, project),
+        _ => Ok(()),
+    }
+}
+
 impl Volumes {
     /// Gives the volume in `volume_dir` its own project, if it needs one. The project has no limit yet: a copy may need
     /// more blocks than its source, and must see the free space of the disk.

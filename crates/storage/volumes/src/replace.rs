@@ -80,7 +80,7 @@ impl Volumes {
             }
             ReplaceStep::StageTrashed => {
                 if !self.on_disk(staged.disk.as_deref())?.find_dir(&staged.name)?.exists() {
-                    self.undelete_as(&staged.name, &staged.name)?;
+                    self.borrow_trashed(&staged.name)?;
                 }
                 // The volume may have moved to another disk since its data was replaced.
                 self.target_disk(staged)?.prepare_exchange(volume, &staged.name, requester)

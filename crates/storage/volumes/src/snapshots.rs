@@ -1,9 +1,12 @@
 //! Finds and reads snapshots in either format.
 
+use std::collections::HashMap;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use fs_tree::StoredTree;
 use storage_plan::copies::volume_of_copy;
@@ -16,6 +19,9 @@ use crate::integrity::{BadRange, Checksums, Findings, PlainSnapshot, Repair};
 use crate::packed::{Packed, is_packed};
 use crate::persistent::DATA;
 use crate::{NoWriters, VolumeError, Volumes, record};
+
+/// The volume of each snapshot whose record has been read, by the name of its directory. Such a record is immutable.
+pub(crate) type Sources = HashMap<OsString, String>;
 
 /// The handling of damage that cannot be repaired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,10 +108,23 @@ impl Volumes {
 
     /// Returns the directories of a volume's snapshots on this disk and in its trash, each after its time.
     pub(crate) fn snapshots_of(&self, volume: &str) -> impl Iterator<Item = (i64, PathBuf)> {
-        self.copy_dirs().filter_map(move |dir| {
-            let source = record::read(&dir)?.snapshot.filter(|source| source.volume == volume)?;
-            Some((source.taken_at, dir))
-        })
+        let known = self.table.sources.lock().get(&self.dir).cloned().unwrap_or_default();
+        let mut sources = Sources::new();
+        let mut found = Vec::new();
+        for dir in self.copy_dirs() {
+            let name = dir.file_name().unwrap_or_default().to_owned();
+            // Reading the records of all other volumes' snapshots would make each snapshot cost as much as all.
+            if let Some(other) = known.get(&name).filter(|source| *source != volume) {
+                sources.insert(name, other.clone());
+            } else if let Some(source) = record::read(&dir).and_then(|spec| spec.snapshot) {
+                if source.volume == volume {
+                    found.push((source.taken_at, dir));
+                }
+                sources.insert(name, source.volume);
+            }
+        }
+        self.table.sources.lock().insert(self.dir.clone(), Arc::new(sources));
+        found.into_iter()
     }
 
     /// Returns the directories on this disk and in its trash.

@@ -1,4 +1,4 @@
-//! Stores the marks of [`storage_plan::placement::reverts`] as symbolic links beside the data.
+//! Stores the marks of [`storage_plan::placement::reverts`] beside the data.
 
 use std::fs::{self, DirEntry, Metadata};
 use std::io;
@@ -11,10 +11,12 @@ use storage_plan::placement::reverts::{SyncMark, SyncMarks};
 use crate::files::{entries, sync};
 use crate::image::{IMAGE, MOUNT};
 use crate::persistent::DATA;
-use crate::{Replica, VolumeError, Volumes};
+use crate::{Replica, VolumeError, Volumes, sector_file};
 
 const SENT_PREFIX: &str = "synced-to.";
-const RECEIVED: &str = "synced";
+const RECEIVED: &str = "synced.json";
+/// The link in which releases up to 0.4 keep a replica's mark.
+const RECEIVED_LINK: &str = "synced";
 /// The number of top-level entries that a mark considers.
 const SAMPLE_SIZE: usize = 256;
 /// The creation time that no entry exceeds.
@@ -31,14 +33,14 @@ impl Volumes {
         let sample: Vec<_> = top_level(&dir).into_iter().flatten().take(SAMPLE_SIZE).flatten().collect();
         // Applications replace all their files by renaming others over them, but keep their directories.
         let has_directory = sample.iter().any(Metadata::is_dir);
-        let newest =
-            sample.iter().map(|entry| created(entry).filter(|_| has_directory).unwrap_or(ANY_TIME)).max();
+        let creation_time = |entry| if has_directory { created(entry).unwrap_or(ANY_TIME) } else { ANY_TIME };
+        let newest = sample.iter().map(creation_time).max();
         write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
     }
 
     /// Returns the readable marks. Mounts nothing.
     pub(crate) fn sync_marks(&self, name: &str) -> SyncMarks {
-        let received = self.replica(name).and_then(|replica| Some(read(&replica.dir.join(RECEIVED))?.0));
+        let received = self.replica(name).and_then(|replica| replica.sync_mark());
         let Ok(dir) = self.find_dir(name) else { return SyncMarks { received, ..SyncMarks::default() } };
         let sent = entries(&dir).unwrap_or_default().into_iter().filter_map(|link| {
             let target = link.strip_prefix(SENT_PREFIX)?;
@@ -56,7 +58,15 @@ impl Replica {
     ///
     /// Fails on an I/O error.
     pub fn set_sync_mark(&self, mark: SyncMark) -> Result<(), VolumeError> {
-        write(&self.dir, RECEIVED, mark, None)
+        let path = self.dir.join(RECEIVED);
+        sector_file::write(&path, &mark).map_err(VolumeError::io("write", &path))
+    }
+
+    /// Returns the latest mark of any release.
+    fn sync_mark(&self) -> Option<SyncMark> {
+        let own = sector_file::read(&self.dir.join(RECEIVED)).ok().flatten();
+        let linked = read(&self.dir.join(RECEIVED_LINK)).map(|(mark, _)| mark);
+        linked.into_iter().chain(own).max_by_key(|mark| mark.time)
     }
 }
 
@@ -100,6 +110,21 @@ fn write(dir: &Path, name: &str, mark: SyncMark, newest: Option<u64>) -> Result<
 mod tests {
     use super::*;
     use crate::persistent::tests::{open, spec};
+
+    #[test]
+    fn replica_has_the_latest_mark_of_any_release() {
+        let (_dir, volumes) = open();
+        let replica = volumes.ensure_replica(&spec("v")).unwrap();
+        for (time, is_older_release) in [(1, true), (2, false), (3, true)] {
+            let mark = SyncMark { generation: 1, time };
+            if is_older_release {
+                write(&replica.dir, RECEIVED_LINK, mark, None).unwrap();
+            } else {
+                replica.set_sync_mark(mark).unwrap();
+            }
+            assert_eq!(volumes.sync_marks("v").received, Some(mark));
+        }
+    }
 
     #[test]
     fn deleting_all_files_empties_a_volume_and_replacing_them_does_not() {

@@ -7,6 +7,8 @@ use std::time::SystemTime;
 
 use fs_tree::{Btrfs, Changes, FileKey, FullScan, Mark, OpenFile, Root, Tracker};
 use jiff::Timestamp;
+use storage_plan::change_tracking::UntrackedFile;
+use write_tracking::Refusal;
 pub use write_tracking::Untracked;
 
 use crate::{Findings, VolumeError, Volumes};
@@ -95,9 +97,22 @@ pub struct TrackingStatus {
 impl Volumes {
     /// Returns the tracker for the data of a volume: a directory, an image or a block device.
     pub fn tracker(&self, data: &Path) -> Arc<dyn Tracker> {
-        let tracker = self.btrfs_tracker(data).or_else(|| self.table.tracking.tracker(data).ok());
+        let tracker = self.btrfs_tracker(data).or_else(|| self.write_tracker(data));
         let tracker = tracker.unwrap_or_else(|| Arc::new(FullScan));
         Arc::new(Recording { tracker, findings: self.findings(), data: data.to_owned() })
+    }
+
+    fn write_tracker(&self, data: &Path) -> Option<Arc<dyn Tracker>> {
+        let findings = self.findings();
+        let subject = Findings::subject(data);
+        let path = data.to_owned();
+        let record = move |Refusal { file, reason, is_changing }: Refusal<'_>| {
+            let name = file.path.file_name().unwrap_or_default().display().to_string();
+            let untracked =
+                UntrackedFile { file: name, bytes: file.size, is_changing, reason: reason.to_string() };
+            findings.record_untracked(&subject, &path, &untracked);
+        };
+        self.table.tracking.reporting_tracker(data, record).ok()
     }
 
     fn btrfs_tracker(&self, data: &Path) -> Option<Arc<dyn Tracker>> {

@@ -1,16 +1,18 @@
 //! The trash, which keeps deleted volumes so that they can be restored.
 //!
-//! An entry is the volume's directory, renamed to `<volume>@<seconds>[.<count>]`. Emptying and restoring may run in
-//! different processes, so a lock on the directory prevents one from removing what the other has just restored.
+//! An entry is the volume's directory, renamed to `<volume>@<seconds>[.<nanoseconds>]`. The fraction orders the volumes
+//! that a PVC had within one second; release 0.4 wrote a count there. Emptying and restoring may run in different
+//! processes, so a lock on the directory prevents one from removing what the other has just restored.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
+use storage_plan::copies::volume_of_copy;
 
 use crate::error::VolumeError;
 use crate::files::{ensure_dir, entries, sync};
@@ -23,6 +25,12 @@ use crate::tree;
 pub(crate) const TRASH: &str = ".trash";
 /// The empty file in an entry that does not expire, because it may be the newest copy of its volume.
 const HELD: &str = "held";
+/// The file with the end of an entry's writes, if that was before its deletion: its node was off when its PVC was
+/// deleted, or a restore has read it and returned it to the trash.
+const FIRST_DELETION: &str = "first-deletion";
+
+/// The file with the metadata of the PVC whose deletion has moved the volume to the trash.
+pub(crate) const CLAIM_RECORD: &str = "claim.json";
 
 /// A deleted volume that still has its data.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +50,21 @@ impl TrashedVolume {
     pub fn is_held(&self) -> bool {
         self.dir.join(HELD).exists()
     }
+
+    /// Returns the time after which nothing has written to it.
+    pub(crate) fn first_deleted_at(&self) -> SystemTime {
+        let text = std::fs::read_to_string(self.dir.join(FIRST_DELETION)).ok();
+        text.and_then(|text| parse_time(&text)).unwrap_or(self.deleted_at)
+    }
+}
+
+/// Marks the volume in `dir` as one that pods may write to again.
+pub(crate) fn forget_first_deletion(dir: &Path) -> Result<(), VolumeError> {
+    let path = dir.join(FIRST_DELETION);
+    match std::fs::remove_file(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(VolumeError::io("remove", &path)).and_then(|()| sync(dir)),
+    }
 }
 
 impl Volumes {
@@ -54,6 +77,38 @@ impl Volumes {
     /// Fails if the name is invalid, the volume is in use, or on an I/O error.
     pub fn delete(&self, name: &str, now: SystemTime) -> Result<bool, VolumeError> {
         self.delete_as(name, name, now)
+    }
+
+    /// Stores or removes the metadata of a volume's deleted PVC. A failure must not prevent the deletion.
+    pub fn set_claim_record(&self, name: &str, record: Option<&str>) {
+        let Ok(path) = self.find_dir(name).map(|dir| dir.join(CLAIM_RECORD)) else { return };
+        let write = |record: &str| {
+            let mut file = File::create(&path)?;
+            file.write_all(record.as_bytes()).and_then(|()| file.sync_all())
+        };
+        if let Err(error) = record.map_or_else(|| std::fs::remove_file(&path), write)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "cannot keep the labels and annotations of the PVC of volume {name}");
+        }
+    }
+
+    /// Records that nothing has written to a volume since `time`, before its deletion. Otherwise a volume that was
+    /// abandoned on a lost node would appear to be the newest when that node returns.
+    pub fn set_end_of_writes(&self, name: &str, time: SystemTime) {
+        let Ok(path) = self.find_dir(name).map(|dir| dir.join(FIRST_DELETION)) else { return };
+        let written = File::create(&path)
+            .and_then(|mut file| file.write_all(format_time(time).as_bytes()).and_then(|()| file.sync_all()));
+        if let Err(error) = written
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            tracing::warn!(%error, "cannot record the time of volume {name}");
+        }
+    }
+
+    /// Returns the record of [`Volumes::set_claim_record`].
+    pub fn claim_record(&self, name: &str) -> Option<String> {
+        std::fs::read_to_string(self.find_dir(name).ok()?.join(CLAIM_RECORD)).ok()
     }
 
     /// Like [`Volumes::delete`], but the entry in the trash is named `trash_name`.
@@ -69,13 +124,13 @@ impl Volumes {
         let directory = disk.volume_dir(name)?;
         disk.close_image(name, &directory)?;
         let trash = disk.ensure_trash()?;
-        let seconds = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let mut target = trash.join(format!("{trash_name}@{seconds}"));
-        for attempt in 1.. {
+        let mut deleted_at = now;
+        loop {
+            let target = trash.join(format!("{trash_name}@{}", format_time(deleted_at)));
             match rename_no_replace(&directory, &target) {
                 Ok(()) => break,
                 Err(Errno::NOENT) => return Ok(false),
-                Err(Errno::EXIST) => target = trash.join(format!("{trash_name}@{seconds}.{attempt}")),
+                Err(Errno::EXIST) => deleted_at += Duration::from_nanos(1),
                 Err(errno) => return Err(VolumeError::io("move to the trash", &directory)(errno)),
             }
         }
@@ -153,7 +208,19 @@ impl Volumes {
     pub fn undelete(&self, name: &str) -> Result<(), VolumeError> {
         self.undelete_as(name, name)?;
         let disk = self.locate(name)?;
+        forget_first_deletion(&disk.volume_dir(name)?)?;
         disk.unpack(name, disk.headroom()?)
+    }
+
+    /// Takes an entry out of the trash for a restore. Once it is back, it does not appear newer than its data.
+    pub(crate) fn borrow_trashed(&self, name: &str) -> Result<(), VolumeError> {
+        // The other entries have the time of their data in their record.
+        let is_deleted_volume = |entry: &str| entry == name && volume_of_copy(name) == name;
+        if let Some(entry) = self.trash_where(&is_deleted_volume)?.pop() {
+            // On a full disk, the entry only gets a later time.
+            let _ = std::fs::write(entry.dir.join(FIRST_DELETION), format_time(entry.first_deleted_at()));
+        }
+        self.undelete_as(name, name)
     }
 
     /// Like [`Volumes::undelete`], but the entry in the trash is named `trash_name`, and is unpacked only on its first
@@ -184,7 +251,7 @@ impl Volumes {
         sync(&disk.trash_dir())
     }
 
-    fn disk_of(&self, trashed: &TrashedVolume) -> Result<Volumes, VolumeError> {
+    pub(crate) fn disk_of(&self, trashed: &TrashedVolume) -> Result<Volumes, VolumeError> {
         let disk = self.available_disks().into_iter().find(|disk| trashed.dir.starts_with(disk.trash_dir()));
         disk.ok_or_else(|| VolumeError::NotInTrash { name: trashed.name.clone() })
     }
@@ -196,9 +263,23 @@ impl Volumes {
     ///
     /// Fails if the trash cannot be read.
     pub fn empty_trash(&self, now: SystemTime, retention: Duration) -> Result<Vec<String>, VolumeError> {
+        let is_expired = |deleted_at| now.duration_since(deleted_at).is_ok_and(|age| age >= retention);
+        self.empty_trash_where(&|_, deleted_at| is_expired(deleted_at))
+    }
+
+    /// Like [`Volumes::empty_trash`], for the entries that `is_due` selects by their name and time of deletion.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the trash cannot be read.
+    pub fn empty_trash_where(
+        &self,
+        is_due: &dyn Fn(&str, SystemTime) -> bool,
+    ) -> Result<Vec<String>, VolumeError> {
         let mut removed = Vec::new();
         for disk in self.available_disks() {
-            removed.extend(disk.empty_trash_of_disk(now, retention)?);
+            removed.extend(disk.empty_trash_of_disk(is_due)?);
+            disk.expire_file_changes(is_due);
             disk.free_unused_blocks();
             disk.remove_abandoned_patches()?;
         }
@@ -206,15 +287,16 @@ impl Volumes {
         Ok(removed)
     }
 
-    fn empty_trash_of_disk(&self, now: SystemTime, retention: Duration) -> Result<Vec<String>, VolumeError> {
+    fn empty_trash_of_disk(
+        &self,
+        is_due: &dyn Fn(&str, SystemTime) -> bool,
+    ) -> Result<Vec<String>, VolumeError> {
         let trash = self.trash_dir();
         let Some(directory) = self.lock_trash()? else { return Ok(Vec::new()) };
         let mut removed = Vec::new();
         for name in entries(&trash)? {
-            let Some((_, deleted_at)) = parse(&name) else { continue };
-            if now.duration_since(deleted_at).is_ok_and(|age| age >= retention)
-                && !trash.join(&name).join(HELD).exists()
-            {
+            let Some((volume, deleted_at)) = parse(&name) else { continue };
+            if is_due(volume, deleted_at) && !trash.join(&name).join(HELD).exists() {
                 match tree::reclaim(directory.as_fd(), name.as_ref(), &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "cannot remove a deleted volume from the trash"),
@@ -254,7 +336,7 @@ impl Volumes {
     }
 
     /// Locks the trash, if it exists, until the returned file is closed.
-    fn lock_trash(&self) -> Result<Option<File>, VolumeError> {
+    pub(crate) fn lock_trash(&self) -> Result<Option<File>, VolumeError> {
         let trash = self.trash_dir();
         let directory = match File::open(&trash) {
             Ok(directory) => directory,
@@ -283,9 +365,21 @@ pub(crate) fn rename_no_replace(from: &Path, to: &Path) -> Result<(), Errno> {
 /// Parses an entry's name into the volume name and the time of deletion.
 fn parse(entry: &str) -> Option<(&str, SystemTime)> {
     let (name, stamp) = entry.rsplit_once('@')?;
-    let seconds = stamp.split('.').next()?.parse().ok()?;
-    let deleted_at = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
-    is_volume_name(name).then_some((name, deleted_at))
+    is_volume_name(name).then_some((name, parse_time(stamp)?))
+}
+
+fn format_time(time: SystemTime) -> String {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    match since_epoch.subsec_nanos() {
+        0 => since_epoch.as_secs().to_string(),
+        nanoseconds => format!("{}.{nanoseconds:09}", since_epoch.as_secs()),
+    }
+}
+
+fn parse_time(text: &str) -> Option<SystemTime> {
+    let (seconds, nanoseconds) = text.split_once('.').unwrap_or((text, "0"));
+    let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds.parse().ok()?))?;
+    time.checked_add(Duration::from_nanos(nanoseconds.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -328,9 +422,23 @@ mod tests {
             assert!(volumes.delete("pvc-1", at(5)).unwrap());
         }
         assert_eq!(
-            volumes.empty_trash(at(5), Duration::ZERO).unwrap(),
-            ["pvc-1@5", "pvc-1@5.1", "pvc-1@5.2"]
+            volumes.empty_trash(at(6), Duration::ZERO).unwrap(),
+            ["pvc-1@5", "pvc-1@5.000000001", "pvc-1@5.000000002"]
         );
+    }
+
+    #[test]
+    fn volumes_that_were_deleted_within_one_second_keep_their_order() {
+        let (dir, volumes) = open();
+        for (name, milliseconds) in [("pvc-2", 100), ("pvc-1", 900)] {
+            volumes.provision(&spec(name)).unwrap();
+            volumes.delete(name, at(5) + Duration::from_millis(milliseconds)).unwrap();
+        }
+        // As release 0.4 named the second deletion within a second.
+        fs::create_dir(dir.path().join("volumes/.trash/pvc-3@5.1")).unwrap();
+        let mut copies: Vec<_> = volumes.trash().unwrap().iter().map(TrashedVolume::to_copy).collect();
+        copies.sort_by_key(|copy| copy.version.time);
+        assert_eq!(copies.iter().map(|copy| &copy.name).collect::<Vec<_>>(), ["pvc-3", "pvc-2", "pvc-1"]);
     }
 
     #[test]

@@ -4,7 +4,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use volumes::{Medium, ProjectedFile, VolumeError, set_up_projected, tear_down, write_projected};
+use volumes::{
+    Medium, MountPointKind, ProjectedFile, VolumeError, create_projected_mount_point, projected_sub_path,
+    set_up_projected, tear_down, write_projected,
+};
 
 fn file(path: &str, text: &str) -> ProjectedFile {
     ProjectedFile { path: path.into(), bytes: text.into(), mode: 0o644, owner: 0 }
@@ -154,4 +157,42 @@ fn teardown_removes_all_contents() {
     tear_down(&volume).unwrap();
     tear_down(&volume).unwrap();
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn mount_points_are_kept_through_updates() {
+    let (_dir, volume) = volume();
+    write_projected(&volume, &[file("a", "1"), file("tls/ca/old", "1"), file("tls/key", "1")], None).unwrap();
+    let points = [("conf.d/x", MountPointKind::Directory), ("tls/ca/own", MountPointKind::File)];
+    let create = |(path, kind): (&str, MountPointKind)| {
+        create_projected_mount_point(&volume, Path::new(path), kind).unwrap();
+        let metadata = fs::symlink_metadata(volume.join(path)).unwrap();
+        assert_eq!(metadata.is_dir(), kind == MountPointKind::Directory);
+        metadata.ino()
+    };
+    let inodes = points.map(create);
+    let read = |path: &str| fs::read_to_string(volume.join(path)).unwrap();
+    assert_eq!([read("tls/ca/old"), read("tls/key")], ["1", "1"]);
+
+    // The new key `conf.d` has the name of a mount point.
+    let files = [file("conf.d", "2"), file("tls/ca/new", "2"), file("tls/key", "2")];
+    write_projected(&volume, &files, None).unwrap();
+    assert_eq!(points.map(|(path, _)| fs::symlink_metadata(volume.join(path)).unwrap().ino()), inodes);
+    assert_eq!(points.map(create), inodes);
+    assert_eq!([read("tls/ca/new"), read("tls/key")], ["2", "2"]);
+    assert!(!volume.join("a").is_symlink() && !volume.join("tls/ca/old").is_symlink());
+    assert_eq!(projected_sub_path(&volume, "tls"), "..data/tls");
+    assert_eq!(projected_sub_path(&volume, "."), ".");
+}
+
+#[test]
+fn mount_points_neither_replace_files_nor_leave_the_volume() {
+    let (dir, volume) = volume();
+    write_projected(&volume, &[file("a", "1")], None).unwrap();
+    let before = top_level_links(&volume);
+    for path in ["a", "a/below", "../outside", "x/../../outside", "..data/x"] {
+        create_projected_mount_point(&volume, Path::new(path), MountPointKind::Directory).unwrap();
+    }
+    assert_eq!(top_level_links(&volume), before);
+    assert!(!dir.path().join("outside").exists() && !volume.join("..data/x").exists());
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::SeqCst;
+use std::time::SystemTime;
 
 use fs_tree::{Changes, Mark};
 
@@ -12,6 +13,7 @@ use crate::extents::{BlockSet, Extent, differences, mask};
 use crate::log::Log;
 use crate::probe::{Counters, Probe, REGION_WORDS};
 use crate::record::Record;
+use crate::slots::{Admission, Rank, Slots};
 
 /// The limit for all files of a device. It takes 48 MiB.
 pub(crate) const MAX_EXTENTS: usize = 2 << 20;
@@ -26,6 +28,12 @@ struct History {
     log: Log,
 }
 
+impl History {
+    fn rank(&self) -> Rank {
+        Rank { is_written: self.log.sequence > 0, size: self.record.size }
+    }
+}
+
 /// The tracked files of a device, by inode number. A stored history is valid only if the kernel has its counters, so
 /// it can be ended even when the disk is not writable.
 #[derive(Debug)]
@@ -36,11 +44,14 @@ pub(crate) struct Files {
     /// The regions of the bitmap, each with the files that have an extent in it.
     owners: BTreeSet<(u64, u64)>,
     extents: usize,
+    slots: Slots,
 }
 
 impl Files {
-    pub(crate) fn open(probe: Probe, dir: PathBuf) -> Result<Self, Untracked> {
-        let mut files = Self { probe, dir, histories: HashMap::new(), owners: BTreeSet::new(), extents: 0 };
+    pub(crate) fn open(probe: Probe, dir: PathBuf, max_files: usize) -> Result<Self, Untracked> {
+        let slots = Slots::new(max_files);
+        let mut files =
+            Self { probe, dir, histories: HashMap::new(), owners: BTreeSet::new(), extents: 0, slots };
         for inode in files.probe.inodes()? {
             let [record, log] = files.paths(inode);
             match Record::load(&record).zip(Log::open(log).ok()) {
@@ -70,6 +81,7 @@ impl Files {
     fn insert(&mut self, inode: u64, history: History) {
         self.owners.extend(self.regions(&history.record.extents).map(|region| (region, inode)));
         self.extents += history.record.extents.len();
+        self.slots.set(inode, history.rank());
         self.histories.insert(inode, history);
     }
 
@@ -85,6 +97,7 @@ impl Files {
     /// Ends the history of a file.
     pub(crate) fn forget(&mut self, inode: u64) {
         self.probe.remove(inode);
+        self.slots.release(inode);
         self.remove(inode);
         for path in self.paths(inode) {
             let _ = fs::remove_file(path);
@@ -96,11 +109,12 @@ impl Files {
         &mut self,
         inode: u64,
         record: Record,
+        modified: SystemTime,
         since: Option<Mark>,
         is_live: bool,
     ) -> Result<Changes, Untracked> {
         self.collect(&record.extents);
-        self.update(inode, record)?;
+        self.update(inode, record, modified)?;
         let History { record, counters, log } = self.histories.get_mut(&inode).expect("just updated");
         // The lowest bit records whether the file can change while the copy reads it.
         let mark = Some(Mark {
@@ -132,8 +146,28 @@ impl Files {
         }
     }
 
+    /// Takes a slot for a file without a history, if necessary from one that needs it less.
+    fn take_slot(&mut self, inode: u64, record: &Record, modified: SystemTime) -> Result<(), Untracked> {
+        let is_written = self.slots.watch(inode, record.generation, modified);
+        let rank = Rank { is_written, size: record.size };
+        match self.slots.admit(rank) {
+            Admission::Free => {}
+            Admission::Displaces(other) => {
+                tracing::debug!(
+                    inode = other,
+                    "a file gives up its tracking slot to {}",
+                    record.path.display()
+                );
+                self.forget(other);
+            }
+            Admission::Refused => return Err(Untracked::NoSlot { is_written }),
+        }
+        self.slots.set(inode, rank);
+        Ok(())
+    }
+
     /// Logs how a file differs from its previous record, or starts a new history.
-    fn update(&mut self, inode: u64, record: Record) -> Result<(), Untracked> {
+    fn update(&mut self, inode: u64, record: Record, modified: SystemTime) -> Result<(), Untracked> {
         let known = self.histories.get(&inode).filter(|old| old.record.generation == record.generation);
         let known = known.and_then(|old| Some((old, self.probe.counters(inode).ok()?)));
         let [record_path, log_path] = self.paths(inode);
@@ -161,6 +195,7 @@ impl Files {
                     );
                 }
                 self.forget(inode);
+                self.take_slot(inode, &record, modified)?;
                 self.probe.add(inode, fs_tree::nonce())?;
                 (self.probe.counters(inode)?, Log::create(log_path)?)
             }
@@ -217,6 +252,8 @@ impl Files {
             }
             if history.log.append(&changed).is_err() {
                 self.forget(inode);
+            } else {
+                self.slots.set(inode, history.rank());
             }
         }
         // This can drop the bit of a second write. A copy still reads that write, because its query returns later.

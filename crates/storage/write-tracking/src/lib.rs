@@ -16,6 +16,7 @@ mod pins;
 mod probe;
 mod query;
 mod record;
+mod slots;
 mod sys;
 mod tracking;
 
@@ -25,7 +26,7 @@ use std::io;
 pub use extents::{Extent, differences};
 pub use pins::unpin;
 pub use query::extents;
-pub use tracking::Tracking;
+pub use tracking::{Refusal, Tracking};
 
 /// The unit of tracking, in bytes.
 const BLOCK: u64 = 4096;
@@ -48,6 +49,12 @@ pub enum Untracked {
     /// With this feature, writes do not go straight to the blocks of the file.
     #[error("writes cannot be tracked with {0}")]
     Feature(&'static str),
+    /// The other files of the device need tracking at least as much.
+    #[error("all {} tracking slots of the disk are in use", slots::MAX_FILES)]
+    NoSlot {
+        /// Whether the file has been seen to change in place.
+        is_written: bool,
+    },
     /// The programs cannot be loaded, or their maps accessed.
     #[error("cannot use BPF: {0}")]
     Bpf(String),

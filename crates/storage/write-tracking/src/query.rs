@@ -139,8 +139,9 @@ pub(crate) fn self_test(files: &mut Files, kind: Kind, dir: &Path) -> Result<(),
     let file = OpenFile { file: tempfile::tempfile_in(dir)?, path: dir.to_owned(), size: 1024 * BLOCK };
     let inode = inode(&file.file.metadata()?);
     let hole = 768 * BLOCK;
-    let mut query =
-        |since: Option<Mark>| run(&file, kind, true, |record| files.changes(inode, record, since, true));
+    let mut query = |since: Option<Mark>| {
+        run(&file, kind, true, |record| files.changes(inode, record, SystemTime::UNIX_EPOCH, since, true))
+    };
     file.file.write_all_at(&[1; BLOCK as usize], 0)?;
     file.file.set_len(file.size)?;
     let mark = query(None)?.mark;

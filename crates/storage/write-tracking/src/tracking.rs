@@ -9,13 +9,14 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Instant, SystemTime};
 
-use fs_tree::Tracker;
+use fs_tree::{OpenFile, Tracker};
 use tempfile::TempDir;
 
 use self::volume::VolumeTracker;
 use crate::device::{Device, Kind, Layout};
 use crate::files::Files;
 use crate::probe::{self, Probe};
+use crate::slots::MAX_FILES;
 use crate::{Untracked, hash, pins, query, record};
 
 /// The days for which a file is tracked after its last query. A weekly schedule may skip one run.
@@ -30,6 +31,19 @@ pub struct Tracking {
     devices: Mutex<HashMap<Device, Slot>>,
     /// The last failure to track each volume, by the path of its data.
     failures: Mutex<HashMap<PathBuf, Failure>>,
+    /// A lower limit for the files of each device than the kernel's.
+    max_files: Option<usize>,
+}
+
+/// A file that is not tracked, although its device is.
+#[derive(Debug)]
+pub struct Refusal<'a> {
+    /// The file.
+    pub file: &'a OpenFile,
+    /// The reason.
+    pub reason: &'a Untracked,
+    /// Whether it is being written, so that copies read it completely.
+    pub is_changing: bool,
 }
 
 /// Each has a subdirectory per device.
@@ -72,6 +86,15 @@ fn identity(layout: Layout, logs: &Path) -> Result<PathBuf, Untracked> {
 }
 
 impl Tracking {
+    /// Creates tracking for fewer files per device than the kernel's table holds.
+    pub fn with_max_files(max_files: usize) -> Self {
+        Self { max_files: Some(max_files), ..Self::default() }
+    }
+
+    fn open_files(&self, probe: Probe, logs: PathBuf) -> Result<Files, Untracked> {
+        Files::open(probe, logs, self.max_files.unwrap_or(MAX_FILES))
+    }
+
     /// Makes tracking outlive the process, and resumes that of an earlier one. Call it before the first query, and in
     /// only one process at a time. Both directories exist only while something is tracked.
     pub fn persist(&self, logs: PathBuf, pins: PathBuf) {
@@ -88,10 +111,30 @@ impl Tracking {
     ///
     /// Fails if the kernel or the file system rules out tracking.
     pub fn tracker(self: &Arc<Self>, data: &Path) -> Result<Arc<dyn Tracker>, Untracked> {
+        self.reporting_tracker(data, |_| {})
+    }
+
+    /// Like [`Tracking::tracker`], but calls `on_refusal` for each query of a file that cannot be tracked.
+    ///
+    /// # Errors
+    ///
+    /// As [`Tracking::tracker`].
+    pub fn reporting_tracker(
+        self: &Arc<Self>,
+        data: &Path,
+        on_refusal: impl Fn(Refusal<'_>) + Send + Sync + 'static,
+    ) -> Result<Arc<dyn Tracker>, Untracked> {
         let device = Device::of(&File::open(data)?)?;
         device.check()?;
+        let on_refusal = Box::new(on_refusal);
         let slot = Arc::clone(lock(&self.devices).entry(device).or_default());
-        Ok(Arc::new(VolumeTracker { tracking: Arc::clone(self), data: data.to_owned(), device, slot }))
+        Ok(Arc::new(VolumeTracker {
+            tracking: Arc::clone(self),
+            data: data.to_owned(),
+            device,
+            slot,
+            on_refusal,
+        }))
     }
 
     /// Returns why a volume cannot be tracked, as far as that is known without trying.
@@ -150,7 +193,7 @@ impl Tracking {
         if running.is_none()
             && let Some((layout, Dirs { logs, pins })) = layout.zip(self.dirs_of(device))
             && fs::read_link(pins.join(IDENTITY)).is_ok_and(|saved| Ok(saved) == identity(layout, &logs))
-            && let Ok(files) = Probe::open(device.kind, &pins).and_then(|probe| Files::open(probe, logs))
+            && let Ok(files) = Probe::open(device.kind, &pins).and_then(|probe| self.open_files(probe, logs))
         {
             *running = Some(Running { layout, files, _temporary: None });
         }
@@ -162,13 +205,10 @@ impl Tracking {
     fn start(&self, device: Device, layout: Layout, data: &Path) -> Result<Running, Untracked> {
         device.check()?;
         let attach = |logs: &Path, pins| {
-            let mut files = Files::open(Probe::attach(device, layout, pins)?, logs.to_owned())?;
+            let mut files = self.open_files(Probe::attach(device, layout, pins)?, logs.to_owned())?;
             if device.kind != Kind::Raw {
-                query::self_test(
-                    &mut files,
-                    device.kind,
-                    data.parent().filter(|_| !data.is_dir()).unwrap_or(data),
-                )?;
+                let dir = if data.is_dir() { data } else { data.parent().unwrap_or(data) };
+                query::self_test(&mut files, device.kind, dir)?;
             }
             Ok::<_, Untracked>(files)
         };

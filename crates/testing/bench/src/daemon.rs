@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use test_hosts::Host;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -76,7 +78,17 @@ impl Daemon {
 
     /// Creates the data directory for an instance on a simulated host.
     pub(crate) fn prepare_on(paths: &BenchPaths, name: &str, host: Option<Arc<Host>>) -> Result<Self> {
-        let dir = paths.work.join(format!("{name}-{}", std::process::id()));
+        Self::prepare_in(paths, &paths.work, name, host)
+    }
+
+    /// Like [`Daemon::prepare_on`], with the data directory below `parent`.
+    pub(crate) fn prepare_in(
+        paths: &BenchPaths,
+        parent: &Path,
+        name: &str,
+        host: Option<Arc<Host>>,
+    ) -> Result<Self> {
+        let dir = parent.join(format!("{name}-{}", std::process::id()));
         let log = paths.work.join(format!("{name}.log"));
         let daemon = Self {
             stead: paths.stead.clone(),
@@ -145,6 +157,14 @@ impl Daemon {
         Ok(process.kill().await?)
     }
 
+    /// Like [`Daemon::kill`], but lets stead close its store.
+    pub(crate) async fn stop(&mut self) -> Result<()> {
+        kill(Pid::from_raw(self.pid()?.cast_signed()), Signal::SIGTERM)?;
+        let mut process = self.process.take().context("stead is not running")?;
+        ensure!(process.wait().await?.success(), "stead did not stop cleanly; it wrote: {}", self.log_text());
+        Ok(())
+    }
+
     /// Returns an admin client with its own connection.
     pub(crate) async fn client(&self) -> Result<Client> {
         Ok(Client::try_from(self.config().await?)?)
@@ -198,7 +218,8 @@ impl Daemon {
         self.run_cli(&["apply", "-f", &file.path().to_string_lossy()]).map(drop)
     }
 
-    fn command(&self, args: &[&str]) -> Command {
+    /// Returns a stead command for this instance.
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         self.command_under(&[], args)
     }
 

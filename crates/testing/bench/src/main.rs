@@ -25,6 +25,7 @@ mod network;
 mod node;
 mod operations;
 mod partial_pod;
+mod protected;
 mod receiver;
 mod report;
 mod request;
@@ -70,7 +71,7 @@ struct Args {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     runs: u32,
     /// Run only the benchmarks that have goals: skip web.yaml (5 s grace period) and the node, jobs, crowd, machines,
-    /// backup, move, files, large and database parts
+    /// backup, move, files, large, database and protected parts
     #[arg(long)]
     quick: bool,
     /// Number of Jobs to run concurrently
@@ -80,6 +81,8 @@ struct Args {
     backup: backup::Sizes,
     #[command(flatten)]
     large: large::Options,
+    #[command(flatten)]
+    protected: protected::Options,
     /// Run only these parts (default: all)
     #[arg(long, value_name = "PART", value_delimiter = ',')]
     only: Vec<Part>,
@@ -133,6 +136,8 @@ enum Part {
     Large,
     /// PostgreSQL in a pod, compared with the bare host
     Database,
+    /// The costs of `stead protect` after a year: the idle leader, `stead status`, disk writes and idle syncs
+    Protected,
 }
 
 /// The parts that `--quick` runs.
@@ -183,6 +188,9 @@ async fn run(args: &Args) -> Result<()> {
     let paths = daemon::BenchPaths::new(&args.stead, &args.images, &args.work)?;
     if args.trace {
         return trace::run(&paths).await;
+    }
+    if let Some(nodes) = args.protected.hold {
+        return protected::hold(&paths, &args.protected, nodes).await;
     }
     let report = if args.instructions {
         instructions::measure(&paths).await?
@@ -274,6 +282,9 @@ async fn measure_parts(
     }
     if args.is_selected(Part::Database) {
         database::measure(paths, &args.images, runs, report).await?;
+    }
+    if args.is_selected(Part::Protected) {
+        protected::measure(paths, &args.protected, report).await?;
     }
     Ok(())
 }

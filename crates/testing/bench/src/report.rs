@@ -9,12 +9,14 @@ pub(crate) enum Unit {
     Seconds,
     Milliseconds,
     Megabytes,
+    Gigabytes,
     PercentOfCore,
     PerSecond,
     Ratio,
     Gigabits,
     MegabytesPerSecond,
     Thousands,
+    Count,
 }
 
 impl Unit {
@@ -23,12 +25,14 @@ impl Unit {
             Self::Seconds => "s",
             Self::Milliseconds => "ms",
             Self::Megabytes => "MB",
+            Self::Gigabytes => "GB",
             Self::PercentOfCore => "%",
             Self::PerSecond => "/s",
             Self::Ratio => "×",
             Self::Gigabits => "Gbit/s",
             Self::MegabytesPerSecond => "MB/s",
             Self::Thousands => "k",
+            Self::Count => "",
         }
     }
 }
@@ -63,7 +67,8 @@ impl Row {
     fn summary(&self) -> Option<[f64; 3]> {
         let mut sorted = self.values.clone();
         sorted.sort_by(f64::total_cmp);
-        let (low, high) = (*sorted.first()?, *sorted.last()?);
+        let low = *sorted.first()?;
+        let high = *sorted.last()?;
         let half = sorted.len() / 2;
         let median = if sorted.len().is_multiple_of(2) {
             f64::midpoint(sorted[half - 1], sorted[half])
@@ -101,7 +106,8 @@ impl Report {
         for row in peer.rows {
             let own = self.rows.iter().find(|own| own.label == row.label).and_then(Row::summary);
             let ratio = own.zip(row.summary()).map(|([_, own, _], [_, other, _])| other / own);
-            let (label, goal) = (format!("{name}: {}", row.label), Goal::NONE);
+            let label = format!("{name}: {}", row.label);
+            let goal = Goal::NONE;
             let ratio = Row {
                 label: format!("{label}, ratio"),
                 unit: Unit::Ratio,

@@ -3,7 +3,6 @@
 use anyhow::{Context, Result};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Service;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 /// The introductory example manifest.
@@ -83,10 +82,7 @@ impl Workload {
 
     /// Returns the unmodified workload of examples/web/web.yaml.
     pub(crate) fn web() -> Result<Self> {
-        let documents: Vec<Value> = serde_yaml_ng::Deserializer::from_str(WEB)
-            .map(Value::deserialize)
-            .collect::<Result<_, _>>()
-            .context("examples/web/web.yaml")?;
+        let documents = apimachinery::yaml::parse(WEB).context("examples/web/web.yaml")?;
         let find = |kind: &str| {
             let found = documents.iter().find(|d| d["kind"] == kind).cloned();
             found.with_context(|| format!("examples/web/web.yaml has no {kind}"))

@@ -67,15 +67,15 @@ impl Planner for CheckedPlanner {
             }
         }
         let is_stateful_set = name == "statefulset-controller";
-        if let Some(set) = world.stateful_sets.get(&key.namespace, &key.name).filter(|_| is_stateful_set) {
+        if is_stateful_set && let Some(set) = world.stateful_sets.get(&key.namespace, &key.name) {
             let revision = set.metadata.resource_version.as_deref().and_then(|v| v.parse().ok());
             sim.checker().record_plan(&key.name, revision.unwrap_or(0));
         }
-        let planned =
-            catch_unwind(AssertUnwindSafe(|| match sim.options.sabotage.filter(|_| is_stateful_set) {
-                Some(sabotage) => sabotage.plan(self.0.plan(&sabotage.world(world), key, now)),
-                None => self.0.plan(world, key, now),
-            }));
+        let sabotage = if is_stateful_set { sim.options.sabotage } else { None };
+        let planned = catch_unwind(AssertUnwindSafe(|| match sabotage {
+            Some(sabotage) => sabotage.plan(self.0.plan(&sabotage.world(world), key, now)),
+            None => self.0.plan(world, key, now),
+        }));
         let plan = planned.unwrap_or_else(|panic| {
             sim.fail(format!("the {name} panicked on {}: {}", key.name, panic_message(&*panic)));
             Plan::default()
@@ -120,7 +120,9 @@ mod tests {
             // Only the garbage collector and the namespace controller may delete everything.
             let collectors = ["generic-garbage-collector", "namespace-controller"];
             let expected = collectors.iter().any(|name| planner.user().ends_with(name));
-            assert_eq!(is_allowed("delete", "secrets"), expected, "{}", planner.user());
+            assert_eq!(is_allowed("delete", "limitranges"), expected, "{}", planner.user());
+            let deletes_secrets = expected || planner.user().ends_with("update-snapshot-controller");
+            assert_eq!(is_allowed("delete", "secrets"), deletes_secrets, "{}", planner.user());
             let writes_secrets = ["application-secret-controller", "update-snapshot-controller"]
                 .iter()
                 .any(|name| planner.user().ends_with(name));

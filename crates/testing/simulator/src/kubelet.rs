@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use client::{Executor, Informers, Recorder, send_json};
 use http::Method;
+use informers::{Executor, Informers, Recorder, send_json};
 use kube::Client;
 use parking_lot::Mutex;
 use plan_core::storage::actions::{self, VolumeAction};

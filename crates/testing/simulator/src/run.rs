@@ -4,9 +4,9 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Clients, Informers};
 use futures::StreamExt;
 use futures::future::OptionFuture;
+use informers::{Clients, Informers};
 use store::Store;
 use tokio::task::JoinSet;
 use tokio::time::sleep;

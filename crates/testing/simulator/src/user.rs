@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
-use client::{collection_path, send_json};
 use http::Method;
+use informers::{collection_path, send_json};
 use kube::Client;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -31,6 +31,8 @@ pub(crate) struct Host {
     elapsed: AtomicU64,
     /// The same for the wall clock, which each reading advances by a microsecond.
     wall_elapsed: AtomicU64,
+    /// The sum of the wall clock's steps, in nanoseconds.
+    wall_steps: AtomicU64,
     threads: Mutex<Threads>,
     disks: Mutex<Disks>,
 }
@@ -42,6 +44,7 @@ pub(crate) fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
         seed,
         elapsed: AtomicU64::new(0),
         wall_elapsed: AtomicU64::new(0),
+        wall_steps: AtomicU64::new(0),
         threads: Mutex::new(Threads::new(seed)),
         disks: Mutex::default(),
     }));
@@ -72,6 +75,11 @@ pub(crate) fn advance(by: Duration) {
     host.advance_to(host.elapsed() + by);
 }
 
+/// Advances only the wall clock, so that schedules become due without the timers in between.
+pub(crate) fn step_wall_clock(by: Duration) {
+    current().0.wall_steps.fetch_add(by.as_nanos() as u64, Ordering::SeqCst);
+}
+
 /// Returns once all other threads are blocked.
 pub(crate) fn run_other_threads() {
     let (host, thread) = current();
@@ -94,7 +102,8 @@ impl Host {
     }
 
     fn read_wall_clock(&self) -> Duration {
-        EPOCH + Duration::from_nanos(self.wall_elapsed.fetch_add(1000, Ordering::SeqCst))
+        let elapsed = self.wall_elapsed.fetch_add(1000, Ordering::SeqCst);
+        EPOCH + Duration::from_nanos(elapsed + self.wall_steps.load(Ordering::SeqCst))
     }
 }
 

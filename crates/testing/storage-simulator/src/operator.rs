@@ -1,5 +1,6 @@
 //! Plays a script: the user's commands, and the accidents of the machines.
 
+mod choices;
 mod disks;
 mod machines;
 mod manifests;
@@ -7,8 +8,10 @@ mod operations;
 mod outcomes;
 mod predictions;
 mod recovery;
+mod standby;
 mod takeover;
 mod undo;
+mod year;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +19,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use apimachinery::meta::ObjectExt;
-use client::{Informers, collection_path, send_json};
 use http::Method;
+use informers::{Informers, collection_path, send_json};
 use plan_core::storage::matching::volume_of;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -59,8 +62,18 @@ pub(crate) struct Operator {
 
 impl Operator {
     pub(crate) fn new(site: Arc<Site>) -> Self {
-        let (sim, (sets, pending, snapshots, replaced)) = (Arc::clone(&site.sim), Default::default());
-        Self { site, sim, sets, started: 0, pending, snapshots, replaced, state: None, has_lost_disk: false }
+        let sim = Arc::clone(&site.sim);
+        Self {
+            site,
+            sim,
+            sets: Default::default(),
+            started: 0,
+            pending: Default::default(),
+            snapshots: Default::default(),
+            replaced: Default::default(),
+            state: None,
+            has_lost_disk: false,
+        }
     }
 
     pub(crate) async fn run(&mut self, events: &[Event]) -> Result<()> {
@@ -92,6 +105,8 @@ impl Operator {
                 let newest = self.sim.oracle().newest_backup(set);
                 self.restore(set, json!({"only": [format!("sts/{}", set.name())]}), newest).await?;
             }
+            Event::RestoreNewest(set) => self.restore_newest(set).await?,
+            Event::Recreate(set, node) => self.recreate(set, node).await?,
             Event::Snapshot(set) => {
                 self.start(Goal::Snapshot(set), json!({"statefulSet": set.name()})).await?;
             }
@@ -106,6 +121,11 @@ impl Operator {
             Event::BypassScheduler(set) => *self.sim.unscheduled.lock() = Some(set),
             Event::Damage(set, role, harm) => self.site.harm(set, role, harm)?,
             Event::LimitSpace(place) => self.limit_space(self.locate(place).await),
+            Event::FillDisk(place) => self.fill_disk(self.locate(place).await),
+            Event::FreeDisk(place) => self.free_disk(self.locate(place).await),
+            Event::WithdrawStandby => self.withdraw_standby().await?,
+            Event::DeleteStandby => self.delete_standby().await?,
+            Event::ExpectWhy(text) => self.expect_why(text).await?,
             Event::CancelMoves => self.cancel_moves().await?,
             Event::Drain(place) => self.drain(self.locate(place).await).await?,
             Event::Remove(place) => self.remove(self.locate(place).await).await?,
@@ -127,6 +147,7 @@ impl Operator {
             Event::Return => self.boot_all().await,
             Event::LoseServer => self.lose_server().await?,
             Event::Drill => self.drill().await?,
+            Event::ProtectForAYear(days) => year::run(self, days).await?,
             Event::SaveState => self.state = Some(self.site.server().read_state()),
             Event::RestoreState => self.restore_state().await?,
         }

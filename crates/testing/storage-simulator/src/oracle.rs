@@ -149,6 +149,12 @@ impl Oracle {
         self.copies.retain(|copy| copy.node != node);
     }
 
+    /// Gives up the writes of a set whose PVCs the user deletes. A successor starts without data.
+    pub(crate) fn on_deleted(&mut self, set: Set) {
+        self.protected.retain(|(claim, _)| !set.claims().contains(claim));
+        self.histories.remove(&set);
+    }
+
     /// Checks that no protected write is gone. The trash does not count, except for data that a restore has replaced.
     pub(crate) fn check_copies(&mut self, copies: Vec<DiskCopy>) -> Result<(), Violation> {
         self.copies = copies;
@@ -177,15 +183,17 @@ impl Oracle {
         let known = std::mem::replace(&mut self.backups, backups);
         for (set, old) in before {
             let mut added = self.backups.iter().filter(|new| known.iter().all(|old| old.id != new.id));
-            let (has_successor, new) =
-                (added.any(|new| new.sets.contains_key(&set)), self.newest_backup(set));
+            let has_successor = added.any(|new| new.sets.contains_key(&set));
+            let new = self.newest_backup(set);
             if new != old && !has_successor {
                 let message = format!("the newest backup of {set:?} had write {old:?}, and now has {new:?}");
                 return Err((Rule::Destroyed, message));
             }
             // A restore may select a backup that has finished since its request.
             let history = self.history(set);
-            history.named.extend(new.filter(|_| has_successor && history.is_restoring));
+            if has_successor && history.is_restoring {
+                history.named.extend(new);
+            }
         }
         Ok(())
     }
@@ -207,7 +215,7 @@ impl Oracle {
             matches!(copy.role, Role::Live | Role::Standby) && available.contains(&copy.node)
         };
         let best = set.claims().iter().map(|claim| self.best(claim, head, is_usable)).min();
-        let required = best.filter(|_| may_fail_over).unwrap_or(head);
+        let required = if may_fail_over { best.unwrap_or(head) } else { head };
         if !self.includes(last, required) && !self.history(set).named.contains(&last) {
             return Err((
                 Rule::PassedOver,

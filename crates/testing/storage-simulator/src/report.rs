@@ -27,6 +27,12 @@ pub(crate) enum Rule {
     Stuck,
     /// A loss cost more than `stead risks` had predicted.
     Optimistic,
+    /// A workload lacked space while its disk had a copy that stead may drop.
+    NoSpace,
+    /// Objects, files or backups have accumulated.
+    Unbounded,
+    /// `stead status` missed a gap in the protection, or reported one that did not exist.
+    WrongStatus,
     /// Code panicked, or a command or request that had to work failed.
     Error,
 }

@@ -13,6 +13,8 @@ pub(crate) const NODES: [&str; 3] = [SERVER, "b", "c"];
 pub(crate) const FIRST_SEED_WITH_DISK_FAULTS: u64 = 200;
 /// The scripts of this seed and the following ones have takeovers instead of backups and restores.
 pub(crate) const FIRST_SEED_WITH_TAKEOVERS: u64 = 1000;
+/// The scripts of this seed and the following ones let the controller choose among copies of several lineages.
+pub(crate) const FIRST_SEED_WITH_CHOICES: u64 = 2000;
 
 /// A StatefulSet with one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +104,7 @@ pub(crate) enum Bug {
     PredictionOverstatesCopy,
     PredictionMissesFenceTimeout,
     TakeoverTrustsItsState,
+    FreeSpaceIsOverstated,
 }
 
 /// A node's name, or a set's name for the node of its volumes.
@@ -123,6 +126,10 @@ pub(crate) enum Event {
     Prune,
     /// Restores a set without naming a backup.
     Restore(Set),
+    /// Runs `stead restore --yes`, and checks the controller's choice.
+    RestoreNewest(Set),
+    /// Deletes a set with its PVCs, and applies it again on this node.
+    Recreate(Set, NodeOrSet),
     Snapshot(Set),
     DeleteSnapshot(Set),
     RollBack(Set),
@@ -166,6 +173,15 @@ pub(crate) enum Event {
     Damage(Set, Role, Harm),
     /// Leaves a machine's disk with less space than a copy of a volume needs.
     LimitSpace(NodeOrSet),
+    /// Leaves a machine's disk with only the host's reserve.
+    FillDisk(NodeOrSet),
+    FreeDisk(NodeOrSet),
+    /// Recreates the StorageClass of [`Set::Db`] without standby copies.
+    WithdrawStandby,
+    /// Deletes all StandbyCopies.
+    DeleteStandby,
+    /// Waits until `stead why` has this text for the first PVC of [`Set::Db`].
+    ExpectWhy(&'static str),
     /// Deletes the files of the only set on a machine, whose pod then starts again.
     Empty(Set),
     /// Runs `stead node off` for the machines without power.
@@ -179,6 +195,8 @@ pub(crate) enum Event {
     LoseServer,
     /// Restores a second cluster from the repository, which then writes and makes a backup.
     Drill,
+    /// Runs `stead protect`, and then visits this many days, evenly spread over a year.
+    ProtectForAYear(u32),
     SaveState,
     /// Runs `stead store restore` with the last saved state.
     RestoreState,
@@ -197,6 +215,9 @@ impl Script {
     /// Returns the script of a seed.
     pub(crate) fn random(seed: u64) -> Self {
         let random = Random::seeded(seed);
+        if seed >= FIRST_SEED_WITH_CHOICES {
+            return Self { seed, events: random_history(&random), ..Self::default() };
+        }
         let mut events = Set::ALL.map(|set| Event::Deploy(set, pick(&random, &NODES))).to_vec();
         let has_takeovers = seed >= FIRST_SEED_WITH_TAKEOVERS;
         if !has_takeovers {
@@ -216,8 +237,28 @@ impl Script {
     }
 }
 
+/// Returns the history of one set, whose operations do not overlap.
+fn random_history(random: &Random) -> Vec<Event> {
+    let set = Set::Queue;
+    let mut events = vec![Event::Deploy(set, pick(random, &NODES))];
+    for _ in 0..8 + random.below(8) {
+        let event = match random.below(12) {
+            0..3 => Event::Snapshot(set),
+            3..5 => Event::BackUp,
+            5 => Event::RollBack(set),
+            6..8 => Event::Move(set, pick(random, &NODES)),
+            8 => Event::Recreate(set, pick(random, &NODES)),
+            _ => Event::RestoreNewest(set),
+        };
+        events.extend([Event::Write(2), event, Event::Settle]);
+    }
+    events.push(Event::RestoreNewest(set));
+    events
+}
+
 fn random_event(random: &Random) -> Event {
-    let (set, place) = (pick(random, &[Set::Db, Set::Db, Set::Queue]), pick(random, &["a", "b", "c", "db"]));
+    let set = pick(random, &[Set::Db, Set::Db, Set::Queue]);
+    let place = pick(random, &["a", "b", "c", "db"]);
     match random.below(32) {
         0..3 => Event::BackUp,
         3..5 => Event::Prune,

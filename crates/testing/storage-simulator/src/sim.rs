@@ -1,7 +1,7 @@
 //! The state that the clusters of a run share, and the run itself.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Once};
 
 use apimachinery::inject::Random;
@@ -32,6 +32,10 @@ pub(crate) struct Sim {
     /// Whether a disk may have changed since the last check.
     pub(crate) is_dirty: AtomicBool,
     pub(crate) is_drilling: AtomicBool,
+    /// Whether the pods have stopped writing.
+    pub(crate) is_idle: AtomicBool,
+    /// Whether the repository has been moved away from its URL.
+    pub(crate) is_repository_offline: AtomicBool,
     oracle: Mutex<Oracle>,
     report: Mutex<Report>,
     failed: CancellationToken,
@@ -46,8 +50,13 @@ impl Sim {
         self.report.lock()
     }
 
+    /// Returns the directory that has the repository's files.
     pub(crate) fn repository(&self) -> PathBuf {
-        self.dir.join("repository")
+        self.dir.join(if self.is_repository_offline.load(Ordering::Relaxed) {
+            "offline"
+        } else {
+            "repository"
+        })
     }
 
     /// Ends the run if a check has failed.
@@ -91,12 +100,15 @@ fn run_in(dir: &Path, script: Script) -> Report {
         fault: Mutex::default(),
         is_dirty: AtomicBool::default(),
         is_drilling: AtomicBool::default(),
+        is_idle: AtomicBool::default(),
+        is_repository_offline: AtomicBool::default(),
         oracle: Mutex::default(),
         report: Mutex::new(Report { is_verbose: script.is_verbose, ..Report::default() }),
         failed: CancellationToken::new(),
     });
     let site = Site::new(&sim, false);
-    let (own, mut operator) = (Arc::clone(&site), Operator::new(Arc::clone(&site)));
+    let own = Arc::clone(&site);
+    let mut operator = Operator::new(Arc::clone(&site));
     let main = async move {
         let result = own.sim.failed.run_until_cancelled(operator.run(&script.events)).await;
         own.sim.require(result.unwrap_or(Ok(())));

@@ -8,10 +8,11 @@ use std::sync::atomic::Ordering;
 
 use anyhow::Result;
 use apiserver::{ApiServer, UserInfo};
-use client::{Clients, Informers};
 use futures::FutureExt;
+use informers::{Clients, Informers};
 use node_storage::FrozenPod;
 use parking_lot::{Mutex, MutexGuard};
+use storage_plan::protection::Usage;
 use store::{Memory, Page, Store};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -80,6 +81,8 @@ pub(crate) struct Site {
     pub(crate) sim: Arc<Sim>,
     /// Whether this is a second cluster, whose writes may be lost.
     pub(crate) is_drill: bool,
+    /// The measurements for the leader's protection, which does nothing without them.
+    pub(crate) usage: watch::Sender<Usage>,
     machines: BTreeMap<&'static str, Mutex<Machine>>,
     server: Mutex<Server>,
 }
@@ -87,7 +90,13 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(sim: &Arc<Sim>, is_drill: bool) -> Arc<Self> {
         let machines = NODES.map(|node| (node, Mutex::default())).into();
-        Arc::new(Self { sim: Arc::clone(sim), is_drill, machines, server: Mutex::default() })
+        Arc::new(Self {
+            sim: Arc::clone(sim),
+            is_drill,
+            usage: watch::Sender::default(),
+            machines,
+            server: Mutex::default(),
+        })
     }
 
     pub(crate) fn machine(&self, node: &str) -> MutexGuard<'_, Machine> {
@@ -130,12 +139,16 @@ impl Site {
     /// Starts stead, unless it runs or the machine does not exist.
     pub(crate) fn boot(self: &Arc<Self>, node: &'static str) {
         let mut machine = self.machine(node);
-        let Some(volumes) = machine.disk.clone().filter(|_| machine.agent.is_none()) else { return };
+        if machine.agent.is_some() {
+            return;
+        }
+        let Some(volumes) = machine.disk.clone() else { return };
         let link = Link { site: Arc::clone(self), process: CancellationToken::new() };
         if node == self.leader() {
             link.spawn(serve(link.clone()));
         }
-        (machine.agent, machine.has_power) = (Some(Agent::start(link, node, volumes)), true);
+        machine.agent = Some(Agent::start(link, node, volumes));
+        machine.has_power = true;
     }
 
     /// Stops stead. The pods keep running.
@@ -180,6 +193,9 @@ impl Site {
 
     /// Lets each pod that is not frozen write to all of its volumes.
     pub(crate) fn write(&self) {
+        if self.sim.is_idle.load(Ordering::Relaxed) {
+            return;
+        }
         for node in NODES {
             for (set, pod) in &mut self.machine(node).pods {
                 if pod.freezes.receiver_count() > 0 {
@@ -243,7 +259,9 @@ async fn lead(term: Link) {
         informers.synced().await;
         term.site.server().cache = Some(Arc::clone(&informers));
     };
-    let (planners, clients, metrics) = (&planner::ALL_PLANNERS, clients(false), Arc::default());
+    let planners = &planner::ALL_PLANNERS;
+    let clients = clients(false);
+    let metrics = Arc::default();
     let planning = controllers::run(
         planners,
         &clients,
@@ -253,5 +271,6 @@ async fn lead(term: Link) {
         &metrics,
         pending(),
     );
-    tokio::join!(biased; publish, planning, storage_controller::run(context, stop));
+    let protection = storage_controller::protection::run(Arc::clone(&context), term.site.usage.subscribe());
+    tokio::join!(biased; publish, planning, storage_controller::run(context, stop), protection);
 }

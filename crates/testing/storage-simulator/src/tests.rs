@@ -1,16 +1,21 @@
 mod bugs;
+mod choices;
 mod damage;
 mod predictions;
 mod scenarios;
+mod standby;
 mod steps;
 mod takeovers;
 mod undo;
+mod year;
 
 use std::ops::Range;
 use std::process::Command;
 
 use crate::report::Report;
-use crate::script::{Event, FIRST_SEED_WITH_DISK_FAULTS, FIRST_SEED_WITH_TAKEOVERS, Script};
+use crate::script::{
+    Event, FIRST_SEED_WITH_CHOICES, FIRST_SEED_WITH_DISK_FAULTS, FIRST_SEED_WITH_TAKEOVERS, Script,
+};
 use crate::sim;
 
 /// Runs a script that must violate no rule.
@@ -67,4 +72,10 @@ fn nightly_random_scripts_with_disk_faults_violate_no_rule() {
 #[ignore = "needs /dev/shm"]
 fn nightly_random_scripts_with_takeovers_violate_no_rule() {
     check_seeds(FIRST_SEED_WITH_TAKEOVERS..FIRST_SEED_WITH_TAKEOVERS + 100);
+}
+
+#[test]
+#[ignore = "needs /dev/shm"]
+fn nightly_random_histories_are_restored_to_an_earlier_state() {
+    check_seeds(FIRST_SEED_WITH_CHOICES..FIRST_SEED_WITH_CHOICES + 100);
 }

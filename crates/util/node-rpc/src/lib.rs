@@ -3,6 +3,7 @@
 //! A frame is a big-endian 32-bit length followed by that many bytes. **Invariant: these bytes never change**, because
 //! nodes of two releases work together.
 
+pub mod files;
 pub mod images;
 pub mod services;
 
@@ -36,7 +37,8 @@ impl Framing {
     pub async fn read(self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
         let length = self.limit(stream.read_u32()).await? as usize;
         self.check(length)?;
-        let (mut frame, mut filled) = (vec![0; length], 0);
+        let mut frame = vec![0; length];
+        let mut filled = 0;
         while filled < length {
             match self.limit(stream.read(&mut frame[filled..])).await? {
                 0 => return Err(ErrorKind::UnexpectedEof.into()),
@@ -76,10 +78,13 @@ impl Framing {
     }
 
     fn check(self, length: usize) -> io::Result<u32> {
-        u32::try_from(length).ok().filter(|_| length <= self.max_bytes).ok_or_else(|| {
-            let message = format!("a message of {length} bytes exceeds the limit of {}", self.max_bytes);
-            io::Error::new(ErrorKind::InvalidData, message)
-        })
+        if length <= self.max_bytes
+            && let Ok(length) = u32::try_from(length)
+        {
+            return Ok(length);
+        }
+        let message = format!("a message of {length} bytes exceeds the limit of {}", self.max_bytes);
+        Err(io::Error::new(ErrorKind::InvalidData, message))
     }
 
     /// Applies the idle timeout to an operation.

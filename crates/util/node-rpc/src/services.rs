@@ -28,14 +28,18 @@ pub const LOG_HISTORY: &str = "log-history";
 pub const REPLACE_VOLUME: &str = "replace-volume";
 /// Receives a PV's name, and checks its replica (`Option<storage_plan::change_tracking::Damage>`).
 pub const REPLICA_CHECK: &str = "replica-check";
+/// Receives the names of a PV and of its snapshot on disk, and responds whether the volume is proven unchanged.
+pub const SNAPSHOT_COMPARISON: &str = "snapshot-comparison";
 /// Reports the node's usage (`usage_sampler`).
 pub const USAGE: &str = "usage";
 /// Receives a PVC's namespace and name, and lists its copies (`storage_plan::copies::StoredCopy`).
 pub const VOLUME_COPIES: &str = "volume-copies";
+/// Reads and writes single files of a volume, and reads those of its copies ([`crate::files::node`]).
+pub const VOLUME_FILES: &str = "volume-files";
 /// Reads and changes a node's copies (`storage_plan::placement::protocol`).
 pub const VOLUME_PLACEMENT: &str = "volume-placement";
 /// Syncs a replica (`volume_sync`). A byte before each frame says whether it is JSON or data.
 pub const VOLUME_TRANSFER: &str = "volume-transfer";
 
 /// The services that carry whole volumes or images.
-pub const BULK: [&str; 5] = [BACKUP_DATA, BACKUP_FOLDER, IMAGE, IMAGE_RESUME, VOLUME_TRANSFER];
+pub const BULK: [&str; 6] = [BACKUP_DATA, BACKUP_FOLDER, IMAGE, IMAGE_RESUME, VOLUME_FILES, VOLUME_TRANSFER];

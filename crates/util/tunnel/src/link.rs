@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use apimachinery::status::Status;
 use bytes::Bytes;
@@ -141,10 +142,12 @@ impl Link {
         let lost = || RemoteError::from(&connection_lost(node));
         let (mut writer, body) = frames::body();
         writer.send_json(Kind::Request, tunnel_request).await.map_err(|error| RemoteError::from(&error))?;
-        let (mut request, session) = (request(body), self.next_session.fetch_add(1, Ordering::Relaxed));
+        let mut request = request(body);
+        let session = self.next_session.fetch_add(1, Ordering::Relaxed);
         request.headers_mut().insert(SESSION_HEADER, session.into());
         let response = self.sender.clone().send_request(request).await.map_err(|_| lost())?;
-        let (mut reader, mut permits) = (Reader::new(response.into_body()), vec![permit]);
+        let mut reader = Reader::new(response.into_body());
+        let mut permits = vec![permit];
         for lane in lanes {
             reader.add_lane(lane.reader);
             writer.add_lane(lane.writer);
@@ -245,6 +248,7 @@ impl NodeStreams for Link {
             Ok(session::connection(
                 self.open_session(&TunnelRequest::PortForward { pod: pod.clone(), port }).await?,
                 CHUNK_SIZE,
+                LINGER_TIMEOUT,
             ))
         })
     }
@@ -254,6 +258,7 @@ impl NodeStreams for Link {
             Ok(session::connection(
                 self.open_session(&TunnelRequest::Dial { address, with_tls }).await?,
                 CHUNK_SIZE,
+                LINGER_TIMEOUT,
             ))
         })
     }
@@ -264,7 +269,9 @@ impl NodeStreams for Link {
                 if node_rpc::services::BULK.contains(&name) { self.open_lanes().await } else { Vec::new() };
             let sessions = lanes.iter().map(|lane| lane.canceller.session).collect();
             let request = TunnelRequest::Service { name: name.to_owned(), lanes: sessions };
-            Ok(session::connection(self.open_with_lanes(&request, lanes).await?, BULK_CHUNK_SIZE))
+            let session = self.open_with_lanes(&request, lanes).await?;
+            // A service answers each request, so a caller that leaves wants the work to stop.
+            Ok(session::connection(session, BULK_CHUNK_SIZE, Duration::ZERO))
         })
     }
 }

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use apimachinery::status::Status;
 use futures::FutureExt;
@@ -38,9 +39,9 @@ impl AsyncRead for PipeEnd {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.pipe).poll_read(cx, buffer))?;
         let is_eof = buffer.filled().len() == before && buffer.remaining() > 0;
-        match self.failure.get().filter(|_| is_eof) {
-            Some(failure) => Poll::Ready(Err(failure.clone().into())),
-            None => Poll::Ready(Ok(())),
+        match self.failure.get() {
+            Some(failure) if is_eof => Poll::Ready(Err(failure.clone().into())),
+            _ => Poll::Ready(Ok(())),
         }
     }
 }
@@ -60,7 +61,9 @@ impl AsyncWrite for PipeEnd {
 }
 
 /// Wraps a session as a connection to a target that the node can reach.
-pub(crate) fn connection(session: Session, chunk_size: usize) -> PodConnection {
+///
+/// The session is cancelled `linger` after the connection is dropped. A cancellation can overtake the last input.
+pub(crate) fn connection(session: Session, chunk_size: usize, linger: Duration) -> PodConnection {
     let Session { reader, writer, node, permits, canceller, .. } = session;
     let disconnected = CancellationToken::new();
     let (pipe, inner) = tokio::io::duplex(2 * chunk_size);
@@ -72,10 +75,11 @@ pub(crate) fn connection(session: Session, chunk_size: usize) -> PodConnection {
     tokio::spawn(async move {
         let _permits = permits;
         let mut outputs = Outputs { output: Some(output), errors: None };
+        let abandoned = disconnected.cancelled().then(|()| tokio::time::sleep(linger));
         let outcome = tokio::select! {
             biased;
             outcome = outputs.relay(reader) => outcome,
-            () = disconnected.cancelled() => return canceller.cancel(),
+            () = abandoned => return canceller.cancel(),
         };
         if let Err(remote_error) = outcome {
             let _ = failure.set(remote_error.unwrap_or_else(|| RemoteError::from(&connection_lost(&node))));

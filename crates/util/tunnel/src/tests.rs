@@ -30,24 +30,31 @@ use crate::node_streams::{
 /// A timeout that only a hanging test reaches.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A fake node that counts its open log and exec sessions.
 #[derive(Clone)]
-struct FakeNode(Arc<watch::Sender<usize>>);
+struct FakeNode {
+    /// The number of open sessions.
+    sessions: Arc<watch::Sender<usize>>,
+    /// The input of the last forwarded connection that has ended.
+    forwarded: Arc<watch::Sender<Vec<u8>>>,
+}
 
 struct SessionGuard(Arc<watch::Sender<usize>>);
 
 impl FakeNode {
     fn new() -> Self {
-        Self(Arc::new(watch::Sender::new(0)))
+        Self {
+            sessions: Arc::new(watch::Sender::new(0)),
+            forwarded: Arc::new(watch::Sender::new(Vec::new())),
+        }
     }
 
     fn start_session(&self) -> SessionGuard {
-        self.0.send_modify(|count| *count += 1);
-        SessionGuard(Arc::clone(&self.0))
+        self.sessions.send_modify(|count| *count += 1);
+        SessionGuard(Arc::clone(&self.sessions))
     }
 
     async fn wait_until_idle(&self) {
-        let mut count = self.0.subscribe();
+        let mut count = self.sessions.subscribe();
         timeout(TIMEOUT, count.wait_for(|count| *count == 0)).await.expect("an end").expect("a count");
     }
 
@@ -74,7 +81,8 @@ impl NodeStreams for FakeNode {
                 return Err(Status::bad_request("container \"gone\" has written no log"));
             }
             if options.follow {
-                let (guard, chunk) = (self.start_session(), Bytes::from(vec![b'x'; 16 << 10]));
+                let guard = self.start_session();
+                let chunk = Bytes::from(vec![b'x'; 16 << 10]);
                 return Ok(stream::repeat_with(move || {
                     let _ = &guard;
                     Ok(chunk.clone())
@@ -95,8 +103,9 @@ impl NodeStreams for FakeNode {
             if options.command != ["cat"] {
                 return Err(Status::bad_request("exec: no such file"));
             }
-            let (guard, (stdin, mut input), (mut output, stdout)) =
-                (self.start_session(), tokio::io::duplex(64), tokio::io::duplex(64));
+            let guard = self.start_session();
+            let (stdin, mut input) = tokio::io::duplex(64);
+            let (mut output, stdout) = tokio::io::duplex(64);
             let (resize, mut sizes) = mpsc::channel::<node_streams::TerminalSize>(1);
             let (mut errors, stderr) = tokio::io::duplex(64);
             let copied = tokio::spawn(async move {
@@ -157,9 +166,11 @@ impl NodeStreams for FakeNode {
             }
             let (local, mut remote) = tokio::io::duplex(1024);
             let guard = self.start_session();
+            let forwarded = Arc::clone(&self.forwarded);
             tokio::spawn(async move {
                 let mut all = Vec::new();
                 let _ = remote.read_to_end(&mut all).await;
+                forwarded.send_replace(all.clone());
                 let _ = remote.write_all(&all).await;
                 drop(guard);
             });
@@ -173,9 +184,11 @@ impl NodeStreams for FakeNode {
             if name != BACKUP_DATA {
                 return Err(io::ErrorKind::Unsupported.into());
             }
-            let ((local, mut remote), guard) = (tokio::io::duplex(256 << 10), self.start_session());
+            let (local, mut remote) = tokio::io::duplex(256 << 10);
+            let guard = self.start_session();
             tokio::spawn(async move {
-                let (_guard, mut all) = (guard, Vec::new());
+                let _guard = guard;
+                let mut all = Vec::new();
                 remote.read_to_end(&mut all).await?;
                 remote.write_all(&all).await
             });
@@ -256,7 +269,8 @@ impl Server {
         let (connected, accepted) = tokio::join!(connecting, listener.accept());
         let node = self.node.handler();
         self.tasks.push(tokio::spawn(serve(TokioIo::new(connected.expect("a connection")), node)));
-        let (tunnels, (stream, _)) = (Arc::clone(&self.tunnels), accepted.expect("a connection"));
+        let tunnels = Arc::clone(&self.tunnels);
+        let (stream, _) = accepted.expect("a connection");
         self.tasks.push(tokio::spawn(async move { tunnels.run("b", TokioIo::new(stream)).await }));
         let is_new = || {
             let current = self.tunnels.find("b");
@@ -288,7 +302,8 @@ async fn exec_relays_streams_resize_and_exit_code() {
     let server = Server::new().await;
     let options = ExecOptions { command: vec!["cat".to_owned()], ..ExecOptions::default() };
     let session = server.link().exec(&container("db"), options).await.expect("a command");
-    let (mut stdin, mut stdout) = (session.stdin.expect("an input"), session.stdout.expect("an output"));
+    let mut stdin = session.stdin.expect("an input");
+    let mut stdout = session.stdout.expect("an output");
     let size = node_streams::TerminalSize { width: 80, height: 24 };
     session.resize.expect("a terminal").send(size).await.expect("a listener");
     let sent = "a line\n".repeat(100_000);
@@ -296,7 +311,8 @@ async fn exec_relays_streams_resize_and_exit_code() {
         stdin.write_all(sent.as_bytes()).await.expect("a reader");
         drop(stdin);
     };
-    let (mut text, mut sizes) = (String::new(), String::new());
+    let mut text = String::new();
+    let mut sizes = String::new();
     let reading = stdout.read_to_string(&mut text);
     let (exit, (), _) = tokio::join!(session.exit, writing, reading);
     session.stderr.expect("errors").read_to_string(&mut sizes).await.expect("an end");
@@ -344,6 +360,7 @@ async fn last_bytes_arrive_after_client_disconnects() {
     pod.write_all(&[b'x'; 1000]).await.expect("a pod that reads");
     drop((session, pod));
     server.node.wait_until_idle().await;
+    assert_eq!(*server.node.forwarded.borrow(), [b'x'; 1000]);
 }
 
 #[tokio::test]
@@ -422,7 +439,8 @@ async fn node_reports_only_its_own_usage() {
 #[tokio::test(start_paused = true)]
 async fn dead_peer_is_detected_within_seconds() {
     let (server, _vanished) = tokio::io::duplex(1 << 20);
-    let (tunnels, started) = (Tunnels::default(), Instant::now());
+    let tunnels = Tunnels::default();
+    let started = Instant::now();
     tunnels.run("b", TokioIo::new(server)).await.expect_err("nobody answers");
     assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert!(tunnels.find("b").is_none());
@@ -458,7 +476,8 @@ async fn unknown_service_is_reported_as_unsupported() {
 /// Returns the ends of a connection with unlimited bandwidth.
 fn distant_pair(round_trip: Duration) -> [DuplexStream; 2] {
     let [(near, a), (far, b)] = [(); 2].map(|()| tokio::io::duplex(1 << 20));
-    let ((from_a, to_a), (from_b, to_b)) = (tokio::io::split(a), tokio::io::split(b));
+    let (from_a, to_a) = tokio::io::split(a);
+    let (from_b, to_b) = tokio::io::split(b);
     for (from, mut to) in [(from_a, to_b), (from_b, to_a)] {
         let (sender, mut in_flight) = futures::channel::mpsc::unbounded();
         let chunks = tokio_util::io::ReaderStream::with_capacity(from, 64 << 10);
@@ -476,8 +495,11 @@ fn distant_pair(round_trip: Duration) -> [DuplexStream; 2] {
 
 #[tokio::test(start_paused = true)]
 async fn bulk_service_sends_megabytes_per_round_trip_in_both_directions() {
-    let (round_trip, node, tunnels) = (Duration::from_millis(20), FakeNode::new(), Arc::<Tunnels>::default());
-    let ([near, far], server) = (distant_pair(round_trip), Arc::clone(&tunnels));
+    let round_trip = Duration::from_millis(20);
+    let node = FakeNode::new();
+    let tunnels = Arc::<Tunnels>::default();
+    let [near, far] = distant_pair(round_trip);
+    let server = Arc::clone(&tunnels);
     tokio::spawn(serve(TokioIo::new(far), node.handler()));
     tokio::spawn(async move { server.run("b", TokioIo::new(near)).await });
     while tunnels.find("b").is_none() {
@@ -488,7 +510,8 @@ async fn bulk_service_sends_megabytes_per_round_trip_in_both_directions() {
     let sent = Vec::from_iter(0..251_u8).repeat((32 << 20) / 251);
     for is_abandoned in [true, false] {
         let mut stream = link.open_service(BACKUP_DATA).await.expect("a stream");
-        let (start, mut received) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut received = Vec::new();
         stream.write_all(&sent).await.expect("a reader");
         stream.shutdown().await.expect("an end");
         if !is_abandoned {

@@ -14,7 +14,10 @@ const CLAIM: plan_core::KindName = ("v1", "PersistentVolumeClaim");
 impl AdmissionChain {
     /// Returns the warnings for a new workload, or for a change to its spec.
     pub(crate) async fn data_warnings(&self, kind: &Kind, new: &Value, old: Option<&Value>) -> Vec<String> {
-        let Some(reference) = WorkloadRef::new(kind.kind, new.name()).filter(|_| kind.group == "apps") else {
+        if kind.group != "apps" {
+            return Vec::new();
+        }
+        let Some(reference) = WorkloadRef::new(kind.kind, new.name()) else {
             return Vec::new();
         };
         if !new["spec"]["template"]["spec"]["volumes"].is_array()
@@ -22,7 +25,7 @@ impl AdmissionChain {
         {
             return Vec::new();
         }
-        let object = Object::read(("apps/v1", reference.kind()), new);
+        let object = Object::read(("apps/v1", kind.kind), new);
         let workload = match &object {
             Ok(Object::StatefulSet(set)) => Workload::StatefulSet(set),
             Ok(Object::Deployment(deployment)) => Workload::Deployment(deployment),

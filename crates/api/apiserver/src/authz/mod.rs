@@ -60,8 +60,11 @@ impl Authorizer {
     ///
     /// 403 if denied.
     pub(crate) async fn authorize_request(&self, user: &UserInfo, info: &RequestInfo) -> Result<(), Status> {
-        let mut decision = self.decide(user, &info.attributes()).await?;
-        if let Some(narrower) = info.fine_grained_attributes().filter(|_| !decision.allowed) {
+        let required = info.required_attributes();
+        let mut decision = self.decide(user, &required).await?;
+        if !decision.allowed
+            && let Some(narrower) = info.fine_grained_attributes()
+        {
             let narrower = self.decide(user, &narrower).await?;
             if narrower.allowed {
                 decision = narrower;
@@ -70,7 +73,7 @@ impl Authorizer {
         if let Some(record) = audit::current() {
             record.set_decision(&decision);
         }
-        if decision.allowed { Ok(()) } else { Err(forbidden(user, &info.attributes(), &decision.reason)) }
+        if decision.allowed { Ok(()) } else { Err(forbidden(user, &required, &decision.reason)) }
     }
 
     /// Requires the `create` permission for a PUT or PATCH that creates a missing object.
@@ -180,7 +183,8 @@ impl Authorizer {
         if !is_receiver || new["spec"] == old["spec"] {
             return Ok(());
         }
-        let (namespace, name) = (&target.namespace, new["spec"]["secretName"].as_str().unwrap_or_default());
+        let namespace = &target.namespace;
+        let name = new["spec"]["secretName"].as_str().unwrap_or_default();
         let get = Attributes { verb: "get", resource: "secrets", namespace, name, ..Attributes::default() };
         if self.decide(user, &get).await?.allowed {
             return Ok(());
@@ -242,7 +246,8 @@ fn create_attributes(target: &Target) -> Attributes<'_> {
 }
 
 fn forbidden(user: &UserInfo, attributes: &Attributes<'_>, reason: &str) -> Status {
-    let (username, verb) = (&user.name, attributes.verb);
+    let username = &user.name;
+    let verb = attributes.verb;
     let mut detail = if let Some(path) = attributes.path {
         format!("User {username:?} cannot {verb} path {path:?}")
     } else {

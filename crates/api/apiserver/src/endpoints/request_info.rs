@@ -55,7 +55,9 @@ impl RequestInfo {
             }
         }
         let segment = |index: usize| rest.get(index).map(|segment| (*segment).to_owned()).unwrap_or_default();
-        (info.resource, info.name, info.subresource) = (segment(0), segment(1), segment(2));
+        info.resource = segment(0);
+        info.name = segment(1);
+        info.subresource = segment(2);
         info.node_subresource = match rest {
             ["nodes", _, "proxy", "stats", ..] if group.is_empty() => "stats",
             ["nodes", _, "proxy", "metrics", ..] if group.is_empty() => "metrics",
@@ -88,6 +90,21 @@ impl RequestInfo {
     pub(crate) fn fine_grained_attributes(&self) -> Option<Attributes<'_>> {
         let is_reading = !self.node_subresource.is_empty() && self.verb == "get";
         is_reading.then(|| Attributes { subresource: self.node_subresource, ..self.attributes() })
+    }
+
+    /// Returns the permission that the request needs. A permission for named pods does not reach all volumes.
+    pub(crate) fn required_attributes(&self) -> Attributes<'_> {
+        if self.group == registry::STEAD_GROUP && self.resource == node_rpc::files::RESOURCE {
+            let namespace = &self.namespace;
+            return Attributes {
+                verb: "create",
+                resource: "pods",
+                subresource: "exec",
+                namespace,
+                ..Attributes::default()
+            };
+        }
+        self.attributes()
     }
 
     pub(crate) fn attributes(&self) -> Attributes<'_> {

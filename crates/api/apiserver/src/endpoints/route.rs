@@ -19,6 +19,8 @@ pub(crate) enum Route {
     Images,
     /// The imported images of a namespace, or of the cluster if that is empty.
     ImportedImages(String),
+    /// The files of a PVC, by its namespace and name.
+    VolumeFiles(String, String),
     /// `/tunnel`: the endpoint for node tunnels.
     Tunnel,
     /// `/servers`: join requests from other servers. `/servers/TASK`: operations on the whole control plane.
@@ -123,6 +125,9 @@ pub(crate) fn parse(path: &str, kinds: &Catalogue) -> Result<Route, Status> {
 
 fn unstored_resource(segments: &[&str]) -> Option<Route> {
     let (namespace, plural) = match segments.strip_prefix(&["apis", registry::STEAD_GROUP, "v1"])? {
+        ["namespaces", namespace, node_rpc::files::RESOURCE, claim] => {
+            return Some(Route::VolumeFiles((*namespace).to_owned(), (*claim).to_owned()));
+        }
         ["namespaces", namespace, plural] => (*namespace, *plural),
         [plural] => ("", *plural),
         _ => return None,

@@ -1,5 +1,5 @@
 //! `GET /images?node=&image=&namespace=&pod=&offset=`: relays an imported image from `node` to the node that runs the
-//! pod, or that receives its volumes. The image of a namespace has that namespace's scope before its name.
+//! pod, to one that receives its volumes, or to a server. The image of a namespace has its scope before its name.
 
 use std::io;
 
@@ -34,11 +34,12 @@ pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiRespon
     } else {
         pod.is_some() && scope == super::imported_images::scope_of(api, &namespace).await?
     };
-    let is_allowed = match pod.filter(|pod| is_in_scope && uses_image(pod, reference)).zip(requester) {
-        Some((pod, node)) => {
-            pod["spec"]["nodeName"] == node || receives_volume(api, &node, &namespace, &pod).await?
-        }
-        None => false,
+    let is_allowed = match (requester, pod.filter(|pod| is_in_scope && uses_image(pod, reference))) {
+        (None, _) => false,
+        (Some(node), Some(pod)) if pod["spec"]["nodeName"] == node => true,
+        (Some(node), _) if super::imported_images::is_server(api, &node).await? => true,
+        (Some(node), Some(pod)) => receives_volume(api, &node, &namespace, &pod).await?,
+        (Some(_), None) => false,
     };
     if !is_allowed {
         return Err(Status::new(403, "Forbidden", "a node may copy only the images of its own pods"));

@@ -73,6 +73,12 @@ pub(super) async fn scope_of(api: &ApiServer, namespace: &str) -> Result<String,
     Ok(images::scope(namespace, found.ok_or_else(|| Status::not_found("namespaces", namespace))?.uid()))
 }
 
+/// Returns whether the named node is a server, which is trusted with all images.
+pub(super) async fn is_server(api: &ApiServer, node: &str) -> Result<bool, Status> {
+    let found = api.reader().find(&format!("/core/nodes/{node}")).await?;
+    Ok(found.is_some_and(|node| node.annotation(SERVER).is_some()))
+}
+
 fn member(node: &Arc<Value>) -> Member {
     let annotation = |key: &str| node["metadata"]["annotations"][key].as_str();
     Member {
@@ -106,7 +112,8 @@ async fn ask(api: &ApiServer, node: &str, request: &images::Request) -> io::Resu
 /// Sends a request to the nodes concurrently. Each failure becomes a warning.
 async fn ask_all(api: &ApiServer, members: &[Member], request: &images::Request) -> Outcome {
     let requests: Vec<_> = members.iter().map(|member| ask(api, &member.name, request)).collect();
-    let (responses, mut total) = (join_all(requests).await, Outcome::default());
+    let responses = join_all(requests).await;
+    let mut total = Outcome::default();
     for (member, response) in members.iter().zip(responses) {
         match response {
             Ok(outcome) => merge(&mut total, &member.name, outcome),

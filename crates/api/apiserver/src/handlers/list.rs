@@ -16,7 +16,7 @@ use crate::endpoints::route::Target;
 use crate::endpoints::table::ListMeta;
 use crate::objects::codec::Stored;
 use crate::objects::selection::Selection;
-use crate::objects::storage;
+use crate::objects::{finished_snapshots, storage};
 
 /// The minimum number of objects read per batch when a selector filters a page.
 const SCAN_BATCH_SIZE: usize = 500;
@@ -36,7 +36,10 @@ pub(crate) async fn list(api: &ApiServer, request: &Request, target: &Target) ->
         options.read_point =
             deletion_wait::take_read_point(request, target, &selection).unwrap_or(options.read_point);
     }
-    let (items, meta) = select(api, &options, target, &selection).await?;
+    let (mut items, meta) = select(api, &options, target, &selection).await?;
+    if request.query.flag("omitFinished") {
+        finished_snapshots::omit(target.kind, &mut items);
+    }
     Ok(respond::json_bytes(StatusCode::OK, renderer.list(&items, &meta)?))
 }
 

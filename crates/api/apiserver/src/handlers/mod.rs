@@ -29,6 +29,7 @@ pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod tunnel;
 pub(crate) mod update;
+pub(crate) mod volume_files;
 pub(crate) mod watch;
 
 use apimachinery::schema::Schema;

@@ -13,7 +13,7 @@ use apimachinery::status::Status;
 use futures::StreamExt;
 use http::{Method, StatusCode};
 use plan_core::Object;
-use plan_core::fencing::AUTO_FAILOVER;
+use plan_core::fencing::{AUTO_FAILOVER, AUTO_FAILOVER_DEPLOYMENTS};
 use plan_core::nodes::{
     CONTROL_PLANE, ETCD_LAGGING, JOINED, LEADER, LEADER_ROLE, SERVER, SILENT, VOTER, WITNESS, WITNESS_ROLE,
 };
@@ -163,7 +163,9 @@ impl ApiServer {
             }
             Ok(new)
         };
-        let (target, author, warnings) = (node_target(name), &Author::Server, &mut Vec::new());
+        let target = node_target(name);
+        let author = &Author::Server;
+        let warnings = &mut Vec::new();
         let update = Update { target: &target, scope: UpdateScope::Main, dry_run: false, author, warnings };
         self.writer().update(update, change).await.map(drop)
     }
@@ -174,6 +176,7 @@ impl ApiServer {
     ///
     /// Fails on a store error.
     pub async fn enable_auto_failover(&self, witness: &str) -> Result<(), Status> {
+        self.annotate_node(witness, AUTO_FAILOVER_DEPLOYMENTS, Some("true")).await?;
         self.annotate_node(witness, AUTO_FAILOVER, Some("true")).await
     }
 
@@ -278,7 +281,9 @@ impl ApiServer {
             change(&mut new["metadata"]);
             Ok(new)
         };
-        let (target, author, warnings) = (node_target(name), &Author::Server, &mut Vec::new());
+        let target = node_target(name);
+        let author = &Author::Server;
+        let warnings = &mut Vec::new();
         let update = Update { target: &target, scope: UpdateScope::Main, dry_run: false, author, warnings };
         match self.writer().update(update, change).await {
             Err(status) if status.reason != "NotFound" => Err(status),

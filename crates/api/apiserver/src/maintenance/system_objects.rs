@@ -103,7 +103,8 @@ impl ApiServer {
             }
             Ok(new)
         };
-        let (author, warnings) = (&system_author(), &mut Vec::new());
+        let author = &system_author();
+        let warnings = &mut Vec::new();
         self.writer()
             .update(
                 Update { target: &target, scope: UpdateScope::Status, dry_run: false, author, warnings },
@@ -192,8 +193,23 @@ impl ApiServer {
         object: Value,
         change: impl Fn(&Value) -> Value + Send + Sync,
     ) -> Result<(), Status> {
+        match self.try_upsert_system_object(object.clone(), &change).await {
+            // Another request has created it since the read.
+            Err(status) if status.reason == "AlreadyExists" => {
+                self.try_upsert_system_object(object, &change).await
+            }
+            result => result,
+        }
+    }
+
+    async fn try_upsert_system_object(
+        &self,
+        object: Value,
+        change: &(dyn Fn(&Value) -> Value + Send + Sync),
+    ) -> Result<(), Status> {
         let target = target_for_object(&object)?;
-        let (author, warnings) = (&system_author(), &mut Vec::new());
+        let author = &system_author();
+        let warnings = &mut Vec::new();
         if let Some(stored) = self.read_optional(&target).await? {
             let old = codec::decode(&stored)?;
             if registry::bootstrap::can_update_in_place(&old, &object) {
@@ -236,6 +252,7 @@ pub(super) fn target_for_object(object: &Value) -> Result<Target, Status> {
     let string_field = |field: &str| object[field].as_str().unwrap_or_default();
     let kind = registry::by_gvk(string_field("apiVersion"), string_field("kind"))
         .ok_or_else(|| Status::internal(format!("no kind for the object {object}")))?;
-    let (namespace, name) = (object.namespace().to_owned(), object.name().to_owned());
+    let namespace = object.namespace().to_owned();
+    let name = object.name().to_owned();
     Ok(Target { kind, namespace, name, subresource: None })
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod codec;
+pub(crate) mod finished_snapshots;
 pub(crate) mod identifiers;
 pub(crate) mod index_cache;
 pub(crate) mod object_cache;

@@ -86,7 +86,8 @@ pub(super) async fn serve(
     let channel = |number| Channel { number, encoding, queue: queue.clone() };
     let end = CancellationToken::new();
     let ended = end.clone();
-    let (to_stdout, to_stderr) = (channel(STDOUT), channel(STDERR));
+    let to_stdout = channel(STDOUT);
+    let to_stderr = channel(STDERR);
     let output = tokio::spawn(async move {
         tokio::join!(copy_output(stdout, to_stdout, &ended), copy_output(stderr, to_stderr, &ended));
     });
@@ -157,7 +158,12 @@ pub(super) async fn next_message(
         match stream.next().await? {
             Ok(Message::Binary(data)) => return Some(data),
             Ok(Message::Text(text)) => return Some(text.into()),
-            Ok(Message::Close(_)) | Err(Error::ConnectionClosed | Error::AlreadyClosed) => return None,
+            Ok(Message::Close(_)) => {
+                // The next read sends the reply, without which Java clients report a failure.
+                let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.next()).await;
+                return None;
+            }
+            Err(Error::ConnectionClosed | Error::AlreadyClosed) => return None,
             Ok(_) => {}
             Err(error) => {
                 tracing::debug!(%error, "cannot read from a WebSocket");

@@ -1,6 +1,7 @@
 //! The audit log.
 
 mod admission;
+mod volume_files;
 
 use apiserver::audit::{AuditLog, Destination, Rotation};
 use bytes::Bytes;
@@ -97,7 +98,8 @@ async fn create_token(api: &Harness, spec: &Value) -> String {
 #[tokio::test]
 async fn default_policy_records_writes_exec_and_secret_reads_of_people() {
     let server = Server::start().await;
-    let (mut audit, admin) = (Audit::start(&server.harness), server.client(|_| {}).await);
+    let mut audit = Audit::start(&server.harness);
+    let admin = server.client(|_| {}).await;
     let person = token_client(&server, &create_token(&server.harness, &json!({})).await).await;
     bound_pod(&server.harness, "p").await;
     let bound = json!({"boundObjectRef": {"apiVersion": "v1", "kind": "Pod", "name": "p"}});
@@ -121,7 +123,8 @@ async fn default_policy_records_writes_exec_and_secret_reads_of_people() {
 
     send(&person, "GET", SECRETS, &Value::Null).await;
     send(&pod, "POST", SECRETS, &Value::Null).await;
-    let (pods, params) = (Api::<Pod>::default_namespaced(admin), AttachParams::default().stdin(true));
+    let pods = Api::<Pod>::default_namespaced(admin);
+    let params = AttachParams::default().stdin(true);
     let session = pods.exec("p", ["cat"], &params).await.unwrap();
     let expected = [
         "ResponseComplete list secrets 403",
@@ -137,7 +140,8 @@ async fn default_policy_records_writes_exec_and_secret_reads_of_people() {
 #[tokio::test]
 async fn clients_without_credentials_cannot_flood_the_default_log() {
     let server = Server::start().await;
-    let (mut audit, stranger) = (Audit::start(&server.harness), token_client(&server, PASSWORD).await);
+    let mut audit = Audit::start(&server.harness);
+    let stranger = token_client(&server, PASSWORD).await;
     for _ in 0..10 {
         send(&stranger, "GET", &format!("{SECRETS}?{}", "a".repeat(30_000)), &Value::Null).await;
     }
@@ -156,7 +160,8 @@ async fn policy_selects_levels_stages_and_managed_fields() {
     let api = Harness::start().await;
     let policy = "omitManagedFields: true, rules: [{level: Request, verbs: [patch], omitStages: [RequestReceived]}, \
         {level: RequestResponse, verbs: [get], omitManagedFields: false}, {level: RequestResponse}]";
-    let (mut audit, path) = (Audit::with_policy(&api, policy).await, format!("{CONFIG_MAPS}/a"));
+    let mut audit = Audit::with_policy(&api, policy).await;
+    let path = format!("{CONFIG_MAPS}/a");
     let mut created = api.post(CONFIG_MAPS, &config_map("a")).await.expect(201);
     assert_eq!(audit.last().await["requestObject"]["data"], created["data"]);
     api.get(&path).await;
@@ -210,7 +215,8 @@ async fn impersonation_denials_and_cancelled_requests_are_recorded() {
 #[tokio::test]
 async fn secrets_and_tokens_are_never_recorded() {
     let api = Harness::start().await;
-    let (mut audit, path) = (Audit::with_policy(&api, EVERYTHING).await, format!("{SECRETS}/s"));
+    let mut audit = Audit::with_policy(&api, EVERYTHING).await;
+    let path = format!("{SECRETS}/s");
     let secret = json!({"apiVersion": "v1", "kind": "Secret", "stringData": {"a": PASSWORD},
         "metadata": {"name": "s", "annotations": {"copy": PASSWORD}}});
     api.post(SECRETS, &secret).await.expect(201);

@@ -1,5 +1,8 @@
 //! Tests of defaulting, preserved fields and validation in create, update, patch and scale.
 
+use std::pin::pin;
+use std::sync::Arc;
+
 use apimachinery::inject::Random;
 use apiserver::UserInfo;
 use bytes::Bytes;
@@ -123,7 +126,8 @@ async fn names_can_be_generated() {
     assert!(name.starts_with("a-") && name.len() == 7, "{name}");
     let namespace = json!({"metadata": {"generateName": "n-"}});
     let namespace = api.post("/api/v1/namespaces", &namespace).await.expect(201);
-    let (name, label) = (&namespace["metadata"]["name"], "kubernetes.io/metadata.name");
+    let name = &namespace["metadata"]["name"];
+    let label = "kubernetes.io/metadata.name";
     assert_eq!(namespace["metadata"]["labels"][label], *name);
     // The name label cannot be removed.
     let status = format!("/api/v1/namespaces/{}/status", name.as_str().expect("a name"));
@@ -191,8 +195,8 @@ async fn dry_run_returns_result_without_persisting() {
 #[tokio::test]
 async fn invalid_write_options_are_rejected() {
     let api = Harness::start().await;
-    let (collection, object_path) =
-        (format!("{CONFIG_MAPS}?dryRun=Some"), format!("{CONFIG_MAPS}/a?dryRun=Some"));
+    let collection = format!("{CONFIG_MAPS}?dryRun=Some");
+    let object_path = format!("{CONFIG_MAPS}/a?dryRun=Some");
     for (reply, kind) in [
         (api.post(&collection, &config_map("a")).await, "CreateOptions"),
         (api.put(&object_path, &config_map("a")).await, "UpdateOptions"),
@@ -274,6 +278,27 @@ async fn root_ca_is_published_and_updated() {
             map["metadata"]["annotations"]["kubernetes.io/description"].as_str().expect("a description");
         assert!(description.starts_with("Contains a CA bundle"), "{description}");
     }
+}
+
+#[tokio::test]
+async fn concurrent_requests_can_create_the_same_system_object() {
+    let memory = Arc::new(store::Memory::new());
+    let movable = Arc::new(store::Movable::new(Arc::clone(&memory) as _));
+    let api = server(Arc::clone(&movable) as _, "10.43.0.0/16", Random::seeded(1)).await;
+    let api = Harness { api, store: memory };
+    let mut first = pin!(api.api.create_standby_class());
+    let mut second = pin!(api.api.create_standby_class());
+    // A migration holds back writes, so both requests find that the class is missing.
+    let migration = movable.relocate(async |same| {
+        assert!(futures::poll!(&mut first).is_pending());
+        assert!(futures::poll!(&mut second).is_pending());
+        Ok::<_, ()>(same)
+    });
+    migration.await.expect("migrated");
+    let (first, second) = tokio::join!(first, second);
+    first.expect("the first request succeeds");
+    second.expect("the second request succeeds");
+    api.get("/apis/storage.k8s.io/v1/storageclasses/standby").await.expect(200);
 }
 
 #[tokio::test]

@@ -27,6 +27,8 @@ pub struct Options {
     pub basic_auth: Option<BasicAuth>,
     /// Whether port 443 is closed.
     pub is_http_only: bool,
+    /// Whether port 80 only redirects, because the Ingress names only the other entry point.
+    pub is_https_only: bool,
     /// Whether HTTP redirects to HTTPS. By default, that depends on the host's certificate.
     pub https_redirect: Option<bool>,
     /// The scheme of the backends' URLs.
@@ -35,8 +37,10 @@ pub struct Options {
     pub redirect: Option<Redirect>,
     /// The path to which `/` redirects, as the replacement of a regular expression.
     pub app_root: Option<String>,
-    /// Whether paths that are not `Exact` are regular expressions.
+    /// Whether paths that are not `Exact` are regular expressions, unless [`Options::is_pattern`] excepts them.
     pub has_path_patterns: bool,
+    /// Whether an annotation asks for that, and it does not just follow from a rewrite.
+    uses_regex: bool,
     /// The path for the backend, as the replacement of a regular expression.
     pub rewrite_target: Option<String>,
     /// Whether the Ingress should get only a part of another one's requests, under that one's restrictions.
@@ -73,7 +77,9 @@ enum Untranslated {
 impl Options {
     /// Reads the annotations of an Ingress.
     pub fn of(ingress: &Value) -> Self {
-        let (mut options, mut auth, mut auth_key) = (Self::default(), BasicAuth::default(), None);
+        let mut options = Self::default();
+        let mut auth = BasicAuth::default();
+        let mut auth_key = None;
         for (key, value) in ingress.meta_map("annotations").into_iter().flatten() {
             let value = text(value).trim();
             let Some(meaning) = meaning(key, value) else { continue };
@@ -148,7 +154,10 @@ impl Options {
             Meaning::AppRoot if value.starts_with('/') && is_url_text(value) => {
                 self.app_root = Some(value.into());
             }
-            Meaning::UseRegex => self.has_path_patterns |= flag()?,
+            Meaning::UseRegex => {
+                self.uses_regex = flag()?;
+                self.has_path_patterns |= self.uses_regex;
+            }
             Meaning::RewriteTarget => {
                 self.has_path_patterns = true;
                 self.rewrite_target = Some(rewrite_target(value).ok_or(Untranslated::Other)?);
@@ -170,8 +179,14 @@ impl Options {
         let has = |names: [&str; 2]| value.split(',').any(|name| names.contains(&name.trim()));
         match (has(["web", "http"]), has(["websecure", "https"])) {
             (true, true) => {}
-            (true, false) => (self.is_http_only, self.https_redirect) = (true, Some(false)),
-            (false, true) => self.https_redirect = Some(true),
+            (true, false) => {
+                self.is_http_only = true;
+                self.https_redirect = Some(false);
+            }
+            (false, true) => {
+                self.is_https_only = true;
+                self.https_redirect = Some(true);
+            }
             (false, false) if value.is_empty() => {}
             (false, false) => {
                 return Err(unsupported(value, "the entry points are \"web\" and \"websecure\""));
@@ -188,6 +203,25 @@ impl Options {
             self.denials
                 .push(format!("the path {} is not a regular expression that stead supports", quoted(path)));
         }
+    }
+
+    /// Returns the rewrite of a path. Like ingress-nginx, it skips a target that equals the path, which would otherwise
+    /// send every request below that path to the same address.
+    pub fn rewrite_of(&self, path: &str) -> Option<&str> {
+        self.rewrite_target.as_deref().filter(|target| *target != path)
+    }
+
+    /// Returns whether a path that is not `Exact` is a regular expression.
+    pub fn is_pattern(&self, path: &str) -> bool {
+        self.has_path_patterns && (self.uses_regex || self.rewrite_target.as_deref() != Some(path))
+    }
+
+    /// Returns whether both admit the same clients.
+    pub fn has_same_restriction(&self, other: &Self) -> bool {
+        let users = |options: &Self| options.basic_auth.as_ref().map(|auth| auth.secret.clone());
+        self.denials.is_empty() == other.denials.is_empty()
+            && self.allow_lists == other.allow_lists
+            && users(self) == users(other)
     }
 
     /// Returns whether some clients do not reach the backends.

@@ -3,6 +3,7 @@
 //! Name conflicts are checked during the write, so the kind is served from the next request on.
 
 mod names;
+mod operator;
 mod versions;
 
 use apimachinery::field::{FieldError, Path};
@@ -92,8 +93,10 @@ impl Strategy for Rules {
     }
 
     fn validate(&self, definition: &Value) -> Vec<FieldError> {
-        let (mut errors, spec) = (Errors::new(), &definition["spec"]);
-        let (group, plural) = (text(&spec["group"]), text(&spec["names"]["plural"]));
+        let mut errors = Errors::new();
+        let spec = &definition["spec"];
+        let group = text(&spec["group"]);
+        let plural = text(&spec["names"]["plural"]);
         let name = definition.name();
         if self.validate_name(name).is_ok() && name != format!("{plural}.{group}") {
             errors.add(FieldError::invalid(&Path::new("metadata").child("name"), name, NAME_RULE));
@@ -115,6 +118,7 @@ impl Strategy for Rules {
         }
         versions::check_stored(&mut errors, definition);
         check_api_approval(&mut errors, definition);
+        operator::check(&mut errors, definition);
         errors
     }
 
@@ -131,9 +135,11 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        let (mut errors, path) = (Errors::new(), Path::new("spec"));
+        let mut errors = Errors::new();
+        let path = Path::new("spec");
         versions::check_costs(&mut errors, &new["spec"], &old["spec"]);
-        let (new, old_spec) = (&new["spec"], &old["spec"]);
+        let new = &new["spec"];
+        let old_spec = &old["spec"];
         if condition(old, ESTABLISHED).is_some_and(|established| established["status"] == "True") {
             check::immutable(&mut errors, &path.child("scope"), &new["scope"], &old_spec["scope"]);
             let field_path = path.child("names").child("kind");
@@ -224,7 +230,8 @@ fn check_conversion(errors: &mut Errors, path: &Path, conversion: &Value) {
         return;
     }
     check::one_of(errors, &path.child("strategy"), &conversion["strategy"], &["None", "Webhook"]);
-    let (field_path, webhook) = (path.child("webhookClientConfig"), &conversion["webhook"]);
+    let field_path = path.child("webhookClientConfig");
+    let webhook = &conversion["webhook"];
     let versions = path.child("conversionReviewVersions");
     if conversion["strategy"] != "Webhook" {
         if !webhook.is_null() {

@@ -1,6 +1,6 @@
 //! `apps/v1` Deployment.
 
-use apimachinery::annotations::SNAPSHOT_BEFORE_UPDATE;
+use apimachinery::annotations::{MAX_STANDBY_AGE, PROMOTE, SNAPSHOT_BEFORE_UPDATE, WAIT, WHEN_NODE_LOST};
 use apimachinery::field::{FieldError, Path};
 use jiff::Timestamp;
 use serde_json::Value;
@@ -69,7 +69,9 @@ impl Strategy for Rules {
     }
 
     fn validate(&self, deployment: &Value) -> Vec<FieldError> {
-        let (mut errors, path, spec) = (Errors::new(), Path::new("spec"), &deployment["spec"]);
+        let mut errors = Errors::new();
+        let path = Path::new("spec");
+        let spec = &deployment["spec"];
         check::nonnegative(&mut errors, &path.child("replicas"), &spec["replicas"]);
         replica_set::validate_selector(&mut errors, &path, spec);
         replica_set::validate_template(&mut errors, &path.child("template"), spec);
@@ -91,14 +93,17 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        let (mut errors, path) = (Errors::new(), Path::new("spec").child("selector"));
+        let mut errors = Errors::new();
+        let path = Path::new("spec").child("selector");
         check::immutable(&mut errors, &path, &new["spec"]["selector"], &old["spec"]["selector"]);
         errors
     }
 
     /// Upstream: `ValidateDeploymentStatusUpdate`.
     fn validate_status(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        let (mut errors, path, status) = (Errors::new(), Path::new("status"), &new["status"]);
+        let mut errors = Errors::new();
+        let path = Path::new("status");
+        let status = &new["status"];
         replica_set::validate_counts(&mut errors, status, &COUNTS);
         for field in ["unavailableReplicas", "collisionCount"] {
             check::nonnegative(&mut errors, &path.child(field), &status[field]);
@@ -122,7 +127,9 @@ impl Strategy for Rules {
     }
 
     fn warnings(&self, deployment: &Value) -> Vec<String> {
-        replica_set::template_warnings(deployment)
+        let mut warnings = replica_set::template_warnings(deployment);
+        warnings.extend(failover_warnings(&deployment["metadata"]["annotations"]));
+        warnings
     }
 
     fn columns(&self) -> &'static [Column] {
@@ -130,7 +137,8 @@ impl Strategy for Rules {
     }
 
     fn row(&self, deployment: &Value, now: Timestamp) -> Vec<Value> {
-        let (spec, status) = (&deployment["spec"], &deployment["status"]);
+        let spec = &deployment["spec"];
+        let status = &deployment["status"];
         let mut row = vec![
             print::name(deployment),
             format!("{}/{}", number(&status["readyReplicas"]), number(&spec["replicas"])).into(),
@@ -151,8 +159,32 @@ impl Strategy for Rules {
     }
 }
 
+/// These are no errors, because release 0.4 has stored any value.
+fn failover_warnings(annotations: &Value) -> Vec<String> {
+    let path = Path::new("metadata").child("annotations");
+    let mut warnings = Vec::new();
+    if let Some(policy) = annotations[WHEN_NODE_LOST].as_str()
+        && ![PROMOTE, WAIT].contains(&policy)
+    {
+        warnings.push(format!(
+            "{}: {policy:?} counts as \"wait\": a Deployment supports only \"promote\" and \"wait\"",
+            path.key(WHEN_NODE_LOST)
+        ));
+    }
+    if let Some(age) = annotations[MAX_STANDBY_AGE].as_str()
+        && !apimachinery::duration::parse(age).is_some_and(|age| age.is_positive())
+    {
+        warnings.push(format!(
+            "{}: {age:?} is ignored: write a positive duration, such as 5m",
+            path.key(MAX_STANDBY_AGE)
+        ));
+    }
+    warnings
+}
+
 fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
-    let (field_path, rolling) = (path.child("rollingUpdate"), &strategy["rollingUpdate"]);
+    let field_path = path.child("rollingUpdate");
+    let rolling = &strategy["rollingUpdate"];
     match text(&strategy["type"]) {
         RECREATE => {
             if !rolling.is_null() {
@@ -170,7 +202,8 @@ fn validate_strategy(errors: &mut Errors, path: &Path, strategy: &Value) {
 }
 
 fn validate_rolling_update(errors: &mut Errors, path: &Path, rolling: &Value) {
-    let (unavailable, surge) = (&rolling["maxUnavailable"], &rolling["maxSurge"]);
+    let unavailable = &rolling["maxUnavailable"];
+    let surge = &rolling["maxSurge"];
     check::int_or_percent(errors, &path.child("maxUnavailable"), unavailable);
     // `maxSurge` may exceed 100%.
     let is_percentage = |value: &str| {

@@ -96,8 +96,10 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        let (mut errors, path) = (Errors::new(), Path::new("spec"));
-        let (after, before) = (&new["spec"], &old["spec"]);
+        let mut errors = Errors::new();
+        let path = Path::new("spec");
+        let after = &new["spec"];
+        let before = &old["spec"];
         let mut munged = after.clone();
         if let Some(map) = munged.as_object_mut() {
             // `volumeName` and `storageClassName` may be set once; a bound PVC may be expanded.
@@ -162,7 +164,8 @@ impl Strategy for Rules {
     }
 
     fn row(&self, claim: &Value, now: Timestamp) -> Vec<Value> {
-        let (spec, status) = (&claim["spec"], &claim["status"]);
+        let spec = &claim["spec"];
+        let status = &claim["status"];
         let bound = !is_empty(&spec["volumeName"]);
         let phase = if claim.is_terminating() { "Terminating" } else { text(&status["phase"]) };
         let or_unset = |value: &Value| if is_empty(value) { UNSET.into() } else { value.clone() };
@@ -192,7 +195,10 @@ impl Strategy for Rules {
                 && cluster.list("storageclasses").iter().all(|class| class.name() != *name)
         });
         Vec::from_iter(missing.map(|name| {
-            format!("StorageClass {name:?} does not exist, so the claim waits for a PersistentVolume with that class")
+            format!(
+                "{}, so the claim waits for a PersistentVolume with that class",
+                missing_class_phrase(name)
+            )
         }))
     }
 
@@ -228,6 +234,12 @@ impl Strategy for Rules {
     }
 }
 
+/// Returns the start of the warning about a PVC whose StorageClass is missing. `stead new` searches for it, also in
+/// the warnings of other releases, so its wording must not change.
+pub fn missing_class_phrase(class: &str) -> String {
+    format!("StorageClass {class:?} does not exist")
+}
+
 /// Validates [`GROW_UP_TO`] on an object whose metadata is at `metadata`. The minimum catches a missing unit.
 pub(crate) fn validate_growth_limit(errors: &mut Errors, metadata: &Path, object: &Value) {
     if let Some(limit) = object.annotation(GROW_UP_TO)
@@ -254,7 +266,8 @@ fn normalize_data_sources(claim: &mut Value) {
 }
 
 fn is_volume_or_snapshot(source: &Value) -> bool {
-    let (group, kind) = (text(&source["apiGroup"]), text(&source["kind"]));
+    let group = text(&source["apiGroup"]);
+    let kind = text(&source["kind"]);
     matches!((group, kind), ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot"))
 }
 

@@ -16,6 +16,7 @@ pub(super) static VERSION: Version = Version {
     field_labels: &[],
     to_stored,
     from_stored,
+    null_fields: &[],
     check_new: |_| Vec::new(),
 };
 

@@ -22,6 +22,7 @@ pub(super) static VERSION: Version = Version {
     ],
     to_stored: |event| RENAMED_FIELDS.iter().for_each(|(new, old)| rename(event, new, old)),
     from_stored: |event| RENAMED_FIELDS.iter().for_each(|(new, old)| rename(event, old, new)),
+    null_fields: &["eventTime"],
     check_new: event::check_new,
 };
 
@@ -52,7 +53,7 @@ mod tests {
         VERSION.from_stored(&mut event);
         let expected = json!({"apiVersion": "events.k8s.io/v1", "kind": "Event", "metadata": {"name": "e"},
             "note": "said", "regarding": {"kind": "Pod"}, "deprecatedCount": 2, "reportingController": "kubelet",
-            "reportingInstance": "n", "reason": "Tested", "deprecatedSource": {}});
+            "reportingInstance": "n", "reason": "Tested", "deprecatedSource": {}, "eventTime": null});
         assert_eq!(event, expected);
         VERSION.to_stored(&mut event);
         assert_eq!(event, core);

@@ -122,7 +122,7 @@ cases:
 control: Volume Types
 cases:
 - spec: {volumes: [{name: c, configMap: {name: c}}, {name: s, secret: {secretName: s}}, {name: p, projected: {}}, {name: d, persistentVolumeClaim: {claimName: d}}, {name: e, ephemeral: {}}, {name: i, image: {}}, {name: x, csi: {driver: d}}, {name: a, downwardAPI: {}}]}
-- spec: {volumes: [{name: n, nfs: {server: s, path: /}}, {name: i, iscsi: {}}]}
+- spec: {volumes: [{name: "n", nfs: {server: s, path: /}}, {name: i, iscsi: {}}]}
   restricted: restricted volume types (volumes "n", "i" use restricted volume types "iscsi", "nfs")
 ---
 control: Privilege Escalation

@@ -13,7 +13,9 @@ use serde_json::Value;
 pub(crate) fn documents<T: for<'de> Deserialize<'de>>(path: &str) -> Vec<T> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests").join(path);
     let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    serde_yaml_ng::Deserializer::from_str(&text)
+    apimachinery::yaml::parse(&text)
+        .unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+        .into_iter()
         .map(|document| T::deserialize(document).unwrap_or_else(|e| panic!("{}: {e}", path.display())))
         .collect()
 }
@@ -48,7 +50,7 @@ pub(crate) fn sample(plural: &str) -> Value {
 pub(crate) fn created(kind: &Kind, mut object: Value) -> Value {
     let type_id = Schema::builtin().gvk(&kind.api_version(), kind.kind).expect("a known kind");
     let is_fresh = kind.has_subresource(Subresource::Status) && !kind.semantics.keeps_status_on_create;
-    if let Some(status) = normalize::initial_status(type_id).filter(|_| is_fresh) {
+    if is_fresh && let Some(status) = normalize::initial_status(type_id) {
         object["status"] = status;
     }
     kind.strategy.set_defaults(&mut object);

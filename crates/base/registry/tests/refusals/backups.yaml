@@ -20,6 +20,9 @@ made:
   - "spec.schedule: Invalid value: \"0 0 30 2 *\": matches no date"
   - "spec.timeZone: Invalid value: \"Mars\": unknown time zone Mars"
   - "spec.retention.keepWithin: Invalid value: \"soon\": must be a positive duration such as 48h"
+- when: {spec: {protection: {rehearsalBudget: "200"}}}
+  then:
+  - "spec.protection.rehearsalBudget: Invalid value: \"200\": must be at least 1Mi, such as 200Gi"
 ---
 plural: backuprepositories
 made:

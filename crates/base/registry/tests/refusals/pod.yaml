@@ -174,7 +174,7 @@ made:
     spec:
       volumes:
       - {name: abcdefghijklmnopqrstuvwxyz, ephemeral: {}}
-      - {name: b, ephemeral: {volumeClaimTemplate: {metadata: {name: b, labels: {app: -}}, spec: {}}}}
+      - {name: b, ephemeral: {volumeClaimTemplate: {metadata: {name: b, labels: {app: "-"}}, spec: {}}}}
       - {name: c, image: {pullPolicy: Maybe}}
       - {name: scratch, emptyDir: {}}
   then:
@@ -408,7 +408,7 @@ warned:
   - "spec.imagePullSecrets[1].name: duplicate name \"a\""
   - "spec.imagePullSecrets[2].name: invalid empty name \"\""
 reported:
-- when: {status: {nominatedNodeName: N, podIPs: [{ip: 10.42.0.5}, {ip: here}], conditions: [{type: "a b", status: "True"}]}}
+- when: {status: {nominatedNodeName: "N", podIPs: [{ip: 10.42.0.5}, {ip: here}], conditions: [{type: "a b", status: "True"}]}}
   then:
   - "status.nominatedNodeName: Invalid value: \"N\": a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*')"
   - "status.podIPs[1]: Invalid value: \"here\": must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)"

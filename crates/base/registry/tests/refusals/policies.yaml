@@ -14,7 +14,7 @@ made:
   then:
   - "spec.validations[0].expression: Invalid value: \"1\": must evaluate to bool but got int"
   - "spec.validations[0].messageExpression: Invalid value: \"2\": must evaluate to string but got int"
-- when: {spec: {variables: [{name: a b, expression: "1"}, {name: n, expression: "2"}, {name: n, expression: variables.n + 1}], validations: [{expression: variables.n == 'x'}]}}
+- when: {spec: {variables: [{name: a b, expression: "1"}, {name: "n", expression: "2"}, {name: "n", expression: variables.n + 1}], validations: [{expression: variables.n == 'x'}]}}
   then:
   - "spec.variables[0].name: Invalid value: \"a b\": name is not a valid CEL identifier"
   - "spec.variables[2].name: Duplicate value: \"n\""

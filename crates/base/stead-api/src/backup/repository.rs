@@ -1,6 +1,6 @@
 //! The BackupRepository kind.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub struct BackupRepository {
     pub metadata: ObjectMeta,
     /// The location and credentials.
     pub spec: BackupRepositorySpec,
-    /// The result of the last attempt to open the repository.
+    /// The results of the last attempt to open the repository, and of its daily check.
     pub status: BackupRepositoryStatus,
 }
 
@@ -56,6 +56,36 @@ pub struct BackupRepositoryStatus {
     pub reason: String,
     /// A description of that failure.
     pub message: String,
+    /// Whether the leader is to check the repository's backups. It is set once a day.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub check_requested: bool,
+    /// The time of the last check.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<crate::upstream::Time>")]
+    pub last_check_time: Option<Time>,
+    /// The IDs of the backups that objects refer to, and that the repository no longer has.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_backups: Vec<String>,
+    /// The IDs of the backups that objects refer to, and that cannot be restored completely.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub damaged_backups: Vec<String>,
+    /// The server of a remote repository. It is unset for Amazon's default endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub server: Option<RepositoryServer>,
+}
+
+/// The address of an S3, SFTP or REST server, which tells whether it runs in the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct RepositoryServer {
+    /// The host name or IP address.
+    pub host: String,
+    /// The TCP port.
+    pub port: u32,
+    /// The path that starts each HTTP request. It is empty for SFTP.
+    pub path: String,
+    /// The IP addresses to which the leader resolved the host name.
+    pub addresses: Vec<String>,
 }
 
 crate::resource!(BackupRepository, ClusterResourceScope, "backuprepositories");

@@ -26,7 +26,7 @@ pub struct Retention {
     /// The number of years whose last backup is kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_yearly: Option<u32>,
-    /// A duration such as `48h`. All backups this close to the newest one are kept.
+    /// A duration such as `48h`. All backups that finished this close to the newest one, or later, are kept.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_within: Option<String>,
 }
@@ -37,15 +37,16 @@ impl Retention {
         *self == Self::default()
     }
 
+    /// Returns whether `keepWithin` selects `time`. A malformed duration selects every time.
+    pub fn is_within(&self, time: Timestamp, newest: Timestamp) -> bool {
+        let within = self.keep_within.as_deref().map(apimachinery::duration::parse);
+        within.is_some_and(|limit| limit.is_none_or(|limit| newest.duration_since(time) <= limit))
+    }
+
     /// Returns for each time whether its backup is kept. The newest always is.
     pub fn keeps(&self, newest_first: &[Timestamp]) -> Vec<bool> {
         let last = self.keep_last.unwrap_or(0).max(1) as usize;
-        let within = self.keep_within.as_deref().map(apimachinery::duration::parse);
-        let is_recent = |time: Timestamp| {
-            // A malformed duration keeps everything.
-            within
-                .is_some_and(|limit| limit.is_none_or(|limit| newest_first[0].duration_since(time) <= limit))
-        };
+        let is_recent = |time| self.is_within(time, newest_first[0]);
         let times = || newest_first.iter().copied().enumerate();
         let mut kept: Vec<bool> =
             times().map(|(index, time)| self.is_empty() || index < last || is_recent(time)).collect();

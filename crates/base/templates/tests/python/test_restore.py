@@ -1,4 +1,5 @@
 """It is 2023-11-14 22:13:20. The archive has backups from that time of day on the 11th and the 13th."""
+import shutil
 import subprocess
 from pathlib import Path
 from unittest.mock import Mock
@@ -11,6 +12,12 @@ PROMOTED = ["LOG: database system is ready to accept connections"]
 ENDED_EARLY = ["FATAL: recovery ended before configured recovery target was reached"]
 
 
+def run_gnu(args, **options):
+    """Runs GNU's program, as the image does. A host with uutils, whose date differs, has it under a prefix."""
+    program = shutil.which(f"gnu{args[0]}") or args[0]
+    return subprocess.run([program, *args[1:]], **options)
+
+
 def archive_segments(monkeypatch, *numbers):
     monkeypatch.setattr(restore, "listing", lambda *_: ([], {segment(1, number): "" for number in numbers}))
 
@@ -20,7 +27,7 @@ def run(api, monkeypatch, tmp_path):
     """Runs the script with one log for each start of PostgreSQL. Returns the arguments of its last start."""
     def run(time, *logs):
         popen = Mock(side_effect=[Mock(stderr=log, wait=lambda: 0) for log in logs])
-        programs = Mock(run=subprocess.run, Popen=popen, check_output=lambda *_, **__: "max_prepared_xacts setting: 7")
+        programs = Mock(run=run_gnu, Popen=popen, check_output=lambda *_, **__: "max_prepared_xacts setting: 7")
         monkeypatch.setattr(restore, "subprocess", programs)
         monkeypatch.setattr(restore, "TIME", time)
         restore.main()

@@ -4,7 +4,9 @@
 //! without it, those parts fail with a message that says where to run them.
 
 pub mod backup;
+pub(crate) mod files;
 pub(crate) mod operations;
+mod point_in_time;
 pub mod protect;
 pub mod restore;
 pub(crate) mod update;

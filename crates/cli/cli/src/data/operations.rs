@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use apimachinery::meta::ObjectExt;
-use client::collection_path;
 use http::Method;
+use informers::collection_path;
 use plan_core::World;
 use serde_json::{Value, json};
 use stead_console::ProgressLine;

@@ -4,21 +4,16 @@ use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::unix::fs::FileExt;
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use apimachinery::size::format_bytes;
-use http::StatusCode;
-use http::header::{CONNECTION, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use kube::client::Body;
 use node_rpc::images::{DATA, MAX_READ, Message, Outcome, PROTOCOL, Progress};
 use stead_console::ProgressLine;
 use tokio::io::AsyncWriteExt;
 
 use super::source::temporary_file;
 use super::{Import, Input, explain_missing, format_progress, print_warnings, short_id, url};
-use crate::Error;
-use crate::api::Url;
 use crate::session::Session;
 
 const CONNECTION_LOST: &str =
@@ -36,7 +31,8 @@ pub(super) async fn run(session: &Session, import: &Import) -> Result<()> {
             .with("size", file.metadata()?.len().to_string())
             .with("source", source);
         let url = names.iter().fold(url, |url, name| url.repeated("name", name));
-        serve(connect(session, &url).await?, &file, &line).await
+        let stream = session.api.upgrade(&url, PROTOCOL).await.map_err(explain_missing)?;
+        serve(stream, &file, &line).await
     };
     let result = sending.await;
     line.clear();
@@ -47,7 +43,9 @@ pub(super) async fn run(session: &Session, import: &Import) -> Result<()> {
             "" => "all namespaces".to_owned(),
             namespace => format!("namespace {namespace}"),
         };
-        let (names, id, nodes) = (image.names.join(", "), short_id(&image.id), image.nodes.join(", "));
+        let names = image.names.join(", ");
+        let id = short_id(&image.id);
+        let nodes = image.nodes.join(", ");
         session.print_escaped(format!("imported {names} ({id}) for {scope} on {nodes}\n"))?;
     }
     Ok(session.println(format!("sent {}", format_bytes(sent)))?)
@@ -81,7 +79,8 @@ fn open(input: Input, line: &ProgressLine) -> Result<(File, String)> {
         _ if is_seekable => return Ok((file, source)),
         _ => Box::new(whole),
     };
-    let (mut plain, mut progress) = (temporary_file()?, Progress::default());
+    let mut plain = temporary_file()?;
+    let mut progress = Progress::default();
     loop {
         match io::copy(&mut content.by_ref().take(COPY_STEP), &mut plain) {
             Ok(0) => return Ok((plain, source)),
@@ -103,24 +102,11 @@ fn copy_error(source: &str, error: &io::Error) -> anyhow::Error {
     }
 }
 
-async fn connect(session: &Session, url: &Url) -> Result<TokioIo<Upgraded>> {
-    let request = http::Request::post(url.as_str()).header(CONNECTION, "Upgrade").header(UPGRADE, PROTOCOL);
-    let response = session.api.client().send(request.body(Body::empty())?).await;
-    let response = response.map_err(|error| session.api.unreachable(&error))?;
-    let code = response.status();
-    if code != StatusCode::SWITCHING_PROTOCOLS {
-        bail!(explain_missing(Error::from_status(
-            code.as_u16(),
-            &response.into_body().collect_bytes().await?
-        )));
-    }
-    Ok(TokioIo::new(hyper::upgrade::on(response).await?))
-}
-
 /// Responds to requests until the import ends. Returns its outcome and the number of bytes sent.
 async fn serve(mut stream: TokioIo<Upgraded>, file: &File, line: &ProgressLine) -> Result<(Outcome, u64)> {
     let mut compressor = zstd::bulk::Compressor::new(zstd::DEFAULT_COMPRESSION_LEVEL)?;
-    let (mut buffer, mut sent) = (vec![0; MAX_READ], 0);
+    let mut buffer = vec![0; MAX_READ];
+    let mut sent = 0;
     let lost = |_| anyhow!(CONNECTION_LOST);
     loop {
         match node_rpc::receive(&mut stream).await.map_err(lost)? {

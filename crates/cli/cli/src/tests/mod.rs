@@ -10,6 +10,7 @@ mod new;
 mod rollouts;
 mod runs;
 mod setup;
+mod snapshots;
 mod traps;
 mod ui;
 mod workloads;

@@ -106,7 +106,7 @@ async fn rejected_request_applies_nothing() {
         ("--setting Data-Dir=x", r#"invalid --setting "Data-Dir": the template mounts it"#),
         ("--setting a;b=x", r#"invalid --setting "a;b": use a name"#),
         ("--setting a=x\u{7}", "use one line without control characters"),
-        ("--tls cert-manager", "cert-manager.io/v1"),
+        ("--tls cert-manager", "cert-manager is not installed"),
         ("-n missing", r#""missing" not found"#),
     ] {
         assert_fails(&stead, &format!("{new} {APPLY} {flags}"), expected).await;
@@ -227,7 +227,8 @@ async fn apply_fails_with_the_message_of_a_new_permanent_failure() {
         stead.ok(&format!("patch pod p --subresource status -p {status}")).await;
     };
     fail(0, 78, "corrected").await;
-    let (apply, out) = (format!("{new} --apply"), Buffer::default());
+    let apply = format!("{new} --apply");
+    let out = Buffer::default();
     let crash_loop = async {
         out.wait_for("Waiting for").await;
         for run in 1..u32::MAX {
@@ -322,4 +323,28 @@ async fn a_missing_storage_class_is_refused_first() {
     }
     assert_eq!(stead.ok("get secrets,sts -o name").await, "");
     stead.ok(&format!("{new} {APPLY} --storage-class fast --as ann")).await;
+}
+
+#[test]
+fn restore_of_a_generated_database_selects_all_of_its_objects() {
+    use storage_plan::restore::adapt::id;
+    use storage_plan::restore::{generated, selection};
+
+    let catalog = templates::Catalog::built_in();
+    for app in catalog.apps().filter(|app| catalog.addon_name(app).unwrap().is_none()) {
+        let mut saved = Vec::new();
+        for name in ["shop", "other"] {
+            let request =
+                templates::Request { app, name, namespace: "ns", options: templates::Options::default() };
+            saved.extend(catalog.render(&request, None, || "password".to_owned()).unwrap().objects);
+        }
+        let mut restored = selection::select(&saved, &["sts/shop".to_owned()]).unwrap();
+        restored.extend(generated::companions(&saved, &restored));
+        let mut restored: Vec<String> = restored.iter().map(id).collect();
+        let own = saved.iter().filter(|object| templates::belongs_to(object, app, "shop"));
+        let mut expected: Vec<String> = own.map(id).collect();
+        restored.sort();
+        expected.sort();
+        assert_eq!(restored, expected, "{app}");
+    }
 }

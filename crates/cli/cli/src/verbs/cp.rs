@@ -11,13 +11,14 @@ use tokio::task::JoinError;
 use tokio_util::io::SyncIoBridge;
 
 use crate::error::Error;
+use crate::local_files::{Extractor, names_contents};
 use crate::session::Session;
 use crate::{pods, remote};
 
 /// Flags of `cp`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Cp {
-    /// Source: a local path, or [NAMESPACE/]POD:PATH
+    /// Source: a local path, or [NAMESPACE/]POD:PATH; DIR/. copies the contents of DIR
     #[arg(value_name = "FROM")]
     from: String,
     /// Destination: a local path, or [NAMESPACE/]POD:PATH
@@ -120,7 +121,10 @@ impl RemoteContainer<'_> {
     }
 
     async fn upload(&self, from: PathBuf, to: &str, is_dir: bool) -> Result<(), Error> {
-        let own_name = from.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
+        let own_name = match from.file_name() {
+            Some(name) if !names_contents(&from.to_string_lossy()) => name.to_string_lossy().into_owned(),
+            _ => String::new(),
+        };
         // Copy into the destination if it is a directory, otherwise to that name.
         let to = to.trim_end_matches('/');
         let to = if to.is_empty() { "/" } else { to };
@@ -152,13 +156,13 @@ impl RemoteContainer<'_> {
     }
 
     async fn download(&self, from: &str, to: &Path) -> Result<(), Error> {
-        let name = Path::new(from).file_name().unwrap_or_default();
-        let to = if to.is_dir() { to.join(name) } else { to.to_owned() };
         let (mut archive, stdout) = tokio::io::duplex(BUFFER_SIZE);
-        let (root, err) = (from.trim_start_matches('/').to_owned(), self.session.err.clone());
+        let root = member_name(Path::new(from));
+        let to = to.to_owned();
+        let err = self.session.err.clone();
         let unpacking = tokio::task::spawn_blocking(move || {
             let mut output = SyncIoBridge::new(stdout);
-            let unpacked = unpack(&mut output, Path::new(&root), &to, &err);
+            let unpacked = unpack(&mut output, &root, &to, &err);
             // Drain the stream, so that tar does not block.
             io::copy(&mut output, &mut io::sink()).and(unpacked)
         });
@@ -170,31 +174,73 @@ impl RemoteContainer<'_> {
     }
 }
 
-/// Extracts the entries below `root` to `to`. The archive is untrusted, so entries outside `to` and links are skipped,
-/// as in kubectl.
+/// Returns the name under which tar stores a path: it removes a leading `/`, and everything up to the last `..`.
+fn member_name(path: &Path) -> PathBuf {
+    let mut name = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::Normal(part) => name.push(part),
+            Component::CurDir => {}
+            _ => name.clear(),
+        }
+    }
+    name
+}
+
+/// Extracts the file `root`, or the contents of the directory `root`, to `to`. The archive is untrusted, so entries
+/// outside `to` and links are skipped, as in kubectl.
 fn unpack(archive: impl Read, root: &Path, to: &Path, err: &Out) -> io::Result<()> {
+    let mut extractor = None;
     for entry in tar::Archive::new(archive).entries()? {
         let mut entry = entry?;
         let path = entry.path()?.into_owned();
-        let relative = path.strip_prefix(root).unwrap_or(&path).to_owned();
-        let is_plain = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
-        if !relative.components().all(is_plain) {
-            err.line(&format!("warning: file {:?} is outside target destination, skipping", path.display()))?;
+        let name = path.strip_prefix(".").unwrap_or(&path);
+        let relative = name.strip_prefix(root).unwrap_or(name);
+        if !relative.components().all(|part| matches!(part, Component::Normal(_))) {
+            err.line(&format!("warning: file {path:?} is outside target destination, skipping"))?;
             continue;
         }
-        let target = if relative.as_os_str().is_empty() { to.to_owned() } else { to.join(relative) };
-        match entry.header().entry_type() {
-            tar::EntryType::Directory => fs::create_dir_all(&target)?,
-            tar::EntryType::Regular | tar::EntryType::Continuous => {
-                if let Some(dir) = target.parent() {
-                    fs::create_dir_all(dir)?;
-                }
-                io::copy(&mut entry, &mut fs::File::create(&target)?)?;
+        let is_file = entry.header().entry_type().is_file() || entry.header().entry_type().is_contiguous();
+        if !is_file && !entry.header().entry_type().is_dir() {
+            err.line(&format!("warning: skipping {path:?}: not a file or folder"))?;
+            continue;
+        }
+        if is_file && relative.as_os_str().is_empty() {
+            return write_single_file(&mut entry, root, to);
+        }
+        let extractor = match &mut extractor {
+            Some(extractor) => extractor,
+            None => {
+                fs::create_dir_all(to)?;
+                // The user has named the destination, so it may be a link.
+                extractor.insert(Extractor::new(&to.canonicalize()?)?)
             }
-            _ => err.line(&format!("warning: skipping {:?}: not a file or folder", path.display()))?,
+        };
+        if is_file {
+            extract_file(extractor, relative, &mut entry)?;
+        } else {
+            extractor.directory(relative, None)?;
         }
     }
     Ok(())
+}
+
+fn extract_file(extractor: &mut Extractor, path: &Path, content: &mut impl Read) -> io::Result<()> {
+    let mut file = extractor.file(path, None)?;
+    io::copy(content, &mut file.content)?;
+    extractor.commit(file)
+}
+
+/// Writes a file into the directory `to`, or else to that path, which may be `/dev/stdout`.
+fn write_single_file(content: &mut impl Read, root: &Path, to: &Path) -> io::Result<()> {
+    if to.is_dir() {
+        let name = Path::new(root.file_name().unwrap_or_default());
+        return extract_file(&mut Extractor::new(&to.canonicalize()?)?, name, content);
+    }
+    if let Some(dir) = to.parent() {
+        fs::create_dir_all(dir)?;
+    }
+    io::copy(content, &mut fs::File::create(to)?).map(drop)
 }
 
 #[cfg(test)]

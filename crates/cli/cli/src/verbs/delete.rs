@@ -73,7 +73,7 @@ impl Delete {
                 "--force and --grace-period greater than 0 cannot be specified together: leave one out",
             ));
         }
-        let selection = selection::select(session, &self.words, &self.files).await?;
+        let selection = selection::select_with_type(session, &self.words, &self.files).await?;
         selection.require_names(&self.filters, self.all)?;
         selection.forbid_names_with(&self.filters)?;
         if self.force {

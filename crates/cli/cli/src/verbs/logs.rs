@@ -24,7 +24,7 @@ const SELECTED_TAIL: i64 = 10;
 /// Flags of `logs`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Logs {
-    /// POD or TYPE/NAME
+    /// POD, TYPE/NAME or a workload's name
     #[arg(value_name = "POD")]
     pod: Option<String>,
     /// The container
@@ -45,9 +45,9 @@ pub struct Logs {
     /// Only lines newer than this, including those of restarted, replaced and deleted pods: 5s, 3h, 7d
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     since: Option<SignedDuration>,
-    /// Like --since, with a time in RFC 3339
-    #[arg(long, value_name = "MOMENT", conflicts_with = "since")]
-    since_time: Option<String>,
+    /// Like --since, with a time: 13:14, 'yesterday 18:00', 2026-01-02T09:30:00+01:00 (UTC, unless it has an offset)
+    #[arg(long, value_name = "MOMENT", value_parser = crate::time::parse_bound, conflicts_with = "since")]
+    since_time: Option<Timestamp>,
     /// Print the time before each line
     #[arg(long)]
     timestamps: bool,
@@ -88,7 +88,18 @@ struct Source {
 
 impl Logs {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let pods = self.pods(session).await?;
+        crate::time::echo(&session.err, "--since-time", self.since_time);
+        let reference = match &self.pod {
+            Some(word) if self.includes_history() => Some(history::qualify(session, word).await?),
+            word => word.clone(),
+        };
+        let pods = self.pods(session, reference.as_deref()).await?;
+        if self.includes_history()
+            && !self.all_pods
+            && let Some(reference) = reference
+        {
+            self.copy_replaced(session, &reference, &pods).await?;
+        }
         let mut sources = Vec::new();
         for pod in &pods {
             for container in self.containers(session, pod)? {
@@ -128,7 +139,31 @@ impl Logs {
         failures.into_result()
     }
 
-    async fn pods(&self, session: &Session) -> Result<Vec<Value>, Error> {
+    /// Prints the logs of the pods that a workload had before `selected`.
+    async fn copy_replaced(
+        &self,
+        session: &Session,
+        reference: &str,
+        selected: &[Value],
+    ) -> Result<(), Error> {
+        let once = Self { follow: false, ..self.clone() };
+        for pod in history::replaced_pods(session, reference, &self.since()).await? {
+            if selected.iter().any(|other| other.name() == pod.name()) {
+                continue;
+            }
+            for container in once.containers(session, &pod)? {
+                match copy(session, &once.source(session, &pod, &container).await?).await {
+                    Err(Error::Server(status)) => {
+                        session.eprintln(format!("Warning: pod {}: {}", pod.name(), status.message))?;
+                    }
+                    result => result?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn pods(&self, session: &Session, reference: Option<&str>) -> Result<Vec<Value>, Error> {
         if let Some(selector) = &self.selector {
             let resource = session.resource("pods").await?;
             let query = ObjectQuery { resource, namespace: session.namespace.clone(), name: None };
@@ -139,7 +174,7 @@ impl Logs {
             }
             return Ok(found.into_iter().map(|f| f.object).collect());
         }
-        let Some(word) = &self.pod else {
+        let Some(word) = reference else {
             return Err(Error::plain("name a pod: logs POD, logs TYPE/NAME or logs -l SELECTOR"));
         };
         let mut pods = self.resolve_pods(session, word).await?;
@@ -152,10 +187,7 @@ impl Logs {
 
     async fn resolve_pods(&self, session: &Session, reference: &str) -> Result<Vec<Value>, Error> {
         if self.includes_history() {
-            let since =
-                self.since_seconds().map(|seconds| format!("{seconds}s")).or_else(|| self.since_time.clone());
-            return history::resolve_pods(session, reference, &since.unwrap_or_default(), self.all_pods)
-                .await;
+            return history::resolve_pods(session, reference, &self.since(), self.all_pods).await;
         }
         let found = pods::resolve_pods(session, reference).await;
         if found.as_ref().is_err_and(Error::is_not_found)
@@ -175,6 +207,12 @@ impl Logs {
             && (!self.follow || self.should_reconnect())
     }
 
+    /// Returns the start of the period, as a timeline takes it.
+    fn since(&self) -> String {
+        let age = self.since_seconds().map(|seconds| format!("{seconds}s"));
+        age.or_else(|| self.since_time.map(|time| time.to_string())).unwrap_or_default()
+    }
+
     /// Rounds `--since` up, because the API accepts only whole seconds.
     fn since_seconds(&self) -> Option<i64> {
         self.since.map(|span| span.as_secs() + i64::from(span.subsec_nanos() > 0))
@@ -185,7 +223,9 @@ impl Logs {
             return Ok(pods::all_containers(pod));
         }
         let requested = self.container.as_deref().or(self.container_word.as_deref());
-        if let Some(name) = requested.filter(|_| self.includes_history()) {
+        if self.includes_history()
+            && let Some(name) = requested
+        {
             // An earlier pod may have had other containers, so the server checks the name.
             return Ok(vec![name.to_owned()]);
         }
@@ -210,7 +250,7 @@ impl Logs {
             .flag("previous", self.previous)
             .with("tailLines", number(tail))
             .with("sinceSeconds", number(self.since_seconds()))
-            .with("sinceTime", self.since_time.as_deref().unwrap_or_default())
+            .with("sinceTime", self.since_time.map(|time| time.to_string()).unwrap_or_default())
             .with("limitBytes", self.limit_bytes.map(|n| n.to_string()).unwrap_or_default());
         let prefix = if self.prefix { format!("[pod/{}/{container}] ", pod.name()) } else { String::new() };
         Ok(Source { pod: pod.clone(), container: container.to_owned(), base_url, url, prefix })
@@ -247,10 +287,10 @@ impl Logs {
     /// Returns the time from which a followed log resumes until a line has been printed.
     fn start_time(&self) -> Option<Timestamp> {
         let now = Timestamp::now();
-        match (self.since, &self.since_time) {
+        match (self.since, self.since_time) {
             _ if self.tail == Some(0) => Some(now),
             (Some(age), _) => now.checked_sub(age).ok(),
-            (_, Some(time)) => time.parse().ok(),
+            (_, Some(time)) => Some(time),
             _ => (self.tail.is_some() || self.selector.is_some()).then_some(now),
         }
     }

@@ -29,7 +29,7 @@ pub(crate) mod node;
 mod patch;
 mod port_forward;
 mod proxy;
-mod risks;
+pub(crate) mod risks;
 mod rollout;
 mod run;
 mod scale;

@@ -23,7 +23,7 @@ const HEADER: [&str; 5] = ["NAMESPACE", "WORKLOAD", "IF THIS IS LOST", "DATA LOS
 /// Flags of `risks`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Risks {
-    /// TYPE/NAME or TYPE NAME, such as sts/db; default: all workloads with volumes, and the control plane
+    /// NAME, TYPE/NAME or TYPE NAME, such as sts/db; default: all workloads, and the control plane
     #[arg(num_args = 0..=2, conflicts_with = "all_namespaces")]
     words: Vec<String>,
     /// Predict only this loss: node/NAME, disk/NODE:PATH or all; repeat it to lose several at once
@@ -39,7 +39,7 @@ pub struct Risks {
 
 impl Risks {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        let namespace = Some(&*session.namespace).filter(|_| !self.all_namespaces);
+        let namespace = (!self.all_namespaces).then_some(&*session.namespace);
         let mut url = collection(namespace).with("lose", self.lose.join(","));
         if !self.words.is_empty() {
             let query = one_object(session, &self.words).await?;
@@ -80,7 +80,8 @@ impl Risks {
         let rows = [HEADER.map(String::from)].into_iter().chain(cells);
         let rows = Vec::from_iter(rows.map(|row| row[usize::from(!self.all_namespaces)..].to_vec()));
         let advice = [None].into_iter().chain(report.items.iter().map(|risk| risk.advice.as_ref()));
-        let (mut text, mut printed) = (String::new(), BTreeSet::new());
+        let mut text = String::new();
+        let mut printed = BTreeSet::new();
         for (line, advice) in table::align(&rows).lines().zip(advice) {
             text += &format!("{line}\n");
             let advice = advice.map(|advice| advice.command.as_ref().unwrap_or(&advice.text));
@@ -118,6 +119,20 @@ async fn fetch_optional(session: &Session, url: &Url) -> Result<Report, Error> {
     session.eprintln(format!("Warning: cannot predict risks: {reason}")).map(|()| Report::default())
 }
 
+/// Loads the leader's answers to whether workloads are backed up. A leader of an earlier release has none.
+pub(crate) async fn add_coverage(
+    session: &Session,
+    namespace: Option<&str>,
+    world: &mut plan_core::World,
+) -> Result<(), Error> {
+    let report = fetch_optional(session, &collection(namespace).with("backups", "true")).await?;
+    for risks::BackupState { subject, coverage } in report.backups {
+        let key = plan_core::Key::new(&subject.namespace, &subject.name);
+        world.reported_coverage.insert((subject.kind, key), coverage);
+    }
+    Ok(())
+}
+
 /// Returns the losses that would destroy all data of a workload, because its backups are in the cluster too.
 pub(super) async fn total_losses(
     session: &Session,
@@ -150,9 +165,9 @@ pub(super) async fn add_to_why(
     worst.sort_by_key(|risk| std::cmp::Reverse(risk.level));
     for risk in worst.iter().take(MAX_IN_WHY) {
         text.push_str(&format!("risk{}: {risk}\n", scope(&risk.subject, namespace)));
-        text.extend(
-            risk.advice.iter().filter(|_| risk.level == Level::Alert).map(|advice| format!("→ {advice}\n")),
-        );
+        if risk.level == Level::Alert {
+            text.extend(risk.advice.iter().map(|advice| format!("→ {advice}\n")));
+        }
     }
     if worst.len() > MAX_IN_WHY {
         text.push_str(&format!("`stead risks` lists all {} workloads with risks\n", worst.len()));
@@ -170,7 +185,8 @@ pub(super) async fn warn_about_drain(
     leaves_volumes: bool,
 ) -> Result<(), Error> {
     let url = collection(None).with("drain", node).flag("leaveVolumes", leaves_volumes);
-    let (report, current) = (fetch_optional(session, &url).await?, Some(&*session.namespace));
+    let report = fetch_optional(session, &url).await?;
+    let current = Some(&*session.namespace);
     for subject in &report.stopped {
         session.eprintln(format!(
             "Warning: the drain takes {subject}{} out of service",

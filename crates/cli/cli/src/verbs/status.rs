@@ -1,12 +1,17 @@
 //! `status`: prints on one screen what is broken or unprotected, and the next command for each.
 
+use std::collections::BTreeSet;
+
 use explain::status;
 pub use explain::status::{Category, Finding};
 use jiff::Timestamp;
 use plan_core::World;
+use plan_core::operator::{Kinds, definition};
 use serde_json::{Value, json};
+use storage_plan::protection::OtherData;
 
 use super::why::fetch::{ClusterState, fetch};
+use super::why::snapshots::Snapshots;
 use crate::error::Error;
 use crate::output::Format;
 use crate::session::Session;
@@ -37,10 +42,13 @@ impl Status {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         let namespace = self.scope(session).await?;
         let ClusterState { world, events } =
-            fetch(session, namespace, namespace.is_none(), &Value::Null).await?;
+            fetch(session, namespace, namespace.is_none(), &Value::Null, Snapshots::Unfinished).await?;
         let mut found = status::evaluate(&world, &events, namespace, Timestamp::now());
         add_total_losses(session, &world, namespace, &mut found.findings).await?;
-        found.findings.extend(self.host.iter().filter(|_| namespace.is_none()).cloned());
+        found.findings.extend(failing_resources(session, &world, namespace).await);
+        if namespace.is_none() {
+            found.findings.extend(self.host.iter().cloned());
+        }
         found.findings.sort_by_key(|finding| finding.category);
         for finding in &mut found.findings {
             finding.command = session.flags.add_to(&finding.command);
@@ -63,7 +71,7 @@ impl Status {
     /// Returns the namespace to examine, or `None` for the cluster.
     async fn scope<'s>(&self, session: &'s Session) -> Result<Option<&'s str>, Error> {
         if self.all_namespaces || session.namespace_is_explicit {
-            return Ok(Some(&*session.namespace).filter(|_| !self.all_namespaces));
+            return Ok((!self.all_namespaces).then_some(&*session.namespace));
         }
         match session
             .api
@@ -150,4 +158,31 @@ async fn add_total_losses(
         }
     }
     Ok(())
+}
+
+/// Returns a finding for each custom resource whose operator reports a failure: those with data, and those of known
+/// operators, which may have failed before they got a PVC.
+async fn failing_resources(session: &Session, world: &World, namespace: Option<&str>) -> Vec<Finding> {
+    let known = Kinds::of(world);
+    let mut kinds = BTreeSet::new();
+    for data in OtherData::all(world) {
+        kinds.extend(data.resource().map(|resource| format!("{}.{}", resource.kind, resource.group)));
+    }
+    for kind in known.iter().filter(|kind| kind.has_parts()) {
+        if world.is_hidden("CustomResourceDefinition") || definition(world, kind.group, kind.kind).is_some() {
+            kinds.insert(format!("{}.{}", kind.kind.to_lowercase(), kind.group));
+        }
+    }
+    let mut findings = Vec::new();
+    for kind in kinds {
+        // The kind may be missing, or hidden from this user.
+        if let Ok(resource) = session.resource(&kind).await
+            && let Ok(list) = session.api.quiet().get(&resource.collection(namespace)).await
+        {
+            findings.extend(
+                list["items"].as_array().into_iter().flatten().filter_map(status::of_custom_resource),
+            );
+        }
+    }
+    findings
 }

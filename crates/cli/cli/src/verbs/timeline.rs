@@ -24,17 +24,17 @@ const DEPENDENT_RESOURCES: &[&str] =
 /// Flags of `timeline`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Timeline {
-    /// TYPE/NAME or TYPE NAME: sts/db, pod/db-0, pvc/data-db-0; default: the whole namespace
+    /// NAME, TYPE/NAME or TYPE NAME: sts/db, pod/db-0, pvc/data-db-0; default: the whole namespace
     #[arg(num_args = 0..=2)]
     words: Vec<String>,
     /// Show all namespaces, with nodes and volumes
     #[arg(short = 'A', long, conflicts_with = "words")]
     all_namespaces: bool,
-    /// Start at this age or time in UTC: 90m, 2d, 09:30, 2026-01-02, 2026-01-02T09:30+01:00
-    #[arg(long, value_name = "TIME", value_parser = parse_bound)]
+    /// Start at this age or time in UTC: 90m, 09:30, 'yesterday 18:00', 2026-01-02, 2026-01-02T09:30+01:00
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse_bound)]
     since: Option<Timestamp>,
     /// End at this age or time
-    #[arg(long, value_name = "TIME", value_parser = parse_bound, conflicts_with = "watch")]
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse_bound, conflicts_with = "watch")]
     until: Option<Timestamp>,
     /// Then print new steps as they happen
     #[arg(short = 'w', long)]
@@ -50,10 +50,6 @@ struct Source {
     url: Url,
 }
 
-fn parse_bound(text: &str) -> Result<Timestamp, &'static str> {
-    apimachinery::time::parse_bound(text, Timestamp::now())
-}
-
 impl Timeline {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
         if let Some((since, until)) = self.since.zip(self.until).filter(|(since, until)| since > until) {
@@ -61,6 +57,8 @@ impl Timeline {
                 "--since {since:.0} is later than --until {until:.0}: swap them"
             )));
         }
+        crate::time::echo(&session.err, "--since", self.since);
+        crate::time::echo(&session.err, "--until", self.until);
         let range = TimeRange { since: self.since, until: self.until };
         let printer = RefCell::new(match &self.output {
             None | Some(Format::Wide) => StepPrinter::Lines(Lines::default()),
@@ -87,7 +85,7 @@ impl Timeline {
         range: TimeRange,
         print: Print<'_>,
     ) -> Result<(), Error> {
-        let namespace = Some(session.namespace.as_str()).filter(|_| !self.all_namespaces);
+        let namespace = (!self.all_namespaces).then_some(session.namespace.as_str());
         let history = History::new(session, namespace, "", "");
         match history.read(range).await {
             Ok(entries) => {
@@ -109,14 +107,15 @@ impl Timeline {
 
     async fn show_object(&self, session: &Session, range: TimeRange, print: Print<'_>) -> Result<(), Error> {
         let query = one_object(session, &self.words).await?;
-        let (kind, name) = (&query.resource.kind, query.name.as_deref().unwrap_or_default());
+        let kind = &query.resource.kind;
+        let name = query.name.as_deref().unwrap_or_default();
         let sources = sources(session, &query).await?;
         let mut live = Live::new(TimelineScope::new(kind, name));
         let lists = try_join_all(sources.iter().map(|source| session.api.get(&source.url))).await?;
         for (source, list) in sources.iter().zip(lists) {
             live.list(&source.kind, items(list), None);
         }
-        let namespace = Some(session.namespace.as_str()).filter(|_| query.resource.namespaced);
+        let namespace = query.resource.namespaced.then_some(session.namespace.as_str());
         let history = History::new(session, namespace, kind, name);
         let entries = match history.read(range).await {
             Ok(entries) => Some(entries),
@@ -188,8 +187,8 @@ async fn sources(session: &Session, query: &ObjectQuery) -> Result<Vec<Source>, 
     let root = query.watch_url(&Filters::default());
     let mut sources = vec![Source { kind: query.resource.kind.clone(), url: root }];
     let namespace = if query.resource.namespaced { &session.namespace } else { CLUSTER_EVENTS_NAMESPACE };
-    let related = DEPENDENT_RESOURCES.iter().filter(|_| query.resource.namespaced);
-    for word in related.chain(&["events"]) {
+    let related = if query.resource.namespaced { DEPENDENT_RESOURCES } else { &[] };
+    for word in related.iter().chain(&["events"]) {
         let resource = session.resource(word).await?;
         if resource != query.resource {
             sources.push(Source { url: resource.collection(Some(namespace)), kind: resource.kind });

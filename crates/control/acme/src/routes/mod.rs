@@ -2,6 +2,7 @@
 
 mod backends;
 pub(crate) mod file;
+pub(crate) mod guards;
 mod matchers;
 mod users;
 
@@ -13,7 +14,8 @@ use plan_core::world::to_value;
 use registry::ingress::{Options, covers, is_host_name};
 use serde_json::{Map, Value, json};
 
-use self::matchers::{Matcher, Rank, host_matcher};
+use self::matchers::{FORWARDED, Matcher, OWN_ENTRY_POINT, Rank, host_matcher};
+use self::users::Users;
 use crate::class::Class;
 use crate::coverage::{Coverage, hosts, rule_hosts, tls_entries};
 use crate::sites::MAX_BYTES;
@@ -30,6 +32,8 @@ pub(crate) struct Routes {
     pub(crate) errors: BTreeSet<String>,
     /// The reasons why all paths respond with 403.
     pub(crate) denials: Vec<String>,
+    /// The reason why some users of basic authentication cannot log in.
+    pub(crate) unusable_users: Option<String>,
     pub(crate) redirects_to_https: bool,
     pub(crate) has_rule_without_host: bool,
 }
@@ -99,19 +103,25 @@ impl Routes {
         };
         own.budget = budget;
         let requested = BTreeSet::from_iter(tls_entries(ingress).flat_map(|(_, hosts)| hosts));
-        let (options, ns) = (Options::of(&to_value(ingress)), namespace(&ingress.metadata));
+        let options = Options::of(&to_value(ingress));
+        let ns = namespace(&ingress.metadata);
         let mut routes = Self { has_rule_without_host: without_host > 0, ..Self::fallbacks(ingress) };
         // Object names have no underscores, so the names that start with this are unique.
         let prefix = format!("{ns}_{}", name(&ingress.metadata).replace('.', "__"));
         let chain = routes.add_middlewares(class, (ns, &prefix), &options);
         for (index, (host, path, backend)) in entries.into_iter().enumerate() {
-            let (id, matcher) = (format!("{prefix}_{index}"), Matcher::new(host, path, &options));
+            let id = format!("{prefix}_{index}");
+            let matcher = Matcher::new(host, path, &options);
             let service = backends::service(class.world, ns, backend, options.backend_scheme);
             // An Ingress that redirects often names a backend that does not exist.
-            routes.errors.extend(service.clone().err().filter(|_| options.redirect.is_none()));
+            if options.redirect.is_none() {
+                routes.errors.extend(service.clone().err());
+            }
             routes.services.insert(id.clone(), service.unwrap_or_else(|_| backends::unavailable()));
             let mut rest = chain.rest.clone();
-            if let Some(target) = options.rewrite_target.as_ref().filter(|_| path.is_some()) {
+            if let Some(target) =
+                path.and_then(|path| options.rewrite_of(path.path.as_deref().unwrap_or_default()))
+            {
                 let rewrite = json!({"replacePathRegex": {"regex": matcher.pattern, "replacement": target}});
                 rest.push(routes.add_middleware(&id, "rewrite", rewrite));
             }
@@ -120,7 +130,7 @@ impl Routes {
                 || secrets.iter().any(|secret| secret.certificate.is_ok() && secret.includes(host));
             let redirects = options.https_redirect.unwrap_or(has_tls) && matcher.rank != Rank::OwnChallenge;
             routes.redirects_to_https |= redirects;
-            let route = Route { id: &id, rest: &rest, redirects, is_http_only: options.is_http_only };
+            let route = Route { id: &id, rest: &rest, redirects, options: &options };
             for clients in &chain.clients {
                 routes.add_routers(&route, clients, (&id, matcher.rank, matcher.precedence, &matcher.rule));
                 if host.is_empty() && !own.matcher.is_empty() {
@@ -145,14 +155,18 @@ impl Routes {
     fn add_middlewares(&mut self, class: &Class<'_>, (ns, prefix): (&str, &str), options: &Options) -> Chain {
         let mut rest = Vec::new();
         self.denials.clone_from(&options.denials);
-        if let Some(auth) = options.basic_auth.as_ref().filter(|_| self.denials.is_empty()) {
+        if self.denials.is_empty()
+            && let Some(auth) = &options.basic_auth
+        {
             match users::read(class.world.secrets.get(ns, &auth.secret).map(|secret| &**secret), auth) {
-                Ok(users) => {
+                Ok(Users { lines, problem }) => {
+                    self.unusable_users = problem;
                     let realm = if auth.realm.is_empty() { "Restricted" } else { &auth.realm };
                     rest.push(self.add_middleware(
                         prefix,
                         "auth",
-                        json!({"basicAuth": {"users": users, "realm": realm}}),
+                        // As behind nginx, the application does not learn the password.
+                        json!({"basicAuth": {"users": lines, "realm": realm, "removeHeader": true}}),
                     ));
                 }
                 Err(reason) => self.denials.push(reason),
@@ -198,10 +212,15 @@ impl Routes {
 
     fn add_routers(&mut self, route: &Route<'_>, clients: &Clients, matcher: (&str, Rank, usize, &str)) {
         let (name, rank, precedence, rule) = matcher;
-        let priority = rank.priority(precedence + usize::from(clients.condition.is_some()));
+        let precedence = precedence + if clients.condition.is_some() { FORWARDED } else { 0 };
         let rule = clients.condition.as_ref().map_or(rule.to_owned(), |terms| format!("{rule} && ({terms})"));
-        let https = route.is_http_only.then_some("forbidden");
-        for (entry_point, own) in [("http", route.redirects.then_some("redirect")), ("https", https)] {
+        let Options { is_http_only, is_https_only, .. } = *route.options;
+        let entry_points = [
+            ("http", route.redirects.then_some("redirect"), !is_https_only),
+            ("https", is_http_only.then_some("forbidden"), !is_http_only),
+        ];
+        for (entry_point, own, is_requested) in entry_points {
+            let priority = rank.priority(precedence + if is_requested { OWN_ENTRY_POINT } else { 0 });
             // A trusted proxy's HTTPS request passes the redirect, so the other middlewares must follow it.
             let middlewares = clients
                 .checks
@@ -232,5 +251,5 @@ struct Route<'a> {
     /// See [`Chain::rest`].
     rest: &'a [String],
     redirects: bool,
-    is_http_only: bool,
+    options: &'a Options,
 }

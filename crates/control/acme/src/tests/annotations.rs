@@ -41,10 +41,66 @@ fn basic_authentication_needs_a_usable_user_and_stays_text() {
     cluster.put("Secret", "a/users", &users("ann:plain\nbob:$2y$31$x\n\u{85}x\u{7f}:{SHA}x"));
     cluster.assert_stuck("a", "shop", "has no user");
     cluster.put("Secret", "a/users", &users("# staff\r\nann:$apr1$a$b:Ann\r\n"));
-    let expected = json!({"users": ["ann:$apr1$a$b"], "realm": "{{{ x }}"});
+    let expected = json!({"users": ["ann:$apr1$a$b"], "realm": "{{{ x }}", "removeHeader": true});
     assert_eq!(cluster.routes()["http"]["middlewares"]["a_shop_auth"]["basicAuth"], expected);
     let secret = cluster.world.secrets.get("kube-system", "stead-traefik-routes").unwrap();
     assert!(!String::from_utf8_lossy(crate::certificate::value(secret, "routes.yaml")).contains("{{"));
+    cluster.put("Secret", "a/users", &users("ann:$apr1$a$b\nbob:$6$a$b\n\n"));
+    cluster.assert_stuck("a", "shop", "1 of the users in secret/users cannot log in");
+}
+
+#[test]
+fn restricted_paths_of_an_ingress_that_is_not_served_are_closed_on_the_hosts_of_its_namespace() {
+    let closed = |cluster: &Cluster| {
+        let routers = cluster.routes()["http"]["routers"].take();
+        let mut ids = Vec::from_iter(routers.as_object().unwrap().keys().cloned());
+        ids.retain(|id| id.starts_with('-'));
+        ids.join(" ")
+    };
+    let private = |host: &str, path: &str| {
+        let mut private = ingress(host, path);
+        private["metadata"]["annotations"] = nginx(&[("whitelist-source-range", "10.0.0.0/8")]);
+        private["spec"]["ingressClassName"] = "nginx".into();
+        private
+    };
+    let mut cluster = Cluster::new();
+    cluster.put("Ingress", "b/foreign", &private(HOST, "/admin"));
+    cluster.put("Ingress", "a/same", &private(HOST, "/"));
+    cluster.put("Ingress", "a/elsewhere", &private("other.example.com", "/admin"));
+    assert_eq!(closed(&cluster), "");
+
+    cluster.put("Ingress", "a/admin", &private(HOST, "/admin"));
+    assert_eq!(closed(&cluster), "-a__shop_example_com -a_admin_0");
+    // It is refused for its second host.
+    cluster.put("Ingress", "b/taken", &ingress("taken.example.com", "/"));
+    let tls = json!([{"hosts": ["taken.example.com"]}]);
+    let later = json!({"creationTimestamp": "2027-01-01T00:00:00Z"});
+    cluster.put(
+        "Ingress",
+        "a/admin",
+        &json!({"metadata": later, "spec": {"ingressClassName": "traefik", "tls": tls}}),
+    );
+    cluster.assert_stuck("a", "admin", "its paths respond with 403");
+    assert_eq!(closed(&cluster), "-a__shop_example_com -a_admin_0");
+    cluster.put("Ingress", "a/admin", &json!({"spec": {"tls": null}}));
+    assert_eq!(closed(&cluster), "-a__shop_example_com");
+}
+
+#[test]
+fn each_twin_gets_its_own_entry_point() {
+    for (plain, secure) in [("shop", "twin"), ("twin", "shop")] {
+        let mut cluster = Cluster::new();
+        cluster.put("Ingress", "a/twin", &ingress(HOST, "/"));
+        for (name, entry_point) in [(plain, "web"), (secure, "websecure")] {
+            let annotations = json!({"traefik.ingress.kubernetes.io/router.entrypoints": entry_point});
+            cluster.annotate(&format!("a/{name}"), &annotations);
+        }
+        let routers = cluster.routes()["http"]["routers"].take();
+        let priority =
+            |name: &str, scheme: &str| routers[format!("a_{name}_0_{scheme}")]["priority"].as_u64();
+        assert!(priority(plain, "http") > priority(secure, "http"));
+        assert!(priority(secure, "https") > priority(plain, "https"));
+    }
 }
 
 #[test]

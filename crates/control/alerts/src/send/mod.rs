@@ -97,12 +97,13 @@ impl<'a> Destination<'a> {
     async fn read(cx: &'a Context, receiver: &'a AlertReceiver) -> Result<Self, String> {
         let name = &receiver.spec.secret_name;
         let path = format!("/api/v1/namespaces/{}/secrets/{name}", namespace(&receiver.metadata));
-        let secret = client::send_json(&cx.client, Method::GET, &path, &Value::Null).await.map_err(
-            |error| match error {
-                kube::Error::Api(status) if status.code == 404 => format!("secret/{name} does not exist"),
-                error => format!("cannot read secret/{name}: {error}"),
-            },
-        )?;
+        let secret =
+            informers::send_json(&cx.client, Method::GET, &path, &Value::Null).await.map_err(|error| {
+                match error {
+                    kube::Error::Api(status) if status.code == 404 => format!("secret/{name} does not exist"),
+                    error => format!("cannot read secret/{name}: {error}"),
+                }
+            })?;
         let value = |key: &str| Some(ByteString::deserialize(secret["data"].get(key)?).ok()?.0);
         let url = value(URL_KEY).ok_or_else(|| format!("secret/{name} has no key {URL_KEY}"))?;
         let url = Url::parse(&String::from_utf8_lossy(&url))

@@ -24,6 +24,8 @@ const MAX_ALERTS: usize = 1000;
 const MAX_DOUBLINGS: usize = 5;
 /// The number of delays after which an explanation is refreshed even if only its numbers have changed.
 const REFRESH_DELAYS: u32 = 10;
+/// The change of a measured percentage at which an explanation is refreshed at once.
+const REFRESH_PERCENT: u64 = 5;
 /// The time without an evaluation after which heartbeats stop.
 const STALE_AFTER: Duration = Duration::from_mins(5);
 
@@ -44,6 +46,8 @@ pub(crate) struct Problem {
     pub(crate) is_immediate: bool,
     /// Whether `stead why` can learn of it only from its Alert.
     pub(crate) is_measured: bool,
+    /// The measured percentage that its summary states.
+    pub(crate) percent: Option<u64>,
     /// The key of the problem that causes it.
     pub(crate) covered_by: Option<String>,
     /// Whether its namespace has receivers that are not notified of that cause.
@@ -57,8 +61,8 @@ impl Problem {
 
     /// Returns a text that changes with the cause, but not with counters.
     fn signature(&self) -> String {
-        let AlertSpec { alert_name, summary, command, .. } = &self.spec;
-        format!("{alert_name} {summary} {command}").replace(|c: char| c.is_ascii_digit(), "")
+        let AlertSpec { alert_name, summary, command, advisory, .. } = &self.spec;
+        format!("{alert_name} {summary} {command} {advisory}").replace(|c: char| c.is_ascii_digit(), "")
     }
 }
 
@@ -77,6 +81,8 @@ struct Entry {
     critical_since: Option<Duration>,
     last_described: Duration,
     signature: String,
+    /// The [`Problem::percent`] of the current explanation.
+    percent: Option<u64>,
 }
 
 impl Entry {
@@ -99,7 +105,8 @@ impl Entry {
 
     /// Records that the problem is present. Returns whether it is time for [`Tracker::fire`].
     fn observe(&mut self, problem: &Problem, delay: Duration, now: Duration) -> bool {
-        (self.absent_since, self.alert.status.recovering) = (None, false);
+        self.absent_since = None;
+        self.alert.status.recovering = false;
         let is_pending = self.is(AlertState::Pending);
         match &problem.covered_by {
             Some(cause) if is_pending || self.is_covered() => self.cover(cause, now),
@@ -115,17 +122,27 @@ impl Entry {
         }
         let has_changed = problem.signature() != self.signature;
         let is_old = |delays: u32| now >= self.last_described + delay * delays;
-        let is_outdated = has_changed && is_old(1) || !problem.is_immediate && is_old(REFRESH_DELAYS);
+        let has_moved = problem
+            .percent
+            .is_some_and(|now| self.percent.is_none_or(|then| now.abs_diff(then) >= REFRESH_PERCENT));
+        let is_outdated =
+            has_moved || has_changed && is_old(1) || !problem.is_immediate && is_old(REFRESH_DELAYS);
         if !is_pending {
             return is_outdated || self.needs_escalation(problem, delay, now);
         }
         if !self.is_published || is_outdated || has_changed && problem.is_measured {
             self.alert.spec = problem.spec.clone();
-            (self.signature, self.last_described) = (problem.signature(), now);
+            self.record_description(problem, now);
         }
         self.is_published |= problem.is_measured || now >= self.entered + delay / 4;
         (problem.is_immediate || now >= self.entered + delay)
             && (!self.is_covered() || problem.has_own_receivers)
+    }
+
+    fn record_description(&mut self, problem: &Problem, now: Duration) {
+        self.signature = problem.signature();
+        self.percent = problem.percent;
+        self.last_described = now;
     }
 
     /// Returns whether a firing warning has become critical for a reason that no other alert reports.
@@ -140,8 +157,9 @@ impl Entry {
         let status = &mut self.alert.status;
         // Alertmanager rejects an alert that ends before it starts, as it would after a clock step.
         let end = status.since.as_ref().map_or(now.wall, |since| since.0.max(now.wall));
-        (status.state, status.resolved_at, status.recovering) =
-            (AlertState::Resolved, Some(Time(end)), false);
+        status.state = AlertState::Resolved;
+        status.resolved_at = Some(Time(end));
+        status.recovering = false;
         self.entered = now.uptime;
     }
 }
@@ -190,7 +208,8 @@ impl Tracker {
         self.last_observed = now.uptime;
         let present: BTreeMap<Key, &Problem> =
             problems.iter().map(|problem| (problem.key(), problem)).collect();
-        let (mut active, mut earlier) = (BTreeSet::new(), BTreeMap::<Key, usize>::new());
+        let mut active = BTreeSet::new();
+        let mut earlier = BTreeMap::<Key, usize>::new();
         for entry in &self.entries {
             if entry.is(AlertState::Resolved) {
                 *earlier.entry(entry.key()).or_default() += 1;
@@ -204,7 +223,8 @@ impl Tracker {
         for problem in new {
             self.add(problem, now);
         }
-        let (delay, mut due) = (self.delay, BTreeSet::new());
+        let delay = self.delay;
+        let mut due = BTreeSet::new();
         self.retain(|entry| {
             let key = entry.key();
             if entry.is(AlertState::Resolved) {
@@ -215,7 +235,8 @@ impl Tracker {
             }
             entry.critical_since = None;
             if unknown.contains(&key) {
-                (entry.absent_since, entry.alert.status.recovering) = (None, false);
+                entry.absent_since = None;
+                entry.alert.status.recovering = false;
                 return true;
             }
             entry.alert.status.recovering = true;
@@ -239,7 +260,9 @@ impl Tracker {
         let is_current = |entry: &&mut Entry| !entry.is(AlertState::Resolved) && entry.key() == key;
         let Some(entry) = self.entries.iter_mut().find(is_current) else { return };
         let Problem { spec, covered_by, has_own_receivers, .. } = explained;
-        if let Some(cause) = covered_by.filter(|_| entry.is(AlertState::Pending)) {
+        if entry.is(AlertState::Pending)
+            && let Some(cause) = covered_by
+        {
             entry.cover(&cause, now.uptime);
             if !has_own_receivers {
                 return;
@@ -260,11 +283,12 @@ impl Tracker {
                     .for_each(|delivery| delivery.sent = AlertState::Pending);
             }
             // Receivers identify an alert by the other fields.
-            let AlertSpec { summary, description, command, .. } = spec;
-            AlertSpec { summary, description, command, ..entry.alert.spec.clone() }
+            let AlertSpec { summary, description, command, advisory, .. } = spec;
+            AlertSpec { summary, description, command, advisory, ..entry.alert.spec.clone() }
         };
-        (entry.alert.status.state, entry.is_published) = (AlertState::Firing, true);
-        (entry.signature, entry.last_described) = (problem.signature(), now.uptime);
+        entry.alert.status.state = AlertState::Firing;
+        entry.is_published = true;
+        entry.record_description(problem, now.uptime);
     }
 
     /// Adds a Pending alert. At a limit it replaces a resolved one, or waits until there is one.

@@ -82,7 +82,8 @@ impl Fixture {
 
 #[test]
 fn alert_fires_once_after_the_delay_and_resolves_once() {
-    let (mut f, db) = (Fixture::new(), [problem("db")]);
+    let mut f = Fixture::new();
+    let db = [problem("db")];
     assert_eq!(f.run(10, &db).tracker.published().count(), 0);
     assert_eq!(f.run(60, &[]).run(60, &db).deliver(), NOTHING);
     assert_eq!(f.run(5, &db).deliver(), ["Firing db"]);
@@ -106,7 +107,8 @@ fn flapping_problem_settles_in_one_alert() {
 
 #[test]
 fn unknown_state_and_clock_steps_change_nothing() {
-    let (mut f, db) = (Fixture::new(), [problem("db")]);
+    let mut f = Fixture::new();
+    let db = [problem("db")];
     f.run(5, &db).now.wall += Duration::from_hours(5);
     assert_eq!(f.run(5, &db).deliver(), NOTHING);
     f.run(60, &db).unknown.insert(db[0].key());
@@ -119,8 +121,10 @@ fn unknown_state_and_clock_steps_change_nothing() {
 
 #[test]
 fn changed_cause_updates_the_explanation_but_not_the_labels() {
-    let (mut f, mut later) = (Fixture::new(), problem("db"));
-    (later.spec.alert_name, later.spec.description) = ("OOMKilled".to_owned(), "new".to_owned());
+    let mut f = Fixture::new();
+    let mut later = problem("db");
+    later.spec.alert_name = "OOMKilled".to_owned();
+    later.spec.description = "new".to_owned();
     assert_eq!(f.run(65, &[problem("db")]).run(65, &[later]).deliver(), ["Firing db"]);
     let spec = &f.tracker.entries[0].alert.spec;
     assert_eq!([&spec.alert_name, &spec.description], ["CrashLoop", "new"]);
@@ -129,7 +133,8 @@ fn changed_cause_updates_the_explanation_but_not_the_labels() {
 #[test]
 fn effect_reaches_the_clusters_receivers_only_if_it_outlasts_its_cause() {
     for has_own_receivers in [false, true] {
-        let (mut f, db) = (Fixture::new(), [problem("db")]);
+        let mut f = Fixture::new();
+        let db = [problem("db")];
         f.run(300, &[Problem { covered_by: Some("node".to_owned()), has_own_receivers, ..problem("db") }]);
         assert_eq!(f.deliver_to("shop").len(), usize::from(has_own_receivers));
         assert_eq!(f.run(50, &db).restart().run(50, &db).deliver(), NOTHING);
@@ -152,7 +157,8 @@ fn silence_postpones_the_matching_alerts() {
         ("kube-system", about("Node", "c"), false),
         ("bank", about("Node", "b"), false),
     ] {
-        let (mut f, db) = (Fixture::new(), [problem("db")]);
+        let mut f = Fixture::new();
+        let db = [problem("db")];
         let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "1", "controller": true});
         let meta = json!({"name": "db-0", "namespace": "shop", "ownerReferences": [owner]});
         f.add("Pod", json!({"metadata": meta, "spec": {"nodeName": "b", "containers": []}}));
@@ -197,7 +203,8 @@ fn limits_of_one_namespace_do_not_affect_another() {
 
 #[test]
 fn warning_that_stays_critical_is_sent_once_more() {
-    let (warning, mut critical) = ([problem("db")], [problem("db")]);
+    let warning = [problem("db")];
+    let mut critical = [problem("db")];
     critical[0].spec.severity = Severity::Critical;
     let mut f = Fixture::new();
     assert_eq!(f.run(65, &warning).deliver(), ["Firing db"]);
@@ -224,8 +231,8 @@ fn tracker_is_stale_without_evaluations() {
 #[test]
 fn failing_receiver_is_reported_only_to_the_others_that_cover_it() {
     for (namespace, expected) in [("shop", [1, 1, 0, 0]), ("kube-system", [1, 0, 0, 0])] {
-        let (mut f, mut failing) =
-            (Fixture::new(), Problem { namespace: namespace.to_owned(), ..problem("r") });
+        let mut f = Fixture::new();
+        let mut failing = Problem { namespace: namespace.to_owned(), ..problem("r") };
         failing.spec.subject.kind = "AlertReceiver".to_owned();
         f.add(
             "AlertReceiver",
@@ -233,5 +240,20 @@ fn failing_receiver_is_reported_only_to_the_others_that_cover_it() {
         );
         f.run(65, &[failing]);
         assert_eq!(["other", "kube-system", "shop", "bank"].map(|uid| f.deliver_to(uid).len()), expected);
+    }
+}
+
+#[test]
+fn summary_follows_a_large_change_of_the_measurement_at_once() {
+    let filled = |percent: u64| {
+        let mut problem = Problem { percent: Some(percent), is_measured: true, ..problem("disk") };
+        problem.spec.summary = format!("{percent}% full");
+        [problem]
+    };
+    let mut fixture = Fixture::new();
+    fixture.run(120, &filled(100));
+    for (percent, expected) in [(98, "100% full"), (83, "83% full")] {
+        fixture.run(5, &filled(percent));
+        assert_eq!(fixture.tracker.published().next().unwrap().spec.summary, expected);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use apiserver::ApiServer;
 use apiserver::history::{HistoryResource, ObservedWrite};
-use client::Informers;
+use informers::Informers;
 use jiff::Timestamp;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -71,7 +71,8 @@ impl Recorder {
     /// Starts to queue the writes of `api`, and serves `timelines` there.
     pub fn attach(api: &ApiServer, history: &History, informers: Arc<Informers>, term: Term) -> Self {
         let (queue, messages) = Queue::new();
-        let (stream, observer) = (Arc::clone(&history.timeline), Arc::clone(&queue));
+        let stream = Arc::clone(&history.timeline);
+        let observer = Arc::clone(&queue);
         let source = Source { stream: Arc::clone(&stream), queue: Arc::clone(&queue) };
         api.set_history_source(HistoryResource::Timeline, Arc::new(source));
         api.set_write_observer(Box::new(move |write| {
@@ -111,7 +112,8 @@ impl Recorder {
     pub async fn run(mut self, stop: CancellationToken) {
         stop.run_until_cancelled(self.informers.synced()).await;
         self.load_relations();
-        let (mut is_behind, mut next_batch) = (false, Instant::now());
+        let mut is_behind = false;
+        let mut next_batch = Instant::now();
         loop {
             self.report_losses();
             self.append().await;
@@ -159,7 +161,7 @@ impl Recorder {
     }
 
     fn load_relations(&mut self) {
-        let objects = self.informers.world().objects();
+        let objects = self.informers.snapshot().objects();
         self.relations = Relations::from_objects(objects);
     }
 
@@ -171,12 +173,14 @@ impl Recorder {
         let entries = catch_unwind(AssertUnwindSafe(|| derive::entries(&write, &mut self.relations)));
         for entry in entries.unwrap_or_default() {
             let mut stored = self.stored(entry);
-            let Some(run) = Run::of(&stored.entry, &write.new).filter(|_| self.fetches.len() < MAX_FETCHES)
-            else {
+            let run =
+                if self.fetches.len() < MAX_FETCHES { Run::of(&stored.entry, &write.new) } else { None };
+            let Some(run) = run else {
                 self.push(&stored);
                 continue;
             };
-            let (nodes, stop) = (Arc::clone(&self.nodes), stop.clone());
+            let nodes = Arc::clone(&self.nodes);
+            let stop = stop.clone();
             self.fetches.spawn(async move {
                 stored.entry.output = stop
                     .run_until_cancelled(run.last_output(&*nodes, &stored.namespace_uid))
@@ -243,7 +247,11 @@ impl Recorder {
             stream.append(Timestamp::now(), &records)
         });
         match appending.await {
-            Ok(()) => (self.backlog, self.backlog_bytes, self.is_failing) = (Arc::default(), 0, false),
+            Ok(()) => {
+                self.backlog = Arc::default();
+                self.backlog_bytes = 0;
+                self.is_failing = false;
+            }
             Err(_) if self.is_failing => {}
             Err(error) => {
                 tracing::warn!("cannot write the timeline: {error}");

@@ -4,6 +4,8 @@
 //! with the object's uid, so a leader that dies before it records the result causes no second snapshot.
 
 mod attempt;
+mod checkpoints;
+mod manifest;
 pub(crate) mod objects;
 mod volumes;
 
@@ -13,6 +15,7 @@ use apimachinery::quantity::Quantity;
 use plan_core::{Action, Plan};
 use restic_repo::Transfer;
 use serde_json::json;
+use storage_plan::backup::stored::{is_complete_for, volumes_of};
 use storage_plan::backup::{Backup, LAST_BACKUP_ANNOTATION, LastBackup, Phase, Progress, gaps};
 use storage_plan::operation::backup::{Attempt, finish};
 use storage_plan::operation::milliseconds;
@@ -64,30 +67,43 @@ impl Job {
         self.cx.update_status(&*self.backup, |status| (status.reason, status.message) = obstacle).await.ok();
     }
 
+    /// Records a backup on the objects for which it is complete.
+    async fn record_last_backup(&self, stored: &Stored) {
+        for target in &stored.annotated {
+            if !is_complete_for(&self.cx.informers.world(), target, &stored.gaps) {
+                continue;
+            }
+            let uid = target.uid.clone();
+            let id = stored.backup.id.clone();
+            let repository = self.repository.clone();
+            let time = stored.backup.started_at;
+            let volumes = volumes_of(&self.cx.informers.world(), target, &stored.catalog);
+            let last = json!(LastBackup { uid, id, time, repository, volumes }).to_string();
+            let patch =
+                json!({"metadata": {"uid": target.uid, "annotations": {LAST_BACKUP_ANNOTATION: last}}});
+            let action = Action::Patch { target: target.clone(), patch };
+            // A webhook that rejects the annotation does not make the backup less complete.
+            if let Err(error) = self.cx.executor.execute_action(&action).await {
+                tracing::warn!("cannot record the last backup: {error}");
+            }
+        }
+    }
+
     async fn record_success(&self, stored: Stored) -> Plan {
-        let Stored { backup, gaps, annotated, frozen } = stored;
+        self.record_last_backup(&stored).await;
+        let Stored { backup, catalog, gaps, frozen, .. } = stored;
+        let claims = catalog.iter().filter(|volume| !volume.claim.is_empty());
         let finish = |phase, reason, message: &str| {
             finish(&self.cx.latest(&self.backup), phase, reason, message, self.cx.now(), |status| {
                 status.id = backup.id.clone();
                 status.message = backup.description.clone();
                 status.size = backup.size;
+                status.volume_sizes = claims.clone().map(|volume| (volume.label(), volume.size)).collect();
                 status.added = backup.added_bytes;
                 status.gaps = gaps.clone();
                 status.frozen_milliseconds = milliseconds(frozen);
             })
         };
-        for target in annotated {
-            let uid = target.uid.clone();
-            let id = backup.id.clone();
-            let repository = self.repository.clone();
-            let last = json!(LastBackup { uid, id, time: backup.started_at, repository }).to_string();
-            let patch =
-                json!({"metadata": {"uid": target.uid, "annotations": {LAST_BACKUP_ANNOTATION: last}}});
-            // A webhook that rejects the annotation does not make the backup less complete.
-            if let Err(error) = self.cx.executor.execute_action(&Action::Patch { target, patch }).await {
-                tracing::warn!("cannot record the last backup: {error}");
-            }
-        }
         if gaps::is_partial(&gaps) {
             let message = format!("backup {} lacks {}", backup.id, backup.missing().join(", "));
             return finish(Phase::Partial, "VolumesMissing", &message);

@@ -173,7 +173,7 @@ async fn list_kind(
     if *revision != 0 {
         path += &format!("&resourceVersion={revision}&resourceVersionMatch=Exact");
     }
-    let mut list = client::send_json(client, Method::GET, &path, &Value::Null).await?;
+    let mut list = informers::send_json(client, Method::GET, &path, &Value::Null).await?;
     if *revision == 0 {
         let list_revision = list["metadata"]["resourceVersion"].as_str().and_then(|text| text.parse().ok());
         *revision = list_revision.unwrap_or(0);

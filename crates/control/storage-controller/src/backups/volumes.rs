@@ -18,9 +18,11 @@ use storage_plan::operation::Reason;
 use volumes::{Backing, VolumeSpec};
 
 use super::Job;
+use super::checkpoints::Checkpointer;
+use super::manifest::Manifest;
 use crate::data::{self, Member};
 use crate::layout::{Catalog, VOLUMES_PATH};
-use crate::{Error, Result, blocking, csi};
+use crate::{Context, Error, Result, blocking, csi};
 
 /// The number of snapshots that a node opens at once. Each takes up to three descriptors.
 const MAX_OPEN_SNAPSHOTS: usize = 64;
@@ -61,7 +63,7 @@ pub(super) fn find_previous(
 }
 
 /// The outcome of capturing all volumes.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Captured {
     /// The number of volumes and snapshots stored.
     pub(super) volumes: usize,
@@ -71,32 +73,55 @@ pub(super) struct Captured {
     pub(super) frozen: Duration,
 }
 
+impl Captured {
+    /// Adds the data outside PVCs to the gaps, and assigns the volumes to their groups.
+    pub(super) fn complete(&mut self, cx: &Context, listed: &World) {
+        self.gaps.extend(selection::unprotected_paths(listed));
+        self.gaps.sort_by(|a, b| a.name.cmp(&b.name));
+        assign_groups(&cx.informers.world(), &mut self.catalog, &self.gaps);
+    }
+}
+
 impl Job {
-    /// Stores the volumes that the objects in `listed` refer to. For the whole cluster, it adds orphaned volumes and
+    /// Stores the volumes that the manifest's objects refer to. For the whole cluster, it adds orphaned volumes and
     /// imported images. An interruption is an error if `may_repeat` is set, and otherwise leaves gaps.
     pub(super) async fn capture_volumes(
         &self,
         writer: &Arc<Writer>,
-        listed: &World,
+        manifest: &Arc<Manifest>,
         previous: &Previous,
+        mut checkpointer: Option<Checkpointer>,
         may_repeat: bool,
     ) -> Result<Captured> {
+        let listed = &manifest.objects.world;
         let mut captured = Captured::default();
         let scope = self.backup.scope();
         let selected = selection::select(listed, scope);
-        let all_nodes = plan_core::nodes::workload_nodes(listed)
-            .filter(|_| scope.is_none())
-            .map(|node| name(&node.metadata).to_owned());
-        let nodes: BTreeSet<String> =
-            selected.iter().flatten().map(|source| source.node.clone()).chain(all_nodes).collect();
+        let mut nodes: BTreeSet<String> =
+            selected.iter().flatten().map(|source| source.node.clone()).collect();
+        if scope.is_none() {
+            nodes
+                .extend(plan_core::nodes::workload_nodes(listed).map(|node| name(&node.metadata).to_owned()));
+        }
         let nodes = Vec::from_iter(nodes);
         let listings: Vec<_> = nodes.iter().map(|node| self.list_volumes(node)).collect();
         let inventory: Inventory = nodes.clone().into_iter().zip(join_all(listings).await).collect();
         self.report("", "").await;
         let groups = self.plan_groups(selected, listed, &inventory, &mut captured.gaps);
-        for group in Self::merge_snapshots(writer, groups, &mut captured).await? {
-            let interruption = self.capture_group(writer, listed, previous, &group, &mut captured).await?;
-            if let Some(message) = interruption.filter(|_| may_repeat) {
+        let mut groups = Self::merge_snapshots(writer, groups, &mut captured).await?;
+        if let Some(checkpointer) = &checkpointer {
+            checkpointer.sort(&self.cx, listed, &mut groups).await;
+        }
+        for (index, group) in groups.iter().enumerate() {
+            let planned = checkpointer.as_ref().and_then(|one| one.plan(writer, &captured, &groups[index..]));
+            let capture = Box::pin(self.capture_group(writer, listed, previous, group, &mut captured));
+            let interruption = match checkpointer.as_mut().zip(planned) {
+                Some((checkpointer, planned)) => {
+                    checkpointer.store_during(self, manifest, planned, capture).await?
+                }
+                None => capture.await?,
+            };
+            if may_repeat && let Some(message) = interruption {
                 return Err(Error::Classified(Reason::Interrupted, message));
             }
         }
@@ -106,9 +131,7 @@ impl Job {
                 captured.gaps.push(Gap { kind: GapKind::Skipped, name, volume: String::new(), node, reason });
             }
         }
-        captured.gaps.extend(selection::unprotected_paths(listed));
-        captured.gaps.sort_by(|a, b| a.name.cmp(&b.name));
-        assign_groups(&self.cx.informers.world(), &mut captured.catalog, &captured.gaps);
+        captured.complete(&self.cx, listed);
         Ok(captured)
     }
 
@@ -185,7 +208,9 @@ impl Job {
             match source.check(&self.cx.informers.world(), restored.clone().map_or(read, Err)) {
                 Ok(()) => {
                     captured.volumes += 1;
-                    captured.catalog.extend(outcome.ok().filter(|_| !source.is_snapshot()));
+                    if !source.is_snapshot() {
+                        captured.catalog.extend(outcome.ok());
+                    }
                 }
                 Err(gap) => captured.gaps.push(gap),
             }

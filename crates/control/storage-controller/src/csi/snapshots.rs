@@ -32,7 +32,7 @@ enum SnapshotError {
     #[error(transparent)]
     Freeze(#[from] FreezeError),
     #[error(transparent)]
-    Create(#[from] client::ExecuteError),
+    Create(#[from] informers::ExecuteError),
     #[error("the driver reported: {0}")]
     Driver(String),
     #[error("the driver did not {0} in time")]

@@ -75,6 +75,7 @@ impl Member {
         }
         let entry = StoredVolume {
             version: Version { lineage: spec.lineage.clone(), time },
+            size: tree.size(),
             is_blank: tree.is_blank() && !matches!(self.source, Source::Volume(_)),
             root: tree.spec.as_ref().and_then(|root| Root::deserialize(root).ok()),
             ..self.entry.clone()

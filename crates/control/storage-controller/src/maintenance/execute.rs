@@ -93,7 +93,9 @@ fn prune(
         let verdicts = expiry::decide(&candidates, spec, (&ancestry.cluster, namespace), clock.now());
         let verdicts = verdicts.map_err(|refusal| refused(refusal.to_string()))?;
         considered = verdicts.iter().filter(|verdict| **verdict != Verdict::Ignore).count();
-        if let Some(id) = spec.cluster.as_ref().filter(|_| considered == 0) {
+        if considered == 0
+            && let Some(id) = &spec.cluster
+        {
             let message = format!(
                 "{} has no backups of cluster {id:?}: see `stead backup ls -o json`",
                 repository.location()
@@ -159,6 +161,7 @@ fn candidate(catalog: &mut Catalog<'_>, ancestry: &Ancestry, backup: &Backup) ->
     Ok(Candidate {
         id: backup.full_id(),
         time: backup.started_at,
+        finished_at: backup.finished_at,
         cluster,
         namespace,
         schedule,

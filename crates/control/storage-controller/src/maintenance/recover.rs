@@ -16,7 +16,7 @@ use volumes::VolumeSpec;
 
 use super::execute::completed;
 use crate::layout::read_spec;
-use crate::{Context, Error, ErrorContext, Result, blocking, data};
+use crate::{Context, Error, ErrorContext, Result, blocking, data, decisions};
 
 /// The status while the copies of all remaining volumes are being compared.
 const COMPARING: &str = "other nodes may have newer copies of the volumes; reconnect them, or run `stead node off NAME` \
@@ -46,7 +46,7 @@ pub(super) async fn run(
             })
             .await
         {
-            release(cx, run, left.remove(index)).await?;
+            release(cx, run, left.remove(index), false).await?;
         }
     }
     restore(cx, run, spec, &Transfer { cancel: cancel.clone(), ..Transfer::default() }).await?;
@@ -114,7 +114,7 @@ async fn restore_decided(
         } else {
             Ok(())
         };
-        let released = if restored.is_ok() { release(cx, run, volume).await } else { restored };
+        let released = if restored.is_ok() { release(cx, run, volume, is_needed).await } else { restored };
         outcome = outcome.and(released.context(format!("cannot restore volume {volume}")));
     }
     blocking(move || drop(lock)).await;
@@ -141,8 +141,8 @@ async fn restore_volume(
     Ok(())
 }
 
-/// Lets pods use the PVC of a restored volume.
-async fn release(cx: &Context, run: &BackupMaintenance, volume: &str) -> Result<()> {
+/// Lets pods use the PVC of a volume that was restored, or that continues with a copy on another node.
+async fn release(cx: &Context, run: &BackupMaintenance, volume: &str, is_restored: bool) -> Result<()> {
     let actions = {
         let world = cx.informers.world();
         let held = world.claims.iter().filter(|claim| {
@@ -151,5 +151,11 @@ async fn release(cx: &Context, run: &BackupMaintenance, volume: &str) -> Result<
         });
         held.map(|claim| release_claim(claim)).collect()
     };
-    Ok(cx.executor.execute(&Plan { actions, ..Plan::default() }).await?)
+    let plan = Plan { actions, ..Plan::default() };
+    cx.executor.execute(&plan).await?;
+    // A retry passes every volume again, but releases each only once.
+    if !plan.actions.is_empty() {
+        decisions::recovered_volume(volume, is_restored);
+    }
+    Ok(())
 }

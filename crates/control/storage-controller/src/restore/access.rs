@@ -52,7 +52,8 @@ impl Requester {
             "user": self.name(), "groups": self.user.groups, "resourceAttributes": {
                 "verb": verb, "group": group, "resource": resource, "subresource": subresource, "namespace": namespace}}});
         let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
-        Ok(client::send_json(&self.client, Method::POST, path, &review).await?["status"]["allowed"] == true)
+        Ok(informers::send_json(&self.client, Method::POST, path, &review).await?["status"]["allowed"]
+            == true)
     }
 
     /// Fails unless the user has a permission.
@@ -119,7 +120,7 @@ impl Job {
     /// Writes to the target namespace. A rehearsal's namespace belongs to the controller.
     pub(super) async fn send(&self, method: Method, path: &str, body: &Value) -> kube::Result<Value> {
         match self.restore.spec.rehearsal {
-            Some(_) => client::send_json(&self.cx.client, method, path, body).await,
+            Some(_) => informers::send_json(&self.cx.client, method, path, body).await,
             None => self.requester.send(method, path, body).await,
         }
     }

@@ -4,7 +4,7 @@ use plan_core::Action;
 use plan_core::identity::object_ref;
 use plan_core::objects::{delete, has_finalizer, label, uid};
 use serde_json::json;
-use storage_plan::restore::{FINALIZER, REHEARSAL_LABEL};
+use storage_plan::restore::{FINALIZER, REHEARSAL_LABEL, RestoreSource};
 use volumes::ReplaceStep;
 
 use super::Job;
@@ -40,6 +40,12 @@ impl Job {
                 } else {
                     self.discard(&target, ReplaceStep::Purge).await;
                 }
+                if !matches!(restore.spec.source(), RestoreSource::Backup | RestoreSource::Undo(_)) {
+                    self.discard_unpacked(&target).await;
+                }
+            }
+            if restore.status.replaced {
+                self.trash_set_aside_source(&target).await;
             }
             targets.push(target);
         }

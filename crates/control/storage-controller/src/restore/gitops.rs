@@ -48,7 +48,7 @@ impl Job {
 
     /// Returns `null` for a path that does not exist.
     pub(super) async fn get_if_served(&self, path: String) -> kube::Result<Value> {
-        match client::send_json(&self.cx.client, Method::GET, &path, &Value::Null).await {
+        match informers::send_json(&self.cx.client, Method::GET, &path, &Value::Null).await {
             Err(error) if has_code(&error, 404) => Ok(Value::Null),
             response => response,
         }

@@ -1,24 +1,30 @@
 //! Finds the data that a Restore takes from the nodes, and the objects that go with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use plan_core::objects::name;
+use plan_core::snapshots::ready_content;
+use plan_core::storage::claim_record;
 use plan_core::storage::matching::volume_of;
-use plan_core::workload::{Workload, WorkloadRef};
+use plan_core::workload::WorkloadRef;
+use serde_json::Value;
 use storage_plan::copies::Role;
 use storage_plan::group::{GroupSnapshot, rollback};
+use storage_plan::placement::kept;
 use storage_plan::restore::adapt::{self, id};
-use storage_plan::restore::placement::{SnapshotSource, snapshot_source};
-use storage_plan::restore::{Rejection, RestorePhase, selection};
-use storage_plan::update::saved::SavedObjects;
+use storage_plan::restore::operators::record;
+use storage_plan::restore::placement::{self, SnapshotSource, snapshot_source};
+use storage_plan::restore::{
+    CURRENT_COPY, EMPTY_COPY, Rejection, RestorePhase, RestoreSource, application, selection,
+};
 
 use super::Job;
 use super::source::{Data, Source};
-use crate::{Error, Result, backups, copies, saved_objects};
+use crate::{Error, Result, copies};
 
 impl Job {
-    fn group_snapshot(&self, name: &str) -> Result<Arc<GroupSnapshot>, Rejection> {
+    pub(super) fn group_snapshot(&self, name: &str) -> Result<Arc<GroupSnapshot>, Rejection> {
         let found =
             self.cx.informers.world().group_snapshots.get(self.restore.source_namespace(), name).cloned();
         found
@@ -26,69 +32,24 @@ impl Job {
             .ok_or_else(|| Rejection::GroupSnapshotMissing(name.to_owned()))
     }
 
-    /// Returns the objects that a snapshot has saved. A copy also gets the other current objects of its workloads.
-    pub(super) async fn load_local_objects(&self) -> Result<Source> {
-        let ns = self.restore.source_namespace();
-        let SavedObjects { mut objects, warnings, .. } = self.load_saved_objects().await?;
-        let mut source = Source { warnings, ..Source::default() };
-        if self.restore.is_copy() {
-            let mut current = backups::objects::of_namespace(&self.cx.client, ns).await?;
-            current.retain(|object| !objects.iter().any(|saved| id(saved) == id(object)));
-            current.append(&mut objects);
-            objects =
-                selection::without_reissued(selection::select(&current, &self.restore.spec.only)?, true);
-        }
-        let world = self.cx.informers.world();
-        for object in &objects {
-            source.add_object(&world, &self.restore, object);
-        }
-        if objects.is_empty() {
-            let named = self
-                .restore
-                .spec
-                .only
-                .iter()
-                .filter_map(|entry| Workload::find(&world, ns, WorkloadRef::parse(entry)?));
-            objects.extend(named.map(Workload::to_value));
-        }
-        source.warnings.extend(selection::unprotected_paths(&world, ns, &objects));
-        Ok(source)
+    /// Removes the standalone PVCs from the source, and the workloads that only shared them.
+    pub(super) fn leave_out_foreign(&self, source: &mut Source) {
+        let foreign = application::foreign(&self.cx.informers.world(), &self.restore, &source.selected());
+        source.data.retain(|claim, _| !foreign.claims.contains(claim));
+        source.objects.retain(|object| !foreign.objects.contains(&id(object)));
+        source.warnings.extend(foreign.warnings);
     }
 
-    async fn load_saved_objects(&self) -> Result<SavedObjects> {
-        let ns = self.restore.source_namespace();
-        let named = self.restore.spec.group_snapshot.as_ref().filter(|_| !self.restore.spec.keep_objects);
-        let group = named.map(|name| self.group_snapshot(name)).transpose()?;
-        let Some(revision) = group.and_then(|group| group.status.revision.clone()) else {
-            return Ok(SavedObjects::default());
-        };
-        let secret = self.cx.informers.world().secrets.get(ns, &revision.secret_name).cloned();
-        let saved = secret.and_then(|secret| SavedObjects::read(&secret));
-        let mut saved = saved.ok_or(Rejection::SavedObjectsMissing(revision.secret_name))?;
-        for object in &mut saved.objects {
-            object["metadata"]["namespace"] = ns.into();
+    /// Removes the workloads from a rehearsal in which they cannot start, so that it only verifies their data.
+    pub(super) fn leave_out_unstartable(&self, source: &mut Source) -> Result<(), Rejection> {
+        if application::rehearsal::is_data_only(
+            &self.cx.informers.snapshot(),
+            &self.restore,
+            &source.selected(),
+        )? {
+            source.objects.retain(|object| adapt::pod_spec(object).is_none());
         }
-        for image in &saved.images {
-            let reference = match saved_objects::resolve(&self.cx, ns, image).await {
-                Ok(current) => image.exact_reference(current.as_ref().map(|current| &*current.id))?,
-                Err(error) => image.exact_reference(None).unwrap_or_else(|_| {
-                    saved
-                        .warnings
-                        .push(format!("cannot check that image {} is unchanged: {error}", image.image));
-                    image.image.clone()
-                }),
-            };
-            for workload in saved.objects.iter_mut().filter(|object| id(object) == image.workload) {
-                adapt::set_image(workload, &image.container, &reference);
-            }
-        }
-        if !revision.ready {
-            saved.warnings.push(format!(
-                "not all pods were Ready with revision {} at the time of the snapshot",
-                revision.number
-            ));
-        }
-        Ok(saved)
+        Ok(())
     }
 
     /// Gives the first selected workload the images of a rehearsal.
@@ -110,64 +71,113 @@ impl Job {
     /// Replaces the data of the source with the snapshots or copies that the spec names.
     pub(super) async fn add_local_data(&self, source: &mut Source) -> Result<()> {
         let restore = self.current();
-        if !restore.spec.has_local_data() && restore.spec.snapshots.is_empty() {
-            return Ok(());
+        match restore.spec.source() {
+            RestoreSource::Backup | RestoreSource::Newest(_) | RestoreSource::Undo(_) => return Ok(()),
+            _ if restore.status.phase > RestorePhase::Staging => {
+                let staged = restore.status.volumes.iter().map(|volume| (volume.claim.clone(), Data::Staged));
+                source.data = staged.collect();
+                return Ok(());
+            }
+            RestoreSource::GroupSnapshot(_) | RestoreSource::Snapshots(_) => self.add_snapshots(source)?,
+            RestoreSource::Copies(copies) => self.add_copies(source, copies).await?,
         }
-        if restore.status.phase > RestorePhase::Staging {
-            source.data =
-                restore.status.volumes.iter().map(|volume| (volume.claim.clone(), Data::Staged)).collect();
-            return Ok(());
-        }
-        if restore.spec.copies.is_empty() {
-            return self.add_snapshots(source);
-        }
-        for (claim, copy) in &restore.spec.copies {
+        self.add_missing_claims(source)
+    }
+
+    async fn add_copies(&self, source: &mut Source, copies: &BTreeMap<String, String>) -> Result<()> {
+        for (claim, copy) in copies {
             let backed_up = source.data.remove(claim);
-            source
-                .data
-                .extend(self.find_copy(claim, copy, backed_up).await?.map(|data| (claim.clone(), data)));
+            let data = match copy.as_str() {
+                // A copy of the workload has only the replicas of the chosen state.
+                EMPTY_COPY if self.restore.is_copy() => None,
+                EMPTY_COPY => {
+                    source
+                        .warnings
+                        .push(format!("pvc/{claim} did not exist at the time of the copy and is emptied"));
+                    Some(Data::Empty)
+                }
+                CURRENT_COPY if self.restore.is_copy() => {
+                    source.warnings.push(format!("pvc/{claim} is not in the chosen copy, and gets no data"));
+                    None
+                }
+                CURRENT_COPY => None,
+                _ => self.find_copy(claim, copy, backed_up, &mut source.recorded).await?,
+            };
+            source.data.extend(data.map(|data| (claim.clone(), data)));
         }
         Ok(())
     }
 
+    /// Adds the PVCs of replicas that have data to restore, but neither an object nor a saved one.
+    fn add_missing_claims(&self, source: &mut Source) -> Result<()> {
+        let world = self.cx.informers.world();
+        let saved = selection::world_of(&source.objects);
+        for claim in source.data.keys() {
+            if [&*world, &saved].iter().any(|objects| objects.claims.get(&self.namespace, claim).is_some()) {
+                continue;
+            }
+            let from_template = |sets| placement::claim_from_template(sets, &self.namespace, claim);
+            if let Some(object) = from_template(&world).or_else(|| from_template(&saved)) {
+                source.objects.insert(0, serde_json::to_value(object)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the GroupSnapshots that the spec names.
+    pub(super) fn group_snapshots(&self) -> Result<Vec<Arc<GroupSnapshot>>, Rejection> {
+        let spec = &self.restore.spec;
+        spec.group_snapshot.iter().chain(&spec.include).map(|name| self.group_snapshot(name)).collect()
+    }
+
     fn add_snapshots(&self, source: &mut Source) -> Result<()> {
-        let group =
-            self.restore.spec.group_snapshot.as_ref().map(|name| self.group_snapshot(name)).transpose()?;
+        let groups = self.group_snapshots()?;
         let world = self.cx.informers.world();
         let mut data = BTreeMap::new();
-        for snapshot in group.as_ref().map_or(&self.restore.spec.snapshots, |group| &group.status.snapshots) {
+        let members = groups.iter().flat_map(|group| &group.status.snapshots);
+        for snapshot in members.chain(&self.restore.spec.snapshots) {
             let SnapshotSource { claim, handle, node, saved } =
                 snapshot_source(&world, &self.restore, snapshot)?;
             if data.insert(claim.clone(), Data::Snapshot { name: handle, node, saved: Some(saved) }).is_some()
             {
+                let field = if groups.is_empty() { "snapshots" } else { "include" };
                 return Err(Error::Rejected(format!(
-                    "spec.snapshots has several snapshots of pvc/{claim}: choose one"
+                    "spec.{field} has several snapshots of pvc/{claim}: choose one"
                 )));
             }
         }
-        if let Some(group) = group.filter(|_| !self.restore.is_copy()) {
-            // These would be ahead of the restored replicas.
-            for claim in
-                rollback::newer_replicas(&world, &group, &Vec::from_iter(data.keys().map(String::as_str)))
-            {
-                data.insert(claim.to_owned(), Data::Empty);
-                source
-                    .warnings
-                    .push(format!("pvc/{claim} did not exist at the time of the snapshot and is emptied"));
+        let mut kept = BTreeSet::new();
+        if !self.restore.is_copy() {
+            for group in &groups {
+                // These would be ahead of the restored replicas.
+                for claim in
+                    rollback::newer_replicas(&world, group, &Vec::from_iter(data.keys().map(String::as_str)))
+                {
+                    data.insert(claim.to_owned(), Data::Empty);
+                    source.warnings.push(format!(
+                        "pvc/{claim} did not exist at the time of the snapshot and is emptied"
+                    ));
+                }
+                let members = storage_plan::group::of_workload(&world, &self.namespace, group.workload())
+                    .unwrap_or_default();
+                kept.extend(members.claims.into_iter().filter(|claim| !data.contains_key(claim)));
             }
-            let members = storage_plan::group::of_workload(&world, &self.namespace, group.workload())
-                .unwrap_or_default();
-            let later = members.claims.iter().filter(|claim| !data.contains_key(*claim));
-            source
-                .warnings
-                .extend(later.map(|claim| format!("pvc/{claim} is not in the snapshot, and keeps its data")));
+        }
+        for claim in kept {
+            source.warnings.push(format!("pvc/{claim} is not in the snapshot, and keeps its data"));
         }
         source.data = data;
         Ok(())
     }
 
-    /// Returns the data of a copy, or `None` if that is the PVC's own volume.
-    async fn find_copy(&self, claim: &str, copy: &str, backed_up: Option<Data>) -> Result<Option<Data>> {
+    /// Returns the data of a copy, or `None` if that is the PVC's own volume. Adds a deleted PVC to `recorded`.
+    async fn find_copy(
+        &self,
+        claim: &str,
+        copy: &str,
+        backed_up: Option<Data>,
+        recorded: &mut Vec<Value>,
+    ) -> Result<Option<Data>> {
         let ns = self.restore.source_namespace();
         let missing = || Rejection::CopyMissing { claim: claim.to_owned(), copy: copy.to_owned() };
         let (node, wanted) = copy.split_once('/').ok_or_else(missing)?;
@@ -187,7 +197,10 @@ impl Job {
             return Ok(None);
         }
         // An earlier namespace with the same name may have had another owner.
+        let mut contents =
+            world.snapshots.of_claim(ns, claim).filter_map(|snapshot| ready_content(&world, snapshot));
         let is_own = bound == Some(&found.volume)
+            || contents.any(|content| content.spec.source.volume_handle.as_ref() == Some(&found.volume))
             || matches!(backed_up, Some(Data::Backup { volume, .. }) if volume == found.volume);
         let is_in_use = world
             .claims
@@ -197,11 +210,23 @@ impl Job {
         if is_in_use || !(is_own || is_admin) {
             return Err(missing().into());
         }
+        if found.is_deleted_snapshot() {
+            return Err(Error::Rejected(format!(
+                "{wanted} is a deleted snapshot, of which only files can be restored: use --path, or `stead volume cp \
+                 {claim}:PATH LOCAL --from {wanted} -n {ns}`"
+            )));
+        }
+        let retained = world.volumes.get("", wanted).and_then(|volume| claim_record::of_volume(volume));
+        recorded.extend(found.deleted_claim.as_deref().or(retained.as_ref()).map(record::of_deleted_claim));
         let is_retained = found.role != Role::Trash && world.volumes.get("", wanted).is_some();
+        // A copy that was set aside may be the only one with its writes, so it stays until the restore has succeeded.
+        let stays =
+            found.role == Role::Snapshot || (found.role == Role::Superseded && kept::is_set_aside(wanted));
         let node = node.to_owned();
-        Ok(Some(match is_retained || found.role == Role::Snapshot {
-            true => Data::Snapshot { name: found.name, node, saved: None },
-            false => Data::Former { name: found.name, node },
-        }))
+        if is_retained || stays {
+            return Ok(Some(Data::Snapshot { name: found.name, node, saved: None }));
+        }
+        let time = (found.role != Role::Live).then_some(found.version.time);
+        Ok(Some(Data::Former { name: found.name, node, time }))
     }
 }

@@ -4,13 +4,18 @@
 //! to restore is derived again from the spec.
 
 mod access;
+mod choose;
 mod cleanup;
 mod gitops;
+mod groups;
 mod imports;
 mod local;
 mod objects;
+mod omitted;
+mod operators;
 mod rehearsal;
 mod resolve;
+mod saved;
 mod source;
 mod staging;
 mod undo;
@@ -20,18 +25,18 @@ use std::sync::Arc;
 use plan_core::objects::is_terminating;
 use plan_core::{Action, Plan};
 use storage_plan::operation::{HasStatus, restore as transitions};
-use storage_plan::restore::{Restore, RestorePhase, RestoreStatus, Step, next_step, release};
+use storage_plan::restore::{Restore, RestorePhase, RestoreSource, RestoreStatus, Step, next_step, release};
 use tokio_util::sync::CancellationToken;
 
 use crate::driver::Execute;
-use crate::{Context, Error, Result};
+use crate::{Context, Error, Result, decisions};
 use access::Requester;
 use source::Source;
 
 /// A running restore.
 struct Job {
     cx: Arc<Context>,
-    /// The object when the step started. [`Job::current`] has the current status.
+    /// The object when the step started, with the chosen source in its spec. [`Job::current`] has the current status.
     restore: Arc<Restore>,
     /// The namespace that receives the data.
     namespace: String,
@@ -57,7 +62,7 @@ impl Execute for Restore {
         let requester = Requester::new(cx, self);
         let job = Job {
             cx: Arc::clone(cx),
-            restore: Arc::clone(self),
+            restore: self.resolved(),
             namespace,
             requester,
             cancel: cancel.clone(),
@@ -74,15 +79,24 @@ impl Execute for Restore {
     fn is_critical(step: &Step) -> bool {
         *step == Step::CleanUp
     }
+
+    fn log_decisions(&self, previous: &Self) {
+        if self.status.phase != previous.status.phase {
+            decisions::restore_phase(self);
+        }
+    }
 }
 
 impl Job {
     fn current(&self) -> Arc<Restore> {
-        self.cx.latest(&self.restore)
+        self.cx.latest(&self.restore).resolved()
     }
 
     async fn step(&self, step: &Step, cache: &mut Option<Source>) -> Result<()> {
         let restore = &self.restore;
+        if let (Step::Resolve, RestoreSource::Newest(newest)) = (step, restore.spec.source()) {
+            return self.choose(newest).await;
+        }
         match (step, &mut *cache) {
             (Step::CleanUp, _) => {
                 *cache = None;
@@ -96,6 +110,7 @@ impl Job {
             (Step::CreateClaim(claim), Some(source)) => self.create_claim(source, claim).await,
             (Step::Stage, Some(source)) => {
                 self.stage(source).await?;
+                // The current objects are saved before anything is replaced, or an undo could not bring them back.
                 self.save_reverted_objects(source).await?;
                 self.enter(RestorePhase::Stopping).await
             }
@@ -105,6 +120,8 @@ impl Job {
             }
             (Step::Start, Some(source)) => {
                 self.restore_objects(source).await?;
+                // The objects come first. Otherwise a pod of the newer template could start, and migrate the older
+                // data.
                 self.release_claims().await?;
                 // Pruning need not wait for the test.
                 source.backup = None;

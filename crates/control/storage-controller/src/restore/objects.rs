@@ -39,7 +39,7 @@ fn undo_secret(restore: &Restore, index: usize) -> Value {
 
 impl Job {
     fn collection(&self, object: &Value) -> Result<String> {
-        let path = client::collection_in(
+        let path = informers::collection_in(
             &self.cx.informers.world(),
             api_version(object),
             kind(object),
@@ -59,7 +59,7 @@ impl Job {
             .map_or(plural.to_owned(), |(group, _)| format!("{plural}.{group}")))
     }
 
-    fn path(&self, object: &Value) -> Result<String> {
+    pub(super) fn path(&self, object: &Value) -> Result<String> {
         let name = percent_encoding::utf8_percent_encode(object.name(), percent_encoding::NON_ALPHANUMERIC);
         Ok(format!("{}/{name}", self.collection(object)?))
     }
@@ -70,7 +70,7 @@ impl Job {
     }
 
     /// Creates the object unless it exists.
-    async fn create(&self, object: &Value) -> Result<()> {
+    pub(super) async fn create(&self, object: &Value) -> Result<()> {
         if self.get(object).await?.is_none() {
             let path = format!("{}?fieldManager={FIELD_MANAGER}", self.collection(object)?);
             let mut body = addresses::without_unavailable(&self.cx.informers.world(), object);
@@ -95,8 +95,9 @@ impl Job {
         }
         let path = &self.path(saved)?;
         let get = || self.get_if_served(path.clone());
-        let patch =
-            |body: Value| async move { client::send_json(&self.cx.client, Method::PATCH, path, &body).await };
+        let patch = |body: Value| async move {
+            informers::send_json(&self.cx.client, Method::PATCH, path, &body).await
+        };
         match ownership::reassign_fields(FIELD_MANAGER, saved, get, patch, |error| has_code(error, 409)).await
         {
             // An admission rule that forbids updates must not keep the data from being restored.
@@ -199,10 +200,11 @@ impl Job {
 
     /// Reads the objects that [`Job::save_reverted_objects`] saved for another restore.
     pub(super) async fn load_reverted_objects(&self, undone: &Restore) -> Result<Vec<Value>> {
+        if self.restore.spec.keep_objects {
+            return Ok(Vec::new());
+        }
         let mut objects = Vec::new();
-        for (index, expected) in
-            undone.status.reverted.iter().enumerate().filter(|_| !self.restore.spec.keep_objects)
-        {
+        for (index, expected) in undone.status.reverted.iter().enumerate() {
             let mut secret = self.get(&undo_secret(undone, index)).await?.unwrap_or_default();
             let bytes =
                 serde_json::from_value::<ByteString>(secret["data"]["object"].take()).unwrap_or_default();
@@ -225,6 +227,7 @@ impl Job {
         let restore = self.current();
         let mut result = Ok(());
         let reverter = Reverter::new(&self.cx.informers.world(), &restore, &source.selected());
+        self.pause_operators(source).await?;
         for object in &source.objects {
             let written = if kind(object) == CLAIM && source.data.contains_key(object.name()) {
                 // The restore may have been interrupted just after it created the PVC.
@@ -240,6 +243,10 @@ impl Job {
                 Err(error) if !is_fatal(error.reason()) => return Err(error),
                 written => result = result.and(written),
             }
+        }
+        // An operator that lacks some of its objects would replace them with new ones.
+        if result.is_ok() {
+            self.resume_operators(source).await?;
         }
         if restore.spec.rehearsal.is_some() && result.is_ok() {
             // The next phase waits for the workloads in the cache.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use explain::warnings::LogRequest;
 use k8s_openapi::api::core::v1::Event;
-use plan_core::objects::{annotation, name, uid};
+use plan_core::objects::{annotation, controller_of, name, namespace, uid};
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{World, pods};
 use storage_plan::restore::{RestorePhase, Step, next_step};
@@ -23,6 +23,14 @@ const MAX_LOGS: usize = 4;
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Job {
+    /// Returns the limit of the schedule that created this rehearsal, in bytes per second.
+    pub(super) fn bandwidth_limit(&self) -> Option<u64> {
+        let meta = &self.restore.metadata;
+        let owner = controller_of(meta).filter(|owner| owner.kind == "BackupSchedule")?;
+        let world = self.cx.informers.world();
+        storage_plan::backup::bandwidth_limit(world.backup_schedules.get(namespace(meta), &owner.name)?)
+    }
+
     /// Returns whether the pods stay Ready for `minReadySeconds`.
     pub(super) async fn stays_ready(&self) -> bool {
         let Some(seconds) =

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use apimachinery::meta::ObjectExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use restic_repo::Contents;
-use serde_json::json;
 use storage_plan::manifests::accounts;
 use storage_plan::restore::adapt::{self, id, kind};
 use storage_plan::restore::capacity::{self, SavedVolume};
 use storage_plan::restore::check::{self, Selected};
 use storage_plan::restore::revert::Reverter;
-use storage_plan::restore::{Rejection, RestorePhase, selection};
+use storage_plan::restore::{Rejection, RestorePhase, application, production, selection};
 use volumes::Backing;
 
 use super::Job;
@@ -21,15 +20,33 @@ use super::source::{Data, Source};
 use crate::layout::{VOLUMES_PATH, read_spec};
 use crate::{Result, blocking};
 
-/// The field, API version and kind of the cluster-scoped objects without which a pod is rejected.
-const POD_CLASSES: [(&str, &str, &str); 2] = [
-    ("priorityClassName", "scheduling.k8s.io/v1", "PriorityClass"),
-    ("runtimeClassName", "node.k8s.io/v1", "RuntimeClass"),
-];
-
 impl Source {
     pub(super) fn selected(&self) -> Selected<'_> {
         Selected { objects: &self.objects, claims: self.data.keys().map(String::as_str).collect() }
+    }
+
+    /// Returns the sizes of the data that has a record of them, by PVC name.
+    async fn measure(&self) -> Result<BTreeMap<&str, SavedVolume>> {
+        let mut sizes = BTreeMap::new();
+        for (claim, data) in &self.data {
+            let saved = match data {
+                Data::Backup { contents, volume, .. } => {
+                    let contents = Arc::clone(contents);
+                    let volume = volume.clone();
+                    blocking(move || measure(&contents, &volume)).await?
+                }
+                Data::Snapshot { saved: Some(saved), .. } => *saved,
+                _ => continue,
+            };
+            sizes.insert(claim.as_str(), saved);
+        }
+        Ok(sizes)
+    }
+
+    /// Returns the bytes that come from a backup, or `None` if no volume does.
+    fn download_size(&self, sizes: &BTreeMap<&str, SavedVolume>) -> Option<u64> {
+        let downloaded = self.data.iter().filter(|(_, data)| matches!(data, Data::Backup { .. }));
+        downloaded.filter_map(|(claim, _)| sizes.get(claim.as_str())?.bytes).reduce(u64::saturating_add)
     }
 }
 
@@ -39,14 +56,26 @@ impl Job {
         self.check_is_newest(source).await?;
         let (volumes, planned) = check::plan(&self.cx.informers.world(), &self.restore, &source.selected())?;
         let mut warnings = [source.warnings.clone(), planned].concat();
+        warnings.extend(self.check_operators(source).await?);
+        if self.restore.is_copy() && self.restore.spec.no_isolation {
+            warnings.extend(production::references(&source.saved, &source.objects));
+        }
         let mut reverted = Vec::new();
         if self.restore.spec.rehearsal.is_none() {
             reverted = self.plan_objects(source, &mut warnings).await?;
             warnings.extend(self.find_omitted(source).await?);
         }
-        warnings.extend(self.check_capacity(source).await?);
+        let (stopped, unproven) = self.plan_application(source, &reverted, &mut warnings);
+        let sizes = source.measure().await?;
+        warnings.extend(self.check_capacity(source, &sizes)?);
         warnings.extend(self.check_gitops(source).await?);
         warnings.extend(self.check_imports(source).await?);
+        for warning in self.find_better(source).await? {
+            // Several groups report the same unreadable place.
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
         let isolated = self.restore.is_copy()
             && !self.restore.spec.no_isolation
             && !check::is_in_use(&self.cx.informers.world(), &self.namespace);
@@ -54,17 +83,37 @@ impl Job {
         self.update_status(|status| {
             status.volumes = volumes;
             status.reverted = reverted;
+            status.stopped = stopped;
+            status.unproven = unproven;
             status.warnings = warnings;
             status.isolated = isolated;
+            status.download_size = source.download_size(&sizes);
             (status.backup, status.backup_time) = backup.unzip();
         })
         .await?;
         if self.restore.spec.dry_run {
             return self.complete().await;
         }
+        self.save_operator_state(source).await?;
         self.set_finalizer(true).await?;
         self.prepare_namespace(source).await?;
         self.enter(RestorePhase::Provisioning).await
+    }
+
+    /// Returns the workloads to stop and the limits of a rehearsal, and warns of the related workloads.
+    fn plan_application(
+        &self,
+        source: &Source,
+        reverted: &[String],
+        warnings: &mut Vec<String>,
+    ) -> (Vec<String>, Vec<String>) {
+        // This reads the configuration of the whole namespace, so it must not hold the lock.
+        let world = self.cx.informers.snapshot();
+        let selected = source.selected();
+        let (stopped, about_stopped) = application::stopped(&world, &self.restore, &selected, reverted);
+        warnings.extend(about_stopped);
+        warnings.extend(application::name_related(&world, &self.restore, &selected, &stopped));
+        (stopped, application::rehearsal::unproven(&world, &self.restore, &selected))
     }
 
     /// Checks the permissions to write the objects, and returns those that are reverted.
@@ -118,42 +167,11 @@ impl Job {
         Ok(reverted)
     }
 
-    /// Returns a warning for each kind of which objects are neither restored nor present.
-    async fn find_omitted(&self, source: &Source) -> Result<Vec<String>> {
-        let omitted = selection::omitted(&source.saved, &source.objects, &self.restore.spec.only);
-        let mut expected: Vec<_> =
-            omitted.into_iter().map(|object| adapt::adapt(object, &self.namespace)).collect();
-        for pod in source.objects.iter().filter_map(adapt::pod_spec) {
-            expected.extend(POD_CLASSES.iter().filter_map(|(field, version, kind)| {
-                Some(json!({"apiVersion": version, "kind": kind, "metadata": {"name": pod.get(field)?}}))
-            }));
-        }
-        let mut missing = BTreeMap::<&str, BTreeSet<String>>::new();
-        for object in &expected {
-            if !adapt::is_built_in(object) || self.get(object).await?.is_none() {
-                missing.entry(kind(object)).or_default().insert(id(object));
-            }
-        }
-        Ok(missing
-            .into_values()
-            .map(|ids| format!("missing and not restored: {}", Vec::from_iter(ids).join(", ")))
-            .collect())
-    }
-
     /// Fails if a PVC is too small for its data, and returns a warning for each that may be.
-    async fn check_capacity(&self, source: &Source) -> Result<Vec<String>> {
+    fn check_capacity(&self, source: &Source, sizes: &BTreeMap<&str, SavedVolume>) -> Result<Vec<String>> {
         let mut warnings = Vec::new();
         let created = selection::world_of(&source.objects);
-        for (claim, data) in &source.data {
-            let saved = match data {
-                Data::Backup { contents, volume, .. } => {
-                    let contents = Arc::clone(contents);
-                    let volume = volume.clone();
-                    blocking(move || measure(&contents, &volume)).await?
-                }
-                Data::Snapshot { saved: Some(saved), .. } => *saved,
-                _ => continue,
-            };
+        for (claim, &saved) in sizes {
             let world = self.cx.informers.world();
             if let Some(claim) =
                 [&*world, &created].into_iter().find_map(|all| all.claims.get(&self.namespace, claim))

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apimachinery::meta::ObjectExt;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::World;
 use plan_core::objects::{namespace, uid};
 use restic_repo::{Backup, Contents, Lock, Repository};
@@ -13,9 +15,11 @@ use storage_plan::backup::ancestry::{Ancestry, Provenance};
 use storage_plan::backup::stored::{StoredVolume, supersedes};
 use storage_plan::operation::restore::unopened_repository;
 use storage_plan::restore::adapt::{self, CLAIM, id, kind};
+use storage_plan::restore::application::rehearsal::with_stateless;
 use storage_plan::restore::capacity::SavedVolume;
 use storage_plan::restore::migrate::migrate;
-use storage_plan::restore::{Restore, check, custom, selection};
+use storage_plan::restore::operators::record;
+use storage_plan::restore::{Restore, RestoreSource, check, custom, selection};
 
 use super::Job;
 use crate::ancestry::provenance;
@@ -26,10 +30,10 @@ use crate::{Error, Result, blocking};
 pub(super) enum Data {
     /// A volume in a backup, with the node that it was on.
     Backup { contents: Arc<Contents>, volume: String, node: Option<String> },
-    /// A snapshot or a retained volume, by its name on disk. It can be copied only on its node.
+    /// A snapshot, or a volume that is retained or set aside, by its name on disk. Staging leaves it in place.
     Snapshot { name: String, node: String, saved: Option<SavedVolume> },
-    /// A volume that is set aside or in the trash of any node. It is in the trash afterwards.
-    Former { name: String, node: String },
+    /// A volume in the trash of any node, with the time of its data. It is in the trash afterwards.
+    Former { name: String, node: String, time: Option<Timestamp> },
     /// The staged volume, once that is complete. Its origin may have expired since.
     Staged,
     /// The entry of the trash that an undo brings back.
@@ -49,6 +53,8 @@ pub(super) struct Source {
     pub(super) objects: Vec<Value>,
     /// All objects of the namespace in the backup.
     pub(super) saved: Vec<Value>,
+    /// The state of operators at the time of the data that comes from the nodes.
+    pub(super) recorded: Vec<Value>,
     /// The data by PVC name.
     pub(super) data: BTreeMap<String, Data>,
     /// The PVCs that must share a node, because one pod of a custom resource mounted them.
@@ -73,7 +79,12 @@ impl Source {
         let target = restore.target_namespace();
         let mut adapted = adapt::adapt(object, &target);
         self.warnings.extend(migrate(&mut adapted));
-        if let Some(owner) = custom::live_owner(world, object, &target).filter(|_| !restore.is_copy()) {
+        if restore.is_copy() && !restore.spec.no_isolation {
+            self.warnings.extend(adapt::hide_sockets(&mut adapted));
+        }
+        if !restore.is_copy()
+            && let Some(owner) = custom::live_owner(world, object, &target)
+        {
             adapted["metadata"]["ownerReferences"] = vec![owner].into();
         }
         self.objects.push(adapted);
@@ -86,6 +97,14 @@ struct Search {
     ancestry: Ancestry,
     namespace_uid: Option<String>,
     is_admin: bool,
+    /// Whether any other cluster's backup is a result if this cluster has none.
+    any_cluster: bool,
+    /// The CRDs that say which objects belong to their resources.
+    definitions: Vec<Value>,
+    /// The selected workloads that exist. A backup that is named needs only their PVCs.
+    existing: Vec<Value>,
+    /// The limit of the downloads, in bytes per second.
+    bandwidth_limit: Option<u64>,
 }
 
 /// A backup that contains the selection.
@@ -94,6 +113,8 @@ struct SelectedBackup {
     contents: Arc<Contents>,
     namespace: Value,
     selected: Vec<Value>,
+    /// The IDs of the selected objects that only return because they are missing.
+    companions: BTreeSet<String>,
     saved: Vec<Value>,
     claims_by_pod: Vec<Vec<String>>,
     /// The PVs whose data is in the backup.
@@ -124,13 +145,12 @@ impl Search {
         let (own, mut others): (Vec<_>, Vec<_>) =
             backups.into_iter().partition(|backup| provenance(&self.ancestry, backup).is_ancestor());
         if let Some(mut found) = self.latest(repository, &own, self.is_admin)? {
-            found.warn_of_later(repository, &own, "lacks part of the selection")?;
-            found.warn_of_later(repository, &others, "was made by another copy of this cluster")?;
+            found.warn_of_later(repository, &others)?;
             return Ok(found);
         }
         // A new cluster adopts a repository of one other cluster. Without a stamp, a backup may be an ancestor.
-        let is_unambiguous = clusters.len() < 2;
-        let is_adopted = is_unambiguous && !clusters.contains(&self.ancestry.cluster);
+        let is_unambiguous = self.any_cluster || clusters.len() < 2;
+        let is_adopted = self.any_cluster || (is_unambiguous && !clusters.contains(&self.ancestry.cluster));
         others.retain(|backup| is_adopted || backup.origin().stamp.is_none());
         if let Some(found) = self.latest(repository, &others, self.is_admin && is_unambiguous)? {
             return Ok(found);
@@ -174,11 +194,11 @@ impl Search {
     /// Reads a backup if it has the selection. A namespace with the same name but another uid may have had another
     /// owner, so it matches only with `any_uid`.
     fn read(&self, repository: &Repository, backup: Backup, any_uid: bool) -> Result<Option<SelectedBackup>> {
-        let contents = Arc::new(repository.contents(&backup)?);
+        let contents = Arc::new(repository.contents(&backup)?.with_bandwidth_limit(self.bandwidth_limit));
         let ns = self.restore.source_namespace();
         let stored = contents.list_dir(VOLUMES_PATH.as_ref())?;
         let mut namespace = Value::Null;
-        let mut objects = Vec::new();
+        let mut objects = self.definitions.clone();
         let mut volumes = Vec::new();
         for object in serde_json::Deserializer::from_slice(&contents.read(OBJECTS_PATH.as_ref())?).into_iter()
         {
@@ -194,8 +214,14 @@ impl Search {
         }
         let matches =
             !namespace.is_null() && (any_uid || self.namespace_uid.as_deref() == Some(namespace.uid()));
+        if !matches {
+            return Ok(None);
+        }
         let only = &self.restore.spec.only;
-        let Some(selected) = selection::select(&objects, only).ok().filter(|_| matches) else {
+        if self.restore.status.backup.is_some() || self.restore.spec.backup.is_some() {
+            selection::add_missing_owners(&mut objects, &self.existing);
+        }
+        let Ok(selected) = selection::select(&objects, &with_stateless(&objects, &self.restore)) else {
             return Ok(None);
         };
         Ok(Some(SelectedBackup {
@@ -203,6 +229,7 @@ impl Search {
             contents,
             namespace,
             selected: selection::without_reissued(selected, self.restore.is_copy()),
+            companions: BTreeSet::new(),
             claims_by_pod: custom::claims_by_pod(&objects),
             volumes,
             warnings: custom::check_has_claims(&objects, only)?,
@@ -225,14 +252,14 @@ impl SelectedBackup {
 
     /// Returns the copies of the selected PVCs.
     fn copies(&self, repository: &Repository) -> Result<Vec<StoredVolume>> {
-        let (claims, mut copies): (BTreeSet<_>, _) =
-            (self.claims().collect(), volumes_of(repository, &self.backup)?);
+        let claims: BTreeSet<_> = self.claims().collect();
+        let mut copies = volumes_of(repository, &self.backup)?;
         copies.retain(|copy| claims.contains(&copy.label()));
         Ok(copies)
     }
 
-    /// Warns of the last of these backups that has a later copy of a selected volume.
-    fn warn_of_later(&mut self, repository: &Repository, newest_first: &[Backup], flaw: &str) -> Result<()> {
+    /// Warns of the last of these backups of other clusters that has a later copy of a selected volume.
+    fn warn_of_later(&mut self, repository: &Repository, newest_first: &[Backup]) -> Result<()> {
         let chosen = self.copies(repository)?;
         for backup in newest_first.iter().take_while(|backup| backup.started_at > self.backup.started_at) {
             let copies = recorded_volumes(repository, backup)?;
@@ -242,7 +269,8 @@ impl SelectedBackup {
             if let Some(StoredVolume { claim, .. }) = chosen.iter().find(has_later) {
                 let id = &backup.id;
                 self.warnings.push(format!(
-                    "backup {id} has a later copy of pvc/{claim}, but {flaw}: name it to use it"
+                    "backup {id} has a later copy of pvc/{claim}, but was made by another copy of this cluster: \
+                     name it to use it"
                 ));
                 break;
             }
@@ -263,6 +291,14 @@ impl SelectedBackup {
             volume.pointer("/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0");
         let node = node.and_then(Value::as_str).map(str::to_owned);
         Some(Data::Backup { contents: Arc::clone(&self.contents), volume: volume.name().to_owned(), node })
+    }
+
+    /// Adds missing objects to the selection. A PVC without data is left to its StatefulSet.
+    fn add_companions(&mut self, mut missing: Vec<Value>) {
+        missing.retain(|object| kind(object) != CLAIM || self.data_of(object).is_some());
+        self.companions.extend(missing.iter().map(id));
+        self.selected.append(&mut missing);
+        selection::sort(&mut self.selected);
     }
 
     /// Fails if a PVC without data was requested by name, or if its data was meant to be in the backup.
@@ -310,13 +346,17 @@ impl SelectedBackup {
             &source.objects,
         ));
         source.claims_by_pod = self.claims_by_pod;
-        // These would be ahead of the restored replicas.
-        let newer = selection::newer_replicas(world, &target, &source.objects);
-        for claim in newer.into_iter().filter(|_| !restore.spec.has_local_data()) {
-            source.data.insert(claim.to_owned(), Data::Empty);
-            source
-                .warnings
-                .push(format!("pvc/{claim} did not exist at the time of the backup and is emptied"));
+        // These would be ahead of the restored replicas. The PVC that a companion has left keeps its data.
+        let mut replaced = source.objects.clone();
+        replaced.retain(|object| !self.companions.contains(&id(object)));
+        let newer = selection::newer_replicas(world, &target, &replaced);
+        if !restore.spec.has_local_data() {
+            for claim in newer {
+                source.data.insert(claim.to_owned(), Data::Empty);
+                source
+                    .warnings
+                    .push(format!("pvc/{claim} did not exist at the time of the backup and is emptied"));
+            }
         }
         Ok(Source {
             backup: Some((self.backup, lock)),
@@ -332,15 +372,15 @@ impl Job {
     pub(super) async fn load_source(&self) -> Result<Source> {
         self.authorize().await?;
         let spec = &self.restore.spec;
-        if let Some(undone) = &spec.undo {
+        if let RestoreSource::Undo(undone) = spec.source() {
             return self.load_undo(undone).await;
         }
-        let mut source = if spec.backup.is_some() || (spec.snapshots.is_empty() && !spec.has_local_data()) {
-            self.load_backup().await?
-        } else {
-            self.load_local_objects().await?
-        };
+        let mut source =
+            if spec.reads_backup() { self.load_backup().await? } else { self.load_local_objects().await? };
         self.add_local_data(&mut source).await?;
+        self.add_operator_state(&mut source);
+        self.leave_out_foreign(&mut source);
+        self.leave_out_unstartable(&mut source)?;
         self.set_rehearsed_images(&mut source)?;
         self.admit_rehearsal(&source.objects).await?;
         if self.restore.is_copy() && spec.rehearsal.is_none() {
@@ -353,8 +393,25 @@ impl Job {
         Ok(source)
     }
 
-    async fn load_backup(&self) -> Result<Source> {
-        let restore = self.current();
+    /// Returns the latest backup of a repository that has the selection, and the selected objects. For an
+    /// administrator, it can be another cluster's.
+    pub(super) async fn find_selection(
+        &self,
+        repository: &str,
+        at: Option<Time>,
+    ) -> Result<(Backup, Vec<Value>)> {
+        let mut restore = Restore::clone(&self.restore);
+        restore.spec.repository = Some(repository.to_owned());
+        restore.spec.at = at;
+        let (_lock, found) = self.search(Arc::new(restore), true).await?;
+        Ok((found.backup, found.selected))
+    }
+
+    async fn search(
+        &self,
+        restore: Arc<Restore>,
+        any_cluster: bool,
+    ) -> Result<(Option<Lock>, SelectedBackup)> {
         let is_admin = self.is_admin().await?;
         let own = namespace(&restore.metadata);
         let reference = restore.spec.repository.as_deref().unwrap_or_default();
@@ -366,13 +423,34 @@ impl Job {
         let repository = opened.map_err(|error| Error::Classified(reason, error.to_string()))?;
         let current = self.cx.informers.world().namespaces.get("", restore.source_namespace()).cloned();
         let namespace_uid = current.map(|current| uid(&current.metadata).to_owned());
-        let search = Search { restore, ancestry: self.cx.ancestry(), namespace_uid, is_admin };
-        let (lock, found) =
-            blocking(move || Ok::<_, Error>((repository.lock_for_reading()?, search.run(&repository)?)))
-                .await?;
+        let bandwidth_limit = self.bandwidth_limit();
+        let any_cluster = any_cluster && is_admin;
+        let ancestry = self.cx.ancestry();
+        let definitions = plan_core::operator::definitions(&self.cx.informers.world());
+        let existing = selection::existing_workloads(&self.cx.informers.world(), &restore);
+        let search = Search {
+            restore,
+            ancestry,
+            namespace_uid,
+            is_admin,
+            any_cluster,
+            definitions,
+            existing,
+            bandwidth_limit,
+        };
+        let run = move || Ok::<_, Error>((repository.lock_for_reading()?, search.run(&repository)?));
+        let (lock, mut found) = blocking(run).await?;
+        let missing = self.missing_companions(&found.saved, &found.selected).await?;
+        found.add_companions(missing);
+        Ok((lock, found))
+    }
+
+    async fn load_backup(&self) -> Result<Source> {
+        let (lock, found) = self.search(self.current(), false).await?;
         let is_foreign = found.backup.origin().cluster.is_some()
             && provenance(&self.cx.ancestry(), &found.backup) != Provenance::Own;
         let mut source = found.into_source(&self.cx.informers.world(), &self.restore, lock)?;
+        self.match_objects_to_data(&mut source).await?;
         source.warnings.extend(is_foreign.then(|| "the backup was made by another cluster".to_owned()));
         Ok(source)
     }
@@ -380,6 +458,7 @@ impl Job {
     async fn load_undo(&self, undone_name: &str) -> Result<Source> {
         let undone = Arc::clone(check::find_undone(&self.cx.informers.world(), &self.restore, undone_name)?);
         let mut source = Source { objects: self.load_reverted_objects(&undone).await?, ..Source::default() };
+        source.recorded = record::read(&undone.metadata, &self.namespace);
         for volume in &undone.status.volumes {
             if volume.had_data {
                 source.data.insert(volume.claim.clone(), Data::Trashed(volume.staged_as.clone()));

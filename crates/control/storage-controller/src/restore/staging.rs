@@ -9,6 +9,7 @@ use plan_core::objects::{name, uid};
 use restic_repo::Transfer;
 use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
+use storage_plan::copies::{CopyName, Origin};
 use storage_plan::placement::Location;
 use storage_plan::restore::{RestoredVolume, placement};
 use volumes::{ReplaceRequest, ReplaceStep, VolumeSpec};
@@ -36,10 +37,10 @@ impl Job {
     pub(super) fn target(&self, restored: &RestoredVolume) -> Result<Target> {
         let world = self.cx.informers.world();
         let (volume, node) = placement::locate(&world, &self.namespace, &restored.claim)?;
-        let prefix = format!("{}.replaced-", name(&volume.metadata));
+        let volume_name = name(&volume.metadata);
         let staged_name = match restored.staged_as.as_str() {
-            "" => format!("{prefix}{}", self.restore.short_uid()),
-            recorded if recorded.starts_with(&prefix) => recorded.to_owned(),
+            "" => CopyName::replaced(volume_name, self.restore.short_uid()),
+            recorded if CopyName::matches(recorded, volume_name, Origin::Replaced) => recorded.to_owned(),
             _ => {
                 return Err(Error::Rejected(format!(
                     "pvc/{} has been recreated with another volume",
@@ -54,7 +55,7 @@ impl Job {
                 staged.backing = volumes::Backing::Image;
             }
         }
-        Ok(Target { node: node.to_owned(), volume: name(&volume.metadata).to_owned(), staged })
+        Ok(Target { node: node.to_owned(), volume: volume_name.to_owned(), staged })
     }
 
     /// Has the node execute a step. The outer error is the connection's, and the inner one the node's.
@@ -86,7 +87,11 @@ impl Job {
     /// Fails if the user has not chosen the backup, and a lost volume has a newer standby copy.
     pub(super) async fn check_is_newest(&self, source: &Source) -> Result<()> {
         let is_chosen = self.restore.spec.backup.is_some() || self.restore.spec.at.is_some();
-        let Some((backup, _)) = source.backup.as_ref().filter(|_| !is_chosen) else { return Ok(()) };
+        // A user who names a backup or a time has accepted the loss of the later writes.
+        if is_chosen {
+            return Ok(());
+        }
+        let Some((backup, _)) = &source.backup else { return Ok(()) };
         for claim in source.data.keys() {
             if let Some(copy) = newer_standby(&self.cx, &self.namespace, claim, backup.started_at).await {
                 return Err(Error::Rejected(format!(
@@ -158,9 +163,12 @@ impl Job {
                     restore_volume(&self.cx, Arc::clone(contents), volume, &target.node, &staged, transfer);
                 return restored.await.map(drop).context(&context);
             }
+            Data::Snapshot { name, node, .. } if *node != target.node => {
+                return self.fetch_snapshot(&target, name, node).await.context(&context);
+            }
             Data::Snapshot { name, .. } => ReplaceStep::StageSnapshot(name.clone()),
-            Data::Former { name, node } => {
-                return self.fetch(&target, name, vec![node.clone()]).await.context(&context);
+            Data::Former { name, node, time } => {
+                return self.fetch(&target, name, vec![node.clone()], *time).await.context(&context);
             }
             Data::Staged => return Ok(()),
             Data::Trashed(name) if *name != target.staged.name => {

@@ -4,8 +4,8 @@ mod handoff;
 
 use std::sync::Arc;
 
-use client::{Executor, send_json};
 use http::Method;
+use informers::{Executor, send_json};
 use plan_core::identity::object_ref;
 use plan_core::{ObjectRef, Plan, World};
 use serde_json::json;
@@ -19,7 +19,7 @@ use volumes::VolumeSpec;
 use super::transfers::{Source, Transfers};
 use super::{images, milliseconds};
 use crate::driver::Execute;
-use crate::{Context, Error, Result};
+use crate::{Context, Error, Result, decisions};
 
 impl Execute for VolumeMove {
     type Cache = ();
@@ -39,6 +39,12 @@ impl Execute for VolumeMove {
     /// Only copies are abandoned at once. The other steps are short, and some hand over several volumes.
     fn is_critical(step: &Step) -> bool {
         !matches!(step, Step::Copy | Step::CatchUp(_))
+    }
+
+    fn log_decisions(&self, previous: &Self) {
+        if self.status.phase != previous.status.phase {
+            decisions::move_phase(self);
+        }
     }
 
     fn executor(cx: &Context) -> &Executor {

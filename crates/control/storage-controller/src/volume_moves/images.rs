@@ -1,11 +1,13 @@
-//! Has a node fetch the images of the pods that may move to it.
+//! Has a node fetch the images of the pods that may move to it, and each server those that only another one has.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
 use backoff::Backoff;
 use node_rpc::{receive, send, services};
 use plan_core::objects::{name, namespace};
+use storage_plan::server_images::{self, MissingImage};
 use storage_plan::standby::StandbyCopy;
 use storage_plan::volume_move::VolumeMove;
 use storage_plan::volume_move::images::{Prefetch, prefetches, standby_prefetches};
@@ -17,7 +19,7 @@ use crate::Context;
 const TIMEOUT: Duration = Duration::from_mins(60);
 /// The time after which a move reports that it is waiting for images.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
-/// The interval at which the node of a standby copy follows changes of the pods.
+/// The interval at which servers and the node of a standby copy follow changes of the pods.
 const STANDBY_INTERVAL: Duration = Duration::from_secs(5);
 /// The interval at which it confirms that it has the images, which also protects them from garbage collection.
 const CONFIRM_INTERVAL: Duration = Duration::from_mins(1);
@@ -87,6 +89,31 @@ pub(super) async fn fetch_for_standby(cx: &Context, copy: &StandbyCopy) -> ! {
     }
 }
 
+/// Keeps the imported images that are in use on every server.
+pub(crate) async fn fetch_for_servers(cx: &Context) -> ! {
+    // The delays by server and image. They also follow a success that the server does not list.
+    let mut attempts = BTreeMap::<(String, String), (Instant, Backoff)>::new();
+    loop {
+        cx.wait_for(|world| server_images::may_be_missing(world).then_some(())).await;
+        let missing = cx.informers.scan(server_images::missing).await;
+        attempts
+            .retain(|(node, name), _| missing.iter().any(|one| one.node == *node && one.image.name == *name));
+        for MissingImage { node, image, request } in missing {
+            let key = (node.clone(), image.name.clone());
+            let (due, backoff) = attempts.entry(key).or_insert((Instant::now(), STANDBY_BACKOFF));
+            if Instant::now() < *due {
+                continue;
+            }
+            match fetch(cx, &node, &[request]).await {
+                Ok(_) => tracing::debug!("server {node} has image {}", image.name),
+                Err(error) => tracing::warn!("cannot keep image {} on every server: {error}", image.name),
+            }
+            *due = Instant::now() + backoff.next_delay();
+        }
+        sleep(STANDBY_INTERVAL).await;
+    }
+}
+
 /// Like [`fetch`], and records the result in the copy's status.
 async fn fetch_and_report(
     cx: &Context,
@@ -115,7 +142,10 @@ async fn fetch_and_report(
 async fn report(cx: &Context, copy: &StandbyCopy, is_fetched: bool, error: String) {
     // The next fetch repeats a write that has failed.
     let _ = cx
-        .update_status(copy, |status| (status.images_fetched, status.image_error) = (is_fetched, error))
+        .update_status(copy, |status| {
+            status.images_fetched = is_fetched;
+            status.image_error = error;
+        })
         .await;
 }
 

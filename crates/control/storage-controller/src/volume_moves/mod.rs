@@ -17,11 +17,12 @@ mod unbound;
 use std::sync::Arc;
 
 use apimachinery::inject::Clock;
-use client::{Clients, Executor, Informers, Recorder};
+use informers::{Clients, Executor, Informers, Recorder};
 use jiff::Timestamp;
 use storage_plan::operation::milliseconds;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
+pub(crate) use images::fetch_for_servers;
 pub(crate) use newest::newer_standby;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;
@@ -60,6 +61,11 @@ impl Shared {
             placements: Locks::new(),
             survey_needed: Arc::default(),
         }
+    }
+
+    /// Has the nodes' copies read again, after one was removed.
+    pub(crate) fn request_survey(&self) {
+        self.survey_needed.notify_one();
     }
 }
 

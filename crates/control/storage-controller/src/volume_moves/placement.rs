@@ -10,17 +10,18 @@ use plan_core::EventType;
 use plan_core::identity::object_ref;
 use plan_core::storage::inventory::bound_claim;
 use serde::de::DeserializeOwned;
+use storage_plan::placement::check::{self, CheckedSteps};
 use storage_plan::placement::protocol::{Command, Request};
 use storage_plan::placement::{
-    Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, commit_interrupted, home,
-    next_repair, point_at, preserve_replica,
+    Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, Transition, commit_interrupted,
+    home, next_repair, point_at, preserve_replica,
 };
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use tunnel::service::ServiceStream;
 use volumes::VolumeSpec;
 
-use crate::{Context, Error, ErrorContext, Result};
+use crate::{Context, Error, ErrorContext, Result, decisions};
 
 /// The time for a node to report its copies.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(20);
@@ -75,10 +76,20 @@ impl<'a> Session<'a> {
     }
 
     /// Sends a command whose response is the node's copy. After an error, the session must not be used again.
-    pub(super) async fn run(&mut self, node: &str, command: Command) -> Result<()> {
+    async fn run(&mut self, node: &str, command: Command) -> Result<()> {
         let copy = self.call(node, command).await?;
         self.copies.insert(node.to_owned(), copy);
         Ok(())
+    }
+
+    /// Keeps pods on `node` from mounting the volume until the session ends, and waits until none uses it.
+    pub(super) async fn lock(&mut self, node: &str) -> Result<()> {
+        self.run(node, Command::Lock).await
+    }
+
+    /// Reads a node's copy again, after a transfer has changed its replica.
+    pub(super) async fn refresh(&mut self, node: &str) -> Result<()> {
+        self.run(node, Command::Execute(CheckedSteps::default())).await
     }
 
     /// Executes repairs until none is left or possible. Returns the reason why the volume has no writable copy.
@@ -89,7 +100,15 @@ impl<'a> Session<'a> {
                 None => return Ok(None),
                 Some(Repair::Wait(obstacle)) => return Ok(Some(obstacle)),
                 Some(Repair::Disk(node, steps)) => self.execute(&node, steps).await?,
-                Some(Repair::Write(action)) => self.cx.moves.executor.execute_action(&action).await?,
+                Some(Repair::Write(action)) => {
+                    tracing::info!(
+                        volume = self.volume,
+                        ?action,
+                        "recording the nodes' replicas of a volume"
+                    );
+                    self.cx.moves.executor.execute_action(&action).await?;
+                }
+                Some(Repair::Locate(transition)) => self.locate(&transition).await?,
                 Some(Repair::PointAt(owner)) => self.point_at(&owner).await?,
             }
         }
@@ -115,10 +134,15 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Executes steps, and has a survey report it if they set a copy aside.
-    async fn execute(&mut self, node: &str, steps: Vec<DiskStep>) -> Result<()> {
+    /// Executes steps if the checker accepts them, and has a survey report it if they set a copy aside.
+    pub(super) async fn execute(&mut self, node: &str, steps: Vec<DiskStep>) -> Result<()> {
         let sets_aside = steps.iter().any(|step| matches!(step, DiskStep::SetAside(_)));
-        self.run(node, Command::Execute(steps)).await?;
+        let checked =
+            CheckedSteps::new(&self.cx.informers.world(), &self.volume, &self.copies, node, steps.clone());
+        let checked = checked.map_err(|refusal| Error::Other(refusal.to_string()))?;
+        let reported = self.copies.clone();
+        self.run(node, Command::Execute(checked)).await?;
+        decisions::disk_steps(&self.volume, node, &steps, &reported);
         if sets_aside {
             self.cx.moves.survey_needed.notify_one();
         }
@@ -136,6 +160,18 @@ impl<'a> Session<'a> {
         }
     }
 
+    async fn locate(&mut self, transition: &Transition) -> Result<()> {
+        let write = {
+            let world = self.cx.informers.world();
+            let volume = world.volumes.get("", &self.volume).context("the PV was deleted")?;
+            check::write(&world, volume, &self.copies, transition)
+        };
+        let write = write.map_err(|refusal| Error::Other(refusal.to_string()))?;
+        self.cx.moves.executor.execute_action(&write).await?;
+        decisions::transition(&self.volume, transition, &self.copies);
+        Ok(())
+    }
+
     async fn point_at(&mut self, owner: &Placement) -> Result<()> {
         let (volume, node) = {
             let world = self.cx.informers.world();
@@ -146,7 +182,9 @@ impl<'a> Session<'a> {
         let capacity_bytes = VolumeSpec::from_volume(&volume).capacity_bytes;
         let copy = self.call(&owner.node, Command::Describe { capacity_bytes }).await?;
         let action = point_at(&volume, (&node, &copy), owner.generation, self.cx.now());
-        Ok(self.cx.moves.executor.execute_action(&action).await?)
+        self.cx.moves.executor.execute_action(&action).await?;
+        decisions::new_owner(&self.volume, owner, &self.copies);
+        Ok(())
     }
 }
 
@@ -157,7 +195,7 @@ pub(super) async fn complete_commits(sessions: &mut [Session<'_>], node: &str) -
     let behind: Vec<String> = commit_interrupted(&replicas).into_iter().map(str::to_owned).collect();
     for session in sessions {
         if behind.contains(&session.volume) {
-            session.run(node, Command::Execute(vec![DiskStep::CommitReplica])).await?;
+            session.execute(node, vec![DiskStep::CommitReplica]).await?;
         }
     }
     Ok(())

@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 use storage_plan::placement::DiskStep;
-use storage_plan::placement::protocol::Command;
 use storage_plan::placement::reverts::{SyncMark, forks, next_mark, reverted_to};
 
 use super::nanoseconds;
@@ -26,8 +25,7 @@ pub(super) async fn fork(cx: &Context, sources: &[Source], target: &str) -> Resu
     let volumes: Vec<_> = sessions.iter().map(|session| (&*session.volume, &session.copies)).collect();
     let forks = forks(&cx.informers.world(), &volumes, target, cx.now());
     for (index, lineage) in &forks {
-        let command = Command::Execute(vec![DiskStep::ForkVolume(lineage.clone())]);
-        sessions[*index].run(&sources[*index].node, command).await?;
+        sessions[*index].execute(&sources[*index].node, vec![DiskStep::ForkVolume(lineage.clone())]).await?;
     }
     Ok(!forks.is_empty())
 }
@@ -58,9 +56,9 @@ pub(super) async fn mark(cx: &Context, sources: &[Source], target: &str, time: T
         let Some(mark) = next_mark(&session.copies[node], (target, &session.copies[target]), wanted) else {
             continue;
         };
-        session.run(node, Command::Execute(vec![DiskStep::MarkVolume(target.to_owned(), mark)])).await?;
+        session.execute(node, vec![DiskStep::MarkVolume(target.to_owned(), mark)]).await?;
         if session.copies[node].sent_mark(target) == Some(mark) {
-            session.run(target, Command::Execute(vec![DiskStep::MarkReplica(mark)])).await?;
+            session.execute(target, vec![DiskStep::MarkReplica(mark)]).await?;
         }
     }
     Ok(())

@@ -8,6 +8,7 @@ use std::time::Duration;
 use backoff::Backoff;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Node;
+use plan_core::fencing::is_lost;
 use plan_core::nodes::{is_out_of_service, is_ready, is_silent};
 use plan_core::objects::{annotation, name};
 use plan_core::state_restore::UNCONFIRMED;
@@ -72,6 +73,10 @@ fn needs_survey(world: &World, change: &Change, tracked: &BTreeSet<String>) -> b
         (Some(Object::Node(old)), Some(Object::Node(new))) => state(old) != state(new),
         (None, Some(Object::Node(_)))
         | (Some(Object::Node(_) | Object::StandbyCopy(_) | Object::VolumeMove(_)), None) => true,
+        // The first sync makes an older replica redundant, and any sync proves that a found copy's volume is back.
+        (Some(Object::StandbyCopy(old)), Some(Object::StandbyCopy(new))) => {
+            old.sync_time() != new.sync_time() && (old.sync_time().is_none() || standby::is_found(new))
+        }
         (Some(Object::VolumeMove(old)), Some(Object::VolumeMove(new))) => {
             old.is_running() && !new.is_running()
         }
@@ -120,10 +125,17 @@ async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool
 }
 
 async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
-    // The connection of a lost node may stay open for a while.
-    if plan_core::fencing::is_lost(&cx.informers.world(), name(&node.metadata)) {
-        return Err(Error::Other("the node is lost".to_owned()));
+    // The connection of a lost node may stay open for a while, and a promotion may be waiting for the survey.
+    tokio::select! {
+        biased;
+        () = cx.wait_for(|world| is_lost(world, name(&node.metadata)).then_some(())) => {
+            Err(Error::Other("the node is lost".to_owned()))
+        }
+        listing = read_listing(cx, node) => listing,
     }
+}
+
+async fn read_listing(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
     let mut listing = BTreeMap::new();
     let Some(mut stream) = request(cx, name(&node.metadata), &Request::List).await? else {
         return Ok(listing);

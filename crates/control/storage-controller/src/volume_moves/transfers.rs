@@ -25,16 +25,23 @@ const RECONNECT_INTERVAL: Duration = Duration::from_mins(10);
 
 /// An object on which transfers report their route and their progress.
 pub(super) trait Owner: HasStatus {
+    /// Whether the replicas are only copies, whose need for space ranks below that of the target's workloads.
+    const KEEPS_RESERVE: bool;
+
     fn progress(status: &mut Self::Status) -> &mut Option<Progress>;
 }
 
 impl Owner for VolumeMove {
+    const KEEPS_RESERVE: bool = false;
+
     fn progress(status: &mut Self::Status) -> &mut Option<Progress> {
         &mut status.progress
     }
 }
 
 impl Owner for StandbyCopy {
+    const KEEPS_RESERVE: bool = true;
+
     fn progress(status: &mut Self::Status) -> &mut Option<Progress> {
         &mut status.progress
     }
@@ -99,9 +106,9 @@ pub(super) struct Transfers {
 
 impl Transfers {
     /// Continues the idle transfers of these volumes, or starts new ones.
-    pub(super) async fn open(
+    pub(super) async fn open<O: Owner>(
         cx: &Context,
-        owner: &impl Owner,
+        owner: &O,
         sources: &[Source],
         target: &str,
     ) -> Result<Self> {
@@ -133,6 +140,8 @@ impl Transfers {
             });
         }
         let mut transfers = Self { active, slots };
+        try_join_all(transfers.sessions().into_iter().map(|session| session.keep_reserve(O::KEEPS_RESERVE)))
+            .await?;
         // The pods may be down, so a failed attempt is not repeated here.
         transfers.connect(cx, owner, Duration::MAX).await?;
         Ok(transfers)

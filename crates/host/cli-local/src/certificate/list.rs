@@ -91,7 +91,7 @@ async fn local_rows(instance: &Instance) -> Result<Vec<Row>> {
 /// Returns the certificates as the nodes report them.
 async fn node_rows(instance: &Instance) -> Result<Vec<Row>> {
     let client = join::local_first_client(instance).await?;
-    let request = client::send_json(&client, Method::GET, "/api/v1/nodes", &Value::Null);
+    let request = informers::send_json(&client, Method::GET, "/api/v1/nodes", &Value::Null);
     let nodes = tokio::time::timeout(API_TIMEOUT, request).await.context("the API does not respond")??;
     let row = |node: &Value| {
         node.annotation(plan_core::nodes::JOINED)?;

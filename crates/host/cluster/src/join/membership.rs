@@ -10,9 +10,9 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result, anyhow, bail};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use client::Informers;
 use datadir::{Instance, Role, files};
 use http::{Method, Request};
+use informers::Informers;
 use jiff::Timestamp;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::{Client, Config};
@@ -206,7 +206,7 @@ impl Membership {
 
     /// Sends a request, ignoring a 404 response.
     async fn send(&self, method: Method, path: &str, body: &Value) -> Result<()> {
-        match client::send_json(&self.client, method, path, body).await {
+        match informers::send_json(&self.client, method, path, body).await {
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             sent => sent
                 .map(drop)

@@ -81,7 +81,7 @@ mod tests {
             let removed = CancellationToken::new();
             let skew = watch::Sender::default();
             let client = observe(Client::new(server, "default"), removed.clone(), skew.clone());
-            client::send_json(&client, Method::GET, "/version", &Value::Null).await.unwrap_err();
+            informers::send_json(&client, Method::GET, "/version", &Value::Null).await.unwrap_err();
             assert_eq!(removed.is_cancelled(), is_removal, "{reason:?}");
             assert!(skew.borrow().unwrap().to_string().ends_with("ahead of"));
         }

@@ -154,7 +154,7 @@ pub(crate) async fn post_with_token(invitation: &JoinConfig, path: &str, request
 async fn post(client: &Client, server: &str, path: &str, request: &Value) -> Result<Value> {
     let started = Instant::now();
     loop {
-        let failure = match client::send_json(client, Method::POST, path, request).await {
+        let failure = match informers::send_json(client, Method::POST, path, request).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };

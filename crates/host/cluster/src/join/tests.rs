@@ -34,7 +34,7 @@ impl Server {
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value) -> Value {
-        client::send_json(&self.admin, method, path, body).await.expect("done")
+        informers::send_json(&self.admin, method, path, body).await.expect("done")
     }
 
     /// Creates a token that is valid for `minutes`, and returns its join configuration.
@@ -74,7 +74,7 @@ async fn node_joins_renews_certificate_and_is_rejected_after_removal() {
     assert!(instance.role().is_agent());
     joined.check().await.expect("known");
     assert_eq!(joined.service_cidr().await.expect("a range").to_string(), "10.43.0.0/16");
-    let secrets = client::send_json(&joined.client, Method::GET, "/api/v1/secrets", &Value::Null).await;
+    let secrets = informers::send_json(&joined.client, Method::GET, "/api/v1/secrets", &Value::Null).await;
     assert!(
         matches!(secrets, Err(kube::Error::Api(status)) if status.code == 403),
         "not everybody's Secrets"

@@ -149,6 +149,6 @@ impl Upstream {
 async fn request_drain(leader: &str, peer: SocketAddr, kubeconfig: &Path) -> anyhow::Result<()> {
     let client = join::reloading_client(kubeconfig, &Servers::new(vec![leader.to_owned()])).await?;
     let path = format!("/servers/{}", ApiServer::DRAIN_TASK);
-    client::send_json(&client, Method::POST, &path, &json!({"peer": peer})).await?;
+    informers::send_json(&client, Method::POST, &path, &json!({"peer": peer})).await?;
     Ok(())
 }

@@ -20,6 +20,9 @@ const RECORD: &str = "version.json";
 const OLDEST: Version = Version(3, 4, 0);
 /// The first version that repairs the member list that 3.6 reads: <https://etcd.io/blog/2025/zombie_members_upgrade/>.
 const REQUIRED_FOR_3_6: Version = Version(3, 5, 26);
+/// Where to get etcd. The package of Debian 11 and Ubuntu 22.04 has 3.3, which is older than [`OLDEST`].
+const SOURCES: &str = "Debian 12, Ubuntu 24.04 or later: apt-get install etcd-server; older releases package etcd 3.3, so \
+                       copy etcd from the etcd project's release to /usr/local/bin";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A major, minor and patch version.
@@ -89,10 +92,9 @@ impl Versions {
 /// Returns the version of the etcd on the PATH.
 pub fn installed() -> Result<Version> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let program =
-        std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|file| file.is_file()).context(
-            "there is no etcd on the PATH: install it (Debian and Ubuntu: apt-get install etcd-server)",
-        )?;
+    let program = std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|file| file.is_file());
+    let program = program
+        .with_context(|| format!("there is no etcd on the PATH: install {OLDEST} or newer ({SOURCES})"))?;
     let output = Command::new(&program).arg("--version").env_clear().env("PATH", path).output();
     let output = output.with_context(|| format!("cannot run {}", program.display()))?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -107,8 +109,8 @@ pub(crate) fn supported() -> Result<Version> {
     let version = installed()?;
     ensure!(
         version >= OLDEST,
-        "this machine has etcd {version}, and stead needs {OLDEST} or newer: put a newer etcd first on stead's PATH, \
-         for example in /usr/local/bin"
+        "this machine has etcd {version}, and stead needs {OLDEST} or newer: copy etcd from the etcd project's \
+         release to /usr/local/bin, or to another directory that is first on stead's PATH"
     );
     Ok(version)
 }
@@ -131,7 +133,7 @@ pub(crate) fn check_joining(instance: &Instance, version: &str) -> Result<()> {
         let (major, minor) = versions.cluster.series();
         bail!(
             "this machine has no working etcd on the PATH, and a server needs etcd {major}.{minor}: install it \
-             (Debian and Ubuntu: apt-get install etcd-server)"
+             ({SOURCES})"
         );
     };
     versions.check(version, true)

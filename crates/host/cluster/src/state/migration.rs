@@ -77,7 +77,7 @@ fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Res
     let request = serde_json::to_value(MigrationTarget::read(location)?)?;
     runtime.block_on(async {
         let client = join::local_first_client(instance).await?;
-        match client::send_json(&client, Method::POST, &format!("/servers/{MOVE}"), &request).await {
+        match informers::send_json(&client, Method::POST, &format!("/servers/{MOVE}"), &request).await {
             Ok(message) => Ok(message.as_str().unwrap_or_default().to_owned()),
             Err(kube::Error::Api(status)) if status.code == 404 => {
                 bail!("the leader runs an older stead that does not support this operation: upgrade it first")

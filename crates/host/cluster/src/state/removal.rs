@@ -67,7 +67,7 @@ async fn is_released(instance: &Instance, membership: &Membership, server: Socke
     let admin = join::reloading_client(&instance.kubeconfig(), &membership.servers).await.ok()?;
     let path = format!("/servers/{STORE_LOCATION}");
     let request = json!({"name": membership.node});
-    let response = client::send_json(&admin, Method::POST, &path, &request).await;
+    let response = informers::send_json(&admin, Method::POST, &path, &request).await;
     if matches!(response, Err(kube::Error::Api(status)) if status.code == 404) {
         return Some(true);
     }

@@ -8,7 +8,6 @@ use anyhow::{Context, Result, bail};
 use apimachinery::inject::Clock;
 use apiserver::history::HistoryResource;
 use apiserver::{ApiServer, UserInfo};
-use client::{Clients, Informers};
 use cluster::kubelet::Issuer;
 use cluster::settings::{EffectiveSettings, Settings, effective_alert_delay};
 use cluster::tasks::TaskGroup;
@@ -18,6 +17,7 @@ use dns::Dns;
 use history::History;
 use history::timeline::{Recorder, Term};
 use images::ImageStore;
+use informers::{Clients, Informers};
 use jiff::Timestamp;
 use kube::Client;
 use network::{Ipv4Cidr, Network, Protocol, dns_port};
@@ -87,7 +87,8 @@ pub(super) fn start_controllers_for(
 ) {
     let mut context = ControllerContext::for_api(api, instance, &components.clients);
     context.record_timeline(api, Term::Leader(host.clone()), &components.clients);
-    let (history, informers) = (context.history.clone(), Arc::clone(&context.informers));
+    let history = context.history.clone();
+    let informers = Arc::clone(&context.informers);
     components.clients.spawn_until_stop(history::replication::run(
         history,
         informers,
@@ -158,11 +159,13 @@ impl ControllerContext {
         });
         api.set_history_source(HistoryResource::Usage, sampler.history_source());
         let measurements = sampler.measurements();
+        let sizes = sampler.sizes();
         group.spawn_until_stop(sampler.run());
         let dir = instance.dir.clone();
         let add_flags = Box::new(move |text: &str| cli::advice_for_data_dir(text, &dir));
         let config = alerts::Config { delay: alert_delay, host: host.clone(), add_flags };
-        let (informers, stop) = (Arc::clone(&self.informers), group.stop.clone());
+        let informers = Arc::clone(&self.informers);
+        let stop = group.stop.clone();
         group.spawn(alerts::run(config, &self.clients, informers, measurements, stop));
         let exported = instance.clone();
         let backups = storage_controller::Context::new(
@@ -176,12 +179,16 @@ impl ControllerContext {
         );
         let copies = super::volume_copies::VolumeCopies(Arc::downgrade(&backups));
         api.set_history_source(HistoryResource::VolumeCopies, Arc::new(copies));
+        api.set_file_server(Arc::new(super::volume_files::VolumeFiles(Arc::downgrade(&backups))));
         let risks = super::risk_reports::RiskReports(Arc::downgrade(&self.informers));
         api.set_history_source(HistoryResource::Risks, Arc::new(risks));
+        group.spawn_until_stop(storage_controller::protection::run(Arc::clone(&backups), sizes));
         group.spawn(storage_controller::run(backups, group.stop.clone()));
-        let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
+        let informers = Arc::clone(&self.informers);
+        let clients = self.clients.clone();
         group.spawn_until_stop(silent_nodes::run(api.clone(), informers, clients, host.clone()));
-        let (informers, clients) = (Arc::clone(&self.informers), self.clients.clone());
+        let informers = Arc::clone(&self.informers);
+        let clients = self.clients.clone();
         group.spawn_until_stop(acme::run_orders(clients, informers, host.clone(), self.clock.clone()));
         let stop = group.stop.clone();
         group.spawn(async move {

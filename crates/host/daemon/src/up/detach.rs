@@ -1,5 +1,6 @@
 //! `stead up --detach`: starts the same command in the background and waits until it is ready.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
 use std::os::unix::fs::OpenOptionsExt;
@@ -30,18 +31,16 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
         .open(&log_path)
         .with_context(|| format!("cannot open the log {}", log_path.display()))?;
     let start = log.metadata().map_or(0, |meta| meta.len());
-    let args = std::env::args_os().skip(1);
-    let args =
-        args.map(|arg| if arg == "--detach" || arg == "--restart" { IN_BACKGROUND.into() } else { arg });
     let mut child = Command::new(std::env::current_exe().context("cannot find the stead binary")?)
-        .args(args)
+        .args(background_args())
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(log)
         .spawn()
         .context("cannot start stead in the background")?;
     let output = child.stdout.take().context("no pipe to the background process")?;
-    let (mut output, mut line) = (BufReader::new(output), String::new());
+    let mut output = BufReader::new(output);
+    let mut line = String::new();
     loop {
         line.clear();
         output.read_line(&mut line).context("reading from the background process")?;
@@ -75,6 +74,17 @@ pub(super) fn run(up: &Up, effective: &EffectiveSettings, instance: &Instance) -
         }
         None => bail!("stead exited before it was ready ({status}): see {}", log_path.display()),
     }
+}
+
+/// Returns this command's arguments, with one [`IN_BACKGROUND`] in place of `--detach`, `--restart` or both.
+fn background_args() -> Vec<OsString> {
+    let detaches = |arg: &OsString| arg == "--detach" || arg == "--restart";
+    let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    if let Some(first) = args.iter_mut().find(|arg| detaches(arg)) {
+        *first = IN_BACKGROUND.into();
+    }
+    args.retain(|arg| !detaches(arg));
+    args
 }
 
 /// Starts a new session, so that the terminal's interrupts and hangup do not reach the background process.

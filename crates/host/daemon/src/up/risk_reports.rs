@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use apimachinery::status::Status;
 use apiserver::history::{HistoryQuery, HistorySource};
-use client::Informers;
-use plan_core::World;
+use informers::Informers;
 use risks::{Loss, Scope};
 
 /// The time for which a request waits for the cache of a new leader.
@@ -23,11 +22,11 @@ impl HistorySource for RiskReports {
         if tokio::runtime::Handle::current().block_on(synced).is_err() {
             return Err(Status::internal("the leader is still loading the cluster's state: try again"));
         }
-        // The copy shares its objects, and keeps the prediction from blocking the controllers.
-        let world = World::clone(&informers.world());
+        let world = informers.snapshot();
         let scope = Scope { namespace: &query.namespace, kind: &query.kind, name: &query.name };
         let option = |key: &str| query.options.get(key).map(String::as_str);
         let report = match (option("lose"), option("drain")) {
+            _ if option("backups") == Some("true") => risks::backup_states(&world, scope),
             (None, None) => risks::survey(&world, scope, query.now),
             (Some(loss), None) => {
                 let loss = Loss::parse(&world, loss).map_err(Status::bad_request)?;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use apiserver::pki::Pki;
-use client::{Clients, Informers};
 use cluster::join::{self, JoinConfig, Membership, Servers};
 use cluster::kubelet::Issuer;
 use cluster::settings::{EffectiveSettings, Ranges};
 use cluster::{advertise, dual_stack, node_network};
 use datadir::{Instance, Role};
+use informers::{Clients, Informers};
 use network::Ipv4Cidr;
 use plan_core::Object;
 use stead_console::warn_user;

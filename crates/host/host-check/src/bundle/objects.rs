@@ -80,7 +80,7 @@ async fn list(client: &Client, path: &str, deadline: Instant, mut each: impl FnM
     for _ in 0..MAX_PAGES {
         let path = format!("{path}limit={PAGE_SIZE}{next}");
         let response =
-            timeout_at(deadline, client::send_json(client, Method::GET, &path, &Value::Null)).await;
+            timeout_at(deadline, informers::send_json(client, Method::GET, &path, &Value::Null)).await;
         let mut page = response.map_err(|_| "timed out")?.map_err(|error| format_error(&error.into()))?;
         if let Value::Array(items) = page["items"].take() {
             items.into_iter().for_each(&mut each);

@@ -8,7 +8,9 @@ use jiff::Timestamp;
 use kube::Client;
 use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use plan_core::objects::{name, namespace};
 use plan_core::overlay::TRANSPORT;
+use plan_core::{World, open_ports};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -51,5 +53,19 @@ async fn query(kubeconfig: &Kubeconfig, server: Option<&String>) -> Result<(Clie
         body["items"].as_array().into_iter().flatten().map(|node| &node["metadata"]).collect();
     nodes.sort_by_key(|node| node["creationTimestamp"].as_str());
     let transport = nodes.iter().find_map(|node| node["annotations"][TRANSPORT].as_str()?.parse().ok());
-    Ok((client, Api { url, error, skew, nodes: nodes.len(), transport }))
+    let open_services = if error.is_none() { open_services(&client).await? } else { Vec::new() };
+    Ok((client, Api { url, error, skew, nodes: nodes.len(), transport, open_services }))
+}
+
+async fn open_services(client: &Client) -> Result<Vec<(String, Vec<String>)>> {
+    let response = client.send(Request::get("/api/v1/services").body(Body::empty())?).await?;
+    let list: Value =
+        serde_json::from_slice(&response.into_body().collect_bytes().await?).unwrap_or_default();
+    let mut world = World::default();
+    world.replace(("v1", "Service"), list["items"].as_array().cloned().unwrap_or_default(), 0);
+    let all = world.services.iter().map(|service| {
+        let meta = &service.metadata;
+        (format!("service/{} in namespace {}", name(meta), namespace(meta)), open_ports::of(service))
+    });
+    Ok(all.filter(|(_, ports)| !ports.is_empty()).collect())
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use node_plan::node_pressure::{Capacity, Observations};
 use rustix::fs::{StatVfsMountFlags, statvfs};
-use volumes::{FsStats, TrackingMethod, fstab};
+use volumes::{Findings, FsStats, TrackingMethod, fstab};
 
 use crate::facts::{Disk, Writes};
 
@@ -23,7 +23,7 @@ pub(super) fn directories(data_dir: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-pub(super) fn examine(dir: &Path) -> Disk {
+pub(super) fn examine(dir: &Path, data_dir: &Path) -> Disk {
     let dir = fstab::resolve(dir);
     let existing = dir.ancestors().find(|path| path.exists()).unwrap_or(&dir);
     let above = mount_table::read().into_iter().flatten().filter(|mount| existing.starts_with(&mount.point));
@@ -40,6 +40,7 @@ pub(super) fn examine(dir: &Path) -> Disk {
         is_noexec: statvfs(existing).is_ok_and(|stats| stats.f_flag.contains(StatVfsMountFlags::NOEXEC)),
         space: space.unwrap_or_default(),
         tracking: nix::unistd::geteuid().is_root().then(|| TrackingMethod::for_path(existing)),
+        untracked: Findings::new(&data_dir.join("volumes")).untracked_below(&dir),
         writes: measure_fsync(existing).unwrap_or_else(|error| match error.kind() {
             ErrorKind::PermissionDenied if !nix::unistd::geteuid().is_root() => Writes::NeedsRoot,
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Writes::Full,

@@ -1,11 +1,11 @@
 //! File systems, free space and fsync times.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use apimachinery::size::format_bytes;
 use node_plan::node_pressure::Resource;
-use volumes::TrackingMethod;
+use volumes::{TrackingMethod, UNTRACKED_REMEDY, UntrackedFile};
 
 use super::or_ok;
 use crate::facts::{Disk, Facts, NEEDS_ROOT, Writes};
@@ -19,7 +19,8 @@ const STALL: Duration = Duration::from_secs(1);
 const NO_UPPER_LAYER: [&str; 8] = ["overlay", "nfs", "nfs4", "cifs", "smb3", "vfat", "exfat", "ecryptfs"];
 
 pub(super) fn judge(facts: &Facts, dir: &Path, disk: Option<&Disk>) -> Vec<Finding> {
-    let (path, is_volume_path) = (dir.display(), !dir.starts_with(&facts.data_dir));
+    let path = dir.display();
+    let is_volume_path = !dir.starts_with(&facts.data_dir);
     // stead runs without a volume path: only the volumes on it wait.
     let (unusable, flag) =
         if is_volume_path { (Status::Warning, "--volume-path") } else { (Status::Failed, "--data-dir") };
@@ -35,7 +36,8 @@ pub(super) fn judge(facts: &Facts, dir: &Path, disk: Option<&Disk>) -> Vec<Findi
     if is_volume_path && !disk.exists {
         return vec![problem(unusable, "does not exist").fix("mount the disk, or create the directory")];
     }
-    let (fs_type, free) = (disk.fs_type.as_str(), format_bytes(disk.space.disk.available));
+    let fs_type = disk.fs_type.as_str();
+    let free = format_bytes(disk.space.disk.available);
     let elsewhere = format!("choose a directory on a writable ext4, XFS or btrfs disk with {flag}");
     let mut problems = Vec::new();
     match &disk.writes {
@@ -96,7 +98,7 @@ pub(super) fn change_tracking(facts: &Facts, dir: &Path, disk: &Disk) -> Option<
         |status: Status, text: &str| status.of("change-tracking", format!("{}: {text}", dir.display()));
     (facts.has_node && has_volumes && disk.missing_mount.is_none()).then(|| match &disk.tracking {
         None => finding(Status::Skipped, NEEDS_ROOT),
-        Some(TrackingMethod::WriteTracking) => finding(Status::Ok, "write tracking"),
+        Some(TrackingMethod::WriteTracking) => write_tracking(dir, disk.untracked.as_ref()),
         Some(TrackingMethod::Btrfs) => finding(Status::Ok, "btrfs extents"),
         Some(TrackingMethod::FullScan(reason)) => finding(
             Status::Info,
@@ -104,6 +106,29 @@ pub(super) fn change_tracking(facts: &Facts, dir: &Path, disk: &Disk) -> Option<
         )
         .fix("keep large databases on ext4, XFS or btrfs with default options, and use a current kernel"),
     })
+}
+
+/// Names no file, because the report is part of support bundles.
+fn write_tracking(dir: &Path, untracked: Option<&(PathBuf, UntrackedFile)>) -> Finding {
+    let finding = |status: Status, detail: &str| {
+        status.of("change-tracking", format!("{}: write tracking{detail}", dir.display()))
+    };
+    let Some((data, file)) = untracked else { return finding(Status::Ok, "") };
+    let UntrackedFile { bytes, reason, .. } = file;
+    let data = data.display();
+    if !file.is_changing {
+        return finding(
+            Status::Info,
+            &format!(", but some idle files in {data} are not tracked, because {reason}"),
+        );
+    }
+    let status = if file.is_costly() { Status::Warning } else { Status::Info };
+    let size = format_bytes(*bytes);
+    finding(
+        status,
+        &format!(", but copies reread a file of {size} in {data} while pods are frozen, because {reason}"),
+    )
+    .fix(UNTRACKED_REMEDY)
 }
 
 fn fsync(dir: &Path, median: Duration, slowest: Duration) -> Finding {
@@ -120,6 +145,22 @@ fn fsync(dir: &Path, median: Duration, slowest: Duration) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusal_of_a_large_file_that_changes_is_a_warning() {
+        assert_eq!(write_tracking(Path::new("/d"), None).status, Status::Ok);
+        for (is_changing, bytes, status) in
+            [(false, 1 << 30, Status::Info), (true, 1 << 20, Status::Info), (true, 1 << 30, Status::Warning)]
+        {
+            let file = UntrackedFile { file: "private".into(), bytes, is_changing, reason: "no slot".into() };
+            let finding = write_tracking(Path::new("/d"), Some(&("/d/pv".into(), file)));
+            let text = format!("{finding:?}");
+            assert!(
+                finding.status == status && text.contains("no slot") && !text.contains("private"),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn slow_median_or_one_stall_is_a_warning() {

@@ -50,6 +50,7 @@ const NFTA_RULE_TABLE: u16 = 1;
 const NFTA_RULE_CHAIN: u16 = 2;
 const NFTA_RULE_HANDLE: u16 = 3;
 const NFTA_RULE_EXPRESSIONS: u16 = 4;
+const NFTA_RULE_POSITION: u16 = 6;
 const NFTA_RULE_USERDATA: u16 = 7;
 const NFTA_SET_TABLE: u16 = 1;
 const NFTA_SET_NAME: u16 = 2;
@@ -286,6 +287,16 @@ impl Table {
         fill: impl FnOnce(Expressions) -> Expressions,
     ) -> Message {
         self.rule(NLM_F_CREATE, chain, comment, fill)
+    }
+
+    /// Adds a rule directly before another one.
+    pub(crate) fn insert_rule_before(
+        &self,
+        next: &Rule,
+        comment: &str,
+        fill: impl FnOnce(Expressions) -> Expressions,
+    ) -> Message {
+        self.insert_rule(&next.chain, comment, fill).attr(NFTA_RULE_POSITION, &next.handle.to_be_bytes())
     }
 
     fn rule(

@@ -15,6 +15,7 @@ const NFT_REG_VERDICT: u32 = 0;
 const NFT_REG32_00: u32 = 8;
 const NFT_META_IIFNAME: u32 = 6;
 const NFT_META_OIFNAME: u32 = 7;
+const NFT_META_NFPROTO: u32 = 15;
 const NFT_META_L4PROTO: u32 = 16;
 const NFT_META_IIFKIND: u32 = 26;
 const NFT_CT_STATE: u32 = 0;
@@ -202,6 +203,24 @@ impl Expressions {
     pub(crate) fn address_in(self, field: AddressField, op: CmpOp, range: IpNet) -> Expressions {
         debug_assert_eq!(Family::of(range.addr()), self.family);
         self.load_address(field, 0).and(0, &octets(range.netmask())).cmp(0, op, &octets(range.network()))
+    }
+
+    /// Matches the packets of one family, in a table for both.
+    pub(crate) fn of_family(self, family: Family) -> Expressions {
+        let matched = self.meta(NFT_META_NFPROTO, 0).cmp(0, CmpOp::Equal, &[super::nft::nfproto(family)]);
+        Expressions { family, ..matched }
+    }
+
+    /// Like [`Expressions::ct_state`] with any of the bits, as iptables writes `-m conntrack --ctstate`.
+    pub(crate) fn iptables_ct_state(self, bits: u16) -> Expressions {
+        // `struct xt_conntrack_mtinfo3`, padded to eight bytes.
+        const MATCH_FLAGS: usize = 146;
+        const STATE_MASK: usize = 150;
+        const XT_CONNTRACK_STATE: u16 = 1;
+        let mut options = [0; 168];
+        options[MATCH_FLAGS..][..2].copy_from_slice(&XT_CONNTRACK_STATE.to_ne_bytes());
+        options[STATE_MASK..][..2].copy_from_slice(&bits.to_ne_bytes());
+        self.expr("match", |data| data.string(1, "conntrack").be32(2, 3).attr(3, &options))
     }
 
     /// Matches if the connection has any (or none) of these state bits.
@@ -402,7 +421,8 @@ impl Expressions {
 
     /// Applies DNAT to the address and port in the registers starting at `address`.
     pub(crate) fn dnat(self, address: u32) -> Expressions {
-        let (family, port) = (self.family, address + address_registers(self.family));
+        let family = self.family;
+        let port = address + address_registers(self.family);
         self.expr("nat", |data| {
             data.be32(1, NFT_NAT_DNAT)
                 .be32(2, nfproto(family).into())

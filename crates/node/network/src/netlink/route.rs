@@ -9,7 +9,8 @@ use rustix::io::Errno;
 
 pub(crate) use self::addresses::{Address, add_address, addresses};
 pub(crate) use self::routes::{
-    NextHop, OverlayRoute, Route, add_default_route, add_fallback_route, lookup, routes, routes_of_all_tables,
+    NextHop, OverlayRoute, Route, add_default_route, add_fallback_route, configured_mtu, lookup, routes,
+    routes_of_all_tables,
 };
 use super::message::{NLM_F_CREATE, NLM_F_EXCL};
 use super::{Attributes, Message, NetlinkError, Socket};
@@ -207,7 +208,12 @@ pub(crate) fn link_by_name(socket: &mut Socket, name: &str) -> Result<Option<Lin
 
 /// Returns the name of a link, or `None` if it no longer exists.
 pub(crate) fn link_name(socket: &mut Socket, index: u32) -> Option<String> {
-    Some(parse_link(&socket.get(Message::new(RTM_GETLINK, 0, &link_header(index, 0))).ok()?)?.name)
+    Some(link_by_index(socket, index)?.name)
+}
+
+/// Returns a link, or `None` if it no longer exists.
+pub(crate) fn link_by_index(socket: &mut Socket, index: u32) -> Option<Link> {
+    parse_link(&socket.get(Message::new(RTM_GETLINK, 0, &link_header(index, 0))).ok()?)
 }
 
 pub(crate) fn links(socket: &mut Socket) -> Result<Vec<Link>, NetlinkError> {

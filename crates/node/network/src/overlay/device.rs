@@ -57,12 +57,12 @@ impl Overlay {
                 Ok((RouteMode::Direct, None))
             }
             Transport::Vxlan => {
-                let device = self.ensure_device(socket, transport, underlay(nodes))?;
+                let device = self.ensure_device(socket, transport, nodes)?;
                 self.bring_up(socket, device)?;
                 Ok((RouteMode::Vxlan(device), None))
             }
             Transport::Wireguard => {
-                let device = self.ensure_device(socket, transport, underlay(nodes))?;
+                let device = self.ensure_device(socket, transport, nodes)?;
                 let key_and_port = self.ensure_wireguard(socket, device, nodes)?;
                 Ok((RouteMode::Wireguard(device), Some(key_and_port)))
             }
@@ -80,9 +80,10 @@ impl Overlay {
         &self,
         socket: &mut Socket,
         transport: Transport,
-        underlay: Family,
+        nodes: &[RemoteNode],
     ) -> Result<u32, NetworkError> {
-        let mtu = self.mtu - transport.overhead(underlay);
+        let underlay = underlay(nodes);
+        let mtu = self.payload_mtu(transport, nodes);
         let (kind, message) = match transport {
             Transport::Vxlan => {
                 let mac = vtep_mac(self.pod_cidr.network());

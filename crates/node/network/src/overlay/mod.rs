@@ -14,6 +14,7 @@
 //! there is no device and no route.**
 
 mod device;
+mod mtu;
 mod peers;
 mod routes;
 
@@ -161,20 +162,23 @@ pub(crate) struct Overlay {
     pod_cidr: Ipv4Cidr,
     pub(crate) pod_cidr_v6: Option<Ipv6Net>,
     key_file: PathBuf,
-    /// The MTU of this node's uplink, in bytes.
-    mtu: u32,
+    /// The MTU of the pods' interfaces, in bytes.
+    pod_mtu: u32,
+    /// The smallest MTU of the routes to the other nodes at the last sync, in bytes.
+    underlay_mtu: u32,
     advertised_endpoints: AdvertisedEndpoints,
 }
 
 impl Overlay {
-    pub(crate) fn new(instance: &str, pod_cidr: Ipv4Cidr, dir: &Path, mtu: u32) -> Overlay {
+    pub(crate) fn new(instance: &str, pod_cidr: Ipv4Cidr, dir: &Path, pod_mtu: u32) -> Overlay {
         let key_file = dir.join("wireguard-key");
         Overlay {
             device: device_name(instance),
             pod_cidr,
             pod_cidr_v6: None,
             key_file,
-            mtu,
+            pod_mtu,
+            underlay_mtu: pod_mtu,
             advertised_endpoints: AdvertisedEndpoints::default(),
         }
     }
@@ -208,12 +212,6 @@ impl Overlay {
         }
     }
 
-    /// Returns the MTU towards remote pods, if it is smaller than the uplink's.
-    pub(crate) fn mtu(&self, transport: Transport, nodes: &[RemoteNode]) -> Option<u32> {
-        Some(self.mtu - transport.overhead(underlay(nodes)))
-            .filter(|mtu| *mtu < self.mtu && !nodes.is_empty())
-    }
-
     /// Reads the overlay that an earlier run left in the kernel. Returns the firewall settings and the MTU as in
     /// [`Overlay::mtu`]. They apply until the node list is next set.
     pub(crate) fn read_existing(
@@ -228,7 +226,7 @@ impl Overlay {
         };
         let is_wireguard = device.kind == "wireguard";
         let port = if is_wireguard { Wireguard::open()?.device(&self.device)?.port } else { VXLAN_PORT };
-        let mtu = Some(device.mtu).filter(|mtu| *mtu < self.mtu);
+        let mtu = Some(device.mtu).filter(|mtu| *mtu < self.pod_mtu);
         Ok((RemoteNodes { pod_cidrs, device: Some(device.name), port: Some(port) }, mtu))
     }
 
@@ -244,6 +242,7 @@ impl Overlay {
             let problems = self.set_routes(socket, RouteMode::Direct, nodes)?;
             return Ok(OverlayStatus { problems, ..OverlayStatus::default() });
         }
+        self.underlay_mtu = self.find_underlay_mtu(socket, transport, nodes);
         let (route_mode, wireguard) = self.ensure_transport(socket, transport, nodes)?;
         let problems = self.set_routes(socket, route_mode, nodes)?;
         let needs_link_local = transport == Transport::Routes && self.pod_cidr_v6.is_some();

@@ -72,7 +72,8 @@ impl Overlay {
         (destination, source): (IpNet, IpAddr),
         existing: Option<&Route>,
     ) -> Result<Option<String>, NetlinkError> {
-        let (address, network) = (node.address, node.pod_cidr.network());
+        let address = node.address;
+        let network = node.pod_cidr.network();
         let mut messages = Vec::new();
         let next_hop = match mode {
             RouteMode::Wireguard(_) | RouteMode::Vxlan(_)
@@ -80,8 +81,8 @@ impl Overlay {
             {
                 return Ok(Some(format!(
                     "is unreachable by IPv6, because an MTU of {} leaves the tunnel less than 1280 bytes: raise the \
-                     MTU of this node's uplink, and restart stead",
-                    self.mtu
+                     MTU of the routes to the other nodes, and restart stead",
+                    self.underlay_mtu
                 )));
             }
             RouteMode::Wireguard(device) => NextHop::Device(device),

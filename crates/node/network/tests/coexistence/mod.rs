@@ -1,6 +1,7 @@
 //! Tests of Services on a host that is shared with another stead instance, or whose administrator changes the firewall
 //! and addresses.
 
+mod forward_rules;
 mod large;
 mod obstacles;
 

@@ -52,6 +52,7 @@ impl Storage {
         let findings = self.volumes.findings();
         let missed = findings.missed_write(subject.as_deref().unwrap_or(volume));
         report.missed_write = missed.and_then(|missed| Some(missed.path.file_name()?.display().to_string()));
+        report.untracked = findings.untracked(subject.as_deref().unwrap_or(volume));
         report.damage = findings.damage(volume);
         (subject.is_some() || report != TrackingReport::default()).then_some(report)
     }
@@ -98,10 +99,13 @@ fn measure(storage: &Storage, volumes: Vec<(String, PathBuf)>, has_writers: bool
     let mut freezes = storage.last_freezes.0.lock();
     freezes.retain(|_, last| last.time.elapsed() < FORECAST_TTL);
     for (claim, mut last) in last_freezes {
-        last.forecast = forecast.clone().filter(|_| subject.as_ref() == Some(&claim));
+        last.forecast = if subject.as_ref() == Some(&claim) { forecast.clone() } else { None };
         // The report must not lapse while this freeze runs.
-        last.slow_freeze =
-            freezes.get(&claim).and_then(|previous| previous.slow_freeze).filter(|_| last.lists_files);
+        last.slow_freeze = if last.lists_files {
+            freezes.get(&claim).and_then(|previous| previous.slow_freeze)
+        } else {
+            None
+        };
         freezes.insert(claim, last);
     }
     forecast

@@ -7,6 +7,7 @@ use std::time::Duration;
 use node_rpc::receive;
 use plan_core::Key;
 use plan_core::storage::inventory::bound_claim;
+use storage_plan::copies::StoredCopy;
 use storage_plan::placement::protocol::{Command, Listed, Request};
 use storage_plan::placement::{DiskStep, LocalCopy};
 use tunnel::service::ServiceStream;
@@ -41,7 +42,9 @@ pub async fn serve(
         while let Some(Ok(command)) = superseded.run_until_cancelled(receive(&mut stream)).await {
             match command {
                 Command::Lock => respond(&mut stream, session.lock().await).await?,
-                Command::Execute(steps) => respond(&mut stream, session.execute(steps).await).await?,
+                Command::Execute(steps) => {
+                    respond(&mut stream, session.execute(steps.into_steps()).await).await?;
+                }
                 Command::Describe { capacity_bytes } => {
                     let describe =
                         move |volumes: &Volumes, name: &str| disk::describe(volumes, name, capacity_bytes);
@@ -66,7 +69,10 @@ pub async fn serve_copies(storage: &Storage, mut stream: ServiceStream) -> io::R
     let (namespace, claim): (String, String) = receive(&mut stream).await?;
     let list = move |volumes: &Volumes| {
         let mut copies = volumes.copies()?;
-        copies.retain(|copy| copy.namespace == namespace && copy.claim == claim);
+        // Without a PVC, the request is for the volumes of the whole namespace, but not for their many snapshots.
+        let is_selected =
+            |copy: &StoredCopy| if claim.is_empty() { copy.name == copy.volume } else { copy.claim == claim };
+        copies.retain(|copy| copy.namespace == namespace && is_selected(copy));
         Ok(copies)
     };
     respond(&mut stream, storage.on_disk(list).await).await
@@ -117,6 +123,7 @@ impl Session<'_> {
     /// Sets the lock before it looks for workers, so that any later worker sees the lock.
     async fn lock(&self) -> Result<LocalCopy, Error> {
         self.slot.is_locked.store(true, Ordering::SeqCst);
+        self.machine.storage().wait_for_file_commit(self.volume).await;
         let claim = self.claim().ok_or_else(|| Error::Unbound(self.volume.to_owned()))?;
         if let Some(pod) = self.workers.wait_for_release(&claim, RELEASE_TIMEOUT).await {
             return Err(Error::UsedByPod { pod, volume: self.volume.to_owned() });

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::send_json;
 use csi::proto::Map;
 use csi::{LockedVolume, Record, Volume};
 use http::Method;
+use informers::send_json;
 use plan_core::csi::{attachment_name, is_attached, requires_attachment, unique_volume_name};
 use serde_json::{Value, json};
 

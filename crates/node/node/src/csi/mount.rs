@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::send_json;
 use csi::proto::{Capability, Map, NodePublishVolumeRequest, NodeStageVolumeRequest};
 use csi::{LockedVolume, Record};
 use http::Method;
+use informers::send_json;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, SecretReference};
 use k8s_openapi::api::storage::v1::{CSIDriverSpec, TokenRequest};

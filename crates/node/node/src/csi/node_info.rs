@@ -1,8 +1,8 @@
 //! Publishes the registered drivers in the CSINode and on the Node (`pkg/volume/csi/nodeinfomanager`).
 
-use client::send_json;
 use csi::proto::Map;
 use http::Method;
+use informers::send_json;
 use k8s_openapi::api::core::v1::Node;
 use plan_core::csi::NODE_ID_ANNOTATION;
 use plan_core::objects::{annotation, label};

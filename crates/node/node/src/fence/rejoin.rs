@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use plan_core::fencing::{FENCE_AFTER, FENCED_ANNOTATION, LEASE_NAMESPACE};
 use serde_json::{Value, json};
 

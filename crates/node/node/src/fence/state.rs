@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use client::Witnesses;
+use informers::Witnesses;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use plan_core::fencing::witnesses::FenceDeadline;

@@ -1,6 +1,9 @@
 //! The usage that a node reports to the leader, for alerts and history. New fields need defaults.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use storage_plan::change_tracking::TrackingReport;
@@ -42,6 +45,12 @@ pub struct PodReport {
     pub uid: String,
     /// The usage of its cgroup.
     pub usage: ResourceCounters,
+    /// Its listening TCP sockets, unless it uses the host's network.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listeners: Vec<SocketAddr>,
+    /// The cumulative number of scheduling periods in which a container has reached its CPU limit, by its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub throttled: BTreeMap<String, u64>,
 }
 
 /// The usage of a PVC.
@@ -104,9 +113,23 @@ impl Node {
         let host = host_usage();
         let node = ResourceCounters { cpu: host.cpu_nanoseconds, memory: host.memory_working_set };
         let sandboxes = self.host.runtime.list_pod_sandbox_metrics().await.unwrap_or_default();
+        let pids =
+            sandboxes.iter().filter_map(|(uid, sandbox)| Some((uid.clone(), sandbox.network_pid?))).collect();
+        let cache = Arc::clone(&self.listeners);
+        let mut listeners = tokio::task::spawn_blocking(move || cache.of(pids)).await.unwrap_or_default();
         let pods = sandboxes.into_iter().filter_map(|(uid, sandbox)| {
-            let (cpu, memory) = (sandbox.pod.cpu_nanoseconds?, sandbox.pod.working_set.unwrap_or(0));
-            Some(PodReport { uid, usage: ResourceCounters { cpu, memory } })
+            let usage = ResourceCounters {
+                cpu: sandbox.pod.cpu_nanoseconds?,
+                memory: sandbox.pod.working_set.unwrap_or(0),
+            };
+            let mut throttled = BTreeMap::new();
+            for (id, (cgroup, _)) in &sandbox.containers {
+                if let Some(periods @ 1..) = cgroup.throttled_periods {
+                    *throttled.entry(crate::container_config::container_name(id).to_owned()).or_default() +=
+                        periods;
+                }
+            }
+            Some(PodReport { listeners: listeners.remove(&uid).unwrap_or_default(), uid, usage, throttled })
         });
         let mut report = UsageReport { node, pods: pods.collect(), ..UsageReport::default() };
         let storage = volume_usage::measure(&self.host, &self.manager, SCAN_WAIT_TIMEOUT).await;
@@ -120,7 +143,8 @@ impl Node {
         for usage in storage.claims.into_values() {
             let mut space = SpaceReport::from(usage.stats);
             if usage.is_directory {
-                (space.capacity, space.inodes) = (usage.claim.size, 0);
+                space.capacity = usage.claim.size;
+                space.inodes = 0;
             }
             let tracking = self.host.storage.tracking_report(&usage.claim.uid, &usage.claim.volume);
             report.claims.push(ClaimReport { uid: usage.claim.uid, size: usage.claim.size, space, tracking });

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Container;
 use runtime::{Device, Mount, Propagation};
+use volumes::MountPointKind;
 
 use super::{PodMount, PodMounts, volumes_dir};
 use crate::pod_images::PodImages;
@@ -29,7 +30,8 @@ pub(crate) fn container_mounts(
                 mount.name
             ));
         }
-        let (relative_path, mut layers) = (sub_path::resolve_sub_path(mount, env)?, Vec::new());
+        let relative_path = sub_path::resolve_sub_path(mount, env)?;
+        let mut layers = Vec::new();
         let source = match (&volume.image, relative_path) {
             (Some(image), relative_path) => {
                 layers = image_layers(images, image)?;
@@ -51,7 +53,8 @@ pub(crate) fn container_mounts(
         let is_recursive = matches!(mount.recursive_read_only.as_deref(), Some("Enabled" | "IfPossible"));
         Ok(Mount {
             source,
-            destination: PathBuf::from(&mount.mount_path),
+            // The kubelet accepts a relative path.
+            destination: Path::new("/").join(&mount.mount_path),
             read_only,
             recursive_read_only: read_only && is_recursive,
             propagation: match mount.mount_propagation.as_deref() {
@@ -74,11 +77,44 @@ fn image_layers(images: &PodImages<'_>, image: &str) -> Result<Vec<PathBuf>, Str
 }
 
 fn bind_sub_path(volume: &PodMount, relative_path: &str, target: &Path) -> std::io::Result<PathBuf> {
-    if volume.is_projected && !volume.path.join(relative_path).exists() {
-        sub_path::create_empty_dir(target)
-    } else {
-        sub_path::bind(&volume.path, relative_path, target)
+    if !volume.is_projected {
+        return sub_path::bind(&volume.path, relative_path, target);
     }
+    let relative_path = volumes::projected_sub_path(&volume.path, relative_path);
+    if volume.path.join(&relative_path).exists() {
+        sub_path::bind(&volume.path, &relative_path, target)
+    } else {
+        sub_path::create_empty_dir(target)
+    }
+}
+
+/// Creates the mount points that a container's `mounts` need inside Secret, ConfigMap and downward API volumes.
+pub(crate) fn create_nested_mount_points(mounts: &[Mount], volumes: &PodMounts) -> Result<(), String> {
+    let is_projected =
+        |mount: &Mount| volumes.values().any(|volume| volume.is_projected && volume.path == mount.source);
+    for mount in mounts {
+        let enclosing = mounts.iter().filter_map(|parent| {
+            let relative_path = mount.destination.strip_prefix(&parent.destination).ok()?;
+            (parent.destination != mount.destination).then_some((parent, relative_path))
+        });
+        let nearest = enclosing.min_by_key(|(_, relative_path)| relative_path.components().count());
+        let Some((parent, relative_path)) = nearest.filter(|(parent, _)| is_projected(parent)) else {
+            continue;
+        };
+        let kind = if is_directory(mount) { MountPointKind::Directory } else { MountPointKind::File };
+        volumes::create_projected_mount_point(&parent.source, relative_path, kind).map_err(|error| {
+            format!("failed to prepare mountPath {}: {error}", mount.destination.display())
+        })?;
+    }
+    Ok(())
+}
+
+fn is_directory(mount: &Mount) -> bool {
+    if mount.layers.is_empty() {
+        return mount.source.is_dir();
+    }
+    let mut in_layers = mount.layers.iter().rev().map(|layer| layer.join(&mount.source));
+    in_layers.find_map(|path| path.symlink_metadata().ok()).is_none_or(|metadata| !metadata.is_file())
 }
 
 /// Returns a message for each `subPath` that is missing from its Secret or ConfigMap. As with upstream's kubelet, the

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use plan_core::objects::annotation;
+use plan_core::storage::claim_record;
 use plan_core::{Action, ObjectRef};
+use tokio::time::{sleep, timeout};
 
 use super::failure::Failure;
 use crate::host::Host;
@@ -15,15 +18,32 @@ use crate::work::blocking;
 pub const TRASH_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between checks for expired trash.
 const TRASH_CHECK_INTERVAL: Duration = Duration::from_secs(45);
+/// The delay after its release up to which the time of a deletion counts as that of the data.
+const PROMPT_DELETION: Duration = Duration::from_secs(2);
+/// The time for which expired snapshots are collected before a pass.
+const BATCH_DELAY: Duration = Duration::from_secs(2);
 
 /// Moves a volume's data to the trash, then deletes its object. The data is moved only once: the object may stay in the
 /// cache for a while, during which a user may already have restored the data.
 pub(super) async fn delete(host: &Host, volume: ObjectRef, disk: Option<String>) -> Result<(), Failure> {
     let failed = |message: String| Failure::new("VolumeFailedDelete", message);
     if !host.trashed.lock().contains(&volume.uid) {
-        let (name, volumes) = (volume.name.clone(), Arc::clone(&host.volumes));
+        let name = volume.name.clone();
+        let volumes = Arc::clone(&host.volumes);
+        let object = host.informers.world().volumes.get("", &name).cloned();
         let deleted = blocking(move || {
-            volumes.on_disk(disk.as_deref().map(Path::new))?.delete(&name, SystemTime::now())
+            let disk = volumes.on_disk(disk.as_deref().map(Path::new))?;
+            let record =
+                object.as_ref().and_then(|object| annotation(&object.metadata, claim_record::ANNOTATION));
+            disk.set_claim_record(&name, record);
+            let released = object.as_deref().and_then(claim_record::released_at).map(SystemTime::from);
+            // That time has only whole seconds, so the node's own is better after a prompt deletion.
+            if let Some(time) =
+                released.filter(|time| time.elapsed().is_ok_and(|delay| delay > PROMPT_DELETION))
+            {
+                disk.set_end_of_writes(&name, time);
+            }
+            disk.delete(&name, SystemTime::now())
         })
         .await;
         deleted.map_err(|e| failed(e.to_string()))?;
@@ -42,7 +62,8 @@ pub(super) async fn discard(host: &Host, volume: &PersistentVolume) -> Result<()
     if policy != Some("Delete") {
         return Ok(());
     }
-    let (name, volumes) = (volume.metadata.name.clone().unwrap_or_default(), Arc::clone(&host.volumes));
+    let name = volume.metadata.name.clone().unwrap_or_default();
+    let volumes = Arc::clone(&host.volumes);
     blocking(move || volumes.delete(&name, SystemTime::now()))
         .await
         .map(drop)
@@ -57,7 +78,11 @@ pub(super) async fn empty_trash(host: &Arc<Host>) {
         let retention =
             clock.check(jiff::Timestamp::now(), started.elapsed()).map_or(Duration::MAX, |_| TRASH_TTL);
         let volumes = Arc::clone(&host.volumes);
-        match blocking(move || volumes.empty_trash(SystemTime::now(), retention)).await {
+        let snapshots = host.expired_snapshots.take();
+        let is_due = move |name: &str, deleted_at: SystemTime| {
+            snapshots.contains(name) || deleted_at.elapsed().is_ok_and(|age| age >= retention)
+        };
+        match blocking(move || volumes.empty_trash_where(&is_due)).await {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => tracing::info!("emptied from the trash: {}", removed.join(", ")),
             Err(error) => tracing::warn!("cannot empty the volume trash: {error}"),
@@ -66,6 +91,9 @@ pub(super) async fn empty_trash(host: &Arc<Host>) {
         if let Err(error) = blocking(move || volumes.expire_partial_volumes(SystemTime::now())).await {
             tracing::warn!("cannot remove the partial volumes of abandoned restores: {error}");
         }
-        tokio::time::sleep(TRASH_CHECK_INTERVAL).await;
+        if timeout(TRASH_CHECK_INTERVAL, host.expired_snapshots.added.notified()).await.is_ok() {
+            // Snapshots expire in batches, and each pass visits all that remain.
+            sleep(BATCH_DELAY).await;
+        }
     }
 }

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use plan_core::Object;
 use plan_core::objects::{annotation, name};
 use plan_core::storage::capacity::{DiskReport, STORAGE, StorageReport};

@@ -29,13 +29,17 @@ pub(super) async fn snapshot(
     let content = host.informers.world().snapshot_contents.get("", &work.content.name).cloned();
     // The content was deleted, so there is nothing to do.
     let Some(content) = content else { return Ok(()) };
-    let (volumes, handle) = (Arc::clone(&host.volumes), work.handle.clone());
+    let volumes = Arc::clone(&host.volumes);
+    let handle = work.handle.clone();
     let result = match work.step {
         SnapshotStep::Delete { on_success } => {
-            // Backdating leaves the slow removal to the next check of the trash.
+            // The task that empties the trash does the slow removal. Backdating covers a restart before that.
             let skips_trash = annotation(&content.metadata, SKIP_TRASH_ANNOTATION) == Some("true");
             let deleted_at = SystemTime::now() - if skips_trash { TRASH_TTL } else { Duration::ZERO };
             let deleted = blocking(move || delete_snapshot(&volumes, &handle, deleted_at)).await;
+            if skips_trash && deleted.is_ok() {
+                host.expired_snapshots.add(work.handle);
+            }
             deleted.map(|()| *on_success)
         }
         SnapshotStep::Import => {

@@ -39,8 +39,10 @@ impl Worker {
         let sandbox_check = security::isolation::check_sandbox(&*self.host.runtime, &pod, &container).await;
         // Resolving a subPath blocks for as long as its volume does not respond.
         let config = blocking({
-            let (this, pod, container, id) =
-                (Arc::clone(self), Arc::clone(&pod), Container::clone(&container), id.clone());
+            let this = Arc::clone(self);
+            let pod = Arc::clone(&pod);
+            let container = Container::clone(&container);
+            let id = id.clone();
             move || {
                 sandbox_check?;
                 log_history::record_pod(&this.host, &pod);
@@ -116,8 +118,10 @@ impl Worker {
         id: &ContainerId,
         config: ContainerConfig,
     ) -> Result<(), String> {
-        let (sandbox, name) = (&self.handle.uid, runtime_id(id));
-        let (runtime, operations) = (&self.host.runtime, &self.host.operations);
+        let sandbox = &self.handle.uid;
+        let name = runtime_id(id);
+        let runtime = &self.host.runtime;
+        let operations = &self.host.operations;
         let create = operations.time("create_container", runtime.create_container(sandbox, config));
         create.await.map_err(|e| e.to_string())?;
         let record_event =
@@ -195,8 +199,10 @@ impl Worker {
         let devices = pod_volumes::container_devices(container, &mounts)?;
         all_mounts.extend(pod_files::etc_mounts(&self.host, pod, container));
         let path = container.termination_message_path.as_deref().unwrap_or("/dev/termination-log");
-        let (source, destination) = (message_file.clone(), PathBuf::from(path));
+        let source = message_file.clone();
+        let destination = PathBuf::from(path);
         all_mounts.push(Mount { source, destination, ..Mount::default() });
+        pod_volumes::create_nested_mount_points(&all_mounts, &mounts)?;
         let mut security = security::security(pod, container, user)?;
         security.app_armor_profile = security::app_armor::profile(pod, container)?;
         if let Some(file) = security::localhost_profile(pod, container) {
@@ -261,13 +267,16 @@ impl Worker {
             }
             let (Some(container), Some(target)) = (find(pod, &id.name), self.target(&id)) else { continue };
             let age = now().duration_since(started_at).unsigned_abs();
-            let (host, event_pod, name) = (Arc::clone(&self.host), Arc::clone(pod), id.name.clone());
+            let host = Arc::clone(&self.host);
+            let event_pod = Arc::clone(pod);
+            let name = id.name.clone();
             let warn = Arc::new(move |reason: &'static str, message: String| {
                 host.container_event(&event_pod, &name, EventType::Warning, reason, &message);
             });
             let recovered = recovered_probe_state(pod, &container, &container_id);
             let changed = Arc::clone(&self.handle.wake);
-            let (key, probes) = (&self.handle.key, &self.host.operations.probes);
+            let key = &self.handle.key;
+            let probes = &self.host.operations.probes;
             let recorder =
                 || Arc::new(probes.recorder(&key.namespace, &key.name, &self.handle.uid, &id.name));
             let metrics =
@@ -307,7 +316,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_hung_start_releases_its_permit() {
-        let (permits, start) = (tokio::sync::Semaphore::new(1), tokio::time::Instant::now());
+        let permits = tokio::sync::Semaphore::new(1);
+        let start = tokio::time::Instant::now();
         let next_start = tokio::time::timeout(MAX_PERMIT_TIME * 2, permits.acquire());
         assert!(hold_briefly(permits.acquire().await.unwrap(), next_start).await.is_ok());
         assert_eq!(start.elapsed(), MAX_PERMIT_TIME);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use apimachinery::inject::{Clock, Random};
 use apiserver::node_streams::NoStreams;
 use apiserver::{ApiServer, UserInfo};
-use client::{Clients, Informers};
 use futures::TryStreamExt;
 use images::ImageStore;
+use informers::{Clients, Informers};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{
@@ -110,8 +110,9 @@ impl TestNode {
         let root_ca = json!({"metadata": {"name": "kube-root-ca.crt"}, "data": {"ca.crt": "a certificate"}});
         for (plural, object) in [("serviceaccounts", account), ("configmaps", root_ca)] {
             let path = format!("/api/v1/namespaces/default/{plural}");
-            let created =
-                async { client::send_json(&self.client("test"), http::Method::POST, &path, &object).await };
+            let created = async {
+                informers::send_json(&self.client("test"), http::Method::POST, &path, &object).await
+            };
             self.test.block_on(created).unwrap();
         }
     }

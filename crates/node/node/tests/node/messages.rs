@@ -18,6 +18,7 @@ fn each_pull_error_is_classified() {
         Fault::Unreachable(cause()),
         Fault::Proxy("proxy http://proxy:3128: connection refused".into()),
         Fault::Certificate(Box::new(Fault::Unreachable(cause()))),
+        Fault::Outage(Box::new(Fault::Busy(cause()))),
         Fault::Refused(cause()),
         Fault::Bad(cause()),
         Fault::Store(cause()),
@@ -25,7 +26,7 @@ fn each_pull_error_is_classified() {
         let expected = match fault {
             Fault::NotFound => PullFailure::NotFound,
             Fault::Unauthorized | Fault::Denied => PullFailure::Unauthorized,
-            Fault::Busy(_) => PullFailure::Busy,
+            Fault::Busy(_) | Fault::Outage(_) => PullFailure::Busy,
             Fault::Unreachable(_) | Fault::Certificate(_) => PullFailure::Unreachable,
             Fault::Proxy(_) => PullFailure::Proxy,
             Fault::Refused(_) | Fault::Bad(_) | Fault::Store(_) => PullFailure::Unknown,

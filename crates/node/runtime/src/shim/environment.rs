@@ -9,6 +9,8 @@ pub(super) fn complete_env(given: &[String], home: Option<&str>, hostname: &str,
     if tty {
         add_if_absent(&mut env, "TERM", "xterm");
     }
+    // runc also replaces an empty value.
+    env.retain(|entry| entry != "HOME=");
     add_if_absent(&mut env, "HOME", home.unwrap_or("/"));
     env
 }

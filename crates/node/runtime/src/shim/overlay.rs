@@ -20,21 +20,34 @@ use crate::cgroup::path_error;
 /// options (enough for the maximum of 127 layers) but requires a mount point.
 const MAX_FSCONFIG_LAYERS: usize = 50;
 
+/// The option without which renaming a directory of the image fails with `EXDEV`. Programs rely on that in a `VOLUME`,
+/// which other runtimes copy out of the overlay.
+const RENAME_DIRECTORIES: (&str, &str) = ("redirect_dir", "on");
+
 /// Returns a writable overlay of `layers` (top first), with its upper layer in the container directory `dir`.
 pub(super) fn writable(dir: &Path, layers: &[&Path]) -> io::Result<OwnedFd> {
     let fits_fsconfig = layers.len() <= MAX_FSCONFIG_LAYERS;
     let create = || {
-        let (lower, upper, work) = (open_all(layers)?, open(&dir.join("upper"))?, open(&dir.join("work"))?);
-        let (lower, upper, work) = (&lowerdir_option(&lower), &fd_name(&upper), &fd_name(&work));
+        let lower = open_all(layers)?;
+        let upper = open(&dir.join("upper"))?;
+        let work = open(&dir.join("work"))?;
+        let lower = &lowerdir_option(&lower);
+        let upper = &fd_name(&upper);
+        let work = &fd_name(&work);
         // A container is never started twice, so this data need not survive a crash. Without `volatile`, each container
         // exit would sync the whole underlying file system.
         let options = [("lowerdir", &**lower), ("upperdir", upper), ("workdir", work), ("volatile", "")];
-        let tree = in_fd_dir(|| {
+        let mount_with = |options: &[(&str, &str)]| {
             if fits_fsconfig {
-                return rootfs::file_system("overlay", &options, MountAttrFlags::empty());
+                return rootfs::file_system("overlay", options, MountAttrFlags::empty());
             }
-            mount_at(dir, MountFlags::empty(), &options)?;
+            mount_at(dir, MountFlags::empty(), options)?;
             rootfs::clone_tree(dir, OpenTreeFlags::empty())
+        };
+        let tree = in_fd_dir(|| match mount_with(&[&options[..], &[RENAME_DIRECTORIES]].concat()) {
+            // The option needs `trusted.*` attributes, which stead cannot set inside an unprivileged container.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => mount_with(&options),
+            mounted => mounted,
         });
         tree.map_err(|e| path_error(dir, &e))
     };

@@ -124,21 +124,21 @@ fn parse_home_dir(passwd: &str, uid: u32) -> Option<String> {
 }
 
 /// Creates the image's `VOLUME` directories and keeps them writable under a read-only root. Each stays in the
-/// container's writable layer with the image's contents (containerd copies them). A pod volume at or above one takes
-/// precedence, so that persistent data never lands in the container.
-pub(super) fn image_volumes(root: &OwnedFd, config: &ContainerConfig) -> io::Result<Vec<Volume>> {
-    let mut volumes = Vec::new();
+/// container's writable layer with the image's contents (containerd copies them).
+///
+/// Call it before any other mount in `root`. A pod volume at or above one then takes precedence, also through a
+/// symbolic link, so that persistent data never lands in the container.
+pub(super) fn mount_image_volumes(root: &OwnedFd, config: &ContainerConfig) -> io::Result<()> {
     let is_hidden = |dir: &Path| config.mounts.iter().any(|mount| dir.starts_with(&mount.destination));
     for destination in config.image_volumes.iter().filter(|dir| !is_hidden(dir)) {
         let dir = safe_path::ensure_dir(root, destination).map_err(|e| path_error(destination, &e))?;
         if config.security.read_only_root {
             let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
             let tree = open_tree(&dir, "", flags | OpenTreeFlags::AT_EMPTY_PATH)?;
-            let destination = destination.clone();
-            volumes.push(Volume::new(Mount { destination, ..Mount::default() }, tree));
+            safe_path::attach_at(root, &tree, destination)?;
         }
     }
-    Ok(volumes)
+    Ok(())
 }
 
 #[cfg(test)]
@@ -166,7 +166,8 @@ mod tests {
         use std::io::Write;
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir(dir.path().join("etc")).unwrap();
-        let (root, path) = (fs::File::open(dir.path()).unwrap().into(), dir.path().join("etc/passwd"));
+        let root = fs::File::open(dir.path()).unwrap().into();
+        let path = dir.path().join("etc/passwd");
         let line = b"root:x:0:0::/root:\n";
         let open = || fs::File::options().read(true).write(true).open(&path).unwrap();
         fs::write(&path, line).unwrap();

@@ -1,11 +1,14 @@
 //! Resolves paths inside a container's root during setup. Symlinks in the image or volumes cannot escape the root, even
 //! if changed concurrently.
 
+use std::ffi::OsStr;
 use std::io;
+use std::ops::Range;
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, mkdirat, openat, openat2};
+use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, fstat, mkdirat, openat, openat2, readlinkat};
 use rustix::io::Errno;
 use rustix::mount::{MoveMountFlags, move_mount};
 
@@ -13,6 +16,8 @@ use crate::cgroup::path_error;
 
 /// The number of attempts to resolve a path that is being renamed concurrently.
 const MAX_ATTEMPTS: usize = 100;
+/// The number of dangling links that one path may lead through: the kernel's `MAXSYMLINKS`.
+const MAX_LINKS: usize = 40;
 
 /// Opens `path`, resolving it within `root`.
 pub(super) fn open_in_root(root: &OwnedFd, path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
@@ -29,37 +34,56 @@ pub(super) fn open_in_root(root: &OwnedFd, path: &Path, flags: OFlags) -> Result
 
 /// Opens a directory under `root`, creating it and its parents if needed, as runc does.
 pub(super) fn ensure_dir(root: &OwnedFd, dir_path: &Path) -> io::Result<OwnedFd> {
-    let flags = OFlags::PATH | OFlags::DIRECTORY;
-    match open_in_root(root, dir_path, flags) {
-        Err(Errno::NOENT) => {}
-        opened => return Ok(opened?),
-    }
-    let mut current = open_in_root(root, Path::new("."), flags)?;
-    let mut prefix = PathBuf::new();
-    for part in dir_path.components().filter(|part| matches!(part, Component::Normal(_))) {
-        prefix.push(part);
-        current = match open_in_root(root, &prefix, flags) {
-            Err(Errno::NOENT) => {
-                mkdirat(&current, Path::new(&part), Mode::from_raw_mode(0o755))?;
-                open_in_root(root, &prefix, flags)?
-            }
-            opened => opened?,
-        };
-    }
-    Ok(current)
+    Ok(ensure(root, dir_path, FileType::Directory, &mut (0..MAX_LINKS))?)
 }
 
 /// Opens a path under `root`, creating an empty file if it is missing.
 fn ensure_file(root: &OwnedFd, file: &Path) -> io::Result<OwnedFd> {
-    match open_in_root(root, file, OFlags::PATH) {
-        Err(Errno::NOENT) => {}
-        opened => return Ok(opened?),
-    }
-    let (Some(dir_path), Some(name)) = (file.parent(), file.file_name()) else {
-        return Err(Errno::ISDIR.into());
+    Ok(ensure(root, file, FileType::RegularFile, &mut (0..MAX_LINKS))?)
+}
+
+/// Opens `path`, and first creates its missing components. For a dangling link, that is its target within `root`. Each
+/// such link takes an item of `links`.
+fn ensure(root: &OwnedFd, path: &Path, kind: FileType, links: &mut Range<usize>) -> Result<OwnedFd, Errno> {
+    let open = |path: &Path, kind| match kind {
+        FileType::Directory => open_in_root(root, path, OFlags::PATH | OFlags::DIRECTORY),
+        _ => open_in_root(root, path, OFlags::PATH),
     };
+    match open(path, kind) {
+        Err(Errno::NOENT) => {}
+        opened => return opened,
+    }
+    let mut current = open(Path::new("."), FileType::Directory)?;
+    let mut parent = PathBuf::new();
+    let mut parts = path.components().peekable();
+    while let Some(part) = parts.next() {
+        let kind = if parts.peek().is_some() { FileType::Directory } else { kind };
+        let prefix = parent.join(part);
+        current = match (open(&prefix, kind), part) {
+            (Err(Errno::NOENT), Component::Normal(name)) => {
+                if let Ok(target) = readlinkat(&current, name, Vec::new()) {
+                    links.next().ok_or(Errno::LOOP)?;
+                    ensure(root, &parent.join(OsStr::from_bytes(target.as_bytes())), kind, links)?;
+                } else {
+                    create(&current, name, kind)?;
+                }
+                open(&prefix, kind)?
+            }
+            (opened, _) => opened?,
+        };
+        parent = prefix;
+    }
+    Ok(current)
+}
+
+/// Creates an empty directory or file, unless another container with the same volume has just done so.
+fn create(dir: &OwnedFd, name: &OsStr, kind: FileType) -> Result<(), Errno> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(openat(ensure_dir(root, dir_path)?, name, flags, Mode::from_raw_mode(0o644))?)
+    let created = match kind {
+        FileType::Directory => mkdirat(dir, name, Mode::from_raw_mode(0o755)),
+        _ => openat(dir, name, flags, Mode::from_raw_mode(0o644)).map(drop),
+    };
+    if created == Err(Errno::EXIST) { Ok(()) } else { created }
 }
 
 /// Attaches a detached mount at `path` under `root`.
@@ -85,7 +109,8 @@ pub(super) fn attach(target: &OwnedFd, tree: &OwnedFd) -> io::Result<()> {
 }
 
 pub(super) fn is_same_file(one: impl AsFd, other: impl AsFd) -> io::Result<bool> {
-    let (one, other) = (fstat(one)?, fstat(other)?);
+    let one = fstat(one)?;
+    let other = fstat(other)?;
     Ok((one.st_dev, one.st_ino) == (other.st_dev, other.st_ino))
 }
 
@@ -115,6 +140,29 @@ mod tests {
         assert!(root_path.join("etc/new/file").is_file());
         ensure_dir(&root, Path::new("../../beside")).unwrap();
         assert!(root_path.join("beside").is_dir() && !dir.path().join("beside").exists());
+    }
+
+    #[test]
+    fn targets_of_dangling_links_are_created_inside_root() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = root(dir.path());
+        let in_root = |path: &str| dir.path().join("root").join(path);
+        let outside = dir.path().join("outside");
+        fs::create_dir(in_root("etc")).unwrap();
+        symlink("../run/resolver", in_root("etc/first")).unwrap();
+        symlink("first/../second/file", in_root("etc/chain")).unwrap();
+        symlink("../../up", in_root("etc/up")).unwrap();
+        symlink(&outside, in_root("etc/absolute")).unwrap();
+        symlink("missing/../loop", in_root("etc/loop")).unwrap();
+
+        ensure_file(&root, Path::new("/etc/chain")).unwrap();
+        assert!(in_root("run/resolver").is_dir() && in_root("run/second/file").is_file());
+        ensure_dir(&root, Path::new("/etc/up/below")).unwrap();
+        assert!(in_root("up/below").is_dir() && !dir.path().join("up").exists());
+        ensure_file(&root, Path::new("/etc/absolute")).unwrap();
+        assert!(in_root(&outside.to_str().unwrap()[1..]).is_file() && !outside.exists());
+        let error = ensure_dir(&root, Path::new("/etc/loop")).unwrap_err();
+        assert_eq!(error.raw_os_error(), Some(libc::ELOOP));
     }
 
     #[test]

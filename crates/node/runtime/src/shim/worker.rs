@@ -295,7 +295,7 @@ fn mount(
 ) -> Result<OwnedFd, ShimError> {
     let mount_error = |e: io::Error| ShimError::system("mounting the container's root file system", e);
     let prepare = || -> io::Result<(OwnedFd, Vec<Volume>, HostResources)> {
-        let mut volumes = match users {
+        let volumes = match users {
             Some(users) => idmap::volumes(context.dir, &config.mounts, users)?,
             None => rootfs::volumes(context.dir, &config.mounts)?,
         };
@@ -311,7 +311,7 @@ fn mount(
         }
         let builder = RootfsBuilder { root: &root, config };
         builder.attach_root()?;
-        volumes.extend(rootfs::image_volumes(&root, config)?);
+        rootfs::mount_image_volumes(&root, config)?;
         // A procfs shows the PID namespace of the process that mounts it.
         join.map(Join::enter).transpose()?;
         builder.mount_defaults(&host, context.user_namespace)?;

@@ -1,12 +1,14 @@
 //! The recommendations for production that the API's objects can confirm.
 
-use k8s_openapi::api::core::v1::Container;
-use plan_core::World;
+use apimachinery::size::format_bytes;
+use k8s_openapi::api::core::v1::{Container, Service};
 use plan_core::objects::{label, name, namespace};
 use plan_core::servers::Servers;
 use plan_core::workload::Workload;
+use plan_core::{World, open_ports};
 use planner::alert::ReceiverFormat;
 use registry::rbac::USER_ACCOUNT_PREFIX;
+use storage_plan::restore::rehearsals::budget;
 
 use super::Category::{Advice, Unprotected};
 use super::Finding;
@@ -21,7 +23,9 @@ const MIN_GRACE_SECONDS: i64 = 10;
 pub(super) fn findings(world: &World, workloads: &[Workload<'_>], is_cluster: bool) -> Vec<Finding> {
     let mut findings = if is_cluster { cluster(world) } else { Vec::new() };
     findings.extend(schedules(world));
+    findings.extend(rehearsal_budgets(world));
     findings.extend(access(world));
+    findings.extend(world.services.iter().filter_map(|service| open_service(service)));
     findings.extend(workloads.iter().filter_map(|workload| template(*workload)));
     findings
 }
@@ -80,6 +84,25 @@ fn schedules(world: &World) -> impl Iterator<Item = Finding> {
     })
 }
 
+fn rehearsal_budgets(world: &World) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for schedule in world.backup_schedules.iter() {
+        let ns = namespace(&schedule.metadata);
+        let object = format!("backupschedule/{}", name(&schedule.metadata));
+        for oversized in budget::oversized(world, schedule) {
+            let message = format!(
+                "never rehearses namespace {}, whose {} exceed spec.protection.rehearsalBudget ({})",
+                oversized.namespace,
+                format_bytes(oversized.size),
+                format_bytes(oversized.budget)
+            );
+            let arguments = format!("edit {object}{}", namespace_flag(ns));
+            findings.push(Finding::new(Advice, message, &arguments).about(ns, &object));
+        }
+    }
+    findings
+}
+
 fn access(world: &World) -> Vec<Finding> {
     let mut findings = Vec::new();
     for secret in world.secrets.iter().filter(|secret| namespace(&secret.metadata) != "kube-system") {
@@ -133,12 +156,29 @@ fn access(world: &World) -> Vec<Finding> {
     findings
 }
 
+/// Names the ports of a Service that are open to everyone.
+fn open_service(service: &Service) -> Option<Finding> {
+    let ports = open_ports::of(service);
+    let spec = service.spec.as_ref()?;
+    if ports.is_empty() {
+        return None;
+    }
+    let ns = namespace(&service.metadata);
+    let object = format!("service/{}", name(&service.metadata));
+    let remedy = match open_ports::is_restricted(spec) {
+        true => "set allocateLoadBalancerNodePorts to false, and remove each nodePort",
+        false => "to restrict it, use loadBalancerSourceRanges or `stead new --expose-to`",
+    };
+    let message = format!(
+        "is open on {} to every client that no forward rule denies, and {}: {remedy}",
+        ports.join(", "),
+        open_ports::BYPASSES_INPUT_RULES
+    );
+    Some(Finding::new(Advice, message, &format!("edit {object}{}", namespace_flag(ns))).about(ns, object))
+}
+
 fn template(workload: Workload<'_>) -> Option<Finding> {
     let spec = workload.pod_spec()?;
-    let is_pinned = |container: &Container| {
-        let last = container.image.as_deref().and_then(|image| image.rsplit('/').next()).unwrap_or_default();
-        last.contains(':') && !last.ends_with(":latest")
-    };
     let is_limited = |container: &Container| {
         container
             .resources
@@ -147,7 +187,6 @@ fn template(workload: Workload<'_>) -> Option<Finding> {
             .is_some_and(|limits| limits.contains_key("memory"))
     };
     let checks = [
-        (spec.containers.iter().all(is_pinned), "a pinned image version"),
         (spec.containers.iter().any(|container| container.readiness_probe.is_some()), "a readiness probe"),
         (spec.containers.iter().all(is_limited), "a memory limit"),
         (

@@ -2,18 +2,22 @@
 //!
 //! Each finding is one line with one command. `stead why` and `stead risks` have the details.
 
+pub mod applications;
 mod checklist;
 mod protection;
 
 use std::collections::BTreeSet;
 
+use apimachinery::meta::ObjectExt;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use plan_core::World;
 use plan_core::objects::label;
 use plan_core::workload::{Workload, WorkloadRef};
 use serde::Serialize;
-use storage_plan::protection::is_candidate;
+use serde_json::Value;
+use storage_plan::backup::coverage::Catalog;
+use storage_plan::protection::{OtherData, is_candidate};
 use storage_plan::restore::REHEARSAL_LABEL;
 
 use crate::warnings::{self, AlertName};
@@ -52,9 +56,9 @@ pub struct Finding {
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
-    /// The number of workloads with data in PVCs.
+    /// The number of workloads with data in PVCs. The PVCs of a custom resource count as one, and so does any other.
     pub workloads_with_data: usize,
-    /// The number of those with a complete backup.
+    /// The number of those with a backup that can be restored.
     pub backed_up: usize,
     /// The findings.
     pub findings: Vec<Finding>,
@@ -99,15 +103,30 @@ pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: T
         Workload::all(world).filter(|workload| is_selected(workload.namespace())).collect();
     let with_data: Vec<_> =
         workloads.iter().copied().filter(|workload| is_candidate(world, *workload)).collect();
-    let mut advice = protection::findings(world, &with_data, now);
+    let catalog = Catalog::new(world);
+    let mut advice = protection::findings(world, &catalog, &with_data, now);
+    let mut others = OtherData::all(world);
+    others.retain(|data| is_selected(data.namespace()));
+    advice.extend(others.iter().filter_map(|data| protection::of_other_data(world, &catalog, data, now)));
+    advice.extend(applications::findings(world, &with_data));
     advice.extend(checklist::findings(world, &with_data, namespace.is_none()));
     advice.retain(|finding| is_selected(&finding.namespace));
     let mut findings = problems(world, events, namespace, now);
     findings.retain(|finding| !is_rehearsal(world, &finding.namespace));
     findings.append(&mut advice);
-    let backed_up =
-        with_data.iter().filter_map(|workload| storage_plan::protection::last_backup(world, *workload));
-    Status { workloads_with_data: with_data.len(), backed_up: backed_up.count(), findings }
+    let coverage = with_data.iter().map(|workload| catalog.of_workload(*workload));
+    let coverage = coverage.chain(others.iter().map(|data| data.coverage(&catalog)));
+    let backed_up = coverage.filter(|coverage| coverage.backup().is_some()).count();
+    Status { workloads_with_data: with_data.len() + others.len(), backed_up, findings }
+}
+
+/// Returns the finding for a custom resource whose conditions report a failure.
+pub fn of_custom_resource(object: &Value) -> Option<Finding> {
+    let failures = crate::custom::failure_evidence(object)?;
+    let message = crate::custom::describe_condition(&failures["status"]["conditions"][0]);
+    let subject = format!("{}/{}", object["kind"].as_str()?.to_lowercase(), object.name());
+    let arguments = format!("why {subject}{}", namespace_flag(object.namespace()));
+    Some(Finding::new(Category::Broken, message, &arguments).about(object.namespace(), subject))
 }
 
 /// Returns the warnings and the stuck objects of `stead why`, one for each object.
@@ -129,13 +148,15 @@ fn problems(world: &World, events: &[Event], namespace: Option<&str>, now: Times
                 Category::Unprotected
             }
             AlertName::VolumeCopyKept | AlertName::LongFreeze => Category::Advice,
+            _ if warning.is_advisory => Category::Advice,
             _ => Category::Broken,
         };
         let subject = &warning.subject;
         findings.push(finding(category, &subject.kind, &subject.namespace, &subject.name, warning.summary));
     }
     for waiting in found.waiting.iter().filter(|waiting| waiting.chain.is_stuck()) {
-        let (ns, name) = (&waiting.namespace, &waiting.name);
+        let ns = &waiting.namespace;
+        let name = &waiting.name;
         if !is_routine(world, waiting.kind, ns, name) {
             let workload =
                 WorkloadRef::new(waiting.kind, name).and_then(|one| Workload::find(world, ns, one));

@@ -56,7 +56,8 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
             // The command that created it has reported the error.
             _ => continue,
         };
-        let (alert, kind) = (AlertName::BackupFailed, "BackupMaintenance");
+        let alert = AlertName::BackupFailed;
+        let kind = "BackupMaintenance";
         let key = Subject::new(kind, namespace(&run.metadata), &run.spec.repository).key(alert, "");
         found.warnings.push(Warning { key, ..warning(inputs, alert, kind, &run.metadata, predicate) });
     }
@@ -69,8 +70,10 @@ fn failed_rehearsals(inputs: &Inputs<'_>) -> impl Iterator<Item = Warning> {
         .filter(|run| has_wait(inputs, &RestorePlanner, &run.metadata, &[restore::reasons::FAILED]));
     failed.map(|run| {
         let schedule = controller_of(&run.metadata).map_or("", |owner| &owner.name);
+        // Each namespace of a schedule has its own result.
+        let source = run.spec.from_namespace.as_deref().unwrap_or_default();
         let key =
-            Subject::new("Restore", namespace(&run.metadata), schedule).key(AlertName::BackupFailed, "");
+            Subject::new("Restore", namespace(&run.metadata), schedule).key(AlertName::BackupFailed, source);
         Warning {
             key,
             ..warning(inputs, AlertName::BackupFailed, "Restore", &run.metadata, "is a failed rehearsal")
@@ -80,7 +83,9 @@ fn failed_rehearsals(inputs: &Inputs<'_>) -> impl Iterator<Item = Warning> {
 
 fn failed_snapshots(inputs: &Inputs<'_>) -> impl Iterator<Item = Warning> {
     let reasons = [group::reasons::FAILED, group::reasons::SOURCE_UNAVAILABLE];
-    let schedules = inputs.world.snapshot_schedules.iter().map(|schedule| &schedule.metadata);
+    let schedules = inputs.world.snapshot_schedules.iter();
+    let schedules = schedules.filter(|schedule| SnapshotSchedulePlanner::may_wait(inputs.world, schedule));
+    let schedules = schedules.map(|schedule| &schedule.metadata);
     schedules.filter(move |meta| has_wait(inputs, &SnapshotSchedulePlanner, meta, &reasons)).map(|meta| {
         Warning {
             // The volumes of a new set are unavailable at first.

@@ -38,20 +38,33 @@ fn eviction_time(pod: &Pod) -> Option<Timestamp> {
     changes.chain(&pod.metadata.creation_timestamp).map(|time| time.0).max()
 }
 
-impl Evictions {
-    /// Records the pod if it was evicted. A Job fails instead, at its backoff limit.
-    pub(super) fn record(&mut self, world: &World, pod: &Arc<Pod>) {
-        let Some(time) = eviction_time(pod) else { return };
+/// An evicted pod and its workload.
+pub(super) struct Eviction {
+    subject: Subject,
+    pod: Arc<Pod>,
+    time: Timestamp,
+}
+
+impl Eviction {
+    /// Returns the pod's eviction, if any. That of a Job's pod does not count: the Job fails at its backoff limit.
+    pub(super) fn of(world: &World, pod: &Arc<Pod>) -> Option<Self> {
+        let time = eviction_time(pod)?;
         let subject = subject_of(world, "Pod", &pod.metadata);
         if matches!(subject.kind.as_str(), "Pod" | "Job" | "CronJob") {
-            return;
+            return None;
         }
+        Some(Self { subject, pod: Arc::clone(pod), time })
+    }
+}
+
+impl Evictions {
+    pub(super) fn record(&mut self, Eviction { subject, pod, time }: Eviction) {
         let History { times, last } = self
             .0
             .entry(subject)
-            .or_insert_with(|| History { times: BTreeMap::new(), last: Arc::clone(pod) });
+            .or_insert_with(|| History { times: BTreeMap::new(), last: Arc::clone(&pod) });
         if pod.metadata.creation_timestamp >= last.metadata.creation_timestamp {
-            *last = Arc::clone(pod);
+            *last = Arc::clone(&pod);
         }
         times.insert(uid(&pod.metadata).to_owned(), time);
         if times.len() > MAX_EVICTIONS {
@@ -61,7 +74,8 @@ impl Evictions {
     }
 
     pub(super) fn evaluate(&mut self, inputs: &Inputs<'_>, found: &mut Evaluation) {
-        inputs.world.pods.iter().for_each(|pod| self.record(inputs.world, pod));
+        let evicted = inputs.world.pods.iter().filter_map(|pod| Eviction::of(inputs.world, pod));
+        evicted.for_each(|eviction| self.record(eviction));
         self.0.retain(|subject, history| {
             history.times.retain(|_, time| inputs.now.duration_since(*time).abs() < PERIOD);
             found.warnings.extend(history.warning(inputs, subject));
@@ -73,8 +87,10 @@ impl Evictions {
 impl History {
     /// Returns a warning if the last pod replaced an evicted one, until its successor has run twice as long.
     fn warning(&self, inputs: &Inputs<'_>, subject: &Subject) -> Option<Warning> {
-        let (world, meta) = (inputs.world, &self.last.metadata);
-        let (created, evicted) = (meta.creation_timestamp.as_ref()?.0, eviction_time(&self.last)?);
+        let world = inputs.world;
+        let meta = &self.last.metadata;
+        let created = meta.creation_timestamp.as_ref()?.0;
+        let evicted = eviction_time(&self.last)?;
         let is_repeated = self.times.iter().any(|(other, time)| other != uid(meta) && *time <= created);
         let is_current = inputs.is_recent(evicted, MIN_DELAYS)
             || inputs.now.duration_since(evicted).abs() < evicted.duration_since(created) * 2;

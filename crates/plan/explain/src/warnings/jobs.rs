@@ -85,42 +85,61 @@ pub(super) fn read_retained_logs(warning: &mut Warning) {
     }
 }
 
+/// A Job that has finished. It keeps the last failed pod, which may be deleted before the next evaluation.
+pub(super) struct FinishedJob {
+    job: Arc<Job>,
+    failed_pod: Option<Arc<Pod>>,
+    /// Whether the Job was seen to finish. It is then the latest, even if the clock was set back.
+    is_latest: bool,
+}
+
+impl FinishedJob {
+    fn of(world: &World, job: &Arc<Job>) -> Option<Self> {
+        finished(job)?;
+        let failed = world.pods.owned_by(&job.metadata).filter(|pod| phase(pod) == "Failed");
+        let last = failed.max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0));
+        Some(Self { job: Arc::clone(job), failed_pod: last.cloned(), is_latest: false })
+    }
+
+    /// Returns a changed Job, unless it is unfinished or had finished before.
+    pub(super) fn after_change(world: &World, old: Option<&Object>, job: &Arc<Job>) -> Option<Self> {
+        match old {
+            Some(Object::Job(old)) if old.metadata.uid == job.metadata.uid => {
+                if finished(old) == finished(job) {
+                    return None;
+                }
+                Some(Self { is_latest: true, ..Self::of(world, job)? })
+            }
+            _ => Self::of(world, job),
+        }
+    }
+}
+
 impl Outcomes {
     /// Returns the outcomes of only the Jobs that exist.
     pub(super) fn existing(world: &World) -> Self {
         let mut outcomes = Self { has_recovered: true, ..Self::default() };
-        world.jobs.iter().for_each(|job| outcomes.record(world, job));
+        outcomes.record_existing(world);
         outcomes
     }
 
-    /// Records a changed Job. One that has just finished is the latest, even if the clock was set back.
-    pub(super) fn observe(&mut self, world: &World, old: Option<&Object>, job: &Arc<Job>) {
-        if let Some(Object::Job(old)) = old
-            && old.metadata.uid == job.metadata.uid
-        {
-            if finished(old) == finished(job) {
-                return;
-            }
-            self.latest.remove(&subject_of(job));
-        }
-        self.record(world, job);
+    fn record_existing(&mut self, world: &World) {
+        world.jobs.iter().filter_map(|job| FinishedJob::of(world, job)).for_each(|job| self.record(job));
     }
 
-    /// Records the outcome of a Job, if it has finished.
-    fn record(&mut self, world: &World, job: &Arc<Job>) {
-        let Some(end) = finished(job).and_then(|kind| condition(job, kind)) else { return };
+    /// Records the outcome of a Job.
+    pub(super) fn record(&mut self, FinishedJob { job, failed_pod, is_latest }: FinishedJob) {
+        let subject = subject_of(&job);
+        if is_latest {
+            self.latest.remove(&subject);
+        }
+        let Some(end) = finished(&job).and_then(|kind| condition(&job, kind)) else { return };
         let Some(time) = end.last_transition_time.as_ref().map(|time| time.0) else { return };
-        let subject = subject_of(job);
         let evidence = match self.latest.get(&subject).map(|known| &known.evidence) {
             // The pod may have been deleted since.
             Some(Evidence::Objects(known, _)) if known.metadata.uid == job.metadata.uid => return,
             _ if end.type_ == "Complete" => Evidence::Success,
-            _ => {
-                let failed = world.pods.owned_by(&job.metadata).filter(|pod| phase(pod) == "Failed");
-                let last =
-                    failed.max_by_key(|pod| pod.metadata.creation_timestamp.as_ref().map(|time| time.0));
-                Evidence::Objects(Arc::clone(job), last.cloned())
-            }
+            _ => Evidence::Objects(job, failed_pod),
         };
         self.insert(subject, time, evidence);
     }
@@ -141,9 +160,10 @@ impl Outcomes {
         for alert in inputs.firing.iter().filter(|alert| !alert.status.recovering) {
             let subject =
                 Subject::new(&alert.spec.subject.kind, namespace(&alert.metadata), &alert.spec.subject.name);
-            let Some(since) = alert.status.since.as_ref().filter(|_| key(&subject) == key_of(alert)) else {
+            let Some(since) = &alert.status.since else { continue };
+            if key(&subject) != key_of(alert) {
                 continue;
-            };
+            }
             if !self.latest.get(&subject).is_some_and(|known| matches!(known.evidence, Evidence::Objects(..)))
             {
                 self.insert(subject, since.0, Evidence::Alert);
@@ -160,7 +180,7 @@ impl Outcomes {
                 .extend(is_retry.then(|| key(&subject_of(job))).filter(|key| inputs.is_firing(key)));
         }
         if !std::mem::replace(&mut self.has_recovered, true) {
-            inputs.world.jobs.iter().for_each(|job| self.record(inputs.world, job));
+            self.record_existing(inputs.world);
             self.recover(inputs);
         }
         let mut deleted = 0;
@@ -224,10 +244,15 @@ impl Outcome {
 
 /// Returns the outcome of a deleted Job from its event, unless an alert has reported it.
 fn from_event(inputs: &Inputs<'_>, event: &Event) -> Option<(Subject, Timestamp, Evidence)> {
-    let (world, object) = (inputs.world, &event.involved_object);
-    let (ns, job, reason) = (namespace(&event.metadata), object.name.as_deref()?, event.reason.as_deref()?);
-    let time = last_observed(event)
-        .filter(|_| object.kind.as_deref() == Some("Job") && world.jobs.get(ns, job).is_none())?;
+    let world = inputs.world;
+    let object = &event.involved_object;
+    let ns = namespace(&event.metadata);
+    let job = object.name.as_deref()?;
+    let reason = event.reason.as_deref()?;
+    if object.kind.as_deref() != Some("Job") || world.jobs.get(ns, job).is_some() {
+        return None;
+    }
+    let time = last_observed(event)?;
     let subject = former_cron_job(inputs, ns, job)
         .map_or_else(|| Subject::new("Job", ns, job), |cron| Subject::new("CronJob", ns, cron));
     if reason == "Completed" {
@@ -271,7 +296,8 @@ fn explain(
     job: &Arc<Job>,
     pod: Option<&Arc<Pod>>,
 ) -> (Cause, Vec<LogRequest>) {
-    let (ns, job_name) = (namespace(&job.metadata), name(&job.metadata));
+    let ns = namespace(&job.metadata);
+    let job_name = name(&job.metadata);
     let exists =
         inputs.world.jobs.get(ns, job_name).is_some_and(|live| live.metadata.uid == job.metadata.uid);
     let has_pod = pod.is_none_or(|pod| {

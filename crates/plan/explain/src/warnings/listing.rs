@@ -5,6 +5,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use plan_core::objects::{annotation, namespace};
 use plan_core::pods::claim_names;
+use plan_core::services::selects;
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::{Key, World};
 use planner::alert::{Alert, AlertState, Severity};
@@ -36,6 +37,9 @@ pub struct ListedWarning {
     /// Whether the survey has the explanation too.
     #[serde(skip)]
     pub is_explained: bool,
+    /// Whether nothing is broken yet.
+    #[serde(skip)]
+    pub is_advisory: bool,
 }
 
 /// Returns the warnings of one namespace, or of all, and those of the cluster, most urgent first.
@@ -62,8 +66,8 @@ pub fn list(
         open.filter(|alert| has_visible_cover(world, alert)).map(|alert| key_of(alert)).collect();
     warnings.retain(|warning| warning.covered_by.is_none() && !covered.contains(&warning.key));
     warnings.sort_by_key(|warning| (warning.severity, warning.name));
-    let listed =
-        warnings.into_iter().filter_map(|Warning { name, severity, subject, summary, chain, .. }| {
+    let listed = warnings.into_iter().filter_map(
+        |Warning { name, severity, subject, summary, chain, is_advisory, .. }| {
             let id = (subject.kind.clone(), subject.namespace.clone(), subject.name.clone());
             let is_surveyed = !name.is_measured() && survey.explained.contains(&id);
             let is_selected =
@@ -78,8 +82,10 @@ pub fn list(
                 summary,
                 chain,
                 is_explained,
+                is_advisory,
             })
-        });
+        },
+    );
     listed.collect()
 }
 
@@ -90,7 +96,8 @@ fn stored(world: &World) -> impl Iterator<Item = Warning> {
         .iter()
         .filter(|alert| alert.status.state != AlertState::Resolved && !alert.status.recovering);
     current.filter_map(|alert| {
-        let (spec, about) = (&alert.spec, &alert.spec.subject);
+        let spec = &alert.spec;
+        let about = &alert.spec.subject;
         let name = AlertName::parse(&spec.alert_name)?;
         let ns = if world.is_cluster_scoped(&about.kind) { "" } else { namespace(&alert.metadata) };
         let subject = Subject::new(&about.kind, ns, &about.name);
@@ -100,6 +107,7 @@ fn stored(world: &World) -> impl Iterator<Item = Warning> {
         .then(|| Warning {
             key: key_of(alert),
             summary: spec.summary.clone(),
+            is_advisory: spec.advisory,
             ..Warning::new(name, spec.severity, subject, described(alert))
         })
     })
@@ -137,17 +145,24 @@ impl Explainer<'_> {
     /// Returns the stored warnings and the evictions of an object and its PVCs that `chain` does not report already.
     pub(crate) fn warnings_about(&self, kind: &str, ns: &str, name: &str, chain: &Chain) -> Vec<Cause> {
         let world = self.world;
-        let set = world.stateful_sets.get(ns, name).filter(|_| kind == "StatefulSet");
+        let set = if kind == "StatefulSet" { world.stateful_sets.get(ns, name) } else { None };
         let uses = |claim: &str| {
             let mut pods =
                 world.pods.in_namespace(ns).filter(|pod| claim_names(pod).any(|used| used == claim));
             set.is_some_and(|set| ordinal_of_claim(set, claim).is_some())
                 || pods.any(|pod| self.includes_pod(kind, name, pod))
         };
+        let pods = || world.pods.in_namespace(ns).filter(|pod| self.includes_pod(kind, name, pod));
+        let is_behind = |service: &str| {
+            world.services.get(ns, service).is_some_and(|service| pods().any(|pod| selects(service, pod)))
+        };
         let concerns = |subject: &Subject| {
             ["", ns].contains(&subject.namespace.as_str())
                 && ((subject.kind == kind && subject.name == name)
-                    || (subject.kind == "PersistentVolumeClaim" && uses(&subject.name)))
+                    || (subject.kind == "PersistentVolumeClaim" && uses(&subject.name))
+                    || (subject.kind == "Service" && is_behind(&subject.name))
+                    || (subject.kind == "Pod"
+                        && pods().any(|pod| pod.metadata.name.as_ref() == Some(&subject.name))))
         };
         let is_reported = |warning: &Warning| match warning.name.is_measured() {
             true => warning.command().is_some_and(|command| {
@@ -162,7 +177,9 @@ impl Explainer<'_> {
                 }) || chain.causes.iter().any(|cause| cause.because == warning.chain.causes)
             }
         };
-        let (events, measurements, mut live) = (self.events, &Measurements::default(), Evaluation::default());
+        let events = self.events;
+        let measurements = &Measurements::default();
+        let mut live = Evaluation::default();
         let inputs = Inputs { world, events, measurements, firing: &[], delay: DELAY, now: self.now };
         super::evictions::Evictions::default().evaluate(&inputs, &mut live);
         let mut warnings = live.warnings;

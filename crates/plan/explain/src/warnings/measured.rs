@@ -2,16 +2,20 @@
 
 mod certificates;
 mod clocks;
+mod ports;
 mod space;
 mod storage;
+mod throttling;
 mod tracking;
 
 use super::{AlertName, Evaluation, Inputs, key_of};
 
-/// Adds the warnings about volumes, disks, clocks and certificates.
+/// Adds the warnings about volumes, disks, pods, clocks and certificates.
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     storage::evaluate(inputs, found);
     tracking::evaluate(inputs, found);
+    ports::evaluate(inputs, found);
+    throttling::evaluate(inputs, found);
     let wrong_leader_clock = clocks::evaluate(inputs, found);
     for mut warning in certificates::warnings(inputs) {
         warning.covered_by = wrong_leader_clock.clone().or(warning.covered_by);
@@ -22,9 +26,11 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
 
 /// Keeps the alerts firing whose subject exists and has not been measured.
 fn keep_unmeasured(inputs: &Inputs<'_>, found: &mut Evaluation) {
-    let (world, measurements) = (inputs.world, inputs.measurements);
+    let world = inputs.world;
+    let measurements = inputs.measurements;
     for alert in inputs.firing {
-        let (namespace, subject) = (plan_core::objects::namespace(&alert.metadata), &alert.spec.subject);
+        let namespace = plan_core::objects::namespace(&alert.metadata);
+        let subject = &alert.spec.subject;
         let node = measurements.nodes.get(&subject.name);
         // A server that runs no node has no Node object.
         let is_node = measurements.nodes.is_empty() || world.nodes.get("", &subject.name).is_some();
@@ -39,6 +45,7 @@ fn keep_unmeasured(inputs: &Inputs<'_>, found: &mut Evaluation) {
             Some(AlertName::CertificateExpiring) => {
                 is_node && node.is_none_or(|node| node.certificates.is_none())
             }
+            Some(AlertName::PortNotListening | AlertName::CpuThrottled) => measurements.nodes.is_empty(),
             Some(AlertName::DiskFilling) => is_node && node.is_none_or(|node| node.is_partial),
             Some(AlertName::ClockWrong) => is_node && node.is_none_or(|node| node.clock.is_none()),
             Some(name @ (AlertName::LongFreeze | AlertName::MissedWrite | AlertName::CopyDamaged)) => {

@@ -5,6 +5,7 @@
 //! **Invariant: events and logs change only a warning's text, its cover, and the Jobs that are known to have ended.**
 //! The events that raise an alert are part of the [`Evidence`] instead.
 
+mod archive;
 mod backups;
 mod containers;
 mod coverage;
@@ -37,6 +38,7 @@ use planner::alert::Alert;
 
 use crate::Explainer;
 use crate::measurements::Measurements;
+use crate::status::is_rehearsal;
 pub use evidence::Evidence;
 pub use listing::{ListedWarning, list};
 pub use logs::LogRequest;
@@ -107,13 +109,34 @@ pub struct Evaluator {
     protection: Option<BTreeMap<Subject, Protection>>,
 }
 
+/// A finished Job or an evicted pod, which may be deleted before the next evaluation.
+pub struct Observation(Observed);
+
+enum Observed {
+    Job(jobs::FinishedJob),
+    Eviction(evictions::Eviction),
+}
+
+impl Observation {
+    /// Returns the part of a change that the [`Evaluator`] must know, if any.
+    pub fn of(world: &World, change: &Change) -> Option<Self> {
+        let observed = match change.new.as_ref()? {
+            Object::Job(job) => {
+                Observed::Job(jobs::FinishedJob::after_change(world, change.old.as_ref(), job)?)
+            }
+            Object::Pod(pod) => Observed::Eviction(evictions::Eviction::of(world, pod)?),
+            _ => return None,
+        };
+        Some(Self(observed))
+    }
+}
+
 impl Evaluator {
-    /// Records a finished Job or an evicted pod, which may be deleted before the next evaluation.
-    pub fn observe(&mut self, world: &World, change: &Change) {
-        match &change.new {
-            Some(Object::Job(job)) => self.jobs.observe(world, change.old.as_ref(), job),
-            Some(Object::Pod(pod)) => self.evictions.record(world, pod),
-            _ => {}
+    /// Records an observation. They must be passed in order.
+    pub fn observe(&mut self, observation: Observation) {
+        match observation.0 {
+            Observed::Job(job) => self.jobs.record(job),
+            Observed::Eviction(eviction) => self.evictions.record(eviction),
         }
     }
 
@@ -143,6 +166,7 @@ impl Evaluator {
         workloads::evaluate(inputs, &self.logs, &mut found);
         receivers::evaluate(inputs, &mut found);
         backups::evaluate(inputs, &mut found);
+        archive::evaluate(inputs, &mut found);
         recovery_window::evaluate(inputs, &mut found);
         standby::evaluate(inputs, &mut found);
         let mut keys = BTreeSet::new();
@@ -151,6 +175,7 @@ impl Evaluator {
         protection::evaluate(inputs, self.protection.as_ref(), &mut found);
         found.warnings.retain(|warning| {
             !is_namespace_terminating(inputs.world, &warning.key.namespace)
+                && !is_rehearsal(inputs.world, &warning.key.namespace)
                 && keys.insert(warning.key.clone())
         });
         found.unchanged.retain(|key| !keys.contains(key));

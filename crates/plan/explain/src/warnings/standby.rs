@@ -18,7 +18,8 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         found.warnings.push(Warning::new(AlertName::VolumeCopyKept, Severity::Warning, subject, cause));
     }
     for copy in world.standby_copies.iter().filter(|copy| !is_terminating(&copy.metadata)) {
-        let (ns, claim) = (namespace(&copy.metadata), name(&copy.metadata));
+        let ns = namespace(&copy.metadata);
+        let claim = name(&copy.metadata);
         let subject = Subject::new("StandbyCopy", ns, claim);
         let problem = match copy.problem(world, inputs.now) {
             None | Some(StandbyWait::UnprotectedSibling(_)) => continue,
@@ -36,9 +37,14 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         let cause =
             Cause::new(text).fix(Fix::run(Remedy::Inspect, "list the copies and their nodes", command));
         // The workload is down until a user decides, which the node's alert does not convey.
-        if matches!(problem, StandbyWait::TooOld { .. }) {
+        let refusal = match problem {
+            StandbyWait::TooOld { .. } => Some("is too old for an automatic promotion"),
+            StandbyWait::Unrecorded => Some("needs a manual promotion"),
+            _ => None,
+        };
+        if let Some(refusal) = refusal {
             found.warnings.push(Warning {
-                summary: format!("the standby copy of pvc/{claim} is too old for an automatic promotion"),
+                summary: format!("the standby copy of pvc/{claim} {refusal}"),
                 ..Warning::new(AlertName::StandbyStale, Severity::Critical, subject, cause)
             });
             continue;

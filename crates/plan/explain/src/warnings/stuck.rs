@@ -11,9 +11,10 @@ use plan_core::objects::{is_terminating, name, namespace};
 use plan_core::phases::volume_phase;
 use plan_core::pods::long_running_containers;
 use plan_core::world::strip_group;
-use plan_core::{Key, Object};
+use plan_core::{Key, Object, World};
 use planner::alert::Severity;
 use serde_json::Value;
+use storage_plan::group::SnapshotSchedulePlanner;
 
 use super::replicas::probe_allowance;
 use super::workloads::subject_of;
@@ -60,15 +61,18 @@ impl Waits {
         let empty = Evidence::default();
         let evidence = self.evidence.as_ref().unwrap_or(&empty);
         if !self.scanned.is_some_and(|time| inputs.is_recent(time, 1)) {
-            (self.scanned, self.objects) = (Some(inputs.now), scan(inputs, evidence));
+            self.scanned = Some(inputs.now);
+            self.objects = scan(inputs, evidence);
         }
         let reported = reported_subjects(inputs, found);
         let firing: BTreeSet<Key> = inputs.firing.iter().map(|alert| super::key_of(alert)).collect();
         let is_firing = |object: &StuckObject| firing.contains(&object.subject.key(AlertName::Stuck, ""));
         // In each namespace, a root cause belongs to the first object that has it.
         self.objects.sort_by_cached_key(|object| (!is_firing(object), !reported.contains(&object.subject)));
-        let (mut claimed, mut warned) = (BTreeSet::new(), BTreeSet::new());
-        let (previous, explainer) = (std::mem::take(&mut self.since), inputs.explainer(""));
+        let mut claimed = BTreeSet::new();
+        let mut warned = BTreeSet::new();
+        let previous = std::mem::take(&mut self.since);
+        let explainer = inputs.explainer("");
         for object in &self.objects {
             let mut is_due = is_firing(object);
             for root in &object.roots {
@@ -109,7 +113,7 @@ fn reported_subjects(inputs: &Inputs<'_>, found: &Evaluation) -> BTreeSet<Subjec
 fn scan(inputs: &Inputs<'_>, evidence: &Evidence) -> Vec<StuckObject> {
     let kinds = [&explained_kinds()[..], &OTHER_KINDS].concat();
     let rank = |object: &Object| kinds.iter().position(|kind| *kind == object.kind().1);
-    let mut objects = inputs.world.objects();
+    let mut objects = inputs.world.unsettled_objects();
     objects.retain(|object| match object {
         _ if is_terminating(object.metadata()) => true,
         Object::Partial(other)
@@ -117,12 +121,13 @@ fn scan(inputs: &Inputs<'_>, evidence: &Evidence) -> Vec<StuckObject> {
         {
             true
         }
-        _ => rank(object).is_some() && !is_settled(object),
+        _ => rank(object).is_some() && !is_converged(inputs.world, object),
     });
     objects.sort_by_cached_key(|object| rank(object).unwrap_or(usize::MAX));
     let explainer = Explainer { events: &[], is_brief: true, ..inputs.explainer("") };
     let stuck = objects.iter().filter_map(|object| {
-        let (kind, meta) = (object.kind().1, object.metadata());
+        let kind = object.kind().1;
+        let meta = object.metadata();
         let id = (kind.to_owned(), namespace(meta).to_owned(), name(meta).to_owned());
         let mut roots = explain(&explainer, evidence, &id).root_causes();
         // An operator's conditions follow its pods.
@@ -139,13 +144,14 @@ fn scan(inputs: &Inputs<'_>, evidence: &Evidence) -> Vec<StuckObject> {
 }
 
 /// Returns whether an object's status shows that it waits for nothing. Its plan would cost a pass over its namespace.
-fn is_settled(object: &Object) -> bool {
+fn is_converged(world: &World, object: &Object) -> bool {
     let are_equal =
         |counts: &[Option<i32>]| counts.iter().all(|count| count.unwrap_or(0) == counts[0].unwrap_or(0));
     match object {
         Object::Namespace(_) => true,
         // Its PVC reports its problems.
         Object::PersistentVolume(volume) => volume_phase(volume) == Some("Bound"),
+        Object::SnapshotSchedule(schedule) => !SnapshotSchedulePlanner::may_wait(world, schedule),
         Object::Job(job) => plan_core::jobs::finished(job) == Some("Complete"),
         Object::ReplicaSet(set) => {
             set.spec.as_ref().zip(set.status.as_ref()).is_some_and(|(spec, status)| {
@@ -196,11 +202,13 @@ fn allowed_time(inputs: &Inputs<'_>, (kind, ns, name): &ObjectId) -> SignedDurat
 impl StuckObject {
     /// Returns the warning, unless the object has recovered or was deleted since the scan.
     fn warning(&self, explainer: &Explainer<'_>, evidence: &Evidence) -> Option<Warning> {
-        let (world, (kind, ns, name)) = (explainer.world, &self.id);
+        let world = explainer.world;
+        let (kind, ns, name) = &self.id;
         world.find(kind, ns, name)?;
         let mut cause = explain(explainer, evidence, &self.id);
         cause.text = format!("{} is stuck", self.subject);
-        let lost_node = |(kind, _, name): &ObjectId| nodes::lost(world, name).filter(|_| kind == "Node");
+        let lost_node =
+            |(kind, _, name): &ObjectId| if kind == "Node" { nodes::lost(world, name) } else { None };
         // `None` is the minimum.
         let covered_by = cause.root_causes().iter().map(lost_node).min()?;
         let warning = Warning::new(AlertName::Stuck, Severity::Warning, self.subject.clone(), cause);

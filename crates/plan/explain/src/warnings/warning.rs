@@ -37,6 +37,8 @@ pub enum AlertName {
     StatefulSetDegraded,
     /// A pod of any other owner has failed, or cannot be created.
     WorkloadDegraded,
+    /// A Ready pod does not listen where its Service sends the connections.
+    PortNotListening,
     /// A scrub found a change to a volume that change tracking had not reported.
     MissedWrite,
     /// A snapshot or a standby copy has failed its checksums.
@@ -47,6 +49,8 @@ pub enum AlertName {
     BackupPartial,
     /// A scheduled time has passed without a complete backup.
     BackupOverdue,
+    /// The StatefulSet of a database's continuous archive is deleted or has no replicas.
+    ArchiveMissing,
     /// A database has removed logs that a point-in-time recovery needs, to keep its volume from filling.
     RecoveryWindowShortened,
     /// A standby copy is too old, or cannot be created.
@@ -57,6 +61,9 @@ pub enum AlertName {
     VolumeCopyKept,
     /// Copies of a volume freeze its pods for long.
     LongFreeze,
+    /// A container is held at its CPU limit.
+    #[serde(rename = "CPUThrottled")]
+    CpuThrottled,
     /// A Job failed.
     JobFailed,
     /// An object keeps waiting for a cause that no other alert reports.
@@ -82,7 +89,9 @@ impl AlertName {
             Self::CertificateExpiring
                 | Self::ClockWrong
                 | Self::CopyDamaged
+                | Self::CpuThrottled
                 | Self::DiskFilling
+                | Self::PortNotListening
                 | Self::LongFreeze
                 | Self::MissedWrite
                 | Self::VolumeFilling
@@ -104,6 +113,7 @@ impl AlertName {
             | Self::StatefulSetDegraded
             | Self::WorkloadDegraded => "workload",
             Self::BackupFailed | Self::BackupPartial | Self::BackupOverdue => "backup",
+            Self::ArchiveMissing => "archive",
             Self::RecoveryWindowShortened => "log",
             Self::StandbyStale => "standby",
             Self::ProtectionLost => "protection",
@@ -111,6 +121,8 @@ impl AlertName {
             Self::LongFreeze => "freeze",
             Self::MissedWrite => "scrub",
             Self::CopyDamaged => "damage",
+            Self::PortNotListening => "port",
+            Self::CpuThrottled => "cpu",
             Self::JobFailed => "job",
             Self::Stuck => "stuck",
             Self::CertificateExpiring => "certificate",
@@ -147,7 +159,8 @@ impl Subject {
     /// Returns the [`Warning::key`] of an alert. `detail` distinguishes alerts of one subject, such as those
     /// of a node's disks.
     pub fn key(&self, alert: AlertName, detail: &str) -> Key {
-        let (family, Self { kind, namespace, name }) = (alert.family(), self);
+        let family = alert.family();
+        let Self { kind, namespace, name } = self;
         let hash = apimachinery::hash::fnv1a_32(format!("{kind}/{name}/{detail}").bytes());
         let prefix = format!("{family}-{name}").to_ascii_lowercase();
         let prefix = prefix.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
@@ -179,6 +192,10 @@ pub struct Warning {
     pub chain: Chain,
     /// Whether it reports a final outcome, and so need not persist for the alert delay.
     pub is_immediate: bool,
+    /// Whether nothing is broken yet.
+    pub is_advisory: bool,
+    /// The measured percentage that the summary states.
+    pub percent: Option<u64>,
     /// The warning that reports the underlying cause.
     pub covered_by: Option<Key>,
     /// The logs that would complete the explanation.
@@ -200,6 +217,8 @@ impl Warning {
             summary: cause.text.clone(),
             chain: Chain { causes: vec![cause] },
             is_immediate: false,
+            is_advisory: false,
+            percent: None,
             covered_by: None,
             logs: Vec::new(),
             full_claims: Vec::new(),

@@ -28,6 +28,13 @@ pub enum BackupWait {
     },
     /// The schedule's latest backup failed or is partial.
     LastIncomplete,
+    /// The schedule's latest backup failed or is partial, and is retried.
+    RetryScheduled {
+        /// The time of the retry.
+        time: Timestamp,
+    },
+    /// The schedule's latest backup is partial, and is retried once a missing volume is available.
+    RetryAwaitsVolume,
     /// No backup has completed since a scheduled time.
     Overdue {
         /// The scheduled time.

@@ -71,6 +71,9 @@ impl RolloutWait {
             Self::UpdateSnapshot { snapshot, .. } => {
                 Clause(format!("the update is held until groupsnapshot/{snapshot} is complete"))
             }
+            Self::RelatedSnapshots => {
+                Clause("the update is held for up to a minute, until its databases have snapshots".to_owned())
+            }
             Self::PodsUnavailable { count: 1 } => Clause(format!("{blocker} is not available yet")),
             Self::PodsUnavailable { count } => {
                 Clause(format!("{count} pods are not available yet, including {blocker}"))

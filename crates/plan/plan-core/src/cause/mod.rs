@@ -203,6 +203,8 @@ pub enum SchedulingWait {
         /// The gates' names.
         gates: Vec<String>,
     },
+    /// A restore is replacing the data that the pod could write to.
+    Restoring,
     /// Every node fails a filter.
     NoNodeFits {
         /// The number of nodes.

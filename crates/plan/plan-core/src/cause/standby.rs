@@ -23,6 +23,17 @@ pub enum StandbyWait {
         /// The error of the last attempt, or empty.
         error: String,
     },
+    /// The changes do not fit on the copy's node. The copy keeps its last state.
+    Paused {
+        /// The time since the last sync.
+        age: Duration,
+        /// The copy's node.
+        node: String,
+        /// The error of the last attempt.
+        error: String,
+    },
+    /// The volume's node is lost, and only a disk has reported the copy, so it is not promoted automatically.
+    Unrecorded,
     /// The volume's node was shut down, and has writes that the copy may lack.
     MissedFinalSync,
     /// The volume's node is lost, and the copy is too old for an automatic promotion.

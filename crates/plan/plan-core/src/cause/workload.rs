@@ -12,6 +12,8 @@ pub enum RolloutWait {
         /// Whether it exists and has not failed.
         is_running: bool,
     },
+    /// An update has its own snapshot, and needs those of the related databases.
+    RelatedSnapshots,
     /// Pods are not available.
     PodsUnavailable {
         /// The number of such objects, including the blocker.

@@ -41,7 +41,7 @@ pub enum SnapshotStep {
 
 /// Returns the node's pending snapshot operations.
 pub fn plan<'w>(world: &'w World, node: &'w str) -> impl Iterator<Item = SnapshotWork> + 'w {
-    let contents = world.snapshot_contents.iter().map(|content| &**content);
+    let contents = world.snapshot_contents.unsettled();
     contents
         .filter(move |content| is_managed_by_node(world, content, node))
         .filter_map(|content| next_work(world, content))

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use super::claim_record::ClaimRecord;
 use super::provisioner::{self, LocalVolumeParams};
 
 /// The annotation of an adopted PV, whose name is not derived from its PVC's UID.
@@ -43,6 +44,9 @@ pub struct OrphanedVolume {
     pub disk: Option<String>,
     /// Whether a project quota limits the directory.
     pub enforce_size: bool,
+    /// The metadata of the PVC that last had the volume. It applies only to a PVC with that name.
+    #[serde(skip)]
+    pub last_claim: Option<ClaimRecord>,
 }
 
 impl OrphanedVolume {
@@ -87,8 +91,15 @@ impl OrphanedVolume {
 
     /// Builds a PVC that is pre-bound to this volume.
     pub fn claim(&self) -> PersistentVolumeClaim {
+        let last = self
+            .last_claim
+            .clone()
+            .filter(|last| last.namespace == self.namespace && last.name == self.claim);
+        let (labels, annotations) = last.map(|last| (last.labels, last.annotations)).unzip();
         PersistentVolumeClaim {
             metadata: ObjectMeta {
+                labels,
+                annotations,
                 name: Some(self.claim.clone()),
                 namespace: Some(self.namespace.clone()),
                 ..ObjectMeta::default()

@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::objects::is_terminating;
-use crate::pods::{claim_names, is_terminal, node_name};
+use crate::pods::{is_terminal, node_name};
 use crate::world::World;
 
 /// Returns a scheduled, non-terminal pod that mounts the PVC. Unscheduled pods are ignored: they cannot be scheduled
@@ -15,13 +15,8 @@ pub fn first_consumer<'w>(world: &'w World, namespace: &'w str, claim: &str) -> 
 
 /// Returns all pods that use the PVC, as defined by [`first_consumer`].
 pub fn consumers<'w>(world: &'w World, namespace: &'w str, claim: &str) -> impl Iterator<Item = &'w Pod> {
-    let pods = world.pods.in_namespace(namespace).map(|pod| &**pod);
-    pods.filter(move |pod| {
-        node_name(pod).is_some()
-            && !is_terminal(pod)
-            && !is_shut_down(pod)
-            && claim_names(pod).any(|used| used == claim)
-    })
+    let pods = world.pods.mounting(namespace, claim);
+    pods.filter(|pod| node_name(pod).is_some() && !is_terminal(pod) && !is_shut_down(pod))
 }
 
 /// Returns whether only the pod's API object remains. The node deletes a pod with a zero grace period once its

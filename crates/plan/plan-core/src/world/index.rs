@@ -84,6 +84,16 @@ impl Index {
         objects.take_while(move |(key, _)| key.namespace == namespace).map(|(_, entry)| entry.slot)
     }
 
+    /// The objects of a namespace whose names begin with that of `prefix`, by name.
+    pub(super) fn with_prefix(&self, prefix: Key) -> impl Iterator<Item = Slot> + use<'_> {
+        let objects = self.objects.range::<Key, _>(&prefix..);
+        objects
+            .take_while(move |(key, _)| {
+                key.namespace == prefix.namespace && key.name.starts_with(&prefix.name)
+            })
+            .map(|(_, entry)| entry.slot)
+    }
+
     /// The objects that name this one as an owner, by namespace and name, the shorter names first. An owner without a
     /// namespace can have them anywhere.
     pub(super) fn owned_by<'a>(&'a self, owner: &'a ObjectMeta) -> impl Iterator<Item = Owned> + use<'a> {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 
+use super::claim_users::ClaimUsers;
 use super::pod_index::{PodIndex, is_indexed_identically};
 use crate::identity::Key;
 use crate::objects::name;
@@ -25,6 +26,8 @@ pub struct Placements {
     usage: HashMap<Box<str>, NodeUsage>,
     /// The bound pods, indexed by labels and affinity terms.
     pod_index: PodIndex,
+    /// All pods, indexed by their PVCs.
+    claim_users: ClaimUsers,
     /// The number of bound pods at each priority.
     priorities: BTreeMap<i32, usize>,
     /// The pending pods of this scheduler.
@@ -47,7 +50,9 @@ struct NodeUsage {
 
 impl Aggregate<Pod> for Placements {
     fn update(&mut self, key: &Arc<Key>, old: Option<&Pod>, new: Option<&Pod>) {
-        let (old, new_bound) = (old.and_then(bound_pod), new.and_then(bound_pod));
+        self.claim_users.update(key, old, new);
+        let old = old.and_then(bound_pod);
+        let new_bound = new.and_then(bound_pod);
         if let Some((pod, node)) = old {
             self.remove_usage(pod, node);
         }
@@ -74,7 +79,10 @@ impl Aggregate<Pod> for Placements {
 type BoundPod<'p> = (&'p Pod, &'p str);
 
 fn bound_pod(pod: &Pod) -> Option<BoundPod<'_>> {
-    node_name(pod).filter(|_| !is_terminal(pod)).map(|node| (pod, node))
+    if is_terminal(pod) {
+        return None;
+    }
+    node_name(pod).map(|node| (pod, node))
 }
 
 impl Placements {
@@ -101,6 +109,10 @@ impl Placements {
     /// Returns the index of bound pods.
     pub(crate) fn pod_index(&self) -> &PodIndex {
         &self.pod_index
+    }
+
+    pub(super) fn claim_users(&self) -> &ClaimUsers {
+        &self.claim_users
     }
 
     /// Returns whether any bound pod has a lower priority.
@@ -208,7 +220,8 @@ mod tests {
         fn incremental_state_matches_full_rebuild(steps in prop::collection::vec((0_usize..5, prop::option::of(pod())), 0..40)) {
             let mut world = crate::world::World::default();
             for (revision, (number, object)) in (1..).zip(steps) {
-                let (kind, name) = (("v1", "Pod"), format!("db-{number}"));
+                let kind = ("v1", "Pod");
+                let name = format!("db-{number}");
                 let _ = match object {
                     None => world.remove(kind, &Key::new("shop", &name), revision),
                     Some(mut object) => {

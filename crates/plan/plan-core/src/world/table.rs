@@ -1,5 +1,6 @@
 //! The cached objects of one kind, indexed by name and by owner.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -10,13 +11,13 @@ use crate::identity::Key;
 use crate::objects::controller_of;
 
 /// An object that a table can store.
-pub trait HasMetadata {
+pub trait HasMetadata: Clone {
     /// Returns the object's metadata.
     fn meta(&self) -> &ObjectMeta;
 }
 
 /// Fields of a `K` that its controller reads on every reconcile, cached when the object changes.
-pub trait CachedFields<K>: Sized {
+pub trait CachedFields<K>: Clone {
     /// Extracts the fields. `siblings` yields those of objects with the same owner, nearest first, so that equal values
     /// can be shared.
     fn from_object<'f>(object: &K, siblings: impl Iterator<Item = &'f Self>) -> Self
@@ -30,9 +31,14 @@ impl<K> CachedFields<K> for () {
 }
 
 /// A summary of all objects of kind `K`. It is updated on every change, so planners need not scan the table.
-pub trait Aggregate<K>: Default {
+pub trait Aggregate<K>: Clone + Default {
     /// Accounts for the change of the object at `key` from `old` to `new`.
     fn update(&mut self, key: &Arc<Key>, old: Option<&K>, new: Option<&K>);
+
+    /// Returns the keys of the objects that are not [settled](Object::is_settled), or `None` if none ever is.
+    fn unsettled(&self) -> Option<&BTreeSet<Arc<Key>>> {
+        None
+    }
 }
 
 /// Keeps no summary.
@@ -40,9 +46,14 @@ impl<K> Aggregate<K> for () {
     fn update(&mut self, _: &Arc<Key>, _: Option<&K>, _: Option<&K>) {}
 }
 
-/// The objects of one kind, by namespace and name.
+/// The objects of one kind, by namespace and name. A clone shares the contents until either table changes.
 #[derive(Clone, Debug)]
 pub struct Table<K, F = (), S = ()> {
+    contents: Arc<Contents<K, F, S>>,
+}
+
+#[derive(Clone, Debug)]
+struct Contents<K, F, S> {
     /// The position of each object in `slots`.
     index: Index,
     slots: Vec<Option<Entry<K, F>>>,
@@ -59,13 +70,14 @@ struct Entry<K, F> {
 
 impl<K, F, S: Default> Default for Table<K, F, S> {
     fn default() -> Self {
-        Self { index: Index::default(), slots: Vec::new(), aggregate: S::default() }
+        let contents = Contents { index: Index::default(), slots: Vec::new(), aggregate: S::default() };
+        Self { contents: Arc::new(contents) }
     }
 }
 
 impl<K, F, S> Table<K, F, S> {
     fn entry(&self, slot: Slot) -> Option<&Entry<K, F>> {
-        self.slots.get(slot as usize)?.as_ref()
+        self.contents.slots.get(slot as usize)?.as_ref()
     }
 
     fn object_at(&self, slot: Slot) -> Option<&Arc<K>> {
@@ -74,23 +86,32 @@ impl<K, F, S> Table<K, F, S> {
 
     /// The object, if it is known.
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Arc<K>> {
-        self.object_at(self.index.find(&Key::new(namespace, name))?)
+        self.get_key(&Key::new(namespace, name))
+    }
+
+    pub(super) fn get_key(&self, key: &Key) -> Option<&Arc<K>> {
+        self.object_at(self.contents.index.find(key)?)
     }
 
     /// The objects of a namespace, by name.
     pub fn in_namespace<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<K>> {
-        self.index.in_namespace(namespace).filter_map(|slot| self.object_at(slot))
+        self.contents.index.in_namespace(namespace).filter_map(|slot| self.object_at(slot))
+    }
+
+    /// The objects of a namespace whose names begin with that of `prefix`, by name.
+    pub fn with_prefix(&self, prefix: Key) -> impl Iterator<Item = &Arc<K>> {
+        self.contents.index.with_prefix(prefix).filter_map(|slot| self.object_at(slot))
     }
 
     /// The objects that name this one as an owner, by namespace and name, the shorter names first. An owner without a
     /// namespace can have them anywhere.
     pub fn owned_by<'a>(&'a self, owner: &'a ObjectMeta) -> impl Iterator<Item = &'a Arc<K>> {
-        self.index.owned_by(owner).filter_map(|owned| self.object_at(owned.slot))
+        self.contents.index.owned_by(owner).filter_map(|owned| self.object_at(owned.slot))
     }
 
     /// Returns the objects that `owner` controls, with their cached fields, in the order of [`Self::owned_by`].
     pub fn controlled_by<'a>(&'a self, owner: &'a ObjectMeta) -> impl Iterator<Item = (&'a Arc<K>, &'a F)> {
-        let controlled = self.index.owned_by(owner).filter(|owned| owned.is_controlled);
+        let controlled = self.contents.index.owned_by(owner).filter(|owned| owned.is_controlled);
         controlled.filter_map(|owned| {
             let entry = self.entry(owned.slot)?;
             Some((&entry.object, entry.cached_fields.as_ref()?))
@@ -99,26 +120,22 @@ impl<K, F, S> Table<K, F, S> {
 
     /// The objects of a namespace that no controller manages, by name.
     pub fn uncontrolled<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Arc<K>> {
-        self.index.uncontrolled(namespace).filter_map(|slot| self.object_at(slot))
+        self.contents.index.uncontrolled(namespace).filter_map(|slot| self.object_at(slot))
     }
 
     /// All objects, by namespace and name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<K>> {
-        self.index.iter().filter_map(|slot| self.object_at(slot))
+        self.contents.index.iter().filter_map(|slot| self.object_at(slot))
     }
 
     /// Returns the summary of all objects.
     pub fn aggregate(&self) -> &S {
-        &self.aggregate
-    }
-
-    pub(crate) fn aggregate_mut(&mut self) -> &mut S {
-        &mut self.aggregate
+        &self.contents.aggregate
     }
 
     /// Returns the number of objects.
     pub fn len(&self) -> usize {
-        self.index.len()
+        self.contents.index.len()
     }
 
     /// Returns whether the table is empty.
@@ -133,30 +150,37 @@ impl<K: HasMetadata, F: CachedFields<K>, S: Aggregate<K>> Table<K, F, S> {
         self.put(Arc::new(object));
     }
 
+    pub(crate) fn aggregate_mut(&mut self) -> &mut S {
+        &mut Arc::make_mut(&mut self.contents).aggregate
+    }
+
     /// Inserts an object and returns the version that it replaced.
     pub(super) fn put(&mut self, new: Arc<K>) -> Option<Arc<K>> {
         let key = Key::from_meta(new.meta());
-        let old = self.index.find(&key).and_then(|slot| self.object_at(slot)).cloned();
-        let (key, slot) = self.index.put(key, old.as_ref().map(|old| old.meta()), new.meta());
+        let old = self.get_key(&key).cloned();
+        let Contents { index, slots, aggregate } = Arc::make_mut(&mut self.contents);
+        let (key, slot) = index.put(key, old.as_ref().map(|old| old.meta()), new.meta());
         let cached_fields = controller_of(new.meta()).map(|controller| {
-            let siblings = self.index.siblings(&key, &controller.uid).into_iter().flatten();
-            F::from_object(&new, siblings.filter_map(|slot| self.entry(slot)?.cached_fields.as_ref()))
+            let siblings = index.siblings(&key, &controller.uid).into_iter().flatten();
+            let entries = siblings.filter_map(|slot| slots.get(slot as usize)?.as_ref());
+            F::from_object(&new, entries.filter_map(|entry| entry.cached_fields.as_ref()))
         });
-        self.aggregate.update(&key, old.as_deref(), Some(&new));
+        aggregate.update(&key, old.as_deref(), Some(&new));
         let entry = Some(Entry { object: new, cached_fields });
-        match self.slots.get_mut(slot as usize) {
+        match slots.get_mut(slot as usize) {
             Some(existing) => *existing = entry,
-            None => self.slots.push(entry),
+            None => slots.push(entry),
         }
         old
     }
 
     /// Removes an object, unless it is newer than `revision`.
     pub(super) fn take(&mut self, key: &Key, revision: u64) -> Option<Arc<K>> {
-        let (key, slot) = self.index.take(key, revision)?;
-        let removed = self.slots.get_mut(slot as usize)?.take()?.object;
-        self.index.remove_owner_entries(&key, removed.meta());
-        self.aggregate.update(&key, Some(&removed), None);
+        let Contents { index, slots, aggregate } = Arc::make_mut(&mut self.contents);
+        let (key, slot) = index.take(key, revision)?;
+        let removed = slots.get_mut(slot as usize)?.take()?.object;
+        index.remove_owner_entries(&key, removed.meta());
+        aggregate.update(&key, Some(&removed), None);
         Some(removed)
     }
 }
@@ -169,6 +193,9 @@ pub(super) trait AnyTable {
 
     fn object(&self, slot: Slot) -> Option<Object>;
 
+    /// Returns the objects that are not [settled](Object::is_settled), without visiting the others.
+    fn unsettled_objects(&self) -> Vec<Object>;
+
     /// See [`Table::take`].
     fn take_object(&mut self, key: &Key, revision: u64) -> Option<Object>;
 }
@@ -178,15 +205,24 @@ where
     Object: From<Arc<K>>,
 {
     fn index(&self) -> &Index {
-        &self.index
+        &self.contents.index
     }
 
     fn index_mut(&mut self) -> &mut Index {
-        &mut self.index
+        &mut Arc::make_mut(&mut self.contents).index
     }
 
     fn object(&self, slot: Slot) -> Option<Object> {
         self.object_at(slot).cloned().map(Object::from)
+    }
+
+    fn unsettled_objects(&self) -> Vec<Object> {
+        match self.aggregate().unsettled() {
+            Some(keys) => {
+                keys.iter().filter_map(|key| self.get_key(key)).cloned().map(Object::from).collect()
+            }
+            None => self.iter().cloned().map(Object::from).collect(),
+        }
     }
 
     fn take_object(&mut self, key: &Key, revision: u64) -> Option<Object> {
@@ -220,6 +256,18 @@ mod tests {
         fn from_object<'f>(pod: &Pod, _: impl Iterator<Item = &'f Self>) -> Self {
             Self(revision(&pod.metadata))
         }
+    }
+
+    #[test]
+    fn clone_shares_the_contents_and_does_not_see_later_changes() {
+        let mut table: Table<Pod> = Table::default();
+        table.put(Arc::new(pod(0, &[], 1)));
+        let copy = table.clone();
+        assert!(Arc::ptr_eq(&table.contents, &copy.contents));
+        table.put(Arc::new(pod(1, &[], 2)));
+        table.take(&Key::new("shop", "db-0"), 3);
+        assert!(copy.get("shop", "db-0").is_some() && copy.len() == 1);
+        assert!(table.get("shop", "db-1").is_some() && table.len() == 1);
     }
 
     proptest! {
@@ -256,8 +304,8 @@ mod tests {
             let free = |pod: &&Arc<Pod>| controller_of(&pod.metadata).is_none();
             prop_assert!(table.uncontrolled("shop").eq(table.iter().filter(free)));
             prop_assert!(table.uncontrolled("another").next().is_none());
-            prop_assert!(!table.index.has_empty_owner_entries());
-            prop_assert!(table.slots.len() <= 12, "slots are used again");
+            prop_assert!(!table.contents.index.has_empty_owner_entries());
+            prop_assert!(table.contents.slots.len() <= 12, "slots are used again");
         }
     }
 }

@@ -22,6 +22,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::cause::HoldWait;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{controller_of, is_terminating, name, namespace, selector, uid};
+use plan_core::pods::availability_summary;
 use plan_core::update_hold::{self, PendingUpdate};
 use plan_core::workload::Workload;
 use plan_core::{Key, KindName, Object, Plan, Planner, World};
@@ -102,6 +103,13 @@ impl Planner for DeploymentPlanner {
         let deployment = world.deployments.get(&key.namespace, &key.name);
         deployment.map_or_else(Plan::default, |deployment| plan_deployment(world, deployment, now))
     }
+
+    fn status_summary(&self, _world: &World, object: &Object, _now: Timestamp) -> Option<String> {
+        let Object::Deployment(deployment) = object else { return None };
+        let available = deployment.status.as_ref().and_then(|status| status.available_replicas).unwrap_or(0);
+        let pods = availability_summary(Workload::Deployment(deployment).replicas(), available.into());
+        Some(format!("is healthy: {pods}"))
+    }
 }
 
 fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Plan {
@@ -169,7 +177,10 @@ fn deployments_that_select(world: &World, set: &ReplicaSet) -> Vec<Key> {
 fn recreated_deployment(world: &World, pod: &Pod) -> Option<Key> {
     let owner = controller_of(&pod.metadata).filter(|owner| owner.kind == "ReplicaSet")?;
     let set = world.replica_sets.get(namespace(&pod.metadata), &owner.name)?;
-    let key = deployment_of(&set.metadata).filter(|_| uid(&set.metadata) == owner.uid)?;
+    if uid(&set.metadata) != owner.uid {
+        return None;
+    }
+    let key = deployment_of(&set.metadata)?;
     let deployment = world.deployments.get(&key.namespace, &key.name)?;
     rollout::is_recreate(deployment).then_some(key)
 }

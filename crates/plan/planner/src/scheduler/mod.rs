@@ -68,6 +68,7 @@ impl Planner for Scheduler {
             }
             // A move holds its PVCs.
             Object::VolumeMove(_) => true,
+            Object::Restore(restore) => !restore.status.stopped.is_empty(),
             Object::Node(_)
             | Object::CSIDriver(_)
             | Object::CSINode(_)

@@ -33,6 +33,9 @@ pub(super) fn schedule<'w>(cluster: &mut Cluster<'w>, pod: &'w Pod, now: Timesta
             return report_claim_problem(cluster.world, cluster.nodes.len(), pod, &problem, now, plan);
         }
     };
+    if let Some(restore) = plan_core::holds::stopping_restore(cluster.world, pod) {
+        return plan.wait(pod, restore, storage_plan::restore::reasons::RESTORING, SchedulingWait::Restoring);
+    }
     match cluster.select_node(pod, &claims) {
         Ok(_) if selected_node::is_already_assigned(&claims, &mut cluster.assigned_claims) => {
             plan.wait(pod, pod, reasons::UNSCHEDULABLE, SchedulingWait::ClaimContended);

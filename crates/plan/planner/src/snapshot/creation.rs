@@ -32,12 +32,14 @@ pub(super) fn do_plan_snapshot(world: &World, snapshot: &VolumeSnapshot, plan: &
     let status =
         snapshot.status.as_ref().filter(|status| status.bound_volume_snapshot_content_name.is_some());
     // `stead why` cannot read contents for a namespace's user.
-    if let Some(status) = status.filter(|_| world.is_hidden("VolumeSnapshotContent")) {
+    if world.is_hidden("VolumeSnapshotContent")
+        && let Some(status) = status
+    {
         return report_progress(snapshot, status.clone(), plan);
     }
     if let Some(content) = content_of(world, snapshot) {
-        if let Some(claim) = plan_core::snapshots::unbound_source(world, content)
-            .filter(|_| !world.is_hidden("PersistentVolume"))
+        if !world.is_hidden("PersistentVolume")
+            && let Some(claim) = plan_core::snapshots::unbound_source(world, content)
         {
             let message = format!("pvc/{claim} is no longer bound to the volume that was to be copied");
             let blocker = SnapshotBlocker {
@@ -120,7 +122,9 @@ fn start_snapshot(world: &World, snapshot: &VolumeSnapshot) -> Result<Vec<Action
     if snapshot_patch != json!({}) {
         actions.push(guarded_patch(snapshot, snapshot_patch));
     }
-    if let Some(finalizers) = with_finalizers(&claim.metadata, &[CLAIM_AS_SOURCE]) {
+    if !is_terminating(&claim.metadata)
+        && let Some(finalizers) = with_finalizers(&claim.metadata, &[CLAIM_AS_SOURCE])
+    {
         actions.push(guarded_patch(claim, json!({"metadata": {"finalizers": finalizers}})));
     }
     actions.push(Action::Create(content));
@@ -155,7 +159,9 @@ fn new_content(
             "sourceVolumeMode": mode,
         },
     });
-    if let Some(node) = provisioner::node_of(world, volume).filter(|_| class.driver == PROVISIONER) {
+    if class.driver == PROVISIONER
+        && let Some(node) = provisioner::node_of(world, volume)
+    {
         content["metadata"]["labels"] = json!({MANAGED_BY: node});
     }
     for (key, value) in plan_core::snapshots::group::content_labels(&snapshot.metadata) {
@@ -176,7 +182,8 @@ fn claim_and_volume<'w>(
     };
     let claim = world.claims.get(namespace(&snapshot.metadata), claim_name);
     let claim = claim.ok_or_else(|| blocker("does not exist"))?;
-    if is_terminating(&claim.metadata) {
+    // A chart that renames its PVC deletes the old one, which the pods of the held update keep in use.
+    if is_terminating(&claim.metadata) && !storage_plan::update::is_before_update(&snapshot.metadata) {
         return Err(blocker("is being deleted and cannot be snapshotted"));
     }
     if plan_core::phases::claim_phase(claim) == Some("Lost") {
@@ -240,8 +247,8 @@ fn sync_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotContent,
     if let Some(finalizers) = with_finalizers(&snapshot.metadata, required_finalizers) {
         plan.actions.push(guarded_patch(snapshot, json!({"metadata": {"finalizers": finalizers}})));
     }
-    let (before, after) =
-        (snapshot.status.clone().unwrap_or_default(), status_from_content(snapshot, content));
+    let before = snapshot.status.clone().unwrap_or_default();
+    let after = status_from_content(snapshot, content);
     let snapshot_ref = object_ref(snapshot);
     let qualified_name = format!("{}/{}", namespace(&snapshot.metadata), name(&snapshot.metadata));
     if before != after {
@@ -294,6 +301,6 @@ fn status_from_content(snapshot: &VolumeSnapshot, content: &VolumeSnapshotConten
         creation_time: created_at.map(|created_at| created_at.to_string()),
         ready_to_use: Some(content_status.ready_to_use == Some(true)),
         restore_size: content_status.restore_size.map(|bytes| Quantity::from_bytes(bytes).to_string()),
-        error: content_status.error.filter(|_| content_status.ready_to_use != Some(true)),
+        error: if content_status.ready_to_use == Some(true) { None } else { content_status.error },
     }
 }

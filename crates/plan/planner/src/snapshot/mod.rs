@@ -63,15 +63,13 @@ impl Planner for SnapshotController {
                 ]
             }
             Object::VolumeSnapshotClass(_) | Object::PersistentVolume(_) | Object::VolumeMove(_) => {
-                let unready = world.snapshots.iter().filter(|snapshot| !is_ready(snapshot));
+                let unready = world.snapshots.unsettled().filter(|snapshot| !is_ready(snapshot));
                 unready.map(|snapshot| Key::from_meta(&snapshot.metadata)).collect()
             }
             Object::PersistentVolumeClaim(claim) => {
-                let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
-                let waiting = world.snapshots.in_namespace(ns).filter(|snapshot| {
-                    let source = &snapshot.spec.source;
-                    source.persistent_volume_claim_name.as_deref() == Some(claim_name) && !is_ready(snapshot)
-                });
+                let ns = namespace(&claim.metadata);
+                let claim_name = name(&claim.metadata);
+                let waiting = world.snapshots.of_claim(ns, claim_name).filter(|snapshot| !is_ready(snapshot));
                 let mut keys = vec![Key::from_meta(&claim.metadata)];
                 keys.extend(waiting.map(|snapshot| Key::from_meta(&snapshot.metadata)));
                 if let Some(Source::Snapshot(name) | Source::Claim(name)) = storage::data_source(claim) {

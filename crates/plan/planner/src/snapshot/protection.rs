@@ -31,15 +31,14 @@ pub(super) fn with_finalizers(meta: &ObjectMeta, required: &[&str]) -> Option<Va
 
 /// Keeps a finalizer on a PVC for as long as it is being snapshotted or cloned.
 pub(super) fn do_plan_source(world: &World, claim: &PersistentVolumeClaim, plan: &mut Plan) {
-    let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+    let ns = namespace(&claim.metadata);
+    let claim_name = name(&claim.metadata);
     let is_being_deleted = is_terminating(&claim.metadata);
-    let is_snapshotted = world.snapshots.in_namespace(ns).any(|snapshot| {
+    let is_snapshotted = world.snapshots.of_claim(ns, claim_name).any(|snapshot| {
         // A started snapshot may still be copying, even while it is being deleted. No new snapshot starts once the PVC
         // is terminating.
         let can_start = !is_being_deleted && !is_terminating(&snapshot.metadata);
-        snapshot.spec.source.persistent_volume_claim_name.as_deref() == Some(claim_name)
-            && !is_ready(snapshot)
-            && (can_start || plan_core::snapshots::content_of(world, snapshot).is_some())
+        !is_ready(snapshot) && (can_start || plan_core::snapshots::content_of(world, snapshot).is_some())
     });
     let is_cloned = source::pending_clones(world, claim).next().is_some();
     for (finalizer, is_needed) in [(CLAIM_AS_SOURCE, is_snapshotted), (CLAIM_CLONED, is_cloned)] {

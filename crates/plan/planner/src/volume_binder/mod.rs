@@ -71,7 +71,8 @@ impl Planner for VolumeBinder {
             Object::PersistentVolumeClaim(claim) => {
                 let mut keys = vec![Key::from_meta(&claim.metadata)];
                 keys.extend(related_volume_keys(world, claim));
-                let (claim_namespace, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+                let claim_namespace = namespace(&claim.metadata);
+                let claim_name = name(&claim.metadata);
                 let clones = world.claims.in_namespace(claim_namespace).filter(|other| {
                     !is_bound(other)
                         && storage::data_source(other) == Some(storage::Source::Claim(claim_name))
@@ -122,11 +123,11 @@ impl Planner for VolumeBinder {
         })
     }
 
-    fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
+    fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         if key.namespace.is_empty() {
             if let Some(object) = world.volumes.get("", &key.name) {
-                volume::do_plan_volume(world, object, &mut plan);
+                volume::do_plan_volume(world, object, now, &mut plan);
                 protection::do_plan_volume(world, object, &mut plan);
             }
         } else if let Some(object) = world.claims.get(&key.namespace, &key.name) {

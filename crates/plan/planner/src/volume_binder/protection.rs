@@ -6,9 +6,10 @@ use plan_core::cause::StorageWait;
 use plan_core::objects::{has_finalizer, is_terminating, name, namespace, remove_finalizer};
 use plan_core::phases::volume_phase;
 use plan_core::pods::{claim_names, node_name};
-use plan_core::storage::VOLUME_FINALIZER;
 use plan_core::storage::consumers::{first_consumer, is_shut_down};
-use plan_core::storage::matching::{is_reserved_for, volume_name};
+use plan_core::storage::matching::{is_reserved_for, volume_name, volume_of};
+use plan_core::storage::provisioner::is_provisioned_by_stead;
+use plan_core::storage::{VOLUME_FINALIZER, claim_record};
 use plan_core::{Plan, World};
 
 use super::reasons;
@@ -23,7 +24,11 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
     }
     let consumer = first_consumer(world, namespace(&claim.metadata), name(&claim.metadata));
     match consumer.or_else(|| csi_consumer(world, claim)) {
-        None => plan.actions.push(remove_finalizer(claim, CLAIM_FINALIZER)),
+        None => {
+            let own = volume_of(world, claim).filter(|volume| is_provisioned_by_stead(volume));
+            plan.actions.extend(own.and_then(|volume| claim_record::update(claim, volume)));
+            plan.actions.push(remove_finalizer(claim, CLAIM_FINALIZER));
+        }
         Some(pod) => {
             plan.wait(claim, pod, reasons::CLAIM_IN_USE, StorageWait::ClaimInUse);
         }
@@ -33,7 +38,7 @@ pub(super) fn do_plan_claim(world: &World, claim: &PersistentVolumeClaim, plan: 
 /// Returns a pod that may still have the PVC's CSI volume mounted. A node unmounts after the pod has finished, and a
 /// driver cannot unmount a volume that it has deleted.
 fn csi_consumer<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> Option<&'w Pod> {
-    plan_core::csi::source(plan_core::storage::matching::volume_of(world, claim)?)?;
+    plan_core::csi::source(volume_of(world, claim)?)?;
     world.pods.in_namespace(namespace(&claim.metadata)).map(|pod| &**pod).find(|pod| {
         node_name(pod).is_some()
             && !is_shut_down(pod)

@@ -61,7 +61,11 @@ fn a_schedule_starts_one_backup_at_a_time_and_reports_problems() {
         (first, Some("Completed"), "05T12:00", "nightly-20260105-030000 BackupOverdue"),
         (first, Some("Running"), "01T09:00", ""),
         (first, Some("Running"), "02T03:00", "BackupOverdue"),
-        (first, Some("Failed"), "01T03:30", "BackupFailed"),
+        (first, Some("Failed"), "01T03:00", "BackupFailed"),
+        (first, Some("Failed"), "01T03:30", "nightly-20260101-030100 BackupFailed"),
+        (first, Some("Failed"), "02T03:00", "nightly-20260102-030000 BackupOverdue BackupFailed"),
+        // A user has cancelled the retry by deleting it.
+        (Some("01T03:01"), Some("Failed"), "01T03:30", "BackupFailed"),
         (first, Some("Partial"), "01T04:00", "BackupOverdue BackupPartial"),
         // The clock was set back by weeks.
         (Some("30T03:00"), Some("Completed"), "01T12:00", "nightly-20260101-120000"),
@@ -95,7 +99,8 @@ fn history_keeps_the_last_complete_backup_and_named_ones() {
 
 #[test]
 fn a_running_backup_delays_only_its_own_namespace() {
-    let (mut world, mut other) = (nightly(None, false), backup(3, "Pending"));
+    let mut world = nightly(None, false);
+    let mut other = backup(3, "Pending");
     other["metadata"]["namespace"] = "web".into();
     for object in [backup(1, "Pending"), backup(2, "Running"), other] {
         add(&mut world, "Backup", object);

@@ -10,10 +10,10 @@ use crate::script::run_line;
 use crate::sim::Sim;
 use crate::why::why;
 
-const WEB: WorkloadRef<'_> = WorkloadRef::StatefulSet("web");
+pub(crate) const WEB: WorkloadRef<'_> = WorkloadRef::StatefulSet("web");
 
 /// Creates the set `web` with two replicas, and a schedule that runs every minute and keeps two snapshots.
-fn scheduled() -> Sim {
+pub(crate) fn scheduled() -> Sim {
     let mut sim = Sim::new();
     run_line(&mut sim, "up replicas=2 claims");
     sim.create_object(json!({"apiVersion": "snapshot.storage.k8s.io/v1", "kind": "VolumeSnapshotClass",
@@ -26,16 +26,25 @@ fn scheduled() -> Sim {
     sim
 }
 
-/// Advances to the next scheduled snapshot, finishes it as the controller would, and returns its name.
-fn run_next(sim: &mut Sim, phase: &str) -> String {
+/// Advances to the next scheduled snapshot, finishes it, and returns its name.
+pub(crate) fn run_next(sim: &mut Sim, phase: &str) -> String {
     sim.tick(60);
     sim.settle();
+    finish(sim, phase)
+}
+
+/// Finishes the pending snapshot as the controller would, and returns its name.
+pub(crate) fn finish(sim: &mut Sim, phase: &str) -> String {
     let group = sim.world.group_snapshots.iter().find(|group| group.has_work()).expect("a snapshot").clone();
     let sources = snapshot::sources(&sim.world, "default", WEB).expect("volumes");
     let members: Vec<Value> = sources.iter().map(|(_, claim)| group.new_member(claim, 1)).collect();
-    let names: Vec<&Value> =
-        members.iter().filter(|_| phase == "Completed").map(|member| &member["metadata"]["name"]).collect();
-    let (name, now) = (group.metadata.name.clone().expect("a name"), sim.now.to_string());
+    let names: Vec<&Value> = if phase == "Completed" {
+        members.iter().map(|member| &member["metadata"]["name"]).collect()
+    } else {
+        Vec::new()
+    };
+    let name = group.metadata.name.clone().expect("a name");
+    let now = sim.now.to_string();
     let status = json!({"phase": phase, "message": "no space", "snapshots": names, "snapshotTime": now, "completionTime": now});
     sim.edit("GroupSnapshot", &name, |group| group["status"] = status);
     for member in members {
@@ -132,8 +141,8 @@ fn rollback_selects_only_a_snapshot_of_all_replicas() {
     let mut sim = scheduled();
     let first = run_next(&mut sim, "Completed");
     let latest = Request { namespace: "default", snapshot: None, at: None };
-    let (by_time, by_name) =
-        (Request { at: Some(sim.now), ..latest }, Request { snapshot: Some(&first), ..latest });
+    let by_time = Request { at: Some(sim.now), ..latest };
+    let by_name = Request { snapshot: Some(&first), ..latest };
     let [second, _] = ["Completed", "Failed"].map(|phase| run_next(&mut sim, phase));
     for (request, expected) in [(latest, &second), (by_time, &first), (by_name, &first)] {
         let selection = select_for_workload(&sim.world, request, WEB).unwrap();

@@ -1,14 +1,14 @@
 //! Tests of the copies that `spec.protection` of a BackupSchedule adds, with more or less free space.
 
 use serde_json::json;
-use storage_plan::protection::{self, Disk, Usage};
+use storage_plan::protection::{self, Disk, Round, Usage};
 
 use crate::script::run_line;
 use crate::sim::Sim;
 use crate::update_snapshots::{end_snapshot, run_pods};
 
 /// Creates the set `web` on node a, a second node, and a protection that has no backup yet.
-fn without_backup(replicas: u8) -> Sim {
+pub(crate) fn protected(replicas: u8) -> Sim {
     let mut sim = Sim::new();
     run_line(&mut sim, &format!("up claims replicas={replicas}"));
     let mut node = sim.get("Node", "", "node-a").expect("a node").clone();
@@ -20,42 +20,51 @@ fn without_backup(replicas: u8) -> Sim {
     sim
 }
 
-fn protected(replicas: u8) -> Sim {
-    let mut sim = without_backup(replicas);
-    let now = json!(sim.now);
-    sim.edit("BackupSchedule", "protect", |schedule| schedule["status"]["lastSuccessfulTime"] = now);
-    sim
+/// Returns volumes of 20 bytes, on disks of 100 with this free space.
+pub(crate) fn usage(sim: &Sim, free: [u64; 2]) -> Usage {
+    let disk = |(node, free): (&str, u64)| Disk {
+        node: node.to_owned(),
+        paths: vec![None],
+        total: 100,
+        free,
+        is_stale: false,
+    };
+    Usage {
+        volumes: sim.names("PersistentVolume").into_iter().map(|name| (name, 20)).collect(),
+        disks: ["node-a", "node-b"].into_iter().zip(free).map(disk).collect(),
+    }
 }
 
-/// Executes the plan for volumes of 20 bytes, on disks of 100 with this free space. Returns the copies that `web` has.
-fn copies(sim: &mut Sim, free: [u64; 2]) -> String {
-    let disks = ["node-a", "node-b"].into_iter().zip(free);
-    let usage = Usage {
-        volumes: sim.names("PersistentVolume").into_iter().map(|name| (name, 20)).collect(),
-        disks: disks
-            .map(|(node, free)| Disk { node: node.to_owned(), paths: vec![None], total: 100, free })
-            .collect(),
-    };
-    for action in protection::plan(&sim.world, &usage, sim.now).actions {
-        assert!(sim.apply_action(&action).is_ok(), "{action:?}");
+/// Executes one round, and returns the number of snapshots that it has deleted.
+pub(crate) fn run_round(sim: &mut Sim, usage: &Usage) -> usize {
+    let round = protection::plan(&sim.world, usage, sim.now);
+    for action in round.deletions.iter().flat_map(|deletion| &deletion.plan.actions).chain(&round.actions) {
+        assert!(sim.apply_action(action).is_ok(), "{action:?}");
     }
     sim.settle();
-    assert_eq!(protection::plan(&sim.world, &usage, sim.now).actions, [], "the plan is stable");
+    round.deletions.len()
+}
+
+/// Executes a round with this free space, and returns the copies that `web` has.
+fn copies(sim: &mut Sim, free: [u64; 2]) -> String {
+    let usage = usage(sim, free);
+    run_round(sim, &usage);
+    assert_eq!(protection::plan(&sim.world, &usage, sim.now), Round::default(), "the plan is stable");
     let kinds = ["SnapshotSchedule", "StandbyCopy"].into_iter().filter(|kind| !sim.names(kind).is_empty());
     Vec::from_iter(kinds).join(" ")
 }
 
-fn skipped(sim: &Sim) -> String {
+pub(crate) fn skipped(sim: &Sim) -> String {
     sim.world.backup_schedules.get("default", "protect").expect("a schedule").status.protected[0]
         .skipped
         .join("; ")
 }
 
 #[test]
-fn backups_come_first() {
-    let mut sim = without_backup(1);
-    assert_eq!(copies(&mut sim, [80, 100]), "");
-    assert!(skipped(&sim).ends_with(protection::AWAITING_BACKUP), "{}", skipped(&sim));
+fn local_copies_do_not_wait_for_the_first_backup() {
+    let mut sim = protected(1);
+    assert_eq!(copies(&mut sim, [80, 100]), "SnapshotSchedule StandbyCopy");
+    assert_eq!(skipped(&sim), "");
 }
 
 #[test]
@@ -77,11 +86,11 @@ fn copy_without_room_to_run_and_to_restore_is_skipped_and_reported() {
 }
 
 #[test]
-fn copies_end_when_a_disk_fills_or_the_protection_is_removed() {
+fn full_disks_stop_snapshots_but_only_the_removal_of_the_protection_ends_a_standby_copy() {
     let mut sim = protected(1);
     copies(&mut sim, [80, 100]);
     assert_eq!(copies(&mut sim, [20, 10]), "StandbyCopy");
-    assert_eq!(copies(&mut sim, [20, 9]), "");
+    assert_eq!(copies(&mut sim, [20, 0]), "StandbyCopy");
     assert_eq!(copies(&mut sim, [80, 100]), "SnapshotSchedule StandbyCopy");
     sim.remove("BackupSchedule", "protect", &[]);
     assert_eq!(copies(&mut sim, [80, 100]), "");

@@ -68,12 +68,43 @@ fn update(sim: &mut Sim, image: &str) {
     run_pods(sim);
 }
 
-fn restart(sim: &mut Sim) {
+/// Restarts the set. Its snapshot ends with `phase`.
+fn restart(sim: &mut Sim, phase: &str) {
     sim.tick(1);
     let annotations = json!({"kubectl.kubernetes.io/restartedAt": sim.now});
     sim.edit("StatefulSet", "web", |set| set["spec"]["template"]["metadata"]["annotations"] = annotations);
     sim.settle();
+    end_snapshot(sim, phase);
     run_pods(sim);
+}
+
+/// Returns a Deployment whose pod mounts the PVC `data`.
+fn annotated_deployment() -> Sim {
+    let mut sim = Sim::new();
+    create_claim(&mut sim, "data");
+    let mut deployment = crate::deployments::deployment(&["replicas=1", "recreate"]);
+    deployment["spec"]["template"]["spec"]["volumes"] =
+        json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    sim.create_object(deployment);
+    run_pods(&mut sim);
+    annotate(&mut sim, "Deployment");
+    sim
+}
+
+fn create_claim(sim: &mut Sim, name: &str) {
+    let spec = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "local",
+        "resources": {"requests": {"storage": "1Gi"}}});
+    let metadata = json!({"name": name, "namespace": "default"});
+    sim.create_object(
+        json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec}),
+    );
+}
+
+fn set_deployment_image(sim: &mut Sim, image: &str) {
+    sim.edit("Deployment", "web", |object| {
+        object["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
+    });
+    sim.settle();
 }
 
 fn revisions_with_data(sim: &Sim) -> Vec<i64> {
@@ -105,19 +136,9 @@ fn held_set_replaces_and_adds_pods_with_the_old_revision() {
 
 #[test]
 fn held_deployment_keeps_its_old_pod() {
-    let mut sim = Sim::new();
-    sim.create_object(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data", "namespace": "default"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "local", "resources": {"requests": {"storage": "1Gi"}}}}));
-    let mut deployment = crate::deployments::deployment(&["replicas=1", "recreate"]);
-    deployment["spec"]["template"]["spec"]["volumes"] =
-        json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
-    sim.create_object(deployment);
-    run_pods(&mut sim);
-    annotate(&mut sim, "Deployment");
+    let mut sim = annotated_deployment();
     for image in ["web:2", "web:3"] {
-        sim.edit("Deployment", "web", |object| {
-            object["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
-        });
+        set_deployment_image(&mut sim, image);
         assert_eq!(run_pods(&mut sim), "web:1");
     }
     end_snapshot(&mut sim, "Completed");
@@ -139,7 +160,7 @@ fn failed_snapshot_holds_the_update_but_not_an_undo_or_a_restart() {
     run(&mut sim, "image web:1");
     assert_eq!(run_pods(&mut sim), "web:1");
     let uid = sim.pod("web-0").unwrap()["metadata"]["uid"].clone();
-    restart(&mut sim);
+    restart(&mut sim, "Failed");
     assert_ne!(sim.pod("web-0").unwrap()["metadata"]["uid"], uid);
     assert_eq!(sim.names("GroupSnapshot").len(), 1);
 }
@@ -149,10 +170,166 @@ fn repeated_attempts_and_restarts_keep_the_last_good_state() {
     for prefix in ["bad", "ready"] {
         let mut sim = annotated_set("replicas=2");
         (2..8).for_each(|attempt| update(&mut sim, &format!("{prefix}:{attempt}")));
-        (0..5).for_each(|_| restart(&mut sim));
-        assert_eq!(revisions_with_data(&sim), [1, 4, 5, 6]);
+        (0..5).for_each(|_| restart(&mut sim, "Completed"));
+        assert_eq!(revisions_with_data(&sim), [1, 4, 5, 6, 11]);
         assert_eq!(undo_target(&sim), Some(if prefix == "bad" { 1 } else { 6 }));
     }
+}
+
+#[test]
+fn version_that_returns_after_an_undo_gets_its_snapshot() {
+    let mut sim = annotated_set("replicas=1");
+    let mut running = "web:1";
+    for image in ["web:3", "web:1", "web:2", "web:3"] {
+        run(&mut sim, &format!("image {image}"));
+        assert_eq!(run_pods(&mut sim), running);
+        end_snapshot(&mut sim, "Completed");
+        assert_eq!(run_pods(&mut sim), image);
+        running = image;
+    }
+    assert_eq!(undo_target(&sim), Some(4));
+}
+
+#[test]
+fn undo_after_a_plain_rollback_offers_the_data_from_before_the_update() {
+    for (images, expected) in [(&["web:2", "web:1"][..], Some(1)), (&["web:2", "web:1", "web:2"], None)] {
+        let mut sim = annotated_set("replicas=1");
+        images.iter().for_each(|image| update(&mut sim, image));
+        let last = history::before_last_update(&sim.world, web(&sim)).expect("a snapshot");
+        let earlier = history::before_rolled_back(&sim.world, web(&sim), &last);
+        assert_eq!(earlier.map(|entry| entry.revision.number), expected, "{images:?}");
+    }
+}
+
+#[test]
+fn update_is_held_before_the_protection_has_listed_its_workload() {
+    let mut sim = Sim::new();
+    run(&mut sim, "up claims replicas=1");
+    let spec = json!({"schedule": "@yearly", "suspend": true, "protection": {}});
+    let metadata = json!({"name": "protect", "namespace": "default"});
+    sim.create_object(
+        json!({"apiVersion": "stead.dev/v1", "kind": "BackupSchedule", "metadata": metadata, "spec": spec}),
+    );
+    run(&mut sim, "image web:2");
+    assert_eq!(run_pods(&mut sim), "web:1");
+}
+
+#[test]
+fn update_that_renames_its_claim_waits_for_a_snapshot_of_the_old_one() {
+    let mut sim = annotated_deployment();
+    create_claim(&mut sim, "renamed");
+    sim.edit("Deployment", "web", |object| {
+        object["spec"]["template"]["spec"]["volumes"][0]["persistentVolumeClaim"]["claimName"] =
+            "renamed".into();
+    });
+    set_deployment_image(&mut sim, "web:2");
+    assert_eq!(run_pods(&mut sim), "web:1");
+    assert_eq!(SavedObjects::capture(&sim.world, web(&sim)).claims[0]["metadata"]["name"], "data");
+}
+
+#[test]
+fn late_snapshot_releases_a_restart_and_is_discarded() {
+    let mut sim = annotated_set("replicas=1");
+    let uid = |sim: &Sim| sim.pod("web-0").unwrap()["metadata"]["uid"].clone();
+    let before = uid(&sim);
+    let annotations = json!({"kubectl.kubernetes.io/restartedAt": sim.now});
+    sim.edit("StatefulSet", "web", |set| set["spec"]["template"]["metadata"]["annotations"] = annotations);
+    sim.settle();
+    run(&mut sim, "tick 59");
+    run_pods(&mut sim);
+    assert_eq!((uid(&sim), sim.names("GroupSnapshot").len()), (before.clone(), 1));
+    run(&mut sim, "tick 2");
+    run_pods(&mut sim);
+    assert_ne!(uid(&sim), before);
+    assert_eq!(sim.names("GroupSnapshot"), [""; 0]);
+}
+
+#[test]
+fn undo_passes_over_a_restart_only_if_it_changed_no_image() {
+    let mut sim = annotated_set("replicas=1");
+    let report_image = |sim: &mut Sim, id: &str| {
+        let status =
+            json!({"name": "web", "image": "web:latest", "imageID": id, "ready": true, "restartCount": 0});
+        sim.edit("Pod", "web-0", |pod| pod["status"]["containerStatuses"] = json!([status]));
+        sim.settle();
+    };
+    update(&mut sim, "web:latest");
+    report_image(&mut sim, "old");
+    for (id, target) in [("old", 1), ("new", 3), ("new", 3)] {
+        restart(&mut sim, "Completed");
+        report_image(&mut sim, id);
+        assert_eq!(undo_target(&sim), Some(target), "{id}");
+    }
+}
+
+#[test]
+fn revision_that_has_served_is_not_passed_over_for_an_unready_pod() {
+    for (mut sim, kind) in
+        [(annotated_set("replicas=1"), "StatefulSet"), (annotated_deployment(), "Deployment")]
+    {
+        for image in ["web:2", "web:3"] {
+            let pod = sim.names("Pod").remove(0);
+            sim.edit("Pod", &pod, |pod| {
+                pod["status"]["conditions"] = json!([{"type": "Ready", "status": "False"}]);
+            });
+            sim.settle();
+            sim.edit(kind, "web", |object| {
+                object["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
+            });
+            sim.settle();
+            end_snapshot(&mut sim, "Completed");
+            run_pods(&mut sim);
+        }
+        let entry = history::before_last_update(&sim.world, web(&sim)).expect("a snapshot");
+        assert_eq!(
+            (entry.revision.number, entry.revision.ready, entry.has_served()),
+            (2, false, true),
+            "{kind}"
+        );
+    }
+}
+
+/// Returns the set `web`, whose update has its own snapshot and waits for that of `sts/db`.
+fn update_with_database(annotations: &serde_json::Value) -> Sim {
+    let mut sim = annotated_set("replicas=1");
+    let mut database = sim.get("StatefulSet", "default", "web").unwrap().clone();
+    let labels = json!({"app": "db"});
+    database["metadata"] = json!({"name": "db", "namespace": "default", "annotations": annotations});
+    database["metadata"]["annotations"]["meta.helm.sh/release-name"] = "shop".into();
+    database["spec"]["selector"] = json!({"matchLabels": labels});
+    database["spec"]["template"]["metadata"]["labels"] = labels;
+    database["spec"]["template"]["spec"]["containers"][0]["image"] = "db:1".into();
+    database["status"] = json!({"replicas": 0});
+    sim.create_object(database);
+    sim.edit("StatefulSet", "web", |set| {
+        set["metadata"]["annotations"]["meta.helm.sh/release-name"] = "shop".into();
+    });
+    run_pods(&mut sim);
+    run(&mut sim, "image web:2");
+    end_snapshot(&mut sim, "Completed");
+    sim
+}
+
+#[test]
+fn update_waits_for_the_snapshot_of_a_related_database_unless_that_fails_is_late_or_opts_out() {
+    for (outcome, snapshots) in [("Completed", 2), ("Failed", 1), ("late", 1)] {
+        let mut sim = update_with_database(&json!({}));
+        assert_eq!(run_pods(&mut sim), "db:1 web:1");
+        assert!(
+            why(&sim, "sts/web").contains("until its databases have snapshots"),
+            "{}",
+            why(&sim, "sts/web")
+        );
+        if outcome == "late" {
+            run(&mut sim, "tick 61");
+        } else {
+            end_snapshot(&mut sim, outcome);
+        }
+        assert_eq!(run_pods(&mut sim), "db:1 web:2");
+        assert_eq!(sim.names("GroupSnapshot").len(), snapshots, "{outcome}");
+    }
+    let mut sim = update_with_database(&json!({SNAPSHOT_BEFORE_UPDATE: "false"}));
+    assert_eq!(run_pods(&mut sim), "db:1 web:2");
 }
 
 #[test]

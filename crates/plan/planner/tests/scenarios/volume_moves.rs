@@ -28,7 +28,8 @@ fn cluster() -> Sim {
 
 fn create(sim: &mut Sim, kind: &str, name: &str, mut object: Value) {
     let known = plan_core::World::KINDS.iter().find(|known| known.1 == kind).expect("a known kind");
-    (object["apiVersion"], object["kind"]) = (known.0.into(), kind.into());
+    object["apiVersion"] = known.0.into();
+    object["kind"] = kind.into();
     object["metadata"] = json!({"name": name, "namespace": "default"});
     sim.create_object(object);
     sim.settle();
@@ -282,6 +283,25 @@ fn automatic_promotion_needs_a_node_that_is_known_to_be_off() {
 }
 
 #[test]
+fn advice_to_promote_names_a_backup_that_is_newer_than_the_copy() {
+    let mut sim = cluster_with_standby_copies();
+    sim.unreachable_nodes.insert("node-b".to_owned());
+    advance(&mut sim, 1000);
+    taint(&mut sim, "node-b", out_of_service());
+    for (age, is_newer) in [(2000, false), (500, true)] {
+        let time = sim.now - jiff::SignedDuration::from_secs(age);
+        sim.edit("StatefulSet", "web", |set| {
+            let last =
+                json!({"uid": set["metadata"]["uid"], "id": "2d00bc14", "time": time, "repository": "r"});
+            set["metadata"]["annotations"] = json!({"stead.dev/last-backup": last.to_string()});
+        });
+        let explanation = why(&sim, "pvc/data-web-1");
+        assert!(explanation.contains("stead volume promote"), "{explanation}");
+        assert_eq!(explanation.contains("newer than the standby copy"), is_newer, "{explanation}");
+    }
+}
+
+#[test]
 fn promotion_waits_for_a_cordoned_node_but_not_for_the_volume_of_a_dump_job() {
     let mut sim = cluster_with_standby_copies();
     sim.create_object(
@@ -317,8 +337,8 @@ fn move_fails_if_its_target_is_lost_before_the_pod_is_ready() {
 #[test]
 fn node_cannot_claim_a_volume_that_was_not_handed_to_it() {
     let mut sim = cluster();
-    let (volume, claimed) =
-        (volume(&sim, 0), Placement { generation: 9, node: "node-b".to_owned(), replica: None });
+    let volume = volume(&sim, 0);
+    let claimed = Placement { generation: 9, node: "node-b".to_owned(), replica: None };
     let with_data = LocalCopy { has_volume: true, ..LocalCopy::default() };
     let impostor = LocalCopy { placement: Some(claimed.clone()), ..with_data.clone() };
     let copies = [("node-a", with_data), ("node-b", impostor), ("node-c", LocalCopy::default())];
@@ -337,7 +357,7 @@ fn node_cannot_claim_a_volume_that_was_not_handed_to_it() {
     sim.edit("PersistentVolume", &volume, |volume| mark_unverified(volume, &Value::Null));
     let disputed = Repair::Wait(storage_plan::placement::Obstacle::Disputed("node-b".to_owned()));
     assert_eq!(next_repair(&sim.world, &volume, &copies), Some(disputed));
-    let replaced = json!({"metadata": {"annotations": {storage_plan::placement::GENERATION: "9"}}});
+    let replaced = json!({"metadata": {"annotations": {"stead.dev/volume-generation": "9"}}});
     sim.edit("PersistentVolume", &volume, |volume| mark_unverified(volume, &replaced));
     assert!(matches!(next_repair(&sim.world, &volume, &copies), Some(Repair::PointAt(_))));
 }

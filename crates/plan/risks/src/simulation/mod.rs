@@ -60,10 +60,11 @@ impl<'w> Simulation<'w> {
         let lost = before.volumes.iter().filter(|volume| loss.destroys(before, volume));
         let lost_volumes = lost.map(|volume| name(&volume.metadata).to_owned()).collect();
         let revisions = before
-            .objects()
+            .unsettled_objects()
             .into_iter()
             .filter_map(|object| object.metadata().resource_version.as_ref()?.parse().ok());
-        let (world, revision) = (before.clone(), revisions.max().unwrap_or(0));
+        let world = before.clone();
+        let revision = revisions.max().unwrap_or(0);
         let mut this = Self { before, loss, world, now, lost_volumes, tasks: BTreeSet::new(), revision };
         // A node without a recorded heartbeat never times out.
         this.world.heartbeats = Heartbeats::default();

@@ -12,7 +12,7 @@ use plan_core::storage::provisioner::{HOSTNAME_LABEL, disk};
 use plan_core::world::to_value;
 use plan_core::{Key, World};
 use serde_json::json;
-use storage_plan::placement::{Copies, LocalCopy, Location, PROMOTION, Replica, home};
+use storage_plan::placement::{Copies, LocalCopy, Location, Replica, home, moved_annotations};
 use storage_plan::standby;
 use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveSpec, next_step, promotion};
 
@@ -133,7 +133,8 @@ impl Simulation<'_> {
         let Some(target) = self.world.find("PersistentVolume", "", volume) else { return };
         let host = self.world.nodes.get("", node).and_then(|node| label(&node.metadata, HOSTNAME_LABEL));
         let selects = json!({"key": HOSTNAME_LABEL, "operator": "In", "values": [host.unwrap_or(node)]});
-        let patch = json!({"metadata": {"annotations": {PROMOTION: null}},
+        let generation = self.world.volumes.get("", volume).map_or(0, |old| Location::of(old).generation);
+        let patch = json!({"metadata": {"annotations": moved_annotations(generation, self.now)},
             "spec": {"nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [selects]}]}}}});
         self.lost_volumes.remove(volume);
         self.patch(&target.reference(), &patch);
@@ -141,7 +142,8 @@ impl Simulation<'_> {
 
     /// Returns the move with its target and volumes, if the move controller would begin to copy.
     pub(crate) fn start_move(&mut self, ns: &str, spec: &VolumeMoveSpec) -> Option<VolumeMove> {
-        let (mut manifest, id) = (spec.manifest(ns), format!("simulated-{}", self.revision));
+        let mut manifest = spec.manifest(ns);
+        let id = format!("simulated-{}", self.revision);
         manifest["metadata"]["name"] = id.as_str().into();
         self.create(manifest);
         let get = |world: &World| world.volume_moves.get(ns, &id).map(|found| VolumeMove::clone(found));

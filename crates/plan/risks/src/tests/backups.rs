@@ -1,6 +1,7 @@
 //! Backups, rehearsals and archives.
 
 use apimachinery::annotations::{ARCHIVE, REPLICATION};
+use plan_core::World;
 use serde_json::{Value, json};
 use storage_plan::backup::EXCLUDE_ANNOTATION;
 
@@ -8,7 +9,7 @@ use super::{Cluster, ago, annotated};
 
 impl Cluster {
     /// Adds a repository with one backup of the cluster. Both have the name `id`.
-    fn back_up(&mut self, id: &str, repository: &Value, age: i64) {
+    pub(super) fn back_up(&mut self, id: &str, repository: &Value, age: i64) {
         self.put("BackupRepository", &format!("/{id}"), json!({"spec": repository}));
         let status = json!({"phase": "Completed", "id": id, "repository": id, "startTime": ago(age)});
         self.put(
@@ -18,12 +19,19 @@ impl Cluster {
         );
     }
 
-    fn data_lost(&self, lose: &str) -> String {
+    /// Replaces all objects of a kind with one, whatever their versions.
+    pub(super) fn set_only(&mut self, kind: &str, object: Value) {
+        let kind = *World::KINDS.iter().find(|known| known.1 == kind).unwrap();
+        self.0.replace(kind, Vec::new(), 0);
+        self.0.apply(kind, object).unwrap();
+    }
+
+    pub(super) fn data_lost(&self, lose: &str) -> String {
         self.risk("wiki", lose).data_loss.text
     }
 }
 
-fn wiki(patch: &Value) -> Cluster {
+pub(super) fn wiki(patch: &Value) -> Cluster {
     let mut cluster = Cluster::new("server worker worker");
     cluster.set("wiki", "b", "plain", patch);
     cluster
@@ -32,8 +40,16 @@ fn wiki(patch: &Value) -> Cluster {
 #[test]
 fn newest_backup_that_survives_counts() {
     let mut cluster = wiki(&json!({}));
-    for url in ["sftp:me@a:/backups", "rest:https://127.0.0.1:8000/", "s3:a:9000/bucket", "/ssd/backups"] {
-        cluster.back_up("near", &json!({"url": url, "node": url.starts_with('/').then_some("a")}), 60);
+    for (url, host) in
+        [("sftp:me@a:/backups", "a"), ("rest:https://127.0.0.1:8000/", "127.0.0.1"), ("/ssd/backups", "")]
+    {
+        let spec = json!({"url": url, "node": url.starts_with('/').then_some("a")});
+        cluster.back_up("near", &spec, 60);
+        let status = json!({"server": {"host": host}});
+        cluster.set_only(
+            "BackupRepository",
+            json!({"metadata": {"name": "near"}, "spec": spec, "status": status}),
+        );
         assert_eq!(cluster.data_lost("node/b"), "up to 60s");
         assert_eq!(cluster.data_lost("all"), "everything: the only repository is on node a", "{url}");
     }
@@ -49,7 +65,8 @@ fn unusable_backups_do_not_count() {
     cluster.back_up("far", &json!({"url": "s3://acme"}), 200_000);
     assert_eq!(cluster.data_lost("all"), "everything: there is no backup", "it is older than the PVC");
     cluster.back_up("far", &json!({"url": "s3://acme"}), 60);
-    cluster.put("BackupMaintenance", "kube-system/verify", json!({"status": {"damaged": ["far"]}}));
+    let failed = json!({"phase": "Failed", "damaged": ["far"]});
+    cluster.put("BackupMaintenance", "kube-system/verify", json!({"status": failed}));
     assert_eq!(cluster.data_lost("all"), "everything: backup far is damaged or removed");
     cluster.put("BackupRepository", "/far", json!({"status": {"reason": "WrongPassword"}}));
     assert_eq!(cluster.data_lost("all"), "everything: repository far is unavailable");

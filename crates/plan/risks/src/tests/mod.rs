@@ -1,4 +1,5 @@
 mod backups;
+mod coverage;
 mod replicas;
 mod standby;
 

@@ -20,7 +20,8 @@ impl Cluster {
     }
 
     fn copy(&mut self, set: &str, status: &Value) {
-        let (ns, claim) = (split(set).0, format!("data-{}-0", split(set).1));
+        let ns = split(set).0;
+        let claim = format!("data-{}-0", split(set).1);
         let volume = volume_name(self.0.claims.get(ns, &claim).unwrap());
         let mut copy = json!({"spec": {"volumeName": volume, "nodeName": "c", "intervalSeconds": 10},
             "status": {"syncTime": ago(3), "imagesFetched": true}});
@@ -70,7 +71,7 @@ fn manual_steps_are_named() {
     → promote the standby copy automatically: stead annotate sts/blog stead.dev/when-node-lost=promote --overwrite
     Warning | up to 12s | by hand: `stead volume promote data-wiki-0`
     Warning | everything: there is no backup | not until they return: no complete standby copy of pvc/data-wiki-0 remains
-    → schedule backups to storage outside the cluster (docs/backup/create.md)
+    → schedule backups to storage outside the cluster, with `stead protect --backup-to`
     ");
     cluster.fence("b", "28 a b removed");
     assert_eq!(cluster.risk("wiki", "node/b").recovery.mode, Mode::Manual, "too few witnesses remain");
@@ -153,7 +154,8 @@ fn preempted_workload_is_affected_by_the_loss_of_another_node() {
 #[test]
 fn pod_with_external_storage_moves_unless_an_operator_owns_it() {
     let mut cluster = Cluster::new("server worker");
-    let (modes, size) = (["ReadWriteMany"], json!({"storage": "1Mi"}));
+    let modes = ["ReadWriteMany"];
+    let size = json!({"storage": "1Mi"});
     cluster.put(
         "PersistentVolume",
         "/nfs",

@@ -1,4 +1,4 @@
-//! Reports the state of Backups and repositories, and deletes old Backup objects.
+//! Reports the state of Backups and repositories, requests the daily checks, and deletes old Backup objects.
 
 use apimachinery::size::format_bytes;
 use jiff::Timestamp;
@@ -16,8 +16,8 @@ pub const LAST_BACKUP_ANNOTATION: &str = apimachinery::annotations::LAST_BACKUP;
 /// The number of finished Backup objects that are kept of each schedule, and of those with generated names.
 const HISTORY_LIMIT: usize = 10;
 
-/// The last complete backup of a StatefulSet. It is recorded on the set, because the set's users may be unable to read
-/// the Backups in kube-system.
+/// The record of the last backup that was complete for a StatefulSet or a PVC. It outlasts the Backup object, and is
+/// never withdrawn: [`super::coverage`] decides whether the backup still counts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastBackup {
     /// The set's uid, which distinguishes it from copies.
@@ -28,6 +28,9 @@ pub struct LastBackup {
     pub time: Timestamp,
     /// The name of the BackupRepository.
     pub repository: String,
+    /// The names of the object's PVs that the backup has. Earlier releases did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<Vec<String>>,
 }
 
 impl LastBackup {
@@ -66,13 +69,15 @@ impl Planner for BackupPlanner {
         }
     }
 
-    fn plan(&self, world: &World, key: &Key, _now: Timestamp) -> Plan {
+    fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
-        if let Some(repository) = world.backup_repositories.get(&key.namespace, &key.name)
-            && !repository.status.reason.is_empty()
-        {
-            let cause = BackupWait::Repository { error: repository.status.message.clone() };
-            plan.wait(&**repository, &**repository, reasons::REPOSITORY_UNAVAILABLE, cause);
+        if let Some(repository) = world.backup_repositories.get(&key.namespace, &key.name) {
+            if repository.status.reason.is_empty() {
+                super::check::do_plan(repository, now, &mut plan);
+            } else {
+                let cause = BackupWait::Repository { error: repository.status.message.clone() };
+                plan.wait(&**repository, &**repository, reasons::REPOSITORY_UNAVAILABLE, cause);
+            }
         }
         let Some(backup) = world.backups.get(&key.namespace, &key.name).map(|backup| &**backup) else {
             return plan;
@@ -192,6 +197,6 @@ fn is_expired(backup: &Backup, world: &World) -> bool {
         || successors(backup, world).filter(|other| label(&other.metadata, SCHEDULE_LABEL) == schedule);
     let is_complete = |backup: &Backup| backup.status.phase == Phase::Completed;
     (schedule.is_some() || backup.metadata.generate_name.is_some())
-        && series().count() >= HISTORY_LIMIT
+        && series().nth(HISTORY_LIMIT - 1).is_some()
         && (!is_complete(backup) || series().any(is_complete))
 }

@@ -3,19 +3,26 @@
 //! **Invariant: an object outside `kube-system` affects only its own namespace.**
 
 pub mod ancestry;
+pub mod check;
+pub mod checkpoints;
+pub mod coverage;
 pub mod csi;
 mod history;
 pub mod maintenance;
 pub mod recovery;
 mod repository;
+mod retry;
 mod schedule;
 pub mod selection;
+pub mod site;
 pub mod stored;
+#[cfg(test)]
+mod tests;
 
 pub use apimachinery::annotations::SUSPENDED_BY_RESTORE;
 pub use history::{BackupExt, BackupPlanner, LAST_BACKUP_ANNOTATION, LastBackup};
 pub use repository::{RepositoryError, resolve_repository};
-pub use schedule::{BackupSchedulePlanner, scheduled_backup};
+pub use schedule::{BackupSchedulePlanner, bandwidth_limit, scheduled_backup};
 pub use stead_api::backup::*;
 pub use stead_api::{API_VERSION, SYSTEM_NAMESPACE};
 
@@ -24,7 +31,7 @@ pub const USER: &str = "system:serviceaccount:kube-system:backup-scheduler";
 /// The label that names the schedule of a Backup.
 pub const SCHEDULE_LABEL: &str = "stead.dev/backup-schedule";
 /// The annotation that excludes a PVC's data from backups if it is `true`.
-pub const EXCLUDE_ANNOTATION: &str = "stead.dev/exclude-from-backup";
+pub const EXCLUDE_ANNOTATION: &str = apimachinery::annotations::EXCLUDE_FROM_BACKUP;
 
 /// The reasons for which backups, schedules and repositories need attention.
 pub mod reasons {

@@ -117,7 +117,7 @@ impl Recovery {
             Relocation { nodes: &names, volumes: &self.volumes, missing: &missing }.apply(objects);
         for object in &mut objects {
             let name = object.name().to_owned();
-            remove(object, "/metadata/annotations", &[placement::PROMOTION, placement::UNVERIFIED]);
+            placement::clear_unsettled(object);
             let volume = text(&object["spec"]["volumeName"]).to_owned();
             match (text(&object["apiVersion"]), text(&object["kind"])) {
                 ("v1", "Namespace") if name == SYSTEM_NAMESPACE => {
@@ -182,18 +182,10 @@ impl Recovery {
             let recovered = placement::Recovered {
                 backup: self.versions.get(volume.name()).cloned().unwrap_or_default(),
                 at: self.now,
-                generation: volume
-                    .annotation(placement::GENERATION)
-                    .and_then(|text| text.parse().ok())
-                    .unwrap_or(0),
                 restored_on: is_local.then(|| self.nodes.local.clone()),
-                newest: None,
+                ..placement::Recovered::default()
             };
-            let annotations = &mut volume["metadata"]["annotations"];
-            annotations[placement::RECOVERED] = json!(recovered).to_string().into();
-            if compares {
-                annotations[placement::UNVERIFIED] = placement::Doubt::Comparing.as_str().into();
-            }
+            placement::mark_recovered(volume, recovered, compares);
         }
     }
 

@@ -1,16 +1,19 @@
 //! Creates a schedule's Backups. They never overlap, and missed times are made up for with one backup.
 
 use apimachinery::meta::ObjectExt;
+use apimachinery::quantity::Quantity;
 use apimachinery::schedule::Schedule;
 use apimachinery::time::human_age;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use plan_core::cause::BackupWait;
+use plan_core::identity::object_ref;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{annotation, controller_ref, guarded_patch, name, namespace, status_patch};
-use plan_core::{Action, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
+use plan_core::{Action, EventType, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
 use serde_json::json;
 
+use super::retry::{self, Retry};
 use super::{
     API_VERSION, Backup, BackupSchedule, BackupSpec, Phase, SCHEDULE_LABEL, SUSPENDED_BY_RESTORE, USER,
     reasons, resolve_repository,
@@ -19,6 +22,8 @@ use crate::backup::BackupExt;
 
 /// The longest time after a scheduled time before a backup that is not running counts as overdue.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(1);
+/// The interval at which the missing volumes of a partial backup are checked for a retry.
+const VOLUME_CHECK_INTERVAL: SignedDuration = SignedDuration::from_mins(1);
 
 /// The planner of BackupSchedule objects.
 pub struct BackupSchedulePlanner;
@@ -69,15 +74,19 @@ impl Planner for BackupSchedulePlanner {
                 let patch = json!({"metadata": {"annotations": {SUSPENDED_BY_RESTORE: null}}});
                 plan.actions.push(guarded_patch(schedule, patch));
             }
-            if let Some(due) = start_due_backup(world, schedule, now, &mut plan) {
+            let retry = retry::next(world, schedule, last_success(world, schedule));
+            let started = start_due_backup(world, schedule, now, &mut plan)
+                .or_else(|| start_retry(world, schedule, retry?, now, &mut plan));
+            if let Some(due) = started {
                 status.last_schedule_time = Some(Time(due));
             }
-            report_problems(world, schedule, now, &mut plan);
+            report_problems(world, schedule, retry, now, &mut plan);
         }
         if status != schedule.status {
-            // `crate::protection` writes this field, and the patch omits it if it is empty.
-            status.protected.clear();
-            plan.actions.push(status_patch(schedule, &json!(status)));
+            // Other planners write the other fields.
+            let patch = json!({"lastScheduleTime": status.last_schedule_time,
+                "lastSuccessfulTime": status.last_successful_time, "overdue": status.overdue});
+            plan.actions.push(status_patch(schedule, &patch));
         }
         plan
     }
@@ -122,7 +131,7 @@ fn start_due_backup(
     if let Some(next) = cron.next(due.unwrap_or(last)) {
         plan.requeue(next.duration_since(now));
     }
-    let backup = scheduled_backup(schedule, &due?.strftime("%Y%m%d-%H%M%S").to_string());
+    let backup = scheduled_backup(schedule, &name_suffix(due?));
     if world.backups.get(namespace(meta), backup.name()).is_none() {
         if is_running(world, schedule) {
             return None;
@@ -130,6 +139,41 @@ fn start_due_backup(
         plan.actions.push(Action::Create(backup));
     }
     due
+}
+
+/// Plans the Backup of a retry if that is due, and returns its time.
+fn start_retry(
+    world: &World,
+    schedule: &BackupSchedule,
+    retry: Retry,
+    now: Timestamp,
+    plan: &mut Plan,
+) -> Option<Timestamp> {
+    let Retry::At(time) = retry else {
+        plan.requeue(VOLUME_CHECK_INTERVAL);
+        return None;
+    };
+    if time > now {
+        plan.requeue(time.duration_since(now));
+        return None;
+    }
+    let mut backup = scheduled_backup(schedule, &name_suffix(time));
+    backup["metadata"]["annotations"] = json!({retry::ANNOTATION: "true"});
+    if world.backups.get(namespace(&schedule.metadata), backup.name()).is_none() {
+        let message = format!("retrying the incomplete backup as backup/{}", backup.name());
+        plan.actions.push(Action::Create(backup));
+        plan.record(&object_ref(schedule), EventType::Normal, "Retrying", message);
+    }
+    Some(time)
+}
+
+fn name_suffix(time: Timestamp) -> String {
+    time.strftime("%Y%m%d-%H%M%S").to_string()
+}
+
+/// Returns the limit of a schedule in bytes per second.
+pub fn bandwidth_limit(schedule: &BackupSchedule) -> Option<u64> {
+    Quantity::parse(&schedule.spec.bandwidth_limit.as_ref()?.0).ok()?.value().try_into().ok()
 }
 
 /// Returns a new Backup of a schedule, whose name ends with `suffix`.
@@ -150,7 +194,13 @@ pub fn scheduled_backup(schedule: &BackupSchedule, suffix: &str) -> serde_json::
     Backup::manifest(&metadata, &spec)
 }
 
-fn report_problems(world: &World, schedule: &BackupSchedule, now: Timestamp, plan: &mut Plan) {
+fn report_problems(
+    world: &World,
+    schedule: &BackupSchedule,
+    retry: Option<Retry>,
+    now: Timestamp,
+    plan: &mut Plan,
+) {
     let spec = &schedule.spec;
     let failed = backups(world, schedule).find(|backup| backup.needs_attention(world));
     if let Some((due, deadline)) = next_deadline(world, schedule) {
@@ -167,7 +217,15 @@ fn report_problems(world: &World, schedule: &BackupSchedule, now: Timestamp, pla
     }
     if let Some(backup) = failed {
         let reason = if backup.status.phase == Phase::Partial { reasons::PARTIAL } else { reasons::FAILED };
-        plan.wait(schedule, backup, reason, BackupWait::LastIncomplete);
+        let cause = match retry {
+            Some(Retry::At(time)) => {
+                let scheduled = cron(schedule).and_then(|cron| cron.next(now));
+                BackupWait::RetryScheduled { time: scheduled.map_or(time, |scheduled| scheduled.min(time)) }
+            }
+            Some(Retry::AwaitsVolume) => BackupWait::RetryAwaitsVolume,
+            None => BackupWait::LastIncomplete,
+        };
+        plan.wait(schedule, backup, reason, cause);
     } else if !world.is_hidden("BackupRepository") {
         let error = match resolve_repository(world, namespace(&schedule.metadata), &spec.repository) {
             Ok(repository) if repository.status.reason.is_empty() => return,

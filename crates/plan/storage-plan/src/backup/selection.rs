@@ -34,10 +34,11 @@ pub struct Source {
 
 impl From<Gap> for Source {
     fn from(Gap { name, volume, node, .. }: Gap) -> Self {
-        let claim = name
-            .split_once('/')
-            .filter(|_| !name.contains(':'))
-            .map(|(namespace, claim)| Key::new(namespace, claim));
+        let claim = if name.contains(':') {
+            None
+        } else {
+            name.split_once('/').map(|(namespace, claim)| Key::new(namespace, claim))
+        };
         Self { label: name, volume, node, claim, ..Self::default() }
     }
 }
@@ -177,6 +178,13 @@ pub fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Resu
     Some(if is_excluded { Err(excluded(&source)) } else { locate(source, volume) })
 }
 
+/// Returns whether the user has excluded a PVC or its PV from backups.
+pub fn is_excluded(world: &World, claim: &PersistentVolumeClaim) -> bool {
+    let mut both =
+        volume_of(world, claim).map(|volume| &volume.metadata).into_iter().chain([&claim.metadata]);
+    both.any(|meta| annotation(meta, EXCLUDE_ANNOTATION) == Some("true"))
+}
+
 /// Returns a PV that keeps its data without a PVC.
 fn retained_source(world: &World, volume: &PersistentVolume) -> Option<Result<Source, Gap>> {
     let spec = volume.spec.as_ref()?;
@@ -252,7 +260,8 @@ fn node_name(world: &World, volume: &PersistentVolume) -> Option<String> {
         Some(host) => {
             nodes.find(|node| label(node, "kubernetes.io/hostname") == Some(host)).map_or(host, name)
         }
-        None => name(nodes.next().filter(|_| world.nodes.len() == 1)?),
+        None if world.nodes.len() == 1 => name(nodes.next()?),
+        None => return None,
     };
     Some(found.to_owned())
 }

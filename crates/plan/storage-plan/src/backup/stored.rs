@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use plan_core::workload::Workload;
 use plan_core::{Key, ObjectRef, World};
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,8 @@ use crate::copies::{Relation, Version, compare};
 
 /// The annotation of a PVC or PV whose directory was replaced on purpose. Its value is the ID of its last backup.
 pub const REPLACED_ANNOTATION: &str = "stead.dev/replaced-since-backup";
+/// The number of PVs that the record of a backup names.
+const MAX_RECORDED_VOLUMES: usize = 100;
 
 /// The copy of a volume in a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +31,8 @@ pub struct StoredVolume {
     pub is_group_partial: bool,
     /// The writes that the copy has.
     pub version: Version,
+    /// The bytes in its files. Backups of 0.4.0 and earlier have 0.
+    pub size: u64,
     /// Whether the PVC is deleted with its pod.
     pub is_ephemeral: bool,
     /// Whether this is a `local` or CSI volume without files.
@@ -158,6 +163,19 @@ pub fn is_complete_for(world: &World, target: &ObjectRef, gaps: &[Gap]) -> bool 
     let has_data =
         if is_set { claims.is_empty() || claims.iter().any(is_stored) } else { is_stored(&target.name) };
     has_data && !lacks_any(gaps, namespace, &claims)
+}
+
+/// Returns the names of the PVs of a StatefulSet or PVC among the `stored` volumes, unless they are too many for an
+/// annotation.
+pub fn volumes_of(world: &World, target: &ObjectRef, stored: &[StoredVolume]) -> Option<Vec<String>> {
+    let set = world.stateful_sets.get(&target.namespace, &target.name).map(|set| Workload::StatefulSet(set));
+    let is_own = |volume: &&StoredVolume| match &*target.kind {
+        "StatefulSet" => set.is_some_and(|set| set.has_claim(&volume.claim)),
+        _ => volume.claim == target.name,
+    };
+    let own = stored.iter().filter(|volume| volume.namespace == *target.namespace).filter(is_own);
+    let names: Vec<String> = own.map(|volume| volume.volume.clone()).collect();
+    (names.len() <= MAX_RECORDED_VOLUMES).then_some(names)
 }
 
 /// Sets the group of each volume in a backup with these gaps.

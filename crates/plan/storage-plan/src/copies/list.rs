@@ -3,6 +3,8 @@
 use std::cmp::Reverse;
 
 use jiff::Timestamp;
+use plan_core::World;
+use plan_core::storage::claim_record;
 use serde::{Deserialize, Serialize};
 
 use super::{Relation, Role, StoredCopy, compare};
@@ -26,6 +28,43 @@ pub struct ListedCopy {
     /// The copy. The name of a backup is its ID.
     #[serde(flatten)]
     pub copy: StoredCopy,
+    /// Whether its backup lacks another PVC of its consistency group.
+    #[serde(default, rename = "isGroupPartial", skip_serializing_if = "std::ops::Not::not")]
+    pub is_group_partial: bool,
+    /// The ID of the cluster that made its backup, if that is another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
+    /// Whether it is a retained volume with the time of its release, instead of the current time.
+    #[serde(default, rename = "isReleased", skip_serializing_if = "std::ops::Not::not")]
+    pub is_released: bool,
+}
+
+impl ListedCopy {
+    /// Returns a copy that has not been compared yet.
+    pub fn new(location: String, copy: StoredCopy) -> Self {
+        Self {
+            location,
+            relation: Relation::Diverged,
+            copy,
+            is_group_partial: false,
+            cluster: None,
+            is_released: false,
+        }
+    }
+
+    /// Returns whether its time is that of its data. A volume that may be in use reports the current time.
+    pub fn is_dated(&self) -> bool {
+        self.copy.role != Role::Live || self.is_released
+    }
+
+    /// Gives a retained volume the time at which its PVC has ended, which its node does not know.
+    pub fn date_if_released(&mut self, world: &World) {
+        let Some(volume) = world.volumes.get("", &self.copy.name) else { return };
+        if let (Role::Live, Some(time)) = (self.copy.role, claim_record::released_at(volume)) {
+            self.copy.version.time = time;
+            self.is_released = true;
+        }
+    }
 }
 
 impl CopyList {
@@ -37,12 +76,19 @@ impl CopyList {
     ) -> Self {
         let mut list = Self::default();
         for (location, copies) in locations {
-            let listed = |copy| ListedCopy { location: location.clone(), relation: Relation::Diverged, copy };
+            let listed = |copy| ListedCopy::new(location.clone(), copy);
             match copies {
                 Some(copies) => list.items.extend(copies.into_iter().map(listed)),
                 None => list.unreadable.push(location),
             }
         }
+        list.ordered(bound, now)
+    }
+
+    /// Orders and compares the items. Those of the `bound` PV come first.
+    #[must_use]
+    pub fn ordered(self, bound: Option<&str>, now: Timestamp) -> Self {
+        let mut list = self;
         // A node takes a name with a suffix for that of a copy that is set aside, even after its adoption.
         for ListedCopy { copy, .. } in &mut list.items {
             if Some(&*copy.name) == bound {
@@ -84,6 +130,7 @@ mod tests {
             namespace: String::new(),
             claim: String::new(),
             version: lineage.as_of(at(30)),
+            deleted_claim: None,
         };
         let promoted = Lineage::default().as_of(at(10)).fork(at(20));
         let copies = vec![

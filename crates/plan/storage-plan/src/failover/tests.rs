@@ -1,12 +1,11 @@
 use apimachinery::annotations::{MAX_STANDBY_AGE, REPLICATION, WHEN_NODE_LOST};
 use jiff::SignedDuration;
-use plan_core::fencing::{AUTO_FAILOVER, FENCE_AFTER, LAST_CONTACT};
+use plan_core::fencing::{AUTO_FAILOVER, AUTO_FAILOVER_DEPLOYMENTS, FENCE_AFTER, LAST_CONTACT};
 use plan_core::nodes::{CLOCK_SKEW, OUT_OF_SERVICE, VOTER, WITNESS};
 use plan_core::{Action, Key, Planner};
 use serde_json::{Value, json};
 
 use super::{Decision, Group, Trigger, decide};
-use crate::placement::UNVERIFIED;
 use crate::standby::StandbyPlanner;
 use crate::volume_move::tests::{Cluster, NOW};
 
@@ -76,7 +75,10 @@ fn age_of_an_automatic_promotion_is_limited_and_counts_until_the_source_was_last
 #[test]
 fn nothing_is_promoted_while_the_source_may_write_or_nodes_may_have_newer_copies() {
     assert_eq!(decisions(&[("Node", "a", json!({"spec": {"taints": null}}))]), ["Keep"; 2]);
-    assert_eq!(decisions(&[("PersistentVolume", CLAIM, annotated(UNVERIFIED, "reset"))]), ["AwaitNodes"; 2]);
+    assert_eq!(
+        decisions(&[("PersistentVolume", CLAIM, annotated("stead.dev/unverified-location", "reset"))]),
+        ["AwaitNodes"; 2]
+    );
 }
 
 #[test]
@@ -99,6 +101,34 @@ fn auto_failover_and_takeovers_promote_single_replicas_and_shards() {
     ] {
         changes.insert(0, unset.clone());
         assert_eq!(decisions(&changes), expected);
+    }
+}
+
+#[test]
+fn deployments_are_promoted_if_they_or_the_cluster_opt_in_and_none_waits() {
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": CLAIM}}]);
+    let mounting = json!({"spec": {"template": {"spec": {"containers": [], "volumes": volumes}}}});
+    let deployment = |name, policy: Value| {
+        [("Deployment", name, mounting.clone()), ("Deployment", name, annotated(WHEN_NODE_LOST, policy))]
+    };
+    let witness = json!({"metadata": {"annotations": {WITNESS: "x", VOTER: "true", AUTO_FAILOVER: "true"}}});
+    let witness = ("Node", "c", witness);
+    let opt_in = ("Node", "c", annotated(AUTO_FAILOVER_DEPLOYMENTS, "true"));
+    let promote = deployment("app", "promote".into()).to_vec();
+    let running = json!({"spec": {"nodeName": "c", "containers": [], "volumes": volumes}, "status": {"phase": "Running"}});
+    for (changes, expected) in [
+        (vec![], "NotEnabled"),
+        (vec![witness.clone()], "NotEnabled"),
+        (vec![witness.clone(), opt_in.clone()], "promote on b"),
+        ([&[witness, opt_in][..], &deployment("other", "wait".into())].concat(), "NotEnabled"),
+        (promote.clone(), "promote on b"),
+        ([&promote[..], &deployment("other", "typo".into())].concat(), "NotEnabled"),
+        ([&promote[..], &[("Deployment", "app", json!({"spec": {"replicas": 0}}))]].concat(), "NotEnabled"),
+        ([&promote[..], &[("Pod", "unfenced", running)]].concat(), "Keep"),
+    ] {
+        let without_set = ("StatefulSet", "db", json!({"spec": {"volumeClaimTemplates": null}}));
+        let changes = [&[without_set][..], &deployment("app", Value::Null), &changes].concat();
+        assert_eq!(decisions(&changes)[0], expected, "{changes:?}");
     }
 }
 

@@ -1,12 +1,14 @@
 //! Selects the VolumeSnapshots to which a workload or a PVC is rolled back.
 
 use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::StatefulSet;
 use plan_core::World;
 use plan_core::objects::{is_terminating, label, name};
+use plan_core::phases::claim_phase;
 use plan_core::snapshots::is_ready;
 use plan_core::snapshots::types::VolumeSnapshot;
 use plan_core::stateful_sets::ordinal_of_claim;
-use plan_core::workload::WorkloadRef;
+use plan_core::workload::{Workload, WorkloadRef};
 
 use super::{GroupSnapshot, SNAPSHOT_LABEL};
 
@@ -21,6 +23,11 @@ pub enum Error {
          and delete that PVC, or choose a later snapshot"
     )]
     NewerReplica { claim: String, group: String },
+    #[error(
+        "pvc/{claim} joined the group after groupsnapshot/{group}, and would keep its data: choose a later snapshot, \
+         or use `stead restore --from {group}`"
+    )]
+    NewerMember { claim: String, group: String },
     #[error("volumesnapshot/{member} of groupsnapshot/{group} is missing: choose another snapshot")]
     MemberMissing { member: String, group: String },
     #[error("pvc/{0} has no such snapshot: write sts/{0} for the StatefulSet")]
@@ -61,38 +68,59 @@ pub struct Selection {
     pub snapshots: Vec<String>,
 }
 
-/// Returns the complete GroupSnapshots of a workload and of the others in its group, oldest first.
-pub fn snapshots_of<'w>(
+/// Returns the complete GroupSnapshots of a workload and of the others in its group, oldest first. Of the instants that
+/// each captures, it has the one closest to `at`, or else the last.
+fn snapshots_of<'w>(
     world: &'w World,
     namespace: &'w str,
     workload: WorkloadRef<'_>,
+    at: Option<Timestamp>,
 ) -> Vec<(&'w GroupSnapshot, Timestamp)> {
+    let at = at.unwrap_or(Timestamp::MAX);
     let members = super::of_workload(world, namespace, workload).unwrap_or_default();
     let all = world.group_snapshots.in_namespace(namespace);
     let mut found: Vec<_> = all
         .filter(|group| group.workload() == workload || members.contains(group.workload()))
-        .filter_map(|group| Some((&**group, group.taken_at()?)))
+        // The snapshot before the update of an application without volumes has only its objects.
+        .filter(|group| !group.status.snapshots.is_empty())
+        .filter_map(|group| Some((&**group, at.clamp(group.first_taken_at()?, group.taken_at()?))))
         .collect();
     found.sort_by_key(|(group, time)| (*time, group.status.completion_time.clone()));
     found
 }
 
 /// Returns the bound PVCs of the replicas that were added to a group after its snapshot of the PVCs `covered`.
+///
+/// A StatefulSet without any of those has joined the group since, so its data is not newer, and must not be emptied.
 pub fn newer_replicas<'w>(world: &'w World, group: &'w GroupSnapshot, covered: &[&str]) -> Vec<&'w str> {
+    let mut claims = Vec::new();
+    for (set, uncovered) in uncovered_replicas(world, group, covered) {
+        if covered.iter().any(|claim| ordinal_of_claim(set, claim).is_some()) {
+            claims.extend(uncovered);
+        }
+    }
+    claims
+}
+
+/// Returns each StatefulSet of a snapshot's group, with its bound PVCs that are not `covered`.
+fn uncovered_replicas<'w>(
+    world: &'w World,
+    group: &'w GroupSnapshot,
+    covered: &[&str],
+) -> Vec<(&'w StatefulSet, Vec<&'w str>)> {
     let namespace = plan_core::objects::namespace(&group.metadata);
-    let sets = super::of_workload(world, namespace, group.workload()).unwrap_or_default().stateful_sets;
-    let is_replica = |claim: &str| {
-        let mut sets = sets.iter().filter_map(|set| world.stateful_sets.get(namespace, set));
-        sets.any(|set| ordinal_of_claim(set, claim).is_some())
-    };
-    let bound = world
-        .claims
-        .in_namespace(namespace)
-        .filter(|claim| plan_core::phases::claim_phase(claim) == Some("Bound"));
-    bound
-        .map(|claim| name(&claim.metadata))
-        .filter(|claim| is_replica(claim) && !covered.contains(claim))
-        .collect()
+    let members = super::of_workload(world, namespace, group.workload()).unwrap_or_default();
+    let mut found = Vec::new();
+    for set in members.stateful_sets.iter().filter_map(|set| world.stateful_sets.get(namespace, set)) {
+        let claims = Workload::StatefulSet(set).claims(world);
+        let bound =
+            claims.filter(|claim| claim_phase(claim) == Some("Bound") && !super::is_standalone(claim));
+        let names = bound.map(|claim| name(&claim.metadata));
+        let uncovered =
+            names.filter(|claim| ordinal_of_claim(set, claim).is_some() && !covered.contains(claim));
+        found.push((&**set, uncovered.collect()));
+    }
+    found
 }
 
 /// Selects a GroupSnapshot of a workload, or of another one in its group.
@@ -105,13 +133,19 @@ pub fn select_for_workload(
     request: Request<'_>,
     workload: WorkloadRef<'_>,
 ) -> Result<Selection, Error> {
-    let (group, time) = snapshots_of(world, request.namespace, workload)
+    let (group, time) = snapshots_of(world, request.namespace, workload, request.at)
         .into_iter()
         .rfind(|(group, time)| request.matches(name(&group.metadata), *time))
         .ok_or_else(|| request.not_found(workload.to_string(), "groupsnapshots"))?;
     let group_name = name(&group.metadata);
-    if let Some(&claim) = newer_replicas(world, group, &covered_claims(world, group)?).first() {
+    let covered = covered_claims(world, group)?;
+    if let Some(&claim) = newer_replicas(world, group, &covered).first() {
         return Err(Error::NewerReplica { claim: claim.to_owned(), group: group_name.to_owned() });
+    }
+    if let Some(claim) =
+        uncovered_replicas(world, group, &covered).into_iter().flat_map(|(_, claims)| claims).next()
+    {
+        return Err(Error::NewerMember { claim: claim.to_owned(), group: group_name.to_owned() });
     }
     Ok(Selection { name: group_name.to_owned(), time, snapshots: group.status.snapshots.clone() })
 }
@@ -130,7 +164,7 @@ fn covered_claims<'w>(world: &'w World, group: &'w GroupSnapshot) -> Result<Vec<
 
 fn usable_source(snapshot: &VolumeSnapshot) -> Option<&str> {
     let is_usable = is_ready(snapshot) && !is_terminating(&snapshot.metadata);
-    snapshot.spec.source.persistent_volume_claim_name.as_deref().filter(|_| is_usable)
+    if is_usable { snapshot.spec.source.persistent_volume_claim_name.as_deref() } else { None }
 }
 
 /// Selects a VolumeSnapshot of a PVC, by its own name or that of its GroupSnapshot.
@@ -152,15 +186,4 @@ pub fn select_for_claim(world: &World, request: Request<'_>, claim: &str) -> Res
             None => request.not_found(format!("pvc/{claim}"), "vs"),
         })?;
     Ok(Selection { name: name.to_owned(), time, snapshots: vec![name.to_owned()] })
-}
-
-/// Translates the name of a VolumeSnapshot or of its data: to its GroupSnapshot if it has one, else to its name on
-/// disk.
-pub fn name_of_copy(world: &World, namespace: &str, wanted: &str) -> String {
-    let found = world.snapshots.in_namespace(namespace).map(|snapshot| &snapshot.metadata).find_map(|meta| {
-        let on_disk = format!("snapshot-{}", plan_core::objects::uid(meta));
-        (wanted == name(meta) || wanted == on_disk)
-            .then(|| label(meta, SNAPSHOT_LABEL).map_or(on_disk, str::to_owned))
-    });
-    found.unwrap_or_else(|| wanted.to_owned())
 }

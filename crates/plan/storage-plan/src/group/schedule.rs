@@ -1,31 +1,42 @@
 //! Creates and expires a schedule's GroupSnapshots. They never overlap, and missed times are made up for with one.
 
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
-
 use apimachinery::schedule::Schedule;
 use apimachinery::time::human_age;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::cause::{BackupWait, WaitCause};
 use plan_core::namespaces::is_self_or_namespace_terminating;
-use plan_core::objects::{delete, is_terminating, label, name, namespace, status_patch};
-use plan_core::snapshots::content_of;
+use plan_core::objects::{is_terminating, label, name, namespace};
+use plan_core::phases::claim_phase;
 use plan_core::{Action, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
 use serde_json::json;
 
-use super::snapshot::{do_plan_expiry, sources, versions};
-use super::{GroupSnapshot, SCHEDULE_LABEL, SnapshotSchedule, reasons};
-use crate::backup::stored::{StoredVolume, irreplaceable};
-use crate::backup::{API_VERSION, Phase, USER};
-use crate::copies::Lineage;
-use crate::group::GroupSnapshotExt;
+use super::expiry::{expire, expired};
+use super::snapshot::sources;
+use super::unchanged::candidate;
+use super::{Comparison, GroupSnapshot, SCHEDULE_LABEL, SnapshotSchedule, SnapshotScheduleStatus, reasons};
+use crate::backup::{API_VERSION, USER};
+use crate::operation::HasStatus;
+use crate::restore::held_by;
 
 /// A last scheduled time further in the future than this was recorded with a wrong clock, and is ignored.
 const MAX_CLOCK_STEP: SignedDuration = SignedDuration::from_hours(1);
 
 /// The planner of SnapshotSchedule objects.
 pub struct SnapshotSchedulePlanner;
+
+impl SnapshotSchedulePlanner {
+    /// Returns whether the schedule's plan can have a wait. Unlike the plan, this visits no complete snapshot.
+    pub fn may_wait(world: &World, schedule: &SnapshotSchedule) -> bool {
+        let namespace = namespace(&schedule.metadata);
+        let is_own = |group: &GroupSnapshot| {
+            group.metadata.namespace == schedule.metadata.namespace && group.workload() == schedule.workload()
+        };
+        schedule.spec.suspend
+            || world.group_snapshots.unsettled().any(is_own)
+            || sources(world, namespace, schedule.workload()).is_err()
+    }
+}
 
 impl Planner for SnapshotSchedulePlanner {
     fn name(&self) -> &'static str {
@@ -43,8 +54,24 @@ impl Planner for SnapshotSchedulePlanner {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         match object {
             Object::SnapshotSchedule(schedule) => vec![Key::from_meta(&schedule.metadata)],
-            Object::GroupSnapshot(_)
-            | Object::Restore(_)
+            Object::GroupSnapshot(group) => {
+                // Any snapshot of a workload supersedes the failed ones of all its schedules.
+                let failed = world.group_snapshots.unsettled().filter(|other| {
+                    other.metadata.namespace == group.metadata.namespace && other.spec == group.spec
+                });
+                let schedules =
+                    failed.chain([&**group]).filter_map(|group| label(&group.metadata, SCHEDULE_LABEL));
+                schedules.map(|schedule| Key::new(namespace(&group.metadata), schedule)).collect()
+            }
+            // Each snapshot changes the finalizers of its PVCs, which concerns no schedule.
+            Object::PersistentVolumeClaim(claim)
+                if claim_phase(claim) == Some("Bound")
+                    && held_by(claim).is_none()
+                    && !is_terminating(&claim.metadata) =>
+            {
+                Vec::new()
+            }
+            Object::Restore(_)
             | Object::StatefulSet(_)
             | Object::Deployment(_)
             | Object::PersistentVolumeClaim(_) => {
@@ -71,13 +98,10 @@ impl Planner for SnapshotSchedulePlanner {
         } else {
             // Expire first, because a quota may reject the creation, which ends the plan.
             expire(world, schedule, &mut plan);
-            if let Some(due) = start_due_snapshot(world, schedule, now, &mut plan) {
-                status.last_schedule_time = Some(Time(due));
-            }
+            start_due_run(world, schedule, now, &mut status, &mut plan);
         }
-        if status != schedule.status {
-            plan.actions.push(status_patch(schedule, &json!(status)));
-        }
+        // Writing the other fields too could undo the result of a comparison.
+        plan.actions.extend(schedule.update(|stored| *stored = status).actions);
         plan
     }
 
@@ -93,7 +117,11 @@ impl Planner for SnapshotSchedulePlanner {
                 "{text}; groupsnapshot/{group} has writes that no later snapshot has, and stays until you delete it"
             )
         });
-        Some(format!("runs next at {}{last}{kept}", cron.format_local(cron.next(now)?)))
+        let activity = match schedule.status.comparison {
+            Some(Comparison::Running) => "is comparing the volumes with the last snapshot, and ",
+            _ => "",
+        };
+        Some(format!("{activity}runs next at {}{last}{kept}", cron.format_local(cron.next(now)?)))
     }
 }
 
@@ -103,28 +131,22 @@ fn cron(schedule: &SnapshotSchedule) -> Option<Schedule> {
 }
 
 /// Returns the schedule's snapshots of its current workload.
-fn snapshots<'w>(
+pub(super) fn snapshots<'w>(
     world: &'w World,
     schedule: &'w SnapshotSchedule,
 ) -> impl Iterator<Item = &'w GroupSnapshot> {
-    let all = world.group_snapshots.in_namespace(namespace(&schedule.metadata)).map(|group| &**group);
+    let all = world.group_snapshots.of_workload(namespace(&schedule.metadata), schedule.workload());
     all.filter(|group| {
         label(&group.metadata, SCHEDULE_LABEL) == Some(name(&schedule.metadata))
-            && group.workload() == schedule.workload()
             && !is_terminating(&group.metadata)
     })
 }
 
-/// Plans the GroupSnapshot that is due, and returns its scheduled time.
-fn start_due_snapshot(
-    world: &World,
-    schedule: &SnapshotSchedule,
-    now: Timestamp,
-    plan: &mut Plan,
-) -> Option<Timestamp> {
+/// Returns the latest scheduled time that has had no run, and requeues the schedule for the next.
+fn due_time(schedule: &SnapshotSchedule, now: Timestamp, plan: &mut Plan) -> Option<Timestamp> {
     let cron = cron(schedule)?;
-    let meta = &schedule.metadata;
-    let last = schedule.status.last_schedule_time.as_ref().or(meta.creation_timestamp.as_ref())?.0;
+    let last =
+        schedule.status.last_schedule_time.as_ref().or(schedule.metadata.creation_timestamp.as_ref())?.0;
     let due = if last.duration_since(now) > MAX_CLOCK_STEP {
         Timestamp::from_second(now.as_second()).ok()
     } else {
@@ -133,135 +155,54 @@ fn start_due_snapshot(
     if let Some(next) = cron.next(due.unwrap_or(last)) {
         plan.requeue(next.duration_since(now));
     }
+    due
+}
+
+/// Starts the run that is due: with a comparison if the latest snapshot may still be current, or else with a new one.
+fn start_due_run(
+    world: &World,
+    schedule: &SnapshotSchedule,
+    now: Timestamp,
+    status: &mut SnapshotScheduleStatus,
+    plan: &mut Plan,
+) {
+    let meta = &schedule.metadata;
+    let due = due_time(schedule, now, plan);
     if !world.is_hidden("PersistentVolume")
         && let Err(message) = sources(world, namespace(meta), schedule.workload())
     {
         plan.wait(schedule, schedule, reasons::SOURCE_UNAVAILABLE, WaitCause::Reported { message });
-        return None;
+        return;
     }
-    let snapshot_name = format!("{}-{}", name(meta), due?.strftime("%Y%m%d-%H%M%S"));
-    if world.group_snapshots.get(namespace(meta), &snapshot_name).is_none() {
-        if snapshots(world, schedule).any(GroupSnapshot::has_work) {
-            return None;
-        }
-        plan.actions.push(Action::Create(json!({
-            "apiVersion": API_VERSION, "kind": "GroupSnapshot",
-            "metadata": {"name": snapshot_name, "namespace": namespace(meta), "labels": {SCHEDULE_LABEL: name(meta)}},
-            "spec": schedule.workload().to_spec(),
-        })));
+    let due = match status.comparison {
+        None => due,
+        Some(Comparison::Running) => None,
+        Some(Comparison::Changed) => due.or(status.last_schedule_time.as_ref().map(|time| time.0)),
+    };
+    let Some(due) = due else { return };
+    let snapshot_name = format!("{}-{}", name(meta), due.strftime("%Y%m%d-%H%M%S"));
+    if world.group_snapshots.get(namespace(meta), &snapshot_name).is_some() {
+        status.comparison = None;
+    } else if snapshots(world, schedule).any(GroupSnapshot::has_work) {
+        return;
+    } else if status.comparison.is_none() && candidate(world, schedule, now).is_some() {
+        status.comparison = Some(Comparison::Running);
+    } else {
+        plan.actions.push(create_snapshot(schedule, &snapshot_name));
+        status.comparison = None;
     }
-    due
+    status.last_schedule_time = Some(Time(due));
 }
 
-/// Returns the copies in a snapshot. One without a recorded version gets it from the `lineages` of later snapshots.
-fn copies(
-    world: &World,
-    group: &GroupSnapshot,
-    time: Timestamp,
-    lineages: &mut BTreeMap<String, Lineage>,
-) -> Vec<StoredVolume> {
-    let mut versions = versions(group);
-    let members =
-        world.snapshots.owned_by(&group.metadata).filter(|member| !is_terminating(&member.metadata));
-    let copies = members.filter_map(|member| {
-        let claim = member.spec.source.persistent_volume_claim_name.as_deref()?;
-        let claim = world.claims.get(namespace(&group.metadata), claim);
-        let volume = content_of(world, member)?.spec.source.volume_handle.clone()?;
-        let lineage = lineages.entry(volume.clone()).or_default();
-        let version = versions.remove(name(&member.metadata)).unwrap_or_else(|| lineage.as_of(time));
-        lineage.clone_from(&version.lineage);
-        Some(StoredVolume {
-            volume,
-            version,
-            is_ephemeral: claim.is_some_and(|claim| crate::restore::is_ephemeral_claim(claim)),
-            ..StoredVolume::default()
-        })
-    });
-    copies.collect()
-}
-
-/// Returns the complete snapshots that the retention policy does not keep, and whether each has irreplaceable data.
-fn expired<'w>(world: &'w World, schedule: &'w SnapshotSchedule) -> Vec<(&'w GroupSnapshot, bool)> {
-    let mut complete: Vec<_> =
-        snapshots(world, schedule).filter_map(|group| Some((group.taken_at()?, group))).collect();
-    complete.sort_by_key(|(time, _)| Reverse(*time));
-    let mut lineages = BTreeMap::new();
-    let (times, volumes): (Vec<_>, Vec<_>) =
-        complete.iter().map(|(time, group)| (*time, copies(world, group, *time, &mut lineages))).unzip();
-    let series: Vec<_> =
-        volumes.iter().map(Vec::as_slice).zip(schedule.spec.retention.keeps(&times)).collect();
-    let needed = irreplaceable(&series);
-    (0..series.len())
-        .filter(|index| !series[*index].1)
-        .map(|index| (complete[index].1, !needed[index].is_empty()))
-        .collect()
-}
-
-/// Deletes the expired snapshots, and all failed ones but the latest.
-fn expire(world: &World, schedule: &SnapshotSchedule, plan: &mut Plan) {
-    for (group, is_needed) in expired(world, schedule) {
-        if !is_needed {
-            do_plan_expiry(world, group, plan);
-        }
+fn create_snapshot(schedule: &SnapshotSchedule, snapshot_name: &str) -> Action {
+    let meta = &schedule.metadata;
+    let mut labels = json!({SCHEDULE_LABEL: name(meta)});
+    if let Some(value) = label(meta, crate::protection::LABEL) {
+        labels[crate::protection::LABEL] = value.into();
     }
-    for failed in snapshots(world, schedule).filter(|group| group.status.phase == Phase::Failed) {
-        if failed.is_superseded(world) {
-            plan.actions.push(delete(failed));
-        } else {
-            let message = "the latest snapshot failed".to_owned();
-            plan.wait(schedule, failed, reasons::FAILED, WaitCause::Reported { message });
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn last_snapshot_of_a_recreated_pvc_does_not_expire() {
-        check_expiry(["old", "old", "new", "new"], None, &["2", "0"]);
-    }
-
-    #[test]
-    fn last_snapshot_of_data_that_was_rolled_back_does_not_expire() {
-        check_expiry(["same"; 4], Some(0), &["1", "0"]);
-        check_expiry(["same"; 4], Some(2), &["2", "1", "0"]);
-    }
-
-    /// The last snapshot may follow a rollback to an earlier one.
-    fn check_expiry(volumes: [&str; 4], rolled_back_to: Option<u8>, expected: &[&str]) {
-        const SNAPSHOTS: &str = "snapshot.storage.k8s.io/v1";
-        let mut world = World::default();
-        for (index, volume) in volumes.into_iter().enumerate() {
-            let id = index.to_string();
-            let mut group = json!({"metadata": {"name": id, "namespace": "shop", "uid": id, "labels": {SCHEDULE_LABEL: "db"}},
-                "status": {"phase": "Completed", "snapshotTime": format!("2027-01-01T00:00:0{id}Z")}});
-            if let Some(from) = rolled_back_to.filter(|_| index == 3) {
-                let fork =
-                    json!({"from": format!("2027-01-01T00:00:0{from}Z"), "at": "2027-01-01T00:00:02.5Z"});
-                let versions =
-                    json!({"3-data": {"lineage": [fork], "time": group["status"]["snapshotTime"]}});
-                group["metadata"]["annotations"] = json!({"stead.dev/versions": versions.to_string()});
-            }
-            world.apply((API_VERSION, "GroupSnapshot"), group).unwrap();
-            let mut member = world.group_snapshots.get("shop", &id).unwrap().new_member("data", 1);
-            member["metadata"]["uid"] = json!(format!("member-{id}"));
-            let content = json!({"metadata": {"name": format!("snapcontent-member-{id}")},
-                "spec": {"driver": "stead.dev/local", "deletionPolicy": "Delete", "source": {"volumeHandle": volume},
-                    "volumeSnapshotRef": {"namespace": "shop", "name": member["metadata"]["name"]}}});
-            world.apply((SNAPSHOTS, "VolumeSnapshot"), member).unwrap();
-            world.apply((SNAPSHOTS, "VolumeSnapshotContent"), content).unwrap();
-        }
-        let schedule =
-            json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": {"retention": {"keepLast": 1}}});
-        let mut plan = Plan::default();
-        expire(&world, &serde_json::from_value(schedule).unwrap(), &mut plan);
-        assert_eq!(
-            plan.actions,
-            Vec::from_iter(
-                expected.iter().map(|id| delete(&**world.group_snapshots.get("shop", id).unwrap()))
-            )
-        );
-    }
+    Action::Create(json!({
+        "apiVersion": API_VERSION, "kind": "GroupSnapshot",
+        "metadata": {"name": snapshot_name, "namespace": namespace(meta), "labels": labels},
+        "spec": schedule.workload().to_spec(),
+    }))
 }

@@ -2,22 +2,22 @@
 //!
 //! **Invariant: the VolumeSnapshots in a status come from one freeze.** Each attempt creates new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::time::human_age;
 use jiff::Timestamp;
 use plan_core::cause::{BackupWait, StorageWait};
 use plan_core::identity::object_ref;
 use plan_core::objects::{
-    annotation, controller_ref, delete, guarded_patch, is_terminating, label, name, namespace,
+    annotation, controller_of, controller_ref, delete, guarded_patch, is_terminating, label, name, namespace,
 };
 use plan_core::snapshots::content_of;
 use plan_core::snapshots::group::owner;
 use plan_core::snapshots::types::VolumeSnapshot;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner;
-use plan_core::workload::WorkloadRef;
-use plan_core::{Action, Key, KindName, Object, Plan, Planner, World};
+use plan_core::workload::{Workload, WorkloadRef};
+use plan_core::{Action, Key, KindName, Object, Plan, Planner, World, update_hold};
 use serde_json::{Value, json};
 
 use super::{GroupSnapshot, SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION, SNAPSHOT_LABEL, reasons};
@@ -42,8 +42,39 @@ pub fn sources(
     let group = super::of_workload(world, namespace, workload).ok_or_else(|| {
         format!("{workload} does not exist in namespace {namespace}: create it, or correct the name")
     })?;
+    let sources = locate(world, namespace, &group.claims)?;
+    if sources.is_empty() {
+        return Err(format!("{workload} has no bound PVCs, so there is nothing to copy"));
+    }
+    Ok(sources)
+}
+
+/// Like [`sources`], for one snapshot. Before an update, it also has the PVCs that the new template no longer mounts,
+/// and none if the workload has only related databases.
+///
+/// # Errors
+///
+/// As for [`sources`].
+pub fn sources_of(world: &World, snapshot: &GroupSnapshot) -> Result<Vec<(String, String)>, String> {
+    let ns = namespace(&snapshot.metadata);
+    if snapshot.spec.before_update
+        && let Some(workload) = Workload::find(world, ns, snapshot.workload())
+    {
+        let found = locate(world, ns, &update_hold::claims_before_update(world, workload))?;
+        if !found.is_empty() || !update_hold::databases(world, workload).is_empty() {
+            return Ok(found);
+        }
+    }
+    sources(world, ns, snapshot.workload())
+}
+
+fn locate(
+    world: &World,
+    namespace: &str,
+    claims: &BTreeSet<String>,
+) -> Result<Vec<(String, String)>, String> {
     let mut sources = Vec::new();
-    for claim in group.claims.iter().filter_map(|claim| world.claims.get(namespace, claim)) {
+    for claim in claims.iter().filter_map(|claim| world.claims.get(namespace, claim)) {
         let claim_name = name(&claim.metadata);
         if crate::restore::held_by(claim).is_some() {
             return Err(format!("pvc/{claim_name} is being restored: wait until the restore has finished"));
@@ -61,21 +92,35 @@ pub fn sources(
         let node = plan_core::scheduling::filter_failures::node_of_volume(volume).unwrap_or_default();
         sources.push((provisioner::node_of(world, volume).unwrap_or(node).to_owned(), claim_name.to_owned()));
     }
-    if sources.is_empty() {
-        return Err(format!("{workload} has no bound PVCs, so there is nothing to copy"));
-    }
     Ok(sources)
+}
+
+/// Returns whether a running restore reads the snapshot.
+pub(crate) fn is_being_restored(world: &World, group: &GroupSnapshot) -> bool {
+    // The name of a snapshot on disk ends with the uid of its VolumeSnapshot.
+    let is_part = |copy: &str| {
+        let mut parts = world.snapshots.owned_by(&group.metadata);
+        parts.any(|part| copy.ends_with(plan_core::objects::uid(&part.metadata)))
+    };
+    world.restores.iter().any(|restore| {
+        restore.is_running()
+            && restore.source_namespace() == namespace(&group.metadata)
+            && (restore.group_snapshot() == group.metadata.name.as_deref()
+                || restore.spec.include.iter().any(|included| included == name(&group.metadata))
+                || restore.spec.copies.values().any(|copy| is_part(copy))
+                || restore
+                    .status
+                    .source
+                    .iter()
+                    .flat_map(|source| source.copies.values())
+                    .any(|copy| is_part(copy))
+                || restore.spec.snapshots.iter().any(|snapshot| group.status.snapshots.contains(snapshot)))
+    })
 }
 
 /// Deletes a snapshot and frees its space, unless a restore is using it.
 pub(crate) fn do_plan_expiry(world: &World, group: &GroupSnapshot, plan: &mut Plan) {
-    let is_in_use = world.restores.iter().any(|restore| {
-        restore.is_running()
-            && restore.source_namespace() == namespace(&group.metadata)
-            && (restore.spec.group_snapshot == group.metadata.name
-                || restore.spec.snapshots.iter().any(|snapshot| group.status.snapshots.contains(snapshot)))
-    });
-    if !is_in_use {
+    if !is_being_restored(world, group) {
         plan.actions
             .extend(world.snapshots.owned_by(&group.metadata).filter_map(|member| skip_trash(world, member)));
         plan.actions.push(delete(group));
@@ -197,13 +242,17 @@ impl GroupSnapshotExt for GroupSnapshot {
     }
 
     fn is_queued(&self, world: &World) -> bool {
-        let order = |group: &Self| (group.metadata.creation_timestamp.clone(), group.metadata.name.clone());
-        let all = world.group_snapshots.in_namespace(namespace(&self.metadata));
+        // Those of related databases have an owner, and must not make other updates time out.
+        let order = |Self { metadata, .. }: &Self| {
+            (controller_of(metadata).is_some(), metadata.creation_timestamp.clone(), metadata.name.clone())
+        };
+        let all = world.group_snapshots.unsettled();
+        let all = all.filter(|other| other.metadata.namespace == self.metadata.namespace);
         all.filter(|other| other.has_work() && order(other) < order(self)).count() >= MAX_CONCURRENT
     }
 
     fn is_superseded(&self, world: &World) -> bool {
-        let mut all = world.group_snapshots.in_namespace(namespace(&self.metadata));
+        let mut all = world.group_snapshots.of_workload(namespace(&self.metadata), self.workload());
         all.any(|other| other.spec == self.spec && other.status.completion_time > self.status.completion_time)
     }
 }

@@ -21,7 +21,7 @@ const LONG_ATTEMPT: Duration = Duration::from_secs(600);
 /// The time for which a backup waits for a prune.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// The limit that ends a backup which keeps crashing the leader.
-const MAX_ATTEMPTS: u32 = 30;
+pub(crate) const MAX_ATTEMPTS: u32 = 30;
 /// The number of interruptions after which a backup is stored as partial.
 const MAX_INTERRUPTIONS: u32 = 3;
 /// The time for which a backup waits for running restores. The PVCs that they still hold then make it partial.

@@ -6,12 +6,11 @@ use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
 use plan_core::identity::object_ref;
-use plan_core::objects::namespace;
 use plan_core::{EventType, Plan, World};
 
 use super::{Failure, HasStatus, Next, Operation, Reason, milliseconds};
 use crate::backup::Phase;
-use crate::group::snapshot::sources;
+use crate::group::snapshot::sources_of;
 use crate::group::{GroupSnapshot, GroupSnapshotExt, reasons};
 
 const BACKOFF: Backoff = Backoff::uncapped(Duration::from_millis(100));
@@ -30,8 +29,7 @@ impl Operation for GroupSnapshot {
         if self.is_queued(world) {
             return Next::Write(Plan::default());
         }
-        sources(world, namespace(&self.metadata), self.workload())
-            .map_or_else(|message| Next::Fail(Reason::Rejected, message), Next::Run)
+        sources_of(world, self).map_or_else(|message| Next::Fail(Reason::Rejected, message), Next::Run)
     }
 
     fn after_failure(&self, _world: &World, failure: &Failure, now: Timestamp) -> Plan {

@@ -117,6 +117,7 @@ has_status! {
     backup_repositories: backup::{BackupRepository, BackupRepositoryStatus};
     group_snapshots: group::{GroupSnapshot, GroupSnapshotStatus};
     restores: restore::{Restore, RestoreStatus};
+    snapshot_schedules: group::{SnapshotSchedule, SnapshotScheduleStatus};
     standby_copies: standby::{StandbyCopy, StandbyCopyStatus};
     volume_moves: volume_move::{VolumeMove, VolumeMoveStatus};
 }

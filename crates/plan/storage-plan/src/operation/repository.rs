@@ -1,4 +1,4 @@
-//! Checks a BackupRepository that is new, has changed, or failed to open.
+//! Checks a BackupRepository that is new, has changed, failed to open, or is due for its daily check.
 
 use jiff::{SignedDuration, Timestamp};
 use plan_core::{Plan, World};
@@ -9,7 +9,8 @@ use crate::backup::{BackupRepository, SYSTEM_NAMESPACE};
 /// The interval at which a repository that failed to open is tried again.
 const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(60);
 
-/// An attempt to open a repository with one version of its settings. Opening it records the result in its status.
+/// An attempt to open a repository with one version of its settings, and to find its backups. It records the result in
+/// the status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     generation: Option<i64>,
@@ -26,7 +27,9 @@ impl Operation for BackupRepository {
     type Step = Check;
 
     fn has_work(&self) -> bool {
-        self.status.observed_generation != self.metadata.generation || !self.status.reason.is_empty()
+        self.status.observed_generation != self.metadata.generation
+            || !self.status.reason.is_empty()
+            || self.status.check_requested
     }
 
     fn next_step(&self, world: &World, _now: Timestamp) -> Next<Check> {

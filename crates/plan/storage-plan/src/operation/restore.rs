@@ -49,7 +49,11 @@ impl Operation for Restore {
         if !may_retry {
             return finish(self, Some(message), now);
         }
-        failure.retry(&BACKOFF, self.update(|status| (status.message, status.retries) = (message, retries)))
+        let plan = self.update(|status| {
+            status.message = message;
+            status.retries = retries;
+        });
+        failure.retry(&BACKOFF, plan)
     }
 
     /// A rehearsal is unattended, so the waits of each phase are limited.
@@ -125,7 +129,7 @@ pub fn finish(restore: &Restore, error: Option<String>, now: Timestamp) -> Plan 
         status.duration_seconds = Some(seconds);
         // A template that could not be reverted must not start on the data of another revision.
         if error.is_some()
-            && restore.spec.group_snapshot.is_some()
+            && restore.group_snapshot().is_some()
             && status.replaced
             && !status.reverted.is_empty()
         {

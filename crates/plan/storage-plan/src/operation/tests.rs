@@ -222,9 +222,51 @@ fn competing_maintenance_runs_get_different_delays() {
 }
 
 #[test]
+fn prune_yields_only_to_a_users_restore_from_its_repository() {
+    let owner = json!({"apiVersion": API_VERSION, "kind": "BackupSchedule", "name": "s", "uid": "s", "controller": true});
+    let prune = json!({"prune": {}});
+    for (operation, change, yields) in [
+        (&prune, json!({}), true),
+        (&prune, json!({"spec": {"dryRun": true}}), true),
+        (&prune, json!({"spec": {"groupSnapshot": "g", "backup": "1234"}}), true),
+        (&prune, json!({"spec": {"groupSnapshot": "g"}}), false),
+        (&prune, json!({"spec": {"repository": "other"}}), false),
+        (&prune, json!({"metadata": {"ownerReferences": [owner]}}), false),
+        (&prune, phase("Testing"), false),
+        (&prune, phase("Failed"), false),
+        (&json!({"prune": {"dryRun": true}}), json!({}), false),
+        (&json!({"verify": {}}), json!({}), false),
+    ] {
+        let mut run = Run::<BackupMaintenance>::new(
+            json!({"spec": operation, "status": {"startTime": "2026-01-01T00:00:00Z"}}),
+        );
+        "repo".clone_into(&mut run.object.spec.repository);
+        let other = json!({"metadata": {"name": "other"}, "spec": {"url": "/other"}});
+        run.world.apply((API_VERSION, "BackupRepository"), other).unwrap();
+        let idle = run.world.clone();
+        let mut restore =
+            json!({"metadata": {"name": "r", "namespace": "shop"}, "spec": {"repository": "repo"}});
+        merge::apply(&mut restore, &change);
+        run.world.apply((API_VERSION, "Restore"), restore).unwrap();
+        assert_eq!(run.next() != Next::Run(()), yields, "{operation} {change}");
+        for (world, message) in [(run.world.clone(), maintenance::YIELDING), (idle, "")] {
+            run.world = world;
+            if let Next::Write(plan) = run.next() {
+                run.write(&plan);
+                assert_eq!(run.object.status.message, message);
+            }
+        }
+        assert_eq!(run.next(), Next::Run(()));
+    }
+}
+
+#[test]
 fn update_patches_only_the_changed_fields() {
     let run = Run::<Restore>::new(json!({"status": {"message": "old", "output": "kept"}}));
-    let plan = run.object.update(|status| (status.message, status.replaced) = (String::new(), true));
+    let plan = run.object.update(|status| {
+        status.message = String::new();
+        status.replaced = true;
+    });
     assert_eq!(plan.actions, [status_patch(&run.object, &json!({"message": null, "replaced": true}))]);
 }
 

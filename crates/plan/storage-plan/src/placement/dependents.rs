@@ -15,7 +15,7 @@ use plan_core::{Action, Key, Object, Plan, Planner, World};
 use serde_json::json;
 
 use super::kept::{self, Listings};
-use super::{GENERATION, Location, MOVED_AT, PROMOTION, USER, home};
+use super::{Location, USER, home, moved_annotations};
 
 /// The scheduling gate of a restored pod that no controller would replace if its volumes turned out to be elsewhere.
 pub const LOCATION_GATE: &str = "stead.dev/volume-location";
@@ -30,8 +30,7 @@ pub fn point_at(
     now: Timestamp,
 ) -> Action {
     let described = copy.volume(node);
-    let mut annotations =
-        json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null});
+    let mut annotations = moved_annotations(generation, now);
     for key in [BACKING, DISK, ENFORCE_SIZE] {
         annotations[key] = annotation(&described.metadata, key).into();
     }

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::protocol::Listed;
 use super::{Location, Newest};
-use crate::copies::Lineage;
+use crate::copies::{CopyName, Lineage, Origin};
 
 /// The PVC annotation with `NODE/NAME` of each copy, separated by commas.
 pub const ANNOTATION: &str = "stead.dev/kept-copies";
@@ -31,6 +31,13 @@ pub fn of(claim: &PersistentVolumeClaim) -> impl Iterator<Item = (&str, &str)> {
         .filter_map(|entry| entry.split_once('/'))
 }
 
+/// Returns whether a name is that of a copy that was set aside: `PV-superseded-N` or `PV-standby-N`.
+pub fn is_set_aside(name: &str) -> bool {
+    CopyName::parse(name).is_some_and(|copy| {
+        matches!(copy.origin, Origin::Superseded | Origin::KeptStandby) && copy.has_numeric_tag()
+    })
+}
+
 /// Describes a copy.
 pub fn message((node, copy): (&str, &str)) -> String {
     format!(
@@ -43,16 +50,14 @@ pub(super) fn do_plan(world: &World, listings: &Listings, plan: &mut Plan) {
     for claim in world.claims.iter().map(|claim| &**claim) {
         let Some(volume) = volume_of(world, claim) else { continue };
         let old = of(claim).collect::<BTreeSet<_>>();
-        let prefix = format!("{}-", name(&volume.metadata));
+        let volume_name = name(&volume.metadata);
+        let prefix = format!("{volume_name}-");
         let mut new = old.clone();
         new.retain(|(node, _)| !listings.contains_key(*node) && world.nodes.get("", node).is_some());
         for (node, listing) in listings {
-            let derived = listing
-                .range(prefix.clone()..)
-                .map_while(|(name, listed)| Some((name.strip_prefix(&prefix)?, listed)));
-            let kept = derived.filter(|(suffix, listed)| {
-                ["superseded", "standby"]
-                    .contains(&suffix.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-'))
+            let derived = listing.range(prefix.clone()..).take_while(|(name, _)| name.starts_with(&prefix));
+            let kept = derived.filter(|(name, listed)| {
+                CopyName::parse_for(volume_name, name).is_some_and(is_listed)
                     && listed.copy.has_volume
                     && world.volumes.get("", &listed.volume).is_none()
                     && !is_unused_backup(volume, listed.copy.lineage())
@@ -69,6 +74,12 @@ pub(super) fn do_plan(world: &World, listings: &Listings, plan: &mut Plan) {
             plan.record(&object_ref(claim), EventType::Warning, REASON, message(*added));
         }
     }
+}
+
+/// Returns whether a copy with this name may have writes that its volume lacks.
+fn is_listed(copy: CopyName<'_>) -> bool {
+    matches!(copy.origin, Origin::Superseded | Origin::KeptStandby | Origin::DiscardedStandby)
+        && copy.has_numeric_tag()
 }
 
 /// Returns whether a disaster recovery restored this data, and then found a newer copy.

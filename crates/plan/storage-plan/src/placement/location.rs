@@ -1,27 +1,36 @@
 //! The annotations in which a PV records where its writable copy is, and how certain that is.
+//!
+//! Only this module writes them: as a [`Transition`] that the checker has accepted, as [`moved_annotations`] after a
+//! checked [`super::Repair::PointAt`], or in a state that is being restored or reset.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::objects::annotation;
+use plan_core::storage::provisioner;
+use serde_json::{Value, json};
 
 use super::{Placement, Recovered};
+use crate::copies::Version;
 
 /// The PV annotation for [`Location::generation`].
-pub const GENERATION: &str = "stead.dev/volume-generation";
+const GENERATION: &str = "stead.dev/volume-generation";
 /// The PV annotation for [`Location::moved_at`].
-pub const MOVED_AT: &str = "stead.dev/moved-at";
+const MOVED_AT: &str = "stead.dev/moved-at";
 /// The PV annotation for [`Location::promotion`].
-pub const PROMOTION: &str = "stead.dev/promoting";
+const PROMOTION: &str = "stead.dev/promoting";
 /// The PV annotation for [`Location::recovered`].
-pub const RECOVERED: &str = "stead.dev/recovered";
+const RECOVERED: &str = "stead.dev/recovered";
 /// The PV annotation for [`Location::doubt`].
-pub const UNVERIFIED: &str = "stead.dev/unverified-location";
+const UNVERIFIED: &str = "stead.dev/unverified-location";
 
 /// A PV's record of its location. An annotation that cannot be parsed counts as absent, unless it blocks the volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Location {
     /// The [`Placement::generation`] of the copy that the PV points at: 0 if the volume has never moved.
     pub generation: u64,
+    /// Whether the annotation of the generation cannot be parsed. The PV may then point at any copy, like one from a
+    /// restored state, so it has generation 0 and is in doubt until the nodes' records have confirmed its location.
+    pub has_invalid_generation: bool,
     /// The time at which the PV was last pointed at another copy.
     pub moved_at: Option<Timestamp>,
     /// A promotion that has not completed.
@@ -58,8 +67,44 @@ pub enum Doubt {
     UseBackup,
 }
 
+/// A change of a [`Location`] that leaves the PV pointing at its node. [`super::check::write`] turns it into a write.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Transition {
+    /// End the doubt, so that pods can mount the volume.
+    Confirm,
+    /// Begin to compare the nodes' copies.
+    Compare(Recovered),
+    /// Record the result of the comparison, for the pod's other volumes.
+    RecordNewest(Recovered),
+    /// Begin this handoff to a replica, without the source's help.
+    Promote(Placement),
+    /// Remove a [`Promotion::Invalid`].
+    DropInvalidPromotion,
+}
+
+impl Transition {
+    pub(super) fn annotations(&self, location: &Location) -> Value {
+        match self {
+            // The invalid annotation would renew the doubt. The node's record supplies any generation above 0.
+            Self::Confirm if location.has_invalid_generation => json!({UNVERIFIED: null, GENERATION: null}),
+            Self::Confirm => json!({UNVERIFIED: null}),
+            Self::Compare(recovered) => {
+                json!({RECOVERED: json!(recovered).to_string(), UNVERIFIED: Doubt::Comparing.as_str()})
+            }
+            Self::RecordNewest(recovered) => json!({RECOVERED: json!(recovered).to_string()}),
+            Self::Promote(handoff) => json!({PROMOTION: handoff.to_string()}),
+            Self::DropInvalidPromotion => json!({PROMOTION: null}),
+        }
+    }
+}
+
 impl Doubt {
-    /// Returns the value of [`UNVERIFIED`].
+    /// Returns `KEY=VALUE` for `stead annotate`, with which an administrator answers a doubt.
+    pub fn assignment(self) -> String {
+        format!("{UNVERIFIED}={}", self.as_str())
+    }
+
+    /// Returns the value of the annotation.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Restored => "true",
@@ -71,7 +116,7 @@ impl Doubt {
         }
     }
 
-    /// Parses a value of [`UNVERIFIED`]. Any value blocks the volume.
+    /// Parses a value of the annotation. Any value blocks the volume.
     pub fn parse(text: &str) -> Self {
         let specific = [Self::Moved, Self::Reset, Self::Comparing, Self::UseNewest, Self::UseBackup];
         specific.into_iter().find(|doubt| doubt.as_str() == text).unwrap_or(Self::Restored)
@@ -82,12 +127,15 @@ impl Location {
     /// Reads the annotations.
     pub fn of(volume: &PersistentVolume) -> Self {
         let get = |key| annotation(&volume.metadata, key);
+        let generation = parse_generation(get(GENERATION));
+        let has_invalid_generation = generation.is_none();
         Self {
-            generation: get(GENERATION).and_then(|text| text.parse().ok()).unwrap_or(0),
+            generation: generation.unwrap_or(0),
+            has_invalid_generation,
             moved_at: get(MOVED_AT).and_then(|text| text.parse().ok()),
             promotion: get(PROMOTION)
                 .map(|text| Placement::parse(text).map_or(Promotion::Invalid, Promotion::To)),
-            doubt: get(UNVERIFIED).map(Doubt::parse),
+            doubt: get(UNVERIFIED).map(Doubt::parse).or(has_invalid_generation.then_some(Doubt::Restored)),
             recovered: get(RECOVERED).and_then(|text| serde_json::from_str(text).ok()),
         }
     }
@@ -99,11 +147,92 @@ impl Location {
 
     /// Returns the annotation that keeps pods from mounting the volume.
     pub fn blocking_annotation(&self) -> Option<&'static str> {
-        self.promotion.as_ref().map(|_| PROMOTION).or(self.doubt.map(|_| UNVERIFIED))
+        if self.promotion.is_some() {
+            Some(PROMOTION)
+        } else if self.has_invalid_generation {
+            Some(GENERATION)
+        } else {
+            self.doubt.map(|_| UNVERIFIED)
+        }
     }
 
     /// Returns whether the PV still waits for the choice between its backup and the nodes' copies.
     pub fn is_comparing(&self) -> bool {
         matches!(self.doubt, Some(Doubt::Comparing | Doubt::UseNewest | Doubt::UseBackup))
+    }
+}
+
+/// Parses the annotation of the generation, which a volume that has never moved lacks. Returns `None` if it is invalid.
+fn parse_generation(text: Option<&str>) -> Option<u64> {
+    text.map_or(Some(0), |text| text.parse().ok())
+}
+
+/// Returns the patch of the annotations of a PV that is pointed at the copy of a generation. It ends a promotion.
+pub fn moved_annotations(generation: u64, now: Timestamp) -> Value {
+    json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null})
+}
+
+/// Returns the annotations of a PV in a stored state, if stead has provisioned it.
+fn stored_annotations(volume: &mut Value) -> Option<&mut serde_json::Map<String, Value>> {
+    let annotations = volume.pointer_mut("/metadata/annotations")?.as_object_mut()?;
+    (annotations.get(provisioner::PROVISIONED_BY)? == provisioner::PROVISIONER).then_some(annotations)
+}
+
+/// Marks a PV from a snapshot of the state, if it is one that may have moved since. A promotion continues only if it is
+/// in progress in `current`, the PV before the restore, which is null if unknown.
+pub fn mark_unverified(volume: &mut Value, current: &Value) {
+    let Some(annotations) = stored_annotations(volume) else { return };
+    // A promotion in the snapshot may have completed since. Repeating it would return to the replica of that time,
+    // and lose the later writes.
+    let known = &current["metadata"]["annotations"];
+    annotations.remove(PROMOTION);
+    let promotion = known.get(PROMOTION);
+    annotations.extend(promotion.map(|handoff| (PROMOTION.to_owned(), handoff.clone())));
+    let has_moved = known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION));
+    // A second restore must not weaken the doubt: without `Moved` the newer owner is not trusted, and without
+    // `Comparing` a standby copy that is newer than the backup is passed over.
+    let doubt = match known[UNVERIFIED].as_str().map(Doubt::parse) {
+        _ if has_moved => Doubt::Moved,
+        Some(Doubt::Moved) => Doubt::Moved,
+        Some(Doubt::Comparing) if promotion.is_none() => Doubt::Comparing,
+        _ => Doubt::Restored,
+    };
+    annotations.insert(UNVERIFIED.to_owned(), doubt.as_str().into());
+}
+
+/// Marks a PV in a state that is being reset, unless it is in doubt already.
+pub fn mark_after_reset(volume: &mut Value) {
+    if let Some(annotations) = stored_annotations(volume) {
+        annotations.entry(UNVERIFIED).or_insert(Doubt::Reset.as_str().into());
+    }
+}
+
+/// Removes the promotion and the doubt from an object in a backup. They concerned disks that may no longer exist.
+pub(crate) fn clear_unsettled(object: &mut Value) {
+    if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(PROMOTION);
+        annotations.remove(UNVERIFIED);
+    }
+}
+
+/// Records a disaster recovery on a PV from the backup. If `compares`, no pod mounts it until the nodes have reported
+/// their copies. The generation is taken from the PV.
+pub(crate) fn mark_recovered(volume: &mut Value, mut recovered: Recovered, compares: bool) {
+    let annotations = &mut volume["metadata"]["annotations"];
+    let generation = annotations.get(GENERATION).and_then(Value::as_str);
+    // An invalid annotation stays on the PV, and keeps it in doubt.
+    recovered.generation = parse_generation(generation).unwrap_or(0);
+    annotations[RECOVERED] = json!(recovered).to_string().into();
+    if compares {
+        annotations[UNVERIFIED] = Doubt::Comparing.as_str().into();
+    }
+}
+
+/// Records that a recovered PV's backup could not be restored, so that any copy on a node counts as newer.
+pub fn mark_backup_unusable(volume: &mut Value) {
+    let text = volume["metadata"]["annotations"].get(RECOVERED).and_then(Value::as_str);
+    if let Some(Ok(recovered)) = text.map(serde_json::from_str::<Recovered>) {
+        let recovered = Recovered { backup: Version::default(), ..recovered };
+        volume["metadata"]["annotations"][RECOVERED] = json!(recovered).to_string().into();
     }
 }

@@ -4,7 +4,7 @@
 //! in a move or a promotion keeps a durable [`Placement`] for the volume, and a volume changes hands in this order:
 //!
 //! 1. The source records a *handoff* to the target, and no longer mounts its copy. For a source that is lost, the
-//!    handoff is recorded on the PV instead ([`PROMOTION`]).
+//!    handoff is recorded on the PV instead ([`Location::promotion`]).
 //! 2. The target activates its replica and records itself as the owner.
 //! 3. The PV is pointed at the target.
 //! 4. The old copy moves to the trash, or is kept under another name if the handoff did not include all of its data.
@@ -15,6 +15,7 @@
 
 pub mod check;
 mod dependents;
+mod found;
 pub mod kept;
 mod location;
 mod newest;
@@ -36,16 +37,18 @@ use plan_core::objects::name;
 use plan_core::scheduling::filter_failures::node_of_volume;
 use plan_core::storage::provisioner;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 pub use stead_api::volume_move::USER;
 
 use crate::copies::Lineage;
 pub use dependents::{LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, update_claim};
-pub use location::{Doubt, GENERATION, Location, MOVED_AT, PROMOTION, Promotion, RECOVERED, UNVERIFIED};
+pub use location::{
+    Doubt, Location, Promotion, Transition, mark_after_reset, mark_backup_unusable, mark_unverified,
+    moved_annotations,
+};
+pub(crate) use location::{clear_unsettled, mark_recovered};
 pub use newest::{History, passed_over, preserve_replica};
 pub use recovered::{Newest, Recovered};
-pub use repair::{Obstacle, Repair, commit_interrupted, next_repair, superseded_name};
-pub use reset::mark_after_reset;
+pub use repair::{Obstacle, Repair, commit_interrupted, next_repair};
 
 /// The phrase in a pod's FailedMount event if its node does not have the writable copy.
 pub const NOT_WRITABLE: &str = "is not writable on this node";
@@ -178,29 +181,6 @@ pub fn home<'w>(world: &'w World, volume: &'w PersistentVolume) -> &'w str {
     provisioner::node_of(world, volume).or_else(|| node_of_volume(volume)).unwrap_or_default()
 }
 
-/// Marks a PV from a snapshot of the state, if it is one that may have moved since. A promotion continues only if it is
-/// in progress in `current`, the PV before the restore, which is null if unknown.
-pub fn mark_unverified(volume: &mut Value, current: &Value) {
-    if let Some(annotations) = volume.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut)
-        && annotations.get(provisioner::PROVISIONED_BY).is_some_and(|name| name == provisioner::PROVISIONER)
-    {
-        annotations.remove(PROMOTION);
-        let promotion = current["metadata"]["annotations"].get(PROMOTION);
-        annotations.extend(promotion.map(|handoff| (PROMOTION.to_owned(), handoff.clone())));
-        let known = &current["metadata"]["annotations"];
-        let doubt = known[UNVERIFIED].as_str().map(Doubt::parse);
-        let has_moved =
-            known.get(GENERATION).is_some_and(|latest| Some(latest) != annotations.get(GENERATION));
-        let doubt = match doubt {
-            _ if has_moved => Doubt::Moved,
-            Some(Doubt::Moved) => Doubt::Moved,
-            Some(Doubt::Comparing) if promotion.is_none() => Doubt::Comparing,
-            _ => Doubt::Restored,
-        };
-        annotations.insert(UNVERIFIED.to_owned(), doubt.as_str().into());
-    }
-}
-
 /// The reason why a node must not mount the named volume.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages document the variants")]
@@ -215,6 +195,8 @@ pub enum MountError {
     Comparing(String),
     #[error("volume {0} {NOT_WRITABLE}: it may have moved before the state was reset or restored")]
     Unverified(String),
+    #[error("volume {0} {NOT_WRITABLE}: its PV has an invalid generation, so it may have moved")]
+    InvalidGeneration(String),
 }
 
 /// Checks that `node`, whose record is `placement`, has the writable copy of a volume whose PV selects that node.
@@ -229,6 +211,8 @@ pub fn check_mount(
 ) -> Result<(), MountError> {
     let name = name(&volume.metadata).to_owned();
     let location = Location::of(volume);
+    // The node's record comes first, because a restored PV can still select the former owner, and both nodes would
+    // then write. A write after a handoff would be missing from the target's copy.
     Err(match placement {
         Some(placement) if placement.node != node => {
             MountError::HandedOver { volume: name, node: placement.node.clone() }
@@ -236,6 +220,7 @@ pub fn check_mount(
         Some(placement) if placement.replica.is_some() => MountError::Moving(name),
         _ if location.promotion.is_some() => MountError::Promoting(name),
         _ if location.is_comparing() => MountError::Comparing(name),
+        _ if location.has_invalid_generation => MountError::InvalidGeneration(name),
         _ if location.is_unsettled() => MountError::Unverified(name),
         _ => return Ok(()),
     })

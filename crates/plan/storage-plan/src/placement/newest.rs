@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reverts::{SyncMarks, reverted_to};
 use super::{Copies, DiskStep, LocalCopy, Location, Placement, home};
-use crate::copies::{Lineage, StoredCopy, Version, compare, from_nanoseconds};
+use crate::copies::{CopyName, Lineage, Origin, StoredCopy, Version, compare, from_nanoseconds};
 
 /// The lineages of a node's copies of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,7 +56,8 @@ pub(super) fn is_redundant(
     lineage: Option<&Lineage>,
     time: Timestamp,
 ) -> bool {
-    // A PVC that a restored state shows as Pending gets an empty volume with the old one's name.
+    // A PVC that a restored state shows as Pending gets an empty volume with the old one's name. That volume has none
+    // of the writes from before its creation, so it must not cause the old copies to be removed.
     if !live.has_volume || volume.metadata.creation_timestamp.as_ref().is_some_and(|created| time < created.0)
     {
         return false;
@@ -67,6 +68,17 @@ pub(super) fn is_redundant(
     };
     let replaced = live.trash().filter(|entry| entry.is_replaced()).map(|entry| &entry.version.lineage);
     replaced.chain([own]).any(|kept| compare(&kept.head(), &version(lineage, kept, time)).covers())
+}
+
+/// Returns whether a node has all writes of a copy of a volume without a PV: in the volume itself, or in the trash
+/// because the user has deleted or replaced it.
+pub(super) fn is_covered(volume: &str, copies: &Copies, lineage: Option<&Lineage>, time: Timestamp) -> bool {
+    let covers = |kept: &Lineage| compare(&kept.head(), &version(lineage, kept, time)).covers();
+    copies.values().any(|copy| {
+        let mut given_up = copy.trash().filter(|entry| entry.name == volume || entry.is_replaced());
+        (copy.has_volume && copy.lineage().is_none_or(covers))
+            || given_up.any(|entry| covers(&entry.version.lineage))
+    })
 }
 
 /// Returns the steps that `node` must execute before its replica is overwritten or discarded: none if it is redundant.
@@ -80,8 +92,10 @@ pub fn preserve_replica(
     let home = home(world, volume);
     let copy = copies.get(node)?;
     let Some(time) = copy.replica_time() else { return Some(Vec::new()) };
+    // While the volume is unavailable, the replica may be the last copy.
     let live = copies.get(home).filter(|live| live.has_volume)?;
     let lineage = copy.history.as_ref().map(|history| &history.replica);
+    // A reverted or emptied volume keeps its lineage, so only the marks show that a sync would overwrite newer data.
     if is_redundant(volume, live, lineage, from_nanoseconds(time))
         && reverted_to(world, name(&volume.metadata), copies, node).is_none()
     {
@@ -90,33 +104,27 @@ pub fn preserve_replica(
     // The record keeps pods from the data while that has the volume's name.
     let current =
         Placement { generation: Location::of(volume).generation, node: home.to_owned(), replica: None };
-    let kept = DiskStep::SetAside(kept_name(name(&volume.metadata), time));
+    let kept = DiskStep::SetAside(CopyName::kept_standby(name(&volume.metadata), from_nanoseconds(time)));
     (!copy.has_volume).then(|| vec![DiskStep::Record(current), DiskStep::ActivateReplica(time), kept])
-}
-
-/// Returns the name under which a replica with this capture time is kept.
-pub(super) fn kept_name(volume: &str, time: i64) -> String {
-    format!("{volume}-standby-{}", from_nanoseconds(time).as_second())
 }
 
 /// Returns the step that keeps the source of a move in the trash for as long as `is_needed` holds for it.
 pub(super) fn hold_moved(copy: &LocalCopy, is_needed: impl Fn(&Version) -> bool) -> Option<DiskStep> {
     let held = &copy.history.as_ref()?.held;
-    copy.trash().filter(|entry| entry.name.starts_with(&format!("{}-moved-", entry.volume))).find_map(
-        |entry| {
-            let is_held = is_needed(&entry.version);
-            (is_held != held.contains(&entry.name))
-                .then(|| DiskStep::HoldTrashed(entry.name.clone(), is_held))
-        },
-    )
+    copy.trash().filter(|entry| entry.has_origin(Origin::Moved)).find_map(|entry| {
+        let is_held = is_needed(&entry.version);
+        (is_held != held.contains(&entry.name)).then(|| DiskStep::HoldTrashed(entry.name.clone(), is_held))
+    })
 }
 
 /// Returns the node and the time of a replica that a restore of the data from `time` would pass over, because the
 /// volume itself is lost.
 pub fn passed_over<'c>(copies: &'c Copies, home: &str, time: Timestamp) -> Option<(&'c str, Timestamp)> {
-    let others = copies.iter().filter(|_| copies.get(home).is_none_or(|live| !live.has_volume));
+    if copies.get(home).is_some_and(|live| live.has_volume) {
+        return None;
+    }
     let replicas =
-        others.filter_map(|(node, copy)| Some((&**node, copy.replica_version(&Lineage::default())?)));
+        copies.iter().filter_map(|(node, copy)| Some((&**node, copy.replica_version(&Lineage::default())?)));
     let newer = replicas.filter(|(_, replica)| !compare(&replica.lineage.as_of(time), replica).covers());
     newer.map(|(node, replica)| (node, replica.time)).max_by_key(|(_, time)| *time)
 }

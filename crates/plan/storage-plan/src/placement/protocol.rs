@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{DiskStep, LocalCopy};
+use super::LocalCopy;
+use super::check::CheckedSteps;
 
 /// The first message on a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -31,7 +32,7 @@ pub enum Command {
     /// Keep pods from mounting the volume until the session ends, and respond with the [`LocalCopy`] once none uses it.
     Lock,
     /// Execute the steps, and respond with the new [`LocalCopy`].
-    Execute(Vec<DiskStep>),
+    Execute(CheckedSteps),
     /// Expand the volume to this size if it is smaller, and respond with its `OrphanedVolume`.
     Describe {
         /// The capacity of the PV, which may have grown since the data was copied.

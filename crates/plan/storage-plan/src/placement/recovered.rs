@@ -5,15 +5,12 @@
 
 use apimachinery::time::format_seconds;
 use jiff::Timestamp;
-use plan_core::objects::{guarded_patch, name};
+use plan_core::objects::name;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::newest::version;
 use super::repair::Situation;
-use super::{
-    DiskStep, Doubt, LocalCopy, Location, Obstacle, PROMOTION, Placement, RECOVERED, Repair, UNVERIFIED,
-};
+use super::{DiskStep, Doubt, LocalCopy, Location, Obstacle, Placement, Repair, Transition};
 use crate::copies::{Lineage, Version, by_recency, from_nanoseconds};
 use crate::volume_move::Unit;
 
@@ -63,27 +60,34 @@ struct Candidate<'a> {
 impl Situation<'_> {
     /// Returns the next step for a PV that [`Location::is_comparing`].
     pub(super) fn recover(&self, recovered: &Recovered) -> Repair {
+        // The PV has been pointed at the chosen copy. A second comparison could disagree with the pod's other
+        // volumes, which have followed the first.
         if self.location.generation > recovered.generation {
-            return self.remove_annotation(UNVERIFIED);
+            return Repair::Locate(Transition::Confirm);
         }
         let choice = self.location.doubt;
-        let best = self.newest(recovered).filter(|_| choice != Some(Doubt::UseBackup));
+        let best = if choice == Some(Doubt::UseBackup) { None } else { self.newest(recovered) };
         let (newest, trashed) = best.map_or((Newest::InPlace, None), |best| (best.location, best.trashed));
+        // The choice is stored before it is executed, so that the pod's other volumes can compare theirs with it.
         if recovered.newest.as_ref() != Some(&newest) {
-            return self.annotate(
-                RECOVERED,
-                &json!(Recovered { newest: Some(newest), ..recovered.clone() }).to_string(),
-            );
+            let recovered = Recovered { newest: Some(newest), ..recovered.clone() };
+            return Repair::Locate(Transition::RecordNewest(recovered));
         }
-        if let Some(repair) = self.agree(&newest).filter(|_| choice == Some(Doubt::Comparing)) {
+        // A database whose tables and log are from different instants may be corrupt. Only the user's choice accepts
+        // that.
+        if choice == Some(Doubt::Comparing)
+            && let Some(repair) = self.agree(&newest)
+        {
             return repair;
         }
         let latest = self.copies.values().map(LocalCopy::generation).fold(recovered.generation, u64::max);
+        // The chosen copy outranks every known record. Otherwise a later repair would follow one of them back to an
+        // older copy.
         let next = latest.saturating_add(1).max(u64::try_from(recovered.at.as_second()).unwrap_or(0));
         let node = match &newest {
             Newest::Standby(node, time) => {
                 let handoff = Placement { generation: next, node: node.clone(), replica: Some(*time) };
-                return self.annotate(PROMOTION, &handoff.to_string());
+                return Repair::Locate(Transition::Promote(handoff));
             }
             Newest::Volume(node) => node,
             Newest::InPlace => self.home,
@@ -92,13 +96,13 @@ impl Situation<'_> {
         if let Some((node, entry)) = trashed {
             return Repair::Disk(node.to_owned(), vec![own, DiskStep::Undelete(entry.to_owned())]);
         }
-        let Some(copy) = self.copies.get(node) else { return self.remove_annotation(UNVERIFIED) };
+        let Some(copy) = self.copies.get(node) else { return Repair::Locate(Transition::Confirm) };
         let is_owner = match &copy.placement {
             Some(record) => record.is_owned_by(node) && record.generation == latest,
             None => latest == recovered.generation,
         };
         match copy.placement.clone() {
-            _ if is_owner && node == self.home => self.remove_annotation(UNVERIFIED),
+            _ if is_owner && node == self.home => Repair::Locate(Transition::Confirm),
             Some(record) if is_owner && latest > recovered.generation => Repair::PointAt(record),
             _ => Repair::Disk(node.to_owned(), vec![own]),
         }
@@ -119,9 +123,13 @@ impl Situation<'_> {
             if let Some((version, time)) = copy.replica_version(assumed).zip(copy.replica_time()) {
                 add(version, Newest::Standby(node.clone(), time), None);
             }
+            // A volume in the trash can be newer than the backup. Data that a restore has replaced is excluded,
+            // because the user has given it up.
             for entry in copy.trash().filter(|entry| !copy.has_volume && !entry.is_replaced()) {
                 add(entry.version.clone(), location.clone(), Some((&**node, &*entry.name)));
             }
+            // Restored data and the copies of former owners must not count as written until now, or they would
+            // outrank the newer ones. A source that has handed over ends at its last sync.
             let written_until = match &copy.placement {
                 _ if !copy.has_volume || recovered.restored_on.as_ref() == Some(node) => continue,
                 _ if generation < recovered.generation => continue,
@@ -154,6 +162,7 @@ impl Situation<'_> {
                 }
                 other => other.unwrap_or(Newest::InPlace),
             };
+            // A sync was interrupted between the commits of two volumes. Completing it gives both the same instant.
             if let Newest::Standby(node, time) = &other
                 && self.copies.get(node).and_then(|copy| copy.replica?.prepared) == Some(*time)
             {
@@ -164,10 +173,6 @@ impl Situation<'_> {
             }
         }
         obstacle.map(Repair::Wait)
-    }
-
-    fn annotate(&self, key: &str, value: &str) -> Repair {
-        Repair::Write(guarded_patch(self.volume, json!({"metadata": {"annotations": {key: value}}})))
     }
 }
 

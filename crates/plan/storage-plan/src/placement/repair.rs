@@ -6,18 +6,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::fencing::is_lost;
 use plan_core::nodes::{is_ready, is_silent};
-use plan_core::objects::{guarded_patch, name};
+use plan_core::objects::name;
 use plan_core::state_restore::unconfirmed_nodes;
 use plan_core::storage::provisioner::is_provisioned_by_stead;
 use plan_core::{Action, World};
-use serde_json::json;
 
-use super::newest::{hold_moved, is_redundant, kept_name, version};
+use super::newest::{hold_moved, is_covered, is_redundant};
 use super::{
-    Copies, DISPUTED, DiskStep, Doubt, LocalCopy, Location, Newest, PROMOTION, Placement, Promotion,
-    UNVERIFIED, home, preserve_replica,
+    Copies, DISPUTED, DiskStep, Doubt, LocalCopy, Location, Newest, Placement, Promotion, Transition, home,
+    preserve_replica,
 };
-use crate::copies::{Lineage, compare, from_nanoseconds};
+use crate::copies::{CopyName, Lineage, from_nanoseconds};
 use crate::{standby, volume_move};
 
 /// The next step towards one writable copy and no leftovers.
@@ -27,7 +26,9 @@ pub enum Repair {
     Disk(String, Vec<DiskStep>),
     /// Point the PV at this owner's copy ([`super::point_at`]).
     PointAt(Placement),
-    /// Execute this write.
+    /// Change the PV's record of its location.
+    Locate(Transition),
+    /// Execute this write to the volume's StandbyCopy.
     Write(Action),
     /// No copy can be made writable now.
     Wait(Obstacle),
@@ -64,9 +65,8 @@ impl fmt::Display for Obstacle {
             }
             Self::Disputed(node) => write!(
                 f,
-                "node {node} {DISPUTED}: if you trust it, set the PV's annotation {UNVERIFIED} to \
-                 {:?}",
-                Doubt::Moved.as_str()
+                "node {node} {DISPUTED}: if you trust it, give the PV the annotation {}",
+                Doubt::Moved.assignment()
             ),
             Self::Unsafe(violation) => {
                 write!(f, "stead has refused its own next step, which is a bug to report: {violation}")
@@ -103,11 +103,6 @@ pub(super) fn refuse_violation(world: &World, volume: &str, copies: &Copies, rep
     }
 }
 
-/// Returns the name under which the copy of a generation is kept after a promotion has replaced it.
-pub fn superseded_name(volume: &str, generation: u64) -> String {
-    format!("{volume}-superseded-{generation}")
-}
-
 /// Returns the replicas whose prepared changes must be applied because another replica of the same pod has applied
 /// those of the same instant.
 pub fn commit_interrupted<'c>(replicas: &[(&'c str, &LocalCopy)]) -> Vec<&'c str> {
@@ -120,21 +115,18 @@ pub fn commit_interrupted<'c>(replicas: &[(&'c str, &LocalCopy)]) -> Vec<&'c str
 /// The copies of a volume without a PV expire only if a node has the volume, or has deleted it. Otherwise they may be
 /// the last ones of a volume that is newer than the restored state.
 fn clean_up_orphan(volume: &str, copies: &Copies) -> Option<Repair> {
-    let is_needed = |lineage: Option<&Lineage>, time| {
-        let covers = |kept: &Lineage| compare(&kept.head(), &version(lineage, kept, time)).covers();
-        !copies.values().any(|copy| {
-            let mut given_up = copy.trash().filter(|entry| entry.name == volume || entry.is_replaced());
-            (copy.has_volume && copy.lineage().is_none_or(covers))
-                || given_up.any(|entry| covers(&entry.version.lineage))
-        })
-    };
+    let is_needed = |lineage: Option<&Lineage>, time| !is_covered(volume, copies, lineage, time);
     copies.iter().find_map(|(node, copy)| {
         let lineage = copy.history.as_ref().map(|history| &history.replica);
-        let steps = match copy.replica_time().filter(|_| !copy.has_volume) {
+        let lone_replica = if copy.has_volume { None } else { copy.replica_time() };
+        let steps = match lone_replica {
             Some(time) if is_needed(lineage, from_nanoseconds(time)) => {
-                vec![DiskStep::ActivateReplica(time), DiskStep::SetAside(kept_name(volume, time))]
+                let kept = CopyName::kept_standby(volume, from_nanoseconds(time));
+                vec![DiskStep::ActivateReplica(time), DiskStep::SetAside(kept)]
             }
-            Some(time) => vec![DiskStep::ActivateReplica(time), DiskStep::Trash(format!("{volume}-standby"))],
+            Some(time) => {
+                vec![DiskStep::ActivateReplica(time), DiskStep::Trash(CopyName::discarded_standby(volume))]
+            }
             None if copy.replica.is_some() => vec![DiskStep::DiscardReplica],
             None => vec![hold_moved(copy, |moved| is_needed(Some(&moved.lineage), moved.time))?],
         };
@@ -153,20 +145,32 @@ pub(super) struct Situation<'a> {
 
 impl Situation<'_> {
     fn next(&self) -> Option<Repair> {
+        // The order matters: each step assumes that none of the earlier ones applies. Nothing is decided while a
+        // report is missing, because that node's writes would be passed over.
         if let Some(node) = self.awaited_node() {
             return Some(Repair::Wait(Obstacle::NoResponse(node.to_owned())));
         }
         if let Some(promotion) = &self.location.promotion {
-            let Promotion::To(handoff) = promotion else { return Some(self.remove_annotation(PROMOTION)) };
+            let Promotion::To(handoff) = promotion else {
+                return Some(Repair::Locate(Transition::DropInvalidPromotion));
+            };
             // A promotion is never taken back, because the pod's other volumes may have completed theirs.
             return self.complete(handoff).or(Some(Repair::Wait(Obstacle::CopyLost(handoff.node.clone()))));
         }
-        if let Some(recovered) = self.location.recovered.as_ref().filter(|_| self.location.is_comparing()) {
+        // After a disaster recovery, the newest data may be a standby copy or in the trash. The records below name
+        // only the last owner, so following them could continue from the older backup.
+        if self.location.is_comparing()
+            && let Some(recovered) = &self.location.recovered
+        {
             return Some(self.recover(recovered));
         }
+        // The PV must point at the last owner before it is confirmed or anything is cleaned up. Otherwise pods would
+        // write to the older copy, and the newer one would count as a leftover.
         if let Some(placement) = self.newer_placement() {
             return Some(self.follow(placement));
         }
+        // This precedes the steps that wait for the PV's node. While that node is away, the source of a move may be
+        // the only copy, and would otherwise expire.
         if let Some(repair) = self.hold_trash() {
             return Some(repair);
         }
@@ -175,22 +179,37 @@ impl Situation<'_> {
         {
             return Some(repair);
         }
-        let Some(at_home) = self.copies.get(self.home) else { return self.later_owner() };
+        // Without a report from the PV's node, its disk may be gone. Any other copy may then be the last one, so none
+        // is removed.
+        let Some(at_home) = self.copies.get(self.home) else {
+            return self.later_owner().or_else(|| self.record_found_replica());
+        };
         if self.is_unverified() {
+            // A newer record here is one that `newer_placement` did not trust. Following it could hand the pods to
+            // any node that claims them, and ignoring it could lose that node's writes, so the user decides.
             return Some(match self.latest_after(at_home.generation().max(self.location.generation)) {
                 Some(claimed) => Repair::Wait(Obstacle::Disputed(claimed.node.clone())),
-                None => self.remove_annotation(UNVERIFIED),
+                None => Repair::Locate(Transition::Confirm),
             });
         }
-        // Other copies are given up only while the current one is known to exist.
-        let mut copies = self.copies.iter().filter(|_| at_home.has_volume);
-        copies.find_map(|(node, copy)| Some(Repair::Disk(node.clone(), self.clean_up(node, copy)?)))
+        // Other copies are given up only while the current one is known to exist. If its disk is unmounted or was
+        // replaced, a replica is all that remains.
+        if !at_home.has_volume {
+            return self.record_found_replica();
+        }
+        self.release_found_replica().or_else(|| {
+            self.copies
+                .iter()
+                .find_map(|(node, copy)| Some(Repair::Disk(node.clone(), self.clean_up(node, copy)?)))
+        })
     }
 
     /// Reports a node that has received the volume of a lost one, but was unreachable when the state was reset.
     fn later_owner(&self) -> Option<Repair> {
-        let claimed =
-            self.latest_after(self.location.generation).filter(|_| is_lost(self.world, self.home))?;
+        if !is_lost(self.world, self.home) {
+            return None;
+        }
+        let claimed = self.latest_after(self.location.generation)?;
         let copy = self.copies.get(&claimed.node)?;
         let is_owner =
             copy.has_volume && copy.placement.as_ref().is_some_and(|own| own.is_owned_by(&claimed.node));
@@ -200,6 +219,7 @@ impl Situation<'_> {
     /// The source of a move is the newest copy again if the target is lost.
     fn hold_trash(&self) -> Option<Repair> {
         let live = self.copies.get(self.home);
+        // A Ready node that has missed one request is no reason to change what expires.
         if live.is_none() && self.world.nodes.get("", self.home).is_some_and(|node| is_ready(node)) {
             return None;
         }
@@ -220,14 +240,19 @@ impl Situation<'_> {
     /// After a restore, any node may have the latest copy, or a pod that still writes to it. That also holds after a
     /// reset, but an unreachable node must not block a takeover.
     fn awaited_node(&self) -> Option<&str> {
+        if !self.is_unverified() {
+            return None;
+        }
         let is_reset = self.location.doubt == Some(Doubt::Reset);
         let nodes = plan_core::nodes::workload_nodes(self.world)
             .filter(|node| !is_reset || (is_ready(node) && !is_silent(node)))
             .map(|node| name(&node.metadata));
         let silent = nodes.filter(|node| !self.copies.contains_key(*node) && !is_lost(self.world, node));
         let has_chosen = matches!(self.location.doubt, Some(Doubt::UseBackup | Doubt::UseNewest));
+        // The user's choice gives up the other nodes' copies. It does not cover the PV's own node, on which pods
+        // would mount data that has not been compared.
         let silent = silent.filter(|node| !has_chosen || *node == self.home);
-        unconfirmed_nodes(self.world).chain(silent).next().filter(|_| self.is_unverified())
+        unconfirmed_nodes(self.world).chain(silent).next()
     }
 
     /// Returns a record that the PV does not reflect yet.
@@ -241,11 +266,12 @@ impl Situation<'_> {
         let has_moved = self.location.doubt == Some(Doubt::Moved);
         let trusts_others = self.is_unverified()
             && (has_moved || !has_data || standby::interval(self.world, self.volume).is_some());
-        self.latest_after(known).filter(|_| trusts_others).or_else(|| {
-            let own = at_home?.placement.as_ref()?;
-            (!own.is_owned_by(self.home) || (has_data && own.generation > self.location.generation))
-                .then_some(own)
-        })
+        if trusts_others && let Some(later) = self.latest_after(known) {
+            return Some(later);
+        }
+        let own = at_home?.placement.as_ref()?;
+        (!own.is_owned_by(self.home) || (has_data && own.generation > self.location.generation))
+            .then_some(own)
     }
 
     fn latest_after(&self, generation: u64) -> Option<&Placement> {
@@ -275,11 +301,13 @@ impl Situation<'_> {
                 .then(|| Repair::Wait(Obstacle::NoResponse(target.clone())));
         };
         let owned = Placement { replica: None, ..placement.clone() };
+        // A record without data, as on a replaced disk, must not make the PV point away from the remaining copy.
         if copy.placement.as_ref() == Some(&owned) {
             return copy.has_volume.then_some(Repair::PointAt(owned));
         }
         let has_accepted = copy.placement.as_ref() == Some(placement);
         let mut steps = Vec::new();
+        // Only the replica that the handoff names is activated. An earlier one lacks the source's last writes.
         match placement.replica.filter(|time| copy.replica_time() == Some(*time)) {
             Some(time) => {
                 // A volume beside the replica is the source of a move between two disks, or a leftover.
@@ -307,10 +335,13 @@ impl Situation<'_> {
     /// Returns a volume to the source of a handoff that cannot be completed. The PV has not pointed at the target, so
     /// the source lacks no writes. After a restore, only the target's own record can prove that.
     fn take_back(&self, handoff: &Placement) -> Repair {
-        if let Some(later) = self.latest_after(handoff.generation).filter(|_| self.is_unverified()) {
+        if self.is_unverified()
+            && let Some(later) = self.latest_after(handoff.generation)
+        {
             return self.follow(later);
         }
         let target = self.copies.get(&handoff.node);
+        // If the target has ever run the pod, returning to the source would lose the writes there.
         let was_unused =
             !self.is_unverified() || target.is_some_and(|copy| copy.generation() < handoff.generation);
         let is_source = |copy: &LocalCopy| copy.has_volume && copy.placement.as_ref() == Some(handoff);
@@ -329,6 +360,7 @@ impl Situation<'_> {
     fn clean_up(&self, node: &str, copy: &LocalCopy) -> Option<Vec<DiskStep>> {
         let current =
             Placement { generation: self.location.generation, node: self.home.to_owned(), replica: None };
+        // If the volume has never changed hands, nothing shows that another node's data of this name is outdated.
         let has_changed_hands =
             || current.generation > 0 || copy.placement.is_some() || self.location.recovered.is_some();
         if copy.has_volume && node != self.home && has_changed_hands() {
@@ -338,9 +370,25 @@ impl Situation<'_> {
             standby::node_of(self.world, self.volume) == Some(node)
                 || volume_move::is_target(self.world, name(&self.volume.metadata), node)
         };
-        copy.replica.filter(|_| !is_used())?;
+        // The replica of a standby copy or of a running move is not a leftover.
+        if copy.replica.is_none() || is_used() {
+            return None;
+        }
+        // A replica with writes that the volume lacks is set aside instead of discarded.
         let steps = preserve_replica(self.world, self.volume, self.copies, node)?;
-        Some(if steps.is_empty() { vec![DiskStep::DiscardReplica] } else { steps })
+        if !steps.is_empty() {
+            return Some(steps);
+        }
+        // The successor of a complete copy may never fit on its disk. Discarding this one first would then leave the
+        // volume without any copy on another node.
+        let is_last = node != self.home && copy.replica_time().is_some() && self.awaits_standby_copy();
+        (!is_last).then(|| vec![DiskStep::DiscardReplica])
+    }
+
+    /// Returns whether the volume must have a standby copy, and has no complete one yet.
+    fn awaits_standby_copy(&self) -> bool {
+        standby::interval(self.world, self.volume).is_some()
+            && standby::of_volume(self.world, self.volume).is_none_or(|copy| copy.sync_time().is_none())
     }
 
     /// A copy that was handed over has no data that its successor lacks. Any other may have, and is kept.
@@ -351,13 +399,9 @@ impl Situation<'_> {
             Some(Placement { generation, replica: Some(time), .. })
                 if *generation == latest && self.is_redundant(copy.lineage(), from_nanoseconds(*time)) =>
             {
-                DiskStep::Trash(format!("{volume}-moved-{generation}"))
+                DiskStep::Trash(CopyName::moved(volume, *generation))
             }
-            _ => DiskStep::SetAside(superseded_name(volume, copy.generation())),
+            _ => DiskStep::SetAside(CopyName::superseded(volume, copy.generation())),
         }
-    }
-
-    pub(super) fn remove_annotation(&self, key: &str) -> Repair {
-        Repair::Write(guarded_patch(self.volume, json!({"metadata": {"annotations": {key: null}}})))
     }
 }

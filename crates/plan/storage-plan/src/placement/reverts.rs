@@ -77,7 +77,8 @@ pub fn reverted_to(world: &World, volume: &str, copies: &Copies, node: &str) -> 
     let (live, _) = same_lineage(world, volume, copies, node)?;
     let (sent, is_emptied) = live.marks()?.sent.get(node).copied().unwrap_or_default();
     let current = Location::of(world.volumes.get("", volume)?).generation;
-    // A volume that changes hands leaves its marks behind.
+    // A volume that changes hands leaves its marks behind. A mark of an earlier generation would therefore make every
+    // move look like a reverted disk.
     let received = copies.get(node)?.marks()?.received.filter(|mark| mark.generation >= current)?;
     let claim = bound_claim(world, volume).and_then(|(ns, claim)| world.claims.get(&ns, &claim));
     if is_emptied && claim.is_none_or(|claim| kept::of(claim).count() < MAX_KEPT_WHEN_EMPTIED) {

@@ -6,26 +6,27 @@ use plan_core::objects::annotation;
 use plan_core::storage::BIND_COMPLETED;
 use plan_core::storage::adoption::OrphanedVolume;
 use plan_core::world::to_value;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::reverts::{SyncMark, SyncMarks};
 use super::*;
 use crate::copies::{Role, StoredCopy, from_nanoseconds};
 use crate::volume_move::tests::Cluster;
 
-const SECOND: i64 = 1_000_000_000;
-const VOLUMES: [&str; 2] = ["data-db-0", "wal-db-0"];
+const UNVERIFIED: &str = "stead.dev/unverified-location";
+pub(super) const SECOND: i64 = 1_000_000_000;
+pub(super) const VOLUMES: [&str; 2] = ["data-db-0", "wal-db-0"];
 
 fn at(second: i64) -> Timestamp {
     from_nanoseconds(second * SECOND)
 }
 
-fn recovered() -> Recovered {
+pub(super) fn recovered() -> Recovered {
     let backup = Lineage::default().as_of(at(100));
     Recovered { backup, at: at(300), restored_on: Some("a".to_owned()), ..Recovered::default() }
 }
 
-fn live(volume: Lineage) -> LocalCopy {
+pub(super) fn live(volume: Lineage) -> LocalCopy {
     LocalCopy {
         has_volume: true,
         history: Some(History { volume, ..History::default() }),
@@ -33,12 +34,12 @@ fn live(volume: Lineage) -> LocalCopy {
     }
 }
 
-fn standby(second: i64) -> LocalCopy {
+pub(super) fn standby(second: i64) -> LocalCopy {
     let replica = Some(Replica { committed: Some(second * SECOND), prepared: None });
     LocalCopy { replica, history: Some(History::default()), ..LocalCopy::default() }
 }
 
-fn with_trash(mut copy: LocalCopy, suffix: &str) -> LocalCopy {
+pub(super) fn with_trash(mut copy: LocalCopy, suffix: &str) -> LocalCopy {
     copy.history.get_or_insert_default().trash.push(StoredCopy {
         role: Role::Trash,
         name: format!("data-db-0{suffix}"),
@@ -46,6 +47,7 @@ fn with_trash(mut copy: LocalCopy, suffix: &str) -> LocalCopy {
         namespace: String::new(),
         claim: String::new(),
         version: Lineage::default().as_of(at(150)),
+        deleted_claim: None,
     });
     copy
 }
@@ -58,7 +60,7 @@ fn put(world: &mut World, mut object: Value) {
     world.apply(kind, object).unwrap();
 }
 
-fn world(choice: Option<&str>) -> World {
+pub(super) fn world(choice: Option<&str>) -> World {
     let mut world = World::default();
     for node in ["a", "b"] {
         let labels = json!({provisioner::HOSTNAME_LABEL: node});
@@ -80,7 +82,7 @@ fn world(choice: Option<&str>) -> World {
         let mut volume = to_value(&described.volume(world.nodes.get("", "a").unwrap()));
         volume["spec"]["claimRef"]["uid"] = name.into();
         volume["metadata"]["creationTimestamp"] = json!(at(10));
-        volume["metadata"]["annotations"][RECOVERED] = json!(recovered()).to_string().into();
+        mark_recovered(&mut volume, recovered(), false);
         choice.inspect(|choice| volume["metadata"]["annotations"][UNVERIFIED] = json!(choice));
         let mut claim = to_value(&described.claim());
         claim["metadata"]["annotations"][BIND_COMPLETED] = "yes".into();
@@ -98,15 +100,47 @@ fn check(mut world: World, on_a: Option<&LocalCopy>, on_b: [Option<&LocalCopy>; 
         nodes.filter_map(|(node, copy)| Some((node.to_owned(), copy?.clone()))).collect::<Copies>()
     });
     for (name, copies) in VOLUMES.iter().zip(&copies).cycle().take(8) {
-        if let Some(Repair::Write(Action::Patch { patch, .. })) = next_repair(&world, name, copies) {
-            let mut volume = to_value(&**world.volumes.get("", name).unwrap());
-            apimachinery::patch::merge::apply(&mut volume, &patch);
-            put(&mut world, volume);
+        let write = match next_repair(&world, name, copies) {
+            Some(Repair::Write(action)) => action,
+            Some(Repair::Locate(transition)) => {
+                check::write(&world, world.volumes.get("", name).unwrap(), copies, &transition).unwrap()
+            }
+            _ => continue,
+        };
+        match write {
+            Action::Create(object) => put(&mut world, object),
+            Action::Patch { target, patch } | Action::PatchStatus { target, patch } => {
+                let mut object = match &*target.kind {
+                    "StandbyCopy" => to_value(&**world.standby_copies.get("x", name).unwrap()),
+                    _ => to_value(&**world.volumes.get("", name).unwrap()),
+                };
+                apimachinery::patch::merge::apply(&mut object, &patch);
+                put(&mut world, object);
+            }
+            _ => {}
         }
     }
     let step =
         next_repair(&world, VOLUMES[0], &copies[0]).map_or("done".to_owned(), |step| format!("{step:?}"));
     assert!(step.contains(expected), "expected {expected} in {step}");
+}
+
+#[test]
+fn invalid_generation_blocks_the_volume_until_the_nodes_have_reported() {
+    let mut invalid = world(None);
+    let mut volume = to_value(&**invalid.volumes.get("", VOLUMES[0]).unwrap());
+    volume["metadata"]["annotations"]["stead.dev/volume-generation"] = "seven".into();
+    put(&mut invalid, volume);
+    let mount = check_mount(invalid.volumes.get("", VOLUMES[0]).unwrap(), "a", None);
+    assert_eq!(mount, Err(MountError::InvalidGeneration(VOLUMES[0].to_owned())));
+
+    let never_moved = live(Lineage::default());
+    let placement = Some(Placement { generation: 7, node: "a".to_owned(), replica: None });
+    let moved = LocalCopy { placement, ..never_moved.clone() };
+    let empty = LocalCopy::default();
+    check(invalid.clone(), Some(&never_moved), [None; 2], "NoResponse(\"b\")");
+    check(invalid.clone(), Some(&never_moved), [Some(&empty); 2], "done");
+    check(invalid, Some(&moved), [Some(&empty); 2], "PointAt(Placement { generation: 7");
 }
 
 #[test]
@@ -241,7 +275,11 @@ fn moves_spools_and_clock_steps_are_no_reverts() {
         json!({"metadata": {"annotations": {kept::ANNOTATION: "b/1,b/2,b/3"}}}),
     );
     assert!(!is_reverted(&cluster, &emptied) && is_reverted(&cluster, &unmarked));
-    cluster.put("PersistentVolume", "x", json!({"metadata": {"annotations": {GENERATION: "7"}}}));
+    cluster.put(
+        "PersistentVolume",
+        "x",
+        json!({"metadata": {"annotations": {"stead.dev/volume-generation": "7"}}}),
+    );
     assert!(!is_reverted(&cluster, &unmarked));
     let next = |replica: &LocalCopy| reverts::next_mark(&emptied["a"], ("b", replica), SyncMark::default());
     assert_eq!(next(&emptied["b"]).unwrap().time, 200 * SECOND + 1);

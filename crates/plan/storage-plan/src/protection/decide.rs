@@ -6,19 +6,20 @@ use apimachinery::annotations::REPLICATION;
 use apimachinery::replication::Replication;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
-use plan_core::World;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::nodes::workload_nodes;
 use plan_core::objects::{annotation, controller_of, label, name};
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner::is_provisioned_by_stead;
-use plan_core::workload::Workload;
+use plan_core::workload::{Workload, WorkloadRef};
+use plan_core::{World, related};
 
-use super::space::{Budget, Margin, Shortage, Usage};
-use super::{Desired, LABEL, protects, schedule_key, standby_interval};
-use crate::backup::{BackupSchedule, EXCLUDE_ANNOTATION, ProtectedWorkload};
-use crate::group::{self, Group};
+use super::groups::Protected;
+use super::space::{Budget, Margin, Shortage};
+use super::{Desired, Entry, LABEL, schedule_key, standby_interval};
+use crate::backup::{EXCLUDE_ANNOTATION, ProtectedWorkload};
 use crate::placement::home;
+use crate::restore::application::rehearsal::needs_operator;
 use crate::restore::{REHEARSAL_LABEL, adapt};
 use crate::standby;
 use crate::volume_move::Unit;
@@ -28,8 +29,6 @@ use crate::volume_move::Unit;
 enum Skip {
     #[error(transparent)]
     Space(#[from] Shortage),
-    #[error("{}", super::AWAITING_BACKUP)]
-    NoBackup,
     #[error("stead did not provision all of its volumes")]
     ExternalVolume,
     #[error("no other node is Ready and can store its volumes")]
@@ -38,13 +37,8 @@ enum Skip {
     HostAccess(&'static str),
 }
 
-/// A consistency group with at least one protected workload.
-struct Protected<'w> {
-    group: Group,
-    workloads: Vec<Workload<'w>>,
-    volumes: Vec<&'w PersistentVolume>,
-    schedules: Vec<&'w BackupSchedule>,
-}
+/// The limit of a custom resource without a StatefulSet or a Deployment.
+pub const OPERATOR_LIMIT: &str = "no rehearsals, standby copies or undo of updates, because only its operator can start and replace its pods";
 
 pub(super) fn is_excluded(claim: &PersistentVolumeClaim) -> bool {
     annotation(&claim.metadata, EXCLUDE_ANNOTATION) == Some("true")
@@ -66,70 +60,56 @@ pub fn has_own_replication(workload: Workload<'_>) -> bool {
     workload.replicas() != 1 && matches!(declared, Some(Replication::Full(..)))
 }
 
-pub(super) fn decide<'w>(world: &'w World, usage: &Usage, now: Timestamp) -> Desired<'w> {
+pub(super) fn decide<'w>(
+    world: &'w World,
+    groups: &[Protected<'w>],
+    budget: &mut Budget<'_>,
+    now: Timestamp,
+) -> Desired<'w> {
     let mut desired = Desired::default();
-    if world.backup_schedules.iter().all(|schedule| schedule.spec.protection.is_none()) {
-        return desired;
-    }
-    let mut budget = Budget::new(usage);
-    let groups = protected_groups(world, &mut budget);
-    for group in &groups {
-        for &workload in &group.workloads {
-            let mut entry = ProtectedWorkload {
-                namespace: workload.namespace().to_owned(),
-                workload: workload.reference().argument(),
-                ..ProtectedWorkload::default()
-            };
-            if workload_nodes(world).nth(1).is_some()
-                && !has_own_replication(workload)
-                && is_candidate(world, workload)
-            {
-                let result = group.add_standby(world, workload, &mut budget, &mut desired, now);
-                entry.standby = record(&mut entry, "standby copy", &result);
+    let mut entries: Vec<Vec<Entry>> = groups.iter().map(|group| group.entries(budget)).collect();
+    // Small groups come first, so that the space goes to as many as possible.
+    let mut by_size: Vec<_> = groups.iter().zip(&mut entries).collect();
+    by_size.sort_by_key(|(group, _)| group.bytes());
+    let has_second_node = workload_nodes(world).nth(1).is_some();
+    for (group, entries) in &mut by_size {
+        for (workload, Entry { status, .. }) in group.workloads.iter().zip(entries.iter_mut()) {
+            if has_second_node && !has_own_replication(*workload) && is_candidate(world, *workload) {
+                let result = group.add_standby(world, *workload, budget, &mut desired, now);
+                status.standby = record(status, "standby copy", &result);
             }
-            desired.entries.push((workload, entry));
         }
     }
-    let snapshots: Vec<_> =
-        groups.iter().map(|group| group.add_snapshots(world, &mut budget, &mut desired)).collect();
+    for (group, entries) in &mut by_size {
+        let result = group.add_snapshots(world, budget, &mut desired);
+        for Entry { status, .. } in entries.iter_mut() {
+            status.snapshots = record(status, "snapshots", &result);
+        }
+    }
     // Only one namespace is rehearsed at a time.
     let mut rehearsals = BTreeMap::new();
-    let mut entries = desired.entries.iter_mut().map(|(_, entry)| entry);
-    for (group, snapshots) in groups.iter().zip(snapshots) {
+    for (group, entries) in by_size.iter_mut().filter(|(group, _)| group.wants_rehearsal()) {
         let budget = rehearsals.entry(&group.group.namespace).or_insert_with(|| budget.clone());
-        let rehearsal = group.wants_rehearsal().then(|| group.add_rehearsal(world, budget));
-        for entry in entries.by_ref().take(group.workloads.len()) {
-            entry.snapshots = record(entry, "snapshots", &snapshots);
-            entry.rehearsal = rehearsal.as_ref().is_some_and(|result| record(entry, "rehearsal", result));
+        let result = group.add_rehearsal(world, budget);
+        let needed = group.workloads.iter().find_map(|one| related::used_resource(world, *one));
+        for Entry { status, .. } in entries.iter_mut() {
+            status.rehearsal = record(status, "rehearsal", &result);
+            if status.rehearsal
+                && let Some(resource) = needed
+            {
+                status.limits.push(format!("rehearsals only verify its data: {}", needs_operator(resource)));
+            }
         }
     }
+    desired.entries = entries.into_iter().flatten().collect();
     desired
 }
 
 /// Reports a skipped part, and returns whether the part was accepted.
 fn record(entry: &mut ProtectedWorkload, part: &str, result: &Result<(), Skip>) -> bool {
     entry.skipped.extend(result.as_ref().err().map(|skip| format!("no {part}: {skip}")));
+    entry.awaits_measurement |= matches!(result, Err(Skip::Space(Shortage::Unknown(_))));
     result.is_ok()
-}
-
-/// Returns the protected groups, and keeps room to restore any group.
-fn protected_groups<'w>(world: &'w World, budget: &mut Budget<'_>) -> Vec<Protected<'w>> {
-    let mut protected = Vec::new();
-    for group in world.namespaces.iter().flat_map(|namespace| group::groups(world, name(&namespace.metadata)))
-    {
-        let claims = group.claims.iter().filter_map(|claim| world.claims.get(&group.namespace, claim));
-        let volumes: Vec<_> = claims.filter_map(|claim| volume_of(world, claim)).collect();
-        budget.reserve_restore(world, &volumes);
-        let workloads: Vec<_> =
-            group.workloads().filter_map(|one| Workload::find(world, &group.namespace, one)).collect();
-        let schedules = world.backup_schedules.iter().map(|schedule| &**schedule);
-        let schedules: Vec<_> =
-            schedules.filter(|schedule| workloads.iter().any(|one| protects(schedule, *one))).collect();
-        if !schedules.is_empty() && workloads.iter().any(|one| is_candidate(world, *one)) {
-            protected.push(Protected { group, workloads, volumes, schedules });
-        }
-    }
-    protected
 }
 
 fn start_standby(volumes: &[&PersistentVolume], node: &str, budget: &mut Budget<'_>) -> Result<(), Skip> {
@@ -141,30 +121,36 @@ fn start_standby(volumes: &[&PersistentVolume], node: &str, budget: &mut Budget<
     })
 }
 
-/// An existing copy is given up only when it threatens the workloads of its node.
-fn keep_standby(
-    world: &World,
-    volumes: &[&PersistentVolume],
-    node: &str,
-    budget: &mut Budget<'_>,
-) -> Result<(), Skip> {
-    if volumes.iter().any(|volume| budget.is_exhausted(node, volume)) {
-        return Err(Shortage::NoRoom(node.to_owned()).into());
-    }
+/// A standby copy is never given up for space: it may be the only other copy, and its source may just have failed.
+/// Syncs that do not fit pause instead.
+fn keep_standby(world: &World, volumes: &[&PersistentVolume], budget: &mut Budget<'_>) {
     for volume in volumes {
-        if standby::of_volume(world, volume).is_none_or(|copy| copy.sync_time().is_none()) {
+        let is_complete = standby::of_volume(world, volume).is_some_and(|copy| copy.sync_time().is_some());
+        if !is_complete && let Some(node) = standby::node_of(world, volume) {
             budget.add(node, volume);
         }
     }
-    Ok(())
 }
 
 impl<'w> Protected<'w> {
+    /// Returns an entry without copies for each workload.
+    fn entries(&self, budget: &Budget<'_>) -> Vec<Entry> {
+        let short_disk = self.sizes.keys().copied().find(|disk| budget.is_short(*disk));
+        let entry = |workload: WorkloadRef<'_>| {
+            let status = ProtectedWorkload {
+                namespace: self.group.namespace.clone(),
+                workload: workload.argument(),
+                lacks_room_to_restore: self.shortage.is_some(),
+                limits: Vec::from_iter(self.workloads.is_empty().then(|| OPERATOR_LIMIT.to_owned())),
+                ..ProtectedWorkload::default()
+            };
+            Entry { status, short_disk }
+        };
+        self.group.subjects().into_iter().map(entry).collect()
+    }
+
     /// Checks the conditions for a copy that does not exist yet.
     fn may_start(&self) -> Result<(), Skip> {
-        if self.schedules.iter().all(|schedule| schedule.status.last_successful_time.is_none()) {
-            return Err(Skip::NoBackup);
-        }
         if self.volumes.iter().all(|volume| is_provisioned_by_stead(volume)) {
             Ok(())
         } else {
@@ -191,12 +177,14 @@ impl<'w> Protected<'w> {
             }
             let unit = Unit::of(world, workload.namespace(), name(&claim.metadata));
             let volumes: Vec<_> = unit.volumes.values().map(|(_, volume)| *volume).collect();
-            let node = standby::preferred_node(world, &unit, now);
-            let accepted = match volumes.iter().any(|volume| standby_interval(volume).is_some()) {
-                true => node.map_or(Ok(()), |node| keep_standby(world, &volumes, node, budget)),
-                false => {
-                    self.may_start().and_then(|()| start_standby(&volumes, node.ok_or(Skip::NoNode)?, budget))
-                }
+            let accepted = if volumes.iter().any(|volume| standby_interval(volume).is_some()) {
+                keep_standby(world, &volumes, budget);
+                Ok(())
+            } else {
+                self.may_start().and_then(|()| {
+                    let node = standby::preferred_node(world, &unit, now).ok_or(Skip::NoNode)?;
+                    start_standby(&volumes, node, budget)
+                })
             };
             if accepted.is_ok() {
                 desired.standby.extend(volumes.iter().map(|volume| name(&volume.metadata)));
@@ -216,30 +204,37 @@ impl<'w> Protected<'w> {
         if schedules.any(|own| label(&own.metadata, LABEL).is_none() && self.group.contains(own.workload())) {
             return Ok(());
         }
-        let key = schedule_key(self.workloads[0]);
-        let exists = world.snapshot_schedules.get(&key.namespace, &key.name).is_some();
-        if !exists {
+        let subject = self.group.subjects()[0];
+        let key = schedule_key(world, &self.group.namespace, subject);
+        let existing = world.snapshot_schedules.get(&key.namespace, &key.name);
+        // Without room for a restore, even the newest snapshot must stop growing with the data. A suspended schedule
+        // takes none, and its snapshots would expire without it.
+        if let Some(shortage) = &self.shortage
+            && existing.is_none_or(|schedule| !schedule.spec.suspend)
+        {
             self.may_start()?;
+            return Err(shortage.clone().into());
         }
-        let has_snapshot = |volume: &PersistentVolume| {
-            world
-                .snapshot_contents
-                .iter()
-                .any(|content| content.spec.source.volume_handle == volume.metadata.name)
-        };
-        let accepted = budget.try_with(|budget| {
-            self.volumes.iter().try_for_each(|volume| {
-                // Later snapshots share the blocks of the first.
-                if !has_snapshot(volume) {
+        // Later snapshots share the blocks of the first.
+        let add_first_snapshots = |budget: &mut Budget<'_>| {
+            for volume in &self.volumes {
+                if !world.snapshot_contents.has_volume(name(&volume.metadata)) {
                     budget.add(home(world, volume), volume);
                 }
-                budget.check(home(world, volume), volume, Margin::ToRestore)
-            })
-        });
-        if !(exists && matches!(accepted, Err(Shortage::Unknown(_)))) {
-            accepted?;
+            }
+        };
+        if existing.is_some() {
+            // Thinning makes the room that an existing schedule needs.
+            add_first_snapshots(budget);
+        } else {
+            self.may_start()?;
+            budget.try_with(|budget| {
+                add_first_snapshots(budget);
+                let mut volumes = self.volumes.iter();
+                volumes.try_for_each(|volume| budget.check(home(world, volume), volume, Margin::ToRestore))
+            })?;
         }
-        desired.schedules.insert(key, self.workloads[0].reference());
+        desired.schedules.insert(key, subject.to_spec());
         Ok(())
     }
 
@@ -247,10 +242,11 @@ impl<'w> Protected<'w> {
     fn wants_rehearsal(&self) -> bool {
         let mut protections = self.schedules.iter().filter_map(|schedule| schedule.spec.protection.as_ref());
         protections.all(|protection| protection.rehearse != Some(false))
+            && !self.workloads.is_empty()
             && self.workloads.iter().all(|one| one.replicas() > 0 && controller_of(one.metadata()).is_none())
     }
 
-    fn add_rehearsal(&self, world: &World, budget: &mut Budget<'_>) -> Result<(), Skip> {
+    fn add_rehearsal(&self, world: &'w World, budget: &mut Budget<'_>) -> Result<(), Skip> {
         if let Some(feature) = self.workloads.iter().find_map(|one| adapt::host_access(&one.to_value())) {
             return Err(Skip::HostAccess(feature));
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{LAST_APPLIED, LOWEST, NON_PREEMPTING, POD_PRIORITY};
+use apimachinery::annotations::{HIDE_SOCKETS, LAST_APPLIED, LOWEST, NON_PREEMPTING, POD_PRIORITY};
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
 use plan_core::objects::label;
@@ -87,11 +87,29 @@ pub(super) fn allows_preemption(world: &World, namespace: &str) -> bool {
 
 /// Keeps the pods of a copy from preempting others. A label on an existing namespace would also affect its other pods.
 pub fn without_preemption(world: &World, mut object: Value) -> Value {
-    let pointer = pod_spec_pointer(kind(&object)).filter(|_| allows_preemption(world, object.namespace()));
+    if !allows_preemption(world, object.namespace()) {
+        return object;
+    }
+    let pointer = pod_spec_pointer(kind(&object));
     if let Some(pod) = pointer.and_then(|spec| object.pointer_mut(spec.strip_suffix("/spec")?)) {
         pod["metadata"]["annotations"][POD_PRIORITY] = NON_PREEMPTING.into();
     }
     object
+}
+
+/// Has the nodes hide the sockets in the `hostPath` volumes of a copy, and returns a warning if it has any such volume.
+/// A read-only mount does not keep a process from connecting, for example to the original's database.
+pub fn hide_sockets(object: &mut Value) -> Option<String> {
+    let subject = id(object);
+    let pod = object.pointer_mut(pod_spec_pointer(kind(object))?.strip_suffix("/spec")?)?;
+    let volumes = pod["spec"]["volumes"].as_array()?;
+    let paths =
+        Vec::from_iter(volumes.iter().filter_map(|volume| volume["hostPath"]["path"].as_str())).join(", ");
+    if paths.is_empty() {
+        return None;
+    }
+    pod["metadata"]["annotations"][HIDE_SOCKETS] = "true".into();
+    Some(format!("the copy of {subject} cannot connect to the host's sockets in {paths}"))
 }
 
 /// Keeps a Service from receiving the original's external traffic.
@@ -192,7 +210,8 @@ pub fn namespace(world: &World, restore: &Restore, saved: &Value) -> Value {
         labels.retain(|key, _| key.starts_with("pod-security.kubernetes.io/"));
         labels.insert(POD_PRIORITY.to_owned(), NON_PREEMPTING.into());
     }
+    let annotations = if restore.is_copy() { None } else { saved.meta_map("annotations") };
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": restore.target_namespace(), "labels": labels,
-        "annotations": saved.meta_map("annotations").filter(|_| !restore.is_copy()),
+        "annotations": annotations,
         "managedFields": saved["metadata"]["managedFields"]}})
 }

@@ -39,14 +39,19 @@ pub fn plan(
     source: &Selected<'_>,
 ) -> Result<(Vec<RestoredVolume>, Vec<String>), Rejection> {
     let namespace = restore.target_namespace();
+    if plan_core::namespaces::is_namespace_terminating(world, &namespace) {
+        return Err(Rejection::NamespaceTerminating(namespace));
+    }
     check_concurrency(world, restore, source)?;
     if restore.is_copy() && !restore.spec.no_isolation {
         check_isolation(world, &namespace, source)?;
     }
-    for entry in restore.spec.only.iter().filter(|_| restore.spec.rehearsal.is_some()) {
-        let named = source.objects.iter().find(|o| parse_selection(entry) == Some((kind(o), o.name())));
-        if let Some(stopped) = named.filter(|workload| workload["spec"]["replicas"] == 0) {
-            return Err(Rejection::NoReplicas(id(stopped)));
+    if restore.spec.rehearsal.is_some() {
+        for entry in &restore.spec.only {
+            let named = source.objects.iter().find(|o| parse_selection(entry) == Some((kind(o), o.name())));
+            if let Some(stopped) = named.filter(|workload| workload["spec"]["replicas"] == 0) {
+                return Err(Rejection::NoReplicas(id(stopped)));
+            }
         }
     }
     let volumes = source.claims.iter().map(|claim| plan_volume(world, restore, claim, source));
@@ -80,6 +85,7 @@ pub fn find_undone<'w>(world: &'w World, undo: &Restore, named: &str) -> Result<
         return Err(Rejection::RestoreMissing(named.to_owned(), own.to_owned()));
     };
     let mut others = world.restores.in_namespace(own).filter(|other| other.metadata.uid != undo.metadata.uid);
+    // The first undo has consumed the replaced data, and the workload may have written to it since.
     if let Some(earlier) = others.find(|other| other.spec.undo == undo.spec.undo && other.status.replaced) {
         return Err(Rejection::AlreadyUndone(named.to_owned(), name(&earlier.metadata).to_owned()));
     }
@@ -118,7 +124,10 @@ pub fn is_in_use(world: &World, namespace: &str) -> bool {
 
 fn check_isolation(world: &World, namespace: &str, source: &Selected<'_>) -> Result<(), Rejection> {
     for workload in source.objects.iter().filter(|object| adapt::pod_spec_pointer(kind(object)).is_some()) {
-        if let Some(feature) = adapt::host_access(workload).filter(|_| kind(workload) != "CronJob") {
+        // Through the host, the copy could overwrite the data of the original.
+        if kind(workload) != "CronJob"
+            && let Some(feature) = adapt::host_access(workload)
+        {
             return Err(Rejection::HostAccess { workload: id(workload), feature });
         }
         if is_in_use(world, namespace) {
@@ -157,6 +166,8 @@ fn plan_volume(
         return Ok(empty);
     }
     let is_held = held_by(claim).is_some();
+    // A copy must not overwrite data that the target namespace already has. A held PVC is the incomplete result of an
+    // earlier attempt.
     if restore.is_copy() && !is_held {
         return Err(Rejection::ClaimExists { namespace, claim: empty.claim });
     }
@@ -168,6 +179,7 @@ fn plan_volume(
     if !is_provisioned_by_stead(volume) && !is_directory && !is_writable_csi {
         return Err(Rejection::NotReplaceable(empty.claim));
     }
+    // That node could neither stage the data nor confirm that its pods have stopped writing.
     if world.nodes.get("", node).is_some_and(|node| !plan_core::nodes::is_ready(node)) {
         return Err(Rejection::NodeNotReady { claim: empty.claim, node: node.to_owned() });
     }
@@ -187,9 +199,11 @@ pub fn creation_warnings(world: &World, original: &Value, object: &Value) -> Vec
     if kind(object) == "Service" {
         warnings.extend(addresses::warning(original, &addresses::without_unavailable(world, object)));
     }
-    if let Some(claim) =
-        selection::world_of([object]).claims.iter().find(|claim| !is_provisioned(world, claim))
-    {
+    // A PVC from a template has had no PV, and gets the default class if it names none.
+    let has_no_class =
+        original["spec"]["volumeName"].is_null() && original["spec"]["storageClassName"].is_null();
+    let created = selection::world_of([object]);
+    if let Some(claim) = created.claims.iter().find(|claim| !has_no_class && !is_provisioned(world, claim)) {
         warnings.push(format!(
             "pvc/{} is not bound to its old PV, and nothing provisions its StorageClass {:?}: restored data gets \
              the default class",

@@ -6,7 +6,7 @@ use apimachinery::meta::ObjectExt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use plan_core::World;
 use plan_core::objects::{annotation, is_terminating, name, uid};
-use plan_core::operator::{api_group, custom_controller};
+use plan_core::operator::{Kinds, ResourceRef, api_group, custom_controller};
 use plan_core::stateful_sets::ordinal_of_claim;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -19,22 +19,38 @@ use crate::backup::EXCLUDE_ANNOTATION;
 
 /// Returns the only custom resource that matches `KIND[.GROUP]/NAME`.
 pub(super) fn find<'o>(objects: &'o [Value], entry: &str) -> Option<&'o Value> {
-    let (wanted, name) = entry.split_once('/')?;
-    let (wanted, group) = wanted.split_once('.').unwrap_or((wanted, ""));
+    let (_, name) = entry.split_once('/')?;
     let mut matches = objects.iter().filter(|object| {
-        object.name() == name
-            && kind(object).eq_ignore_ascii_case(wanted)
-            && ["", api_group(api_version(object))].contains(&group)
-            && !is_built_in(object)
+        object.name() == name && reference(object).is_named_by(entry) && !is_built_in(object)
     });
-    matches.next().filter(|_| matches.next().is_none())
+    let first = matches.next()?;
+    matches.next().is_none().then_some(first)
 }
 
-/// Returns `root`, the objects that it owns directly or indirectly, and the Secrets that its spec names.
+/// Returns the custom resource that an object names with a label.
+pub(super) fn link<'o>(kinds: &Kinds<'o>, object: &'o Value) -> Option<ResourceRef<'o>> {
+    kinds.linked(|key| object.label(key))
+}
+
+/// Returns the reference to a custom resource.
+pub(super) fn reference(object: &Value) -> ResourceRef<'_> {
+    ResourceRef { group: api_group(api_version(object)), kind: kind(object), name: object.name() }
+}
+
+/// Returns `root`, the objects that it owns or that name it with a label, and the Secrets that its spec names. A part
+/// with data of its own stands for the whole resource.
 pub(super) fn members<'o>(objects: &'o [Value], root: &'o Value) -> Vec<&'o Value> {
+    let kinds = Kinds::of_objects(objects);
+    let whole = kinds.of_object(root).and_then(|_| find(objects, &link(&kinds, root)?.argument()));
+    let root = whole.unwrap_or(root);
     let mut found = Vec::new();
     let mut seen = BTreeSet::from([root.uid()]);
     let mut pending = vec![root];
+    pending.extend(
+        objects
+            .iter()
+            .filter(|other| link(&kinds, other) == Some(reference(root)) && seen.insert(other.uid())),
+    );
     while let Some(owner) = pending.pop() {
         found.push(owner);
         let is_owned = |object: &Value| object.owner_references().iter().any(|to| to["uid"] == owner.uid());

@@ -1,23 +1,27 @@
 //! Restores into the running cluster: from a backup, from snapshots, or from the trash.
 //!
 //! New data is staged beside a volume while its pods still run. The restore then *holds* the PVCs ([`HOLD`]), deletes
-//! their pods, has the nodes exchange the data, and releases the PVCs. Workloads are not scaled and PVCs are not
-//! recreated, so retention policies, autoscalers and GitOps tools cannot interfere. [`next_step`] decides, and the
-//! backup controller executes. **Invariant: no pod starts on a held PVC, and a PVC is released only with all of its old
-//! data or all of the new.**
+//! the pods that could write to them, has the nodes exchange the data, and releases the PVCs. Workloads are not scaled
+//! and PVCs are not recreated, so retention policies, autoscalers and GitOps tools cannot interfere. [`next_step`]
+//! decides, and the backup controller executes. **Invariant: no pod starts on a held PVC, and a PVC is released only
+//! with all of its old data or all of the new.**
 
 pub mod adapt;
+pub mod application;
 pub mod capacity;
 pub mod certificates;
 pub mod check;
 pub mod choice;
 pub mod custom;
+pub mod generated;
 pub mod migrate;
 #[cfg(test)]
 mod object_tests;
+pub mod operators;
 pub mod placement;
+pub mod production;
 pub mod quota;
-mod rehearsals;
+pub mod rehearsals;
 mod rejection;
 pub mod revert;
 pub mod revisions;
@@ -32,7 +36,7 @@ pub use plan_core::cause::RestoreWait;
 use plan_core::cause::WaitCause;
 pub use plan_core::holds::held_by;
 use plan_core::identity::object_ref;
-use plan_core::objects::{delete, is_terminating, namespace};
+use plan_core::objects::{controller_of, delete, is_terminating, namespace};
 use plan_core::{Key, KindName, Object, Plan, Planner, SuggestedFix, Waiting, World};
 pub use stead_api::restore::*;
 
@@ -40,7 +44,8 @@ use crate::backup;
 pub use rehearsals::RehearsalPlanner;
 pub use rejection::Rejection;
 pub use steps::{
-    Step, is_ephemeral_claim, next_step, release, release_claim, replace_waiting_pods, unmanaged_pod,
+    Step, is_ephemeral_claim, lasting_failure, next_step, release, release_claim, replace_waiting_pods,
+    unmanaged_pod,
 };
 
 /// The age at which a dry run is deleted.
@@ -123,13 +128,20 @@ impl Planner for RestorePlanner {
         Some(match restore.status.phase {
             _ if restore.spec.dry_run => "is a dry run".to_owned(),
             RestorePhase::Failed => format!("failed and has been repeated since: {}", restore.status.message),
-            _ => format!("completed in {} s", restore.status.duration_seconds?),
+            _ => {
+                let limits =
+                    restore.status.unproven.iter().map(|limit| format!("; it could not prove {limit}"));
+                format!("completed in {} s{}", restore.status.duration_seconds?, String::from_iter(limits))
+            }
         })
     }
 }
 
 /// Returns whether a later attempt at the same restore exists.
 fn is_superseded(restore: &Restore, world: &World) -> bool {
+    if restore.spec.rehearses_backup() && controller_of(&restore.metadata).is_some() {
+        return rehearsals::is_repeated(world, restore);
+    }
     world.restores.in_namespace(namespace(&restore.metadata)).any(|other| {
         other.metadata.creation_timestamp > restore.metadata.creation_timestamp
             && other.status.phase >= RestorePhase::Completed
@@ -138,8 +150,6 @@ fn is_superseded(restore: &Restore, world: &World) -> bool {
             && other.spec.rehearsal.is_some() == restore.spec.rehearsal.is_some()
             && other.spec.rehearses_backup() == restore.spec.rehearses_backup()
             && other.spec.to_namespace == restore.spec.to_namespace
-            // The workloads that a protection rehearses change over time.
-            && (other.spec.only == restore.spec.only
-                || (restore.metadata.owner_references.is_some() && other.metadata.owner_references == restore.metadata.owner_references))
+            && other.spec.only == restore.spec.only
     })
 }

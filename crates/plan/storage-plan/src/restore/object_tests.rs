@@ -166,8 +166,9 @@ fn a_newer_claim_of_a_custom_resource_is_kept_and_fails_only_a_restore_of_that_r
         warnings.map(|warnings| (source.claims.contains("data-db-1"), Vec::from_iter(warnings).join("\n")))
     };
     let problem = "pvc/data-db-1 of cluster/pg did not exist at the time of the backup";
+    let rejection = "pvc/data-db-1 of cluster/pg did not exist at the time of the copy";
     for newer in [claim("data-db-1"), owned_by_pg(claim("data-db-1"))] {
-        assert!(restore(&newer, "cluster/pg").unwrap_err().to_string().starts_with(problem));
+        assert!(restore(&newer, "cluster/pg").unwrap_err().to_string().starts_with(rejection));
         let (is_emptied, warnings) = restore(&newer, "").unwrap();
         assert!(!is_emptied && warnings.contains(problem), "{warnings}");
         assert_eq!(restore(&newer, "sts/db").unwrap(), (true, String::new()));

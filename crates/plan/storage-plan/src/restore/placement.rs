@@ -1,11 +1,12 @@
 //! Locates the volumes of a restore, and selects nodes for new ones.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, name, namespace};
 use plan_core::scheduling::affinity::{matches_node_affinity, untolerated};
 use plan_core::scheduling::filter_failures::node_of_claim;
 use plan_core::snapshots::{self, work};
-use plan_core::stateful_sets::{claim_names, ordinal_of_claim};
+use plan_core::stateful_sets::{claim_name, claim_names, claim_templates, ordinal_of_claim};
 use plan_core::storage::SELECTED_NODE;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::new_volume::NewVolume;
@@ -79,7 +80,9 @@ pub fn locate<'w>(
 ) -> Result<(&'w PersistentVolume, &'w str), Rejection> {
     let volume = world.claims.get(ns, claim).and_then(|claim| volume_of(world, claim));
     let volume = volume.ok_or_else(|| Rejection::NoVolume(claim.to_owned()))?;
-    if let Some(bound) = world.claims.get(ns, claim).filter(|_| csi::source(volume).is_some()) {
+    if csi::source(volume).is_some()
+        && let Some(bound) = world.claims.get(ns, claim)
+    {
         let node = restore_node(world, bound, volume)
             .map_err(|reason| Rejection::Csi { claim: claim.to_owned(), reason: reason.to_string() })?;
         return Ok((volume, node));
@@ -128,6 +131,25 @@ pub fn check_trash_node(world: &World, claim: &str, node: &str) -> Result<(), Re
     }
 }
 
+/// Returns the PVC that a StatefulSet among `sets` would create under this name.
+pub fn claim_from_template(sets: &World, ns: &str, claim: &str) -> Option<PersistentVolumeClaim> {
+    sets.stateful_sets.in_namespace(ns).find_map(|set| {
+        let ordinal = ordinal_of_claim(set, claim)?;
+        let template =
+            claim_templates(set).iter().find(|template| claim_name(set, template, ordinal) == claim)?;
+        let mut labels = template.metadata.labels.clone().unwrap_or_default();
+        labels.extend(set.spec.as_ref()?.selector.match_labels.clone().unwrap_or_default());
+        let metadata = ObjectMeta {
+            name: Some(claim.to_owned()),
+            namespace: Some(ns.to_owned()),
+            labels: Some(labels),
+            annotations: template.metadata.annotations.clone(),
+            ..ObjectMeta::default()
+        };
+        Some(PersistentVolumeClaim { metadata, spec: template.spec.clone(), status: None })
+    })
+}
+
 /// The data of a VolumeSnapshot.
 pub struct SnapshotSource {
     /// The PVC that it was taken of.
@@ -158,17 +180,18 @@ pub fn snapshot_source(
     let claim_name = snapshot.spec.source.persistent_volume_claim_name.clone();
     let claim_name = claim_name.ok_or_else(|| error(Rejection::SnapshotWithoutClaim))?;
     let claim = world.claims.get(&restore.target_namespace(), &claim_name);
-    let node = match claim.and_then(|claim| volume_of(world, claim)) {
-        Some(volume) => node_of(world, volume),
-        // The restore creates the PVC on the snapshot's node.
-        None if restore.spec.group_snapshot.is_some() => {
-            plan_core::objects::label(&content.metadata, snapshots::MANAGED_BY)
-        }
-        None if claim.is_none() => return Err(error(Rejection::SnapshotWithoutClaim)),
-        None => None,
-    };
-    let node = node.filter(|node| work::is_managed_by_node(world, content, node));
+    // The restore creates the missing PVCs of a group.
+    if claim.is_none() && restore.group_snapshot().is_none() {
+        return Err(error(Rejection::SnapshotWithoutClaim));
+    }
+    // A snapshot stays on its node if the volume moves, and is copied from there.
+    let home = claim.and_then(|claim| node_of(world, volume_of(world, claim)?));
+    let mut candidates = home.into_iter().chain(world.nodes.iter().map(|node| name(&node.metadata)));
+    let node = candidates.find(|node| work::is_managed_by_node(world, content, node));
     let node = node.ok_or_else(|| error(Rejection::SnapshotElsewhere))?.to_owned();
+    if home != Some(&node) && world.nodes.get("", &node).is_some_and(|node| !nodes::is_ready(node)) {
+        return Err(Rejection::SnapshotUnreachable { snapshot: snapshot_name.to_owned(), node });
+    }
     let size = content.status.as_ref().and_then(|status| status.restore_size).unwrap_or(0);
     let mode =
         content.spec.source_volume_mode.as_ref().or_else(|| claim?.spec.as_ref()?.volume_mode.as_ref());

@@ -12,10 +12,28 @@ pub enum Rejection {
     #[error("{0} owns no PVC in the backup: also select its data with --only sts/NAME or --only pvc/NAME")]
     OwnsNoClaim(String),
     #[error(
-        "pvc/{claim} of {owner} did not exist at the time of the backup and would be ahead of the others: \
+        "pvc/{claim} of {owner} did not exist at the time of the copy and would be ahead of the others: \
          remove that replica and its PVC, or delete {owner}, and restore again"
     )]
     NewerReplica { claim: String, owner: String },
+    #[error(
+        "{change} since the copy was made, so the operator could make a lagging member the primary: switch back to \
+         the former primary, or run `stead backup create -n {namespace}` and `stead delete {resource} -n {namespace}`; \
+         once the PVCs are gone, `stead restore` with --from returns a snapshot or a backup with its roles"
+    )]
+    OtherRoles { change: String, resource: String, namespace: String },
+    #[error(
+        "{resource} has another status.{field} than when the copy was made, so it would reject that data: run \
+         `stead backup create -n {namespace}` and `stead delete {resource} -n {namespace}`, and then `stead restore` \
+         with --from"
+    )]
+    OtherIdentity { resource: String, field: String, namespace: String },
+    #[error("a rehearsal cannot start {workload}: {reason}; try the change on a separate installation")]
+    CannotStart { workload: String, reason: String },
+    #[error(
+        "namespace {0} is being deleted: restore it once it is gone; `stead why ns/{0}` shows what remains"
+    )]
+    NamespaceTerminating(String),
     #[error("a Restore of another namespace is using the same PVCs: wait for it")]
     ConcurrentElsewhere,
     #[error("restore {0} is using the same PVCs: wait for it, or delete it")]
@@ -82,7 +100,8 @@ pub enum Rejection {
     #[error("stead cannot replace the data in the PV of pvc/{0}: use --to-namespace")]
     NotReplaceable(String),
     #[error(
-        "pvc/{claim} is on node {node}, which is not Ready: start the node, or scale the workload to 0, \
+        "pvc/{claim} is on node {node}, which is not Ready: start the node, or stop the workload (scale it to 0, or \
+         delete its custom resource), \
          delete the PVC and restore again"
     )]
     NodeNotReady { claim: String, node: String },
@@ -102,8 +121,12 @@ pub enum Rejection {
     SnapshotNotReady(String),
     #[error("volumesnapshot/{0} has no PVC to roll back: {CLONE}")]
     SnapshotWithoutClaim(String),
-    #[error("volumesnapshot/{0} is not on the node of its PVC: {CLONE}")]
+    #[error("volumesnapshot/{0} is on no node of this cluster: {CLONE}, or choose another copy")]
     SnapshotElsewhere(String),
+    #[error(
+        "volumesnapshot/{snapshot} is on node {node}, which is not Ready: start it, or choose another copy"
+    )]
+    SnapshotUnreachable { snapshot: String, node: String },
     #[error("restore/{0} does not exist in namespace {1}")]
     RestoreMissing(String, String),
     #[error("restore/{0} has already been undone by restore/{1}")]

@@ -67,7 +67,8 @@ impl Reverter {
                 source.objects.iter().any(|o| kind(o) == kind(owner) && owner["name"] == o.name())
             };
             // Other kinds keep their current pod template.
-            (matches!(kind(workload), "StatefulSet" | "Deployment") && restored.contains(&id(workload)))
+            (matches!(kind(workload), "StatefulSet" | "Deployment" | "CronJob")
+                && restored.contains(&id(workload)))
                 || mounted_claims(workload).any(|claim| source.claims.contains(claim))
                 || workload.owner_references().iter().any(is_restored)
         });
@@ -108,7 +109,9 @@ impl Reverter {
                 if !deletes_claims {
                     reverted["spec"]["replicas"] = saved["spec"]["replicas"].clone();
                 }
+                warnings.extend(scaling_warning(live, &reverted));
             }
+            "CronJob" => reverted["spec"]["jobTemplate"] = saved["spec"]["jobTemplate"].clone(),
             _ => {}
         }
         let fields = differences(&reverted, saved).join(", ");
@@ -165,6 +168,17 @@ impl Reverter {
             effects.map(|(keys, effect)| format!("{} {effect}: {}", id(saved), keys.join(", "))).collect();
         Outcome { reverted: (reverted != *live).then_some(reverted), warnings }
     }
+}
+
+fn scaling_warning(live: &Value, reverted: &Value) -> Option<String> {
+    let replicas = live["spec"]["replicas"].as_i64().filter(|replicas| *replicas > 0)?;
+    (reverted["spec"]["replicas"] == 0).then(|| {
+        let workload = id(live);
+        format!(
+            "{workload} returns to 0 replicas, as it had then: `stead scale {workload} --replicas={replicas} -n {}` starts it",
+            live.namespace()
+        )
+    })
 }
 
 /// Reverts the annotations that describe the configuration of a generated database, which is reverted too.

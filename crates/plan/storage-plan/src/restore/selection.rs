@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
 use plan_core::objects::{annotation, name};
+use plan_core::operator::{self, Kinds};
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::workload::{Workload, WorkloadRef};
 use registry::rbac::USER_ACCOUNT_PREFIX;
@@ -12,7 +13,7 @@ use registry::serving_cert::{self, CA_SECRET, SECRET_ANNOTATION};
 use serde_json::{Value, json};
 
 use super::adapt::{self, CLAIM, id, kind};
-use super::{Rejection, certificates, custom};
+use super::{Rejection, Restore, certificates, custom, generated};
 use crate::group;
 use crate::manifests::{accounts, dependencies};
 use crate::restore::{is_ephemeral_claim, parse_selection};
@@ -20,6 +21,8 @@ use crate::restore::{is_ephemeral_claim, parse_selection};
 /// Kinds that controllers derive from other objects, or that describe past operations.
 const DERIVED_KINDS: &[&str] =
     &["ControllerRevision", "Endpoints", "EndpointSlice", "Event", "Job", "Lease", "VolumeSnapshot"];
+/// The kind of the objects that [`plan_core::operator::definitions`] adds to those of a namespace.
+const DEFINITION: &str = "CustomResourceDefinition";
 /// The kinds that others depend on, in creation order. Workloads come last.
 const CREATION_ORDER: &[&str] = &[
     "ResourceQuota",
@@ -36,13 +39,19 @@ const CREATION_ORDER: &[&str] = &[
 
 /// Returns a world with the workloads and PVCs among `objects`.
 pub fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
+    world_with(objects, |kind| [CLAIM, DEFINITION].contains(&kind) || adapt::pod_spec_pointer(kind).is_some())
+}
+
+/// Returns a world with the objects whose kind is wanted.
+pub(super) fn world_with<'o>(
+    objects: impl IntoIterator<Item = &'o Value>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> World {
     let mut world = World::default();
     for object in objects {
         let known =
             World::KINDS.iter().find(|known| object["apiVersion"] == known.0 && kind(object) == known.1);
-        if let Some(known) =
-            known.filter(|known| known.1 == CLAIM || adapt::pod_spec_pointer(known.1).is_some())
-        {
+        if let Some(known) = known.filter(|known| is_wanted(known.1)) {
             // An object that this release cannot decode is in no group.
             world.apply(*known, object.clone()).ok();
         }
@@ -57,6 +66,7 @@ pub fn world_of<'o>(objects: impl IntoIterator<Item = &'o Value>) -> World {
 /// Fails if an entry of `only` matches no object.
 pub fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, Rejection> {
     let world = world_of(objects);
+    let kinds = Kinds::of_objects(objects);
     let find = |wanted: &str, name: &str| {
         objects.iter().find(|o| adapt::is_built_in(o) && kind(o) == wanted && o.name() == name)
     };
@@ -70,28 +80,68 @@ pub fn select(objects: &[Value], only: &[String]) -> Result<Vec<Value>, Rejectio
         for group in groups_of(&world, root, &roots) {
             roots.extend(group.workloads().filter_map(|workload| find(workload.kind(), workload.name())));
             roots.extend(group.claims.iter().filter_map(|claim| find(CLAIM, claim)));
+            let cron_jobs = group.cron_jobs(&world);
+            roots.extend(cron_jobs.iter().filter_map(|cron_job| find("CronJob", name(&cron_job.metadata))));
         }
         let mut members = roots.clone();
         for workload in roots.into_iter().filter(|root| adapt::pod_spec_pointer(kind(root)).is_some()) {
-            let of_pod = (kind(workload) == "Pod").then(|| json!({"spec": {"template": workload}}));
-            let workload = of_pod.as_ref().unwrap_or(workload);
+            let with_template = match kind(workload) {
+                "Pod" => Some(json!({"spec": {"template": workload}})),
+                "CronJob" => Some(workload["spec"]["jobTemplate"].clone()),
+                _ => None,
+            };
+            let workload = with_template.as_ref().unwrap_or(workload);
             members.extend(dependencies::dependencies(workload, objects));
             members.extend(mounted_claims(workload).filter_map(|claim| find(CLAIM, claim)));
         }
         // An operator recreates its pods, Services and roles.
-        members.retain(|member| built_in.is_some() || is_restorable(member));
+        members.retain(|member| built_in.is_some() || is_restorable(&kinds, member));
         wanted.extend(members.into_iter().chain([root]).map(id));
     }
     let is_selected = |object: &&Value| {
-        let claim = world.claims.get(object.namespace(), object.name()).filter(|_| kind(object) == CLAIM);
-        !claim.is_some_and(|claim| is_ephemeral_claim(claim))
-            && if only.is_empty() { is_restorable(object) } else { wanted.contains(&id(object)) }
+        let claim = world.claims.get(object.namespace(), object.name());
+        let is_ephemeral = kind(object) == CLAIM && claim.is_some_and(|claim| is_ephemeral_claim(claim));
+        !is_ephemeral
+            && if only.is_empty() { is_restorable(&kinds, object) } else { wanted.contains(&id(object)) }
     };
     let mut selected: Vec<Value> = objects.iter().filter(is_selected).cloned().collect();
-    selected.sort_by_key(|object| {
+    sort(&mut selected);
+    Ok(selected)
+}
+
+/// Returns the existing workloads that a restore in place names. Of a custom resource, that is only its name.
+pub fn existing_workloads(world: &World, restore: &Restore) -> Vec<Value> {
+    let ns = restore.source_namespace();
+    let find = |entry: &String| match WorkloadRef::parse(entry)? {
+        WorkloadRef::Custom(resource) if operator::exists(world, ns, resource) => {
+            let definition = operator::definition(world, resource.group, resource.kind)?;
+            Some(json!({"apiVersion": definition.served_version()?, "kind": definition.spec.names.kind,
+                "metadata": {"name": resource.name, "namespace": ns}}))
+        }
+        workload => Workload::find(world, ns, workload).map(Workload::to_value),
+    };
+    if restore.is_copy() { Vec::new() } else { restore.spec.only.iter().filter_map(find).collect() }
+}
+
+/// Adds the workloads whose PVCs a backup has without them, because they were deleted then and applied again later.
+pub fn add_missing_owners(objects: &mut Vec<Value>, workloads: &[Value]) {
+    for workload in workloads {
+        if objects.iter().any(|object| id(object) == id(workload)) {
+            continue;
+        }
+        objects.push(workload.clone());
+        let selected = select(objects, &[id(workload)]).unwrap_or_default();
+        if selected.iter().all(|object| kind(object) != CLAIM) {
+            objects.pop();
+        }
+    }
+}
+
+/// Puts objects into creation order.
+pub fn sort(objects: &mut [Value]) {
+    objects.sort_by_key(|object| {
         CREATION_ORDER.iter().position(|first| *first == kind(object)).unwrap_or(usize::MAX)
     });
-    Ok(selected)
 }
 
 /// Returns the consistency groups of a workload, or of the members of a custom resource.
@@ -146,11 +196,13 @@ pub fn newer_replicas<'w>(world: &'w World, namespace: &'w str, objects: &[Value
 
 /// Returns the objects of a backup that a user created, and might expect a restore of `restored` to bring back.
 pub fn omitted<'o>(saved: &'o [Value], restored: &[Value], only: &[String]) -> Vec<&'o Value> {
+    let kinds = Kinds::of_objects(saved);
     let workloads = || restored.iter().filter(|object| object["spec"]["template"].is_object());
     let has_no_selector = |name: &str| {
         restored.iter().any(|o| kind(o) == "Service" && o.name() == name && o["spec"]["selector"].is_null())
     };
     let is_expected = |object: &Value| match kind(object) {
+        DEFINITION => false,
         "Endpoints" => has_no_selector(object.name()),
         "EndpointSlice" => object.label("kubernetes.io/service-name").is_some_and(has_no_selector),
         "SnapshotSchedule" if object.label(crate::protection::LABEL).is_some() => false,
@@ -168,11 +220,11 @@ pub fn omitted<'o>(saved: &'o [Value], restored: &[Value], only: &[String]) -> V
         "Alert" | "Backup" | "BackupMaintenance" | "ConfigMap" | "Pod" | "Restore" | "StandbyCopy"
         | "VolumeMove" => false,
         "Secret" if accounts::of_token(object).is_none() => false,
-        _ => !is_restorable(object),
+        _ => !is_restorable(&kinds, object),
     };
     let ids: BTreeSet<String> = restored.iter().map(id).collect();
     let independent =
-        saved.iter().filter(|object| object.controller_uid().is_empty() && !object.is_terminating());
+        saved.iter().filter(|object| !has_controller(&kinds, object) && !object.is_terminating());
     independent.filter(|object| !ids.contains(&id(object)) && is_expected(object)).collect()
 }
 
@@ -188,18 +240,48 @@ pub fn unprotected_paths(world: &World, namespace: &str, restored: &[Value]) -> 
     restored.iter().filter_map(warning).collect()
 }
 
+/// Returns the objects of a backup that only the restore of the whole namespace would bring back.
+pub fn unselected<'o>(saved: &'o [Value], restored: &[Value]) -> Vec<&'o Value> {
+    let ids: BTreeSet<String> = restored.iter().map(id).collect();
+    let is_recreated = |object: &Value| {
+        dependencies::is_namespace_default(object)
+            || serving_cert::is_managed(object)
+            || generated::is_role_record(object, saved)
+            || is_owned_by_workload(object)
+    };
+    let kinds = Kinds::of_objects(saved);
+    let others = saved.iter().filter(|object| !ids.contains(&id(object)));
+    others.filter(|object| is_restorable(&kinds, object) && !is_recreated(object)).collect()
+}
+
+/// Returns whether stead maintains the object for a StatefulSet or a pod, or keeps it with a PVC.
+pub(super) fn is_owned_by_workload(object: &Value) -> bool {
+    let is_derived_from = |owner: &Value| match kind(object) {
+        "Secret" => matches!(kind(owner), "StatefulSet" | CLAIM),
+        _ => kind(owner) == "Pod",
+    };
+    object.owner_references().iter().any(is_derived_from)
+}
+
 pub(super) fn mounted_claims(workload: &Value) -> impl Iterator<Item = &str> {
     let volumes = workload["spec"]["template"]["spec"]["volumes"].as_array().into_iter().flatten();
     volumes.filter_map(|volume| volume["persistentVolumeClaim"]["claimName"].as_str())
 }
 
+/// Strimzi's owner references lack `controller: true`.
+fn has_controller(kinds: &Kinds<'_>, object: &Value) -> bool {
+    !object.controller_uid().is_empty()
+        || (custom::link(kinds, object).is_some() && !object.owner_references().is_empty())
+}
+
 /// Returns whether the restore of a whole namespace includes the object.
-fn is_restorable(object: &Value) -> bool {
+pub(super) fn is_restorable(kinds: &Kinds<'_>, object: &Value) -> bool {
     let is_derived = match kind(object) {
         _ if !adapt::is_built_in(object) => false,
         "Pod" => matches!(object["status"]["phase"].as_str(), Some("Succeeded" | "Failed")),
         // A recreated account has another uid, so the user's token would not work.
         "ServiceAccount" | "RoleBinding" => object.name().starts_with(USER_ACCOUNT_PREFIX),
+        DEFINITION => true,
         "ConfigMap" => object.name() == "kube-root-ca.crt",
         // A backup in a hook contains a pending revision, which would make Helm refuse every upgrade.
         "Secret" if adapt::is_helm_revision(object) => object["metadata"]["labels"]["status"]
@@ -212,6 +294,6 @@ fn is_restorable(object: &Value) -> bool {
         kind => DERIVED_KINDS.contains(&kind) || object["apiVersion"] == crate::backup::API_VERSION,
     };
     // An operator cannot recreate generated passwords or data.
-    let is_recreated = !object.controller_uid().is_empty() && !matches!(kind(object), "Secret" | CLAIM);
+    let is_recreated = has_controller(kinds, object) && !matches!(kind(object), "Secret" | CLAIM);
     !is_derived && !is_recreated && !object.is_terminating()
 }

@@ -1,6 +1,7 @@
 //! Chooses the next step of a restore.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use plan_core::holds::is_stopped_by;
 use plan_core::identity::object_ref;
 use plan_core::objects::{annotation, controller_of, delete, guarded_patch, is_terminating, name};
 use plan_core::pods::{address, container_statuses, is_terminal, node_name};
@@ -8,7 +9,7 @@ use plan_core::storage::SELECTED_NODE;
 use plan_core::storage::inventory::{pod_uses_claim, pods_using_claim};
 use plan_core::storage::matching::{is_bound, volume_of};
 use plan_core::workload::Workload;
-use plan_core::{Action, Key, ObjectRef, World};
+use plan_core::{Action, Key, ObjectRef, World, jobs};
 use serde_json::json;
 
 use super::{HOLD, Restore, RestorePhase, RestoreWait, held_by, placement};
@@ -61,6 +62,8 @@ pub fn next_step(world: &World, restore: &Restore) -> Step {
         }
         RestorePhase::Completed | RestorePhase::Failed => return Step::CleanUp,
     };
+    // Both checks are repeated before every step, so that no data is exchanged after a hold was removed or while a pod
+    // still writes.
     prepare_claims(world, restore, &namespace)
         .or_else(|| stop_pods(world, restore, &namespace))
         .unwrap_or(step)
@@ -76,11 +79,15 @@ fn prepare_claims(world: &World, restore: &Restore, namespace: &str) -> Option<S
             None if volume.created && phase == RestorePhase::Provisioning => {
                 return Some(Step::CreateClaim(volume.claim.clone()));
             }
+            // Restoring only the other PVCs would leave the group with data from different instants.
             _ => return Some(Step::Fail(format!("pvc/{} was deleted during the restore", volume.claim))),
         };
+        // A move would continue with its copy of the old data, and leave the restored data on the source.
         if let Some(moving) = crate::volume_move::holder(world, claim) {
             return Some(Step::Wait(object_ref(moving), RestoreWait::ClaimMoving));
         }
+        // A PVC without valid data is held at once, or a pod would initialize an empty database in it. The others are
+        // held only once the data is staged, so that a failure until then causes no downtime.
         if !holds(restore, claim) && (volume.incomplete || phase >= RestorePhase::Stopping) {
             return Some(hold(world, restore, claim));
         }
@@ -97,6 +104,7 @@ fn holds(restore: &Restore, claim: &PersistentVolumeClaim) -> bool {
 
 fn hold(world: &World, restore: &Restore, claim: &PersistentVolumeClaim) -> Step {
     let holder = held_by(claim).and_then(|key| world.restores.get(&key.namespace, &key.name));
+    // Two restores could each exchange some of the volumes, and mix their instants.
     if let Some(other) = holder.filter(|other| other.is_running()) {
         let claim = name(&claim.metadata);
         let other = name(&other.metadata);
@@ -119,6 +127,7 @@ fn stop_pods(world: &World, restore: &Restore, namespace: &str) -> Option<Step> 
         return None;
     }
     let mut volumes = restore.status.volumes.iter();
+    // Nothing would recreate such a pod. Once the exchange has begun, failing would leave the group half restored.
     if restore.status.phase == RestorePhase::Stopping
         && let Some(message) = volumes.find_map(|volume| unmanaged_pod(world, namespace, &volume.claim))
     {
@@ -148,7 +157,10 @@ fn may_be_running(pod: &Pod, restore: &Restore) -> bool {
 
 fn pods<'w>(world: &'w World, restore: &'w Restore, namespace: &'w str) -> impl Iterator<Item = &'w Pod> {
     let pods = world.pods.in_namespace(namespace).map(|pod| &**pod).filter(|pod| !is_terminal(pod));
-    pods.filter(|pod| restore.status.volumes.iter().any(|volume| pod_uses_claim(pod, &volume.claim)))
+    pods.filter(|pod| {
+        restore.status.volumes.iter().any(|volume| pod_uses_claim(pod, &volume.claim))
+            || is_stopped_by(world, pod, restore)
+    })
 }
 
 /// Returns an error message if a pod that uses the PVC would not be recreated.
@@ -166,11 +178,19 @@ pub fn is_ephemeral_claim(claim: &PersistentVolumeClaim) -> bool {
     controller_of(&claim.metadata).is_some_and(|owner| owner.kind == "Pod")
 }
 
-/// Deletes the pods that are waiting for held PVCs, because they may predate a reverted template.
+/// Deletes the pods that are waiting for the restore, because they may predate a reverted template. The same holds for
+/// the unfinished Jobs of a reverted CronJob, which would create such pods again.
 pub fn replace_waiting_pods(world: &World, restore: &Restore) -> Vec<Action> {
     let namespace = restore.target_namespace();
+    let mut actions = Vec::new();
+    let cron_jobs = restore.status.reverted.iter().filter_map(|object| object.strip_prefix("cronjob/"));
+    for cron_job in cron_jobs.filter_map(|cron_job| world.cron_jobs.get(&namespace, cron_job)) {
+        let unfinished = world.jobs.owned_by(&cron_job.metadata).filter(|job| jobs::finished(job).is_none());
+        actions.extend(unfinished.map(|job| delete(&**job)));
+    }
     let waiting = pods(world, restore, &namespace).filter(|pod| address(pod).is_none());
-    waiting.filter(|pod| controller_of(&pod.metadata).is_some()).map(delete).collect()
+    actions.extend(waiting.filter(|pod| controller_of(&pod.metadata).is_some()).map(delete));
+    actions
 }
 
 /// Releases the PVCs whose data is complete.
@@ -191,14 +211,18 @@ pub fn release_claim(claim: &PersistentVolumeClaim) -> Action {
 
 /// Ends the rehearsal of an update early, because a user is waiting for its result.
 fn failed_container(world: &World, namespace: &str) -> Option<Step> {
-    let statuses = world.pods.in_namespace(namespace).flat_map(|pod| container_statuses(pod));
-    statuses.filter(|status| !status.ready).find_map(|status| {
+    world.pods.in_namespace(namespace).find_map(|pod| lasting_failure(pod, FATAL_RESTARTS)).map(Step::Fail)
+}
+
+/// Describes a container that cannot get its image, or that keeps crashing after so many restarts.
+pub fn lasting_failure(pod: &Pod, restarts: i32) -> Option<String> {
+    container_statuses(pod).filter(|status| !status.ready).find_map(|status| {
         let problem = match status.state.as_ref()?.waiting.as_ref()?.reason.as_deref()? {
             "ImagePullBackOff" | "ErrImageNeverPull" | "InvalidImageName" => "cannot get its image",
-            "CrashLoopBackOff" if status.restart_count >= FATAL_RESTARTS => "keeps crashing",
+            "CrashLoopBackOff" if status.restart_count >= restarts => "keeps crashing",
             _ => return None,
         };
-        Some(Step::Fail(format!("container {} {problem}", status.name)))
+        Some(format!("container {} {problem}", status.name))
     })
 }
 

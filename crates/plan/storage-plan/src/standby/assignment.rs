@@ -14,7 +14,9 @@ use plan_core::storage::parameters::Parameters;
 use plan_core::{Action, Plan, World};
 use serde_json::json;
 
-use super::{Relocation, RelocationPhase, StandbyCopy, interval, is_relocated, next_node_of, of_volume};
+use super::{
+    Relocation, RelocationPhase, StandbyCopy, interval, is_found, is_relocated, next_node_of, of_volume,
+};
 use crate::backup;
 use crate::placement::{Location, home};
 use crate::volume_move::{Obstacle, Selection, Unit, holder, moves_of};
@@ -28,20 +30,28 @@ pub(super) fn do_plan_copies(world: &World, ns: &str, now: Timestamp, plan: &mut
         let claim = world.claims.get(ns, name(&copy.metadata));
         let volume = world.volumes.get("", &copy.spec.volume_name);
         let is_wanted = claim.is_some_and(|claim| volume_name(claim) == Some(&copy.spec.volume_name))
-            && volume.is_some_and(|volume| interval(world, volume).is_some());
+            && volume
+                .is_some_and(|volume| interval(world, volume).is_some() || may_be_last(world, copy, volume));
         if !is_wanted {
             plan.actions.push(delete(&**copy));
         }
     }
     let mut planned = BTreeSet::new();
-    for claim in world.claims.in_namespace(ns).filter(|_| !is_namespace_terminating(world, ns)) {
-        let needs_copy = volume_of(world, claim).is_some_and(|volume| interval(world, volume).is_some());
-        if needs_copy && !planned.contains(name(&claim.metadata)) {
-            let unit = Unit::of(world, ns, name(&claim.metadata));
-            planned.extend(unit.volumes.keys().copied());
-            do_plan_unit(world, ns, &unit, now, plan);
+    if !is_namespace_terminating(world, ns) {
+        for claim in world.claims.in_namespace(ns) {
+            let needs_copy = volume_of(world, claim).is_some_and(|volume| interval(world, volume).is_some());
+            if needs_copy && !planned.contains(name(&claim.metadata)) {
+                let unit = Unit::of(world, ns, name(&claim.metadata));
+                planned.extend(unit.volumes.keys().copied());
+                do_plan_unit(world, ns, &unit, now, plan);
+            }
         }
     }
+}
+
+/// Returns whether a copy may be all that is left of its volume. A node that has just died is still Ready.
+fn may_be_last(world: &World, copy: &StandbyCopy, volume: &PersistentVolume) -> bool {
+    is_found(copy) || (copy.sync_time().is_some() && !is_available(world, volume))
 }
 
 /// Returns whether a volume's node and disk work, so that its standby copy is not the only one.
@@ -62,7 +72,8 @@ fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, now: Timestamp, plan: 
     let is_stable = unit
         .volumes
         .values()
-        .all(|(claim, volume)| is_available(world, volume) && holder(world, claim).is_none());
+        .all(|(claim, volume)| is_available(world, volume) && holder(world, claim).is_none())
+        && !copies.iter().copied().any(is_found);
     let volumes = unit.volumes.values().map(|(_, volume)| *volume);
     let volumes: Vec<&PersistentVolume> =
         volumes.filter(|volume| interval(world, volume).is_some()).collect();

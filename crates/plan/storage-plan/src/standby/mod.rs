@@ -2,7 +2,8 @@
 //!
 //! This planner selects the nodes, and creates the automatic promotions. The leader runs
 //! the syncs ([`sync_group`]). **Invariant: a copy keeps its node while the volume's own node is not Ready**, because
-//! it may then be the only one. A copy that can still be reached is replaced only by a complete and newer one.
+//! it may then be the only one. A copy that can still be reached is replaced only by a complete and newer one, and is
+//! never given up for space.
 
 mod assignment;
 mod failover;
@@ -17,7 +18,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 pub use plan_core::cause::StandbyWait;
 use plan_core::cause::WaitCause;
-use plan_core::objects::{name, namespace};
+use plan_core::objects::{annotation, name, namespace};
 use plan_core::storage::parameters::Parameters;
 use plan_core::storage::provisioner::PROVISIONER;
 use plan_core::{Key, KindName, Object, Plan, Planner, World, fencing};
@@ -34,12 +35,16 @@ pub(crate) use assignment::{is_available, preferred_node};
 /// A copy is stale once it is older than two intervals plus this time.
 pub(crate) const STALE_MARGIN: SignedDuration = SignedDuration::from_secs(60);
 
+/// The annotation of a StandbyCopy that describes a disk's report instead of a sync. It lasts until the volume's node
+/// reports the volume again.
+pub const FOUND: &str = "stead.dev/found-on-disk";
+
 /// The `waiting_on` reasons for StandbyCopies.
 pub mod reasons {
     /// A standby copy has no node, is not complete yet, or lacks another volume of its pod.
     pub const MISSING: &str = "StandbyCopyMissing";
-    /// The last sync failed, the copy missed the final sync of a shutdown, or it is older than two intervals plus a
-    /// minute or than its limit.
+    /// The last sync failed or did not fit, the copy missed the final sync of a shutdown or has no record of its syncs,
+    /// or it is older than two intervals plus a minute or than its limit.
     pub const STALE: &str = "StandbyCopyStale";
 }
 
@@ -48,6 +53,17 @@ pub fn of_volume<'w>(world: &'w World, volume: &PersistentVolume) -> Option<&'w 
     let claim = volume.spec.as_ref()?.claim_ref.as_ref()?;
     let copy = world.standby_copies.get(claim.namespace.as_ref()?, claim.name.as_ref()?)?;
     (copy.spec.volume_name == name(&volume.metadata)).then_some(&**copy)
+}
+
+/// Returns whether a copy has the annotation [`FOUND`].
+pub fn is_found(copy: &StandbyCopy) -> bool {
+    annotation(&copy.metadata, FOUND).is_some()
+}
+
+/// Returns whether the last sync failed because its changes did not fit.
+fn is_paused(copy: &StandbyCopy) -> bool {
+    let mut rejected = copy.status.rejected_nodes.iter();
+    !copy.status.message.is_empty() && rejected.any(|node| node.name == copy.spec.node_name)
 }
 
 /// Returns the node that is assigned to store a PV's standby copy.
@@ -210,13 +226,11 @@ impl Planner for StandbyPlanner {
         plan.actions.extend(records);
         for copy in world.standby_copies.in_namespace(&key.namespace).map(|copy| &**copy) {
             let Some(problem) = copy.problem(world, now) else { continue };
-            let reason = if matches!(
-                problem,
-                StandbyWait::Stale { .. } | StandbyWait::MissedFinalSync | StandbyWait::TooOld { .. }
-            ) {
-                reasons::STALE
-            } else {
-                reasons::MISSING
+            let reason = match problem {
+                StandbyWait::NoNode | StandbyWait::FirstSync { .. } | StandbyWait::UnprotectedSibling(_) => {
+                    reasons::MISSING
+                }
+                _ => reasons::STALE,
             };
             plan.wait(copy, copy, reason, WaitCause::Standby(problem));
         }
@@ -255,12 +269,18 @@ impl StandbyCopyExt for StandbyCopy {
         }
         if source.is_some_and(|node| fencing::is_lost(world, name(&node.metadata)))
             && let Some(group) = Group::of(world, ns, name(&self.metadata))
-            && let Decision::Refuse(Refusal::TooOld { age, limit }) =
-                decide(world, &group, Trigger::Automatic, now)
+            && let Decision::Refuse(refusal) = decide(world, &group, Trigger::Automatic, now)
         {
-            return Some(StandbyWait::TooOld { age, limit });
+            match refusal {
+                Refusal::TooOld { age, limit } => return Some(StandbyWait::TooOld { age, limit }),
+                Refusal::Unrecorded => return Some(StandbyWait::Unrecorded),
+                _ => {}
+            }
         }
         let age = Duration::try_from(now.duration_since(synced)).unwrap_or_default();
+        if is_paused(self) {
+            return Some(StandbyWait::Paused { age, node: self.spec.node_name.clone(), error });
+        }
         if !error.is_empty() || age > self.interval() * 2 + STALE_MARGIN.unsigned_abs() {
             return Some(StandbyWait::Stale { age, error });
         }

@@ -18,6 +18,9 @@ pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::
 pub const BLOCKED_DELAY: Duration = Duration::from_secs(1);
 /// Between two syncs, the pods run for at least this many times the duration of the freeze.
 const MIN_RUN_PER_FREEZE: u32 = 10;
+/// A sync that did not fit waits this many times its duration, because each attempt writes until the disk is too full.
+const PAUSE_PER_ATTEMPT: u32 = 10;
+const MAX_PAUSE: Duration = Duration::from_mins(5);
 /// The longest delay before a final sync is retried, because a machine is waiting for it.
 const FINAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
@@ -52,10 +55,17 @@ impl Operation for StandbyCopy {
     }
 
     fn after_failure(&self, world: &World, failure: &Failure, _now: Timestamp) -> Plan {
-        let limit = Source::of(world, self).shutdown_id().map_or(self.interval(), |_| FINAL_RETRY_DELAY);
+        let retry = BACKOFF.delay(failure.count);
+        let delay = match Source::of(world, self).shutdown_id() {
+            Some(_) => retry.min(FINAL_RETRY_DELAY),
+            None if super::is_paused(self) => {
+                retry.min(self.interval()).max((failure.duration * PAUSE_PER_ATTEMPT).min(MAX_PAUSE))
+            }
+            None => retry.min(self.interval()),
+        };
         let frozen = Duration::from_millis(self.status.frozen_milliseconds);
         let actions = self.update(|status| status.message.clone_from(&failure.message)).actions;
-        Plan { actions, ..next_sync(BACKOFF.delay(failure.count).min(limit), frozen) }
+        Plan { actions, ..next_sync(delay, frozen) }
     }
 
     fn ends_delay(&self, world: &World, step: &Trigger) -> bool {
@@ -107,13 +117,36 @@ mod tests {
         copy.spec.interval_seconds = 5;
         for (count, frozen, expected) in [(0, 0, 250), (20, 250, 5000), (0, 2000, 20_000)] {
             record_sync(&mut copy.status, Err(String::new()), Duration::from_millis(frozen));
-            let (message, duration, elapsed) = Default::default();
-            let plan = copy.after_failure(
-                &world,
-                &Failure { reason: Reason::Other, message, duration, elapsed, count },
-                NOW,
-            );
+            let failure = Failure {
+                reason: Reason::Other,
+                message: Default::default(),
+                duration: Default::default(),
+                elapsed: Default::default(),
+                count,
+            };
+            let plan = copy.after_failure(&world, &failure, NOW);
             assert_eq!(plan.requeue_after.unwrap().as_millis(), expected);
+        }
+    }
+
+    #[test]
+    fn long_sync_that_did_not_fit_is_repeated_rarely() {
+        let world = Cluster::new(&["data"]).world();
+        let mut copy = StandbyCopy::default();
+        copy.spec.interval_seconds = 5;
+        copy.spec.node_name = "b".to_owned();
+        record_sync(&mut copy.status, Err("full".to_owned()), Duration::ZERO);
+        for (is_full, seconds, expected) in [(false, 8, 5), (true, 0, 5), (true, 8, 80), (true, 3600, 300)] {
+            record_space(&mut copy.status, "b", is_full.then(String::new), NOW);
+            let duration = Duration::from_secs(seconds);
+            let failure = Failure {
+                reason: Reason::Other,
+                message: String::new(),
+                duration,
+                elapsed: duration,
+                count: 20,
+            };
+            assert_eq!(copy.after_failure(&world, &failure, NOW).requeue_after.unwrap().as_secs(), expected);
         }
     }
 }

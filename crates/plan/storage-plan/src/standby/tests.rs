@@ -149,3 +149,15 @@ fn final_sync_is_due_once_the_pods_have_stopped() {
     assert_ne!(Trigger::of(&cluster.world(), &copy), before);
     assert_eq!(sync_group(&cluster.world(), &copy).unwrap().shutdown, Some("stopped"));
 }
+
+#[test]
+fn copy_whose_changes_fit_nowhere_is_kept_and_reported_as_paused() {
+    let mut cluster = cluster();
+    let [b, c] = ["b", "c"].map(|node| json!({"name": node, "time": NOW.to_string()}));
+    report(&mut cluster, &json!({"syncTime": NOW.to_string(), "message": "full", "rejectedNodes": [b, c]}));
+    cluster.set_free_mebibytes("b", 0);
+    let [copy, _] = settle(&mut cluster);
+    let paused =
+        StandbyWait::Paused { age: Default::default(), node: "b".to_owned(), error: "full".to_owned() };
+    assert_eq!(copy.problem(&cluster.world(), NOW), Some(paused));
+}

@@ -1,18 +1,24 @@
-//! Records the ConfigMaps and Secrets of a workload's active revision.
+//! Records the ConfigMaps, Secrets and CronJobs of a workload's active revision.
 //!
 //! `kubectl apply` and Helm change them just before the pod template, so the snapshot is too late to save them. The
 //! record follows a change once the pods have restarted with it, or once it has lasted for [`SETTLE_TIME`].
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::batch::v1::CronJob;
+use k8s_openapi::api::core::v1::PodSpec;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use plan_core::configuration::{CONFIG_MAP, SECRET, all_references};
 use plan_core::identity::object_ref;
 use plan_core::namespaces::is_self_or_namespace_terminating;
-use plan_core::objects::{annotation, namespace};
+use plan_core::objects::{annotation, name, namespace, owners, uid};
+use plan_core::pod_owners::PodOwner;
 use plan_core::update_hold::{self, name_prefix};
 use plan_core::workload::{Revision, Workload};
 use plan_core::{Action, Key, Object, Plan, Planner, World};
 use serde_json::{Value, json};
 
 use super::saved::{SavedObjects, configuration};
+use crate::group;
 
 /// The annotation with the number of the recorded revision.
 const REVISION: &str = "stead.dev/revision";
@@ -29,7 +35,10 @@ fn secret_name(workload: Workload<'_>) -> String {
 pub(super) fn read(world: &World, workload: Workload<'_>, revision: &Revision<'_>) -> Option<Vec<Value>> {
     let secret = world.secrets.get(workload.namespace(), &secret_name(workload))?;
     let is_current = annotation(&secret.metadata, REVISION) == Some(&revision.number.to_string());
-    Some(SavedObjects::read(secret).filter(|_| is_current)?.objects)
+    if !is_current {
+        return None;
+    }
+    Some(SavedObjects::read(secret)?.objects)
 }
 
 /// The planner. A key names a workload, such as `sts/db`.
@@ -45,13 +54,14 @@ impl Planner for BaselinePlanner {
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
-        if !matches!(object, Object::ConfigMap(_) | Object::Secret(_)) {
-            return super::workload_keys(world, object);
-        }
-        Workload::in_namespace(world, namespace(object.metadata()))
-            .filter(|workload| update_hold::policy(world, *workload).is_some())
-            .map(|workload| super::key_of(workload.namespace(), workload.reference()))
-            .collect()
+        let mut workloads = match object {
+            Object::ConfigMap(map) => users(world, CONFIG_MAP, &map.metadata),
+            Object::Secret(secret) => users(world, SECRET, &secret.metadata),
+            Object::CronJob(cron_job) => group_members(world, cron_job),
+            _ => return super::workload_keys(world, object),
+        };
+        workloads.retain(|workload| update_hold::policy(world, *workload).is_some());
+        workloads.iter().map(|workload| super::key_of(workload.namespace(), workload.reference())).collect()
     }
 
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
@@ -67,6 +77,41 @@ impl Planner for BaselinePlanner {
         }
         plan
     }
+}
+
+/// Returns the workloads whose record may have a ConfigMap or Secret, or be that Secret.
+fn users<'w>(world: &'w World, resource: &str, object: &'w ObjectMeta) -> Vec<Workload<'w>> {
+    let uses = |spec: &PodSpec| {
+        let mut pull_secrets = spec.image_pull_secrets.iter().flatten();
+        all_references(spec).iter().any(|(used, _)| *used == (resource, name(object)))
+            || (resource == SECRET && pull_secrets.any(|secret| secret.name == name(object)))
+    };
+    let mut users = Vec::from_iter(Workload::in_namespace(world, namespace(object)).filter(|workload| {
+        workload.pod_spec().is_some_and(uses)
+            || owners(object).iter().any(|owner| owner.uid == uid(workload.metadata()))
+    }));
+    for cron_job in world.cron_jobs.in_namespace(namespace(object)) {
+        if PodOwner::of_cron_job(cron_job).and_then(|owner| owner.pod_spec()).is_some_and(uses) {
+            users.extend(group_members(world, cron_job));
+        }
+    }
+    users
+}
+
+/// Returns the workloads of the groups that a CronJob may belong to.
+fn group_members<'w>(world: &'w World, cron_job: &'w CronJob) -> Vec<Workload<'w>> {
+    let ns = namespace(&cron_job.metadata);
+    let Some(owner) = PodOwner::of_cron_job(cron_job) else { return Vec::new() };
+    if owner.claims().next().is_none() && owner.label_values(group::LABEL).next().is_none() {
+        return Vec::new();
+    }
+    let mut members = Vec::new();
+    for group in group::groups(world, ns) {
+        if group.cron_jobs(world).iter().any(|member| member.metadata.name == cron_job.metadata.name) {
+            members.extend(group.workloads().filter_map(|member| Workload::find(world, ns, member)));
+        }
+    }
+    members
 }
 
 fn do_plan_record(

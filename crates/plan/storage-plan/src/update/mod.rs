@@ -1,25 +1,31 @@
 //! Snapshots before updates, from which an update can be undone together with its data.
 //!
 //! `plan_core::update_hold` keeps the update waiting. This planner creates the GroupSnapshot, lets the update pass if
-//! an optional one fails, and expires old ones. [`baseline`] and [`saved`] keep the objects that belong to the data.
+//! an optional one fails, and expires old ones. [`databases`] adds the snapshots of related databases. [`baseline`] and
+//! [`saved`] keep the objects that belong to the data, and [`record`] does so for all other snapshots.
 //!
 //! **Invariant: a snapshot that an update did not wait for is deleted**, because it may contain the migration.
 
 pub mod baseline;
+pub mod databases;
 pub mod history;
+pub mod record;
 pub mod saved;
+
+use std::collections::BTreeSet;
 
 use apimachinery::annotations::{SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, is_terminating, label, name, namespace};
 use plan_core::update_hold::{self, PendingUpdate, Policy};
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Action, EventType, Key, Object, Plan, Planner, RejectedWrite, World};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::backup::{API_VERSION, Phase};
-use crate::group::snapshot::do_plan_expiry;
-use crate::group::{GroupSnapshot, SCHEDULE_LABEL};
+use crate::group::snapshot::{do_plan_expiry, is_being_restored};
+use crate::group::{AWAITS_RELATED, GroupSnapshot, SCHEDULE_LABEL};
 
 const USER: &str = "system:serviceaccount:kube-system:update-snapshot-controller";
 /// The value of [`SCHEDULE_LABEL`] for these snapshots, which no schedule can have as its name. Like scheduled ones,
@@ -30,7 +36,12 @@ const BEST_EFFORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 
 /// Returns whether the snapshot was taken at the change of the template, and not on request before it.
 pub fn is_automatic(snapshot: &GroupSnapshot) -> bool {
-    label(&snapshot.metadata, SCHEDULE_LABEL) == Some(SCHEDULE)
+    is_before_update(&snapshot.metadata)
+}
+
+/// Returns whether an automatic GroupSnapshot, or any VolumeSnapshot, was taken for an update.
+pub fn is_before_update(snapshot: &ObjectMeta) -> bool {
+    label(snapshot, SCHEDULE_LABEL) == Some(SCHEDULE)
 }
 
 fn key_of(namespace: &str, workload: WorkloadRef<'_>) -> Key {
@@ -47,17 +58,17 @@ fn workload_keys(world: &World, object: &Object) -> Vec<Key> {
         Object::StatefulSet(set) => Workload::StatefulSet(set),
         Object::Deployment(deployment) => Workload::Deployment(deployment),
         Object::BackupSchedule(schedule) => {
-            return schedule
-                .status
-                .protected
-                .iter()
-                .map(|entry| Key::new(&entry.namespace, &entry.workload))
-                .collect();
+            // An application without volumes has no entry, but follows the protection of its database.
+            let namespaces =
+                BTreeSet::from_iter(schedule.status.protected.iter().map(|entry| &entry.namespace));
+            let workloads = namespaces.into_iter().flat_map(|ns| Workload::in_namespace(world, ns));
+            return workloads.map(|workload| key_of(workload.namespace(), workload.reference())).collect();
         }
         _ => return Vec::new(),
     };
     let is_relevant = annotation(workload.metadata(), SNAPSHOT_BEFORE_UPDATE).is_some()
-        || update_hold::policy(world, workload).is_some();
+        || update_hold::policy(world, workload).is_some()
+        || PendingUpdate::of(world, workload).is_some();
     Vec::from_iter(is_relevant.then(|| key_of(workload.namespace(), workload.reference())))
 }
 
@@ -78,7 +89,9 @@ impl Planner for UpdateSnapshotPlanner {
             snapshot.spec.before_update.then(|| key_of(namespace(&snapshot.metadata), snapshot.workload()))
         };
         match object {
-            Object::GroupSnapshot(snapshot) => Vec::from_iter(key(snapshot)),
+            Object::GroupSnapshot(snapshot) => {
+                Vec::from_iter(key(databases::owner(world, snapshot).unwrap_or(snapshot)))
+            }
             Object::Restore(restore) => world
                 .group_snapshots
                 .in_namespace(restore.source_namespace())
@@ -93,18 +106,24 @@ impl Planner for UpdateSnapshotPlanner {
         let Some(workload) = find(world, key) else { return plan };
         let pending = PendingUpdate::of(world, workload);
         let skipped = annotation(workload.metadata(), SKIP_SNAPSHOT);
-        let abandoned = history::all(world, workload).filter(|snapshot| {
+        let is_abandoned = |snapshot: &GroupSnapshot| {
             let name = name(&snapshot.metadata);
             is_automatic(snapshot)
-                && !is_terminating(&snapshot.metadata)
                 && pending.as_ref().is_none_or(|update| update.snapshot_name != name)
-                && (snapshot.taken_at().is_none() || skipped == Some(name))
-        });
-        for snapshot in abandoned.chain(history::expired(world, workload)) {
-            do_plan_expiry(world, snapshot, &mut plan);
+                && (snapshot.taken_at().is_none() || snapshot.awaits_related() || skipped == Some(name))
+        };
+        for snapshot in history::all(world, workload).filter(|snapshot| !is_terminating(&snapshot.metadata)) {
+            if is_abandoned(snapshot) {
+                do_plan_removal(world, snapshot, &mut plan);
+            } else if snapshot.awaits_related() && snapshot.taken_at().is_some() {
+                databases::do_plan(world, workload, snapshot, now, &mut plan);
+            }
+        }
+        for snapshot in history::expired(world, workload) {
+            do_plan_removal(world, snapshot, &mut plan);
         }
         if let Some(update) = pending {
-            do_plan_snapshot(&update, now, &mut plan);
+            do_plan_snapshot(world, &update, now, &mut plan);
         }
         plan
     }
@@ -118,9 +137,13 @@ impl Planner for UpdateSnapshotPlanner {
         _now: Timestamp,
     ) -> Plan {
         let mut plan = Plan::default();
-        let Some(update) = find(world, key).and_then(|workload| PendingUpdate::held(world, workload)) else {
+        let Some(workload) = find(world, key) else { return plan };
+        let mut complete = history::all(world, workload).filter(|snapshot| snapshot.taken_at().is_some());
+        if let Some(owner) = complete.find(|snapshot| snapshot.awaits_related()) {
+            databases::do_plan_release(world, workload, owner, &rejection.message, &mut plan);
             return plan;
-        };
+        }
+        let Some(update) = PendingUpdate::held(world, workload) else { return plan };
         match update.policy {
             Policy::BestEffort => do_plan_skip(&update, &rejection.message, &mut plan),
             Policy::Required => {
@@ -137,14 +160,27 @@ impl Planner for UpdateSnapshotPlanner {
     }
 }
 
-fn do_plan_snapshot(update: &PendingUpdate<'_>, now: Timestamp, plan: &mut Plan) {
+/// Deletes a snapshot together with those of the related databases, unless a restore reads any of them.
+fn do_plan_removal(world: &World, snapshot: &GroupSnapshot, plan: &mut Plan) {
+    let all = Vec::from_iter(databases::owned(world, snapshot).chain([snapshot]));
+    if !all.iter().any(|one| is_being_restored(world, one)) {
+        all.into_iter().for_each(|one| do_plan_expiry(world, one, plan));
+    }
+}
+
+fn new_snapshot(namespace: &str, name: &str, workload: WorkloadRef<'_>) -> Value {
+    let metadata = json!({"name": name, "namespace": namespace, "labels": {SCHEDULE_LABEL: SCHEDULE}});
+    json!({"apiVersion": API_VERSION, "kind": "GroupSnapshot", "metadata": metadata, "spec": workload.to_spec()})
+}
+
+fn do_plan_snapshot(world: &World, update: &PendingUpdate<'_>, now: Timestamp, plan: &mut Plan) {
     let Some(snapshot) = update.snapshot else {
-        let mut spec = update.workload.reference().to_spec();
-        spec["beforeUpdate"] = true.into();
-        let metadata = json!({"name": update.snapshot_name, "namespace": update.workload.namespace(),
-            "labels": {SCHEDULE_LABEL: SCHEDULE}});
-        let snapshot =
-            json!({"apiVersion": API_VERSION, "kind": "GroupSnapshot", "metadata": metadata, "spec": spec});
+        let workload = update.workload;
+        let mut snapshot = new_snapshot(workload.namespace(), &update.snapshot_name, workload.reference());
+        snapshot["spec"]["beforeUpdate"] = true.into();
+        if !update_hold::databases(world, workload).is_empty() {
+            snapshot["metadata"]["annotations"][AWAITS_RELATED] = "true".into();
+        }
         return plan.actions.push(Action::Create(snapshot));
     };
     if update.policy == Policy::Required || snapshot.taken_at().is_some() {

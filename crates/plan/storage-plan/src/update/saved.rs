@@ -9,6 +9,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use plan_core::objects::annotation;
 use plan_core::pods::{container_statuses, node_name};
+use plan_core::update_hold::{PendingUpdate, claims_before_update};
 use plan_core::workload::{Revision, Workload};
 use plan_core::world::to_value;
 use plan_core::{ObjectRef, World};
@@ -17,23 +18,27 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::baseline;
+use crate::group;
 use crate::manifests::dependencies::{is_namespace_default, references};
-use crate::manifests::{id, kind};
+use crate::manifests::{id, kind, remove};
 use crate::restore::Rejection;
-use crate::restore::adapt::{UNDO_TYPE, is_built_in};
+use crate::restore::adapt::{CLAIM, UNDO_TYPE, is_built_in};
 
-const KEY: &str = "objects";
+pub(super) const KEY: &str = "objects";
 /// The size of the objects that fit into a Secret, which holds 1Mi, with room for the other fields.
 const MAX_BYTES: usize = 960 << 10;
 /// The kinds that are saved, in the order in which they are restored.
-const KINDS: [&str; 4] = ["Secret", "ConfigMap", "StatefulSet", "Deployment"];
+const KINDS: [&str; 5] = ["Secret", "ConfigMap", "CronJob", "StatefulSet", "Deployment"];
 
 /// The state of a consistency group outside its volumes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SavedObjects {
-    /// The Secrets, ConfigMaps and workloads.
+    /// The Secrets, ConfigMaps, CronJobs and workloads.
     pub objects: Vec<Value>,
+    /// The PVCs that the update no longer mounts, and may therefore delete.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<Value>,
     /// The images that the containers ran.
     pub images: Vec<SavedImage>,
     /// The parts that an undo cannot revert.
@@ -77,32 +82,69 @@ impl SavedImage {
     }
 }
 
-/// Returns the current ConfigMaps and Secrets that a revision refers to, without the metadata that changes by itself.
+/// Returns the CronJobs of a workload's group, and the ConfigMaps and Secrets that they and a revision refer to. These
+/// objects have no revisions of their own.
 pub(super) fn configuration(world: &World, workload: Workload<'_>, revision: &Revision<'_>) -> Vec<Value> {
+    let ns = workload.namespace();
+    let mut cron_jobs = Vec::new();
+    if world.cron_jobs.in_namespace(ns).next().is_some() {
+        let group = group::of_workload(world, ns, workload.reference()).unwrap_or_default();
+        cron_jobs.extend(group.cron_jobs(world).into_iter().map(to_value));
+    }
     let template = revision.template.write().unwrap_or_default();
-    let names: BTreeSet<_> = references(&template["spec"]).iter().map(|to| (to.kind, to.name)).collect();
-    let objects = names.into_iter().filter_map(|(kind, name)| {
-        let mut object = match kind {
-            "Secret" => to_value(&**world.secrets.get(workload.namespace(), name)?),
-            _ => to_value(&**world.config_maps.get(workload.namespace(), name)?),
-        };
-        object.meta_mut().retain(|field, _| matches!(&**field, "name" | "labels" | "annotations"));
-        (!serving_cert::is_managed(&object) && !is_namespace_default(&object)).then_some(object)
+    let specs = cron_jobs.iter().chain([&template]).map(|object| &object["spec"]);
+    let names: BTreeSet<_> = specs.flat_map(references).map(|to| (to.kind, to.name)).collect();
+    let found = names.into_iter().filter_map(|(kind, name)| {
+        Some(match kind {
+            "Secret" => to_value(&**world.secrets.get(ns, name)?),
+            _ => to_value(&**world.config_maps.get(ns, name)?),
+        })
     });
-    objects.collect()
+    let mut objects: Vec<Value> =
+        found.filter(|object| !serving_cert::is_managed(object) && !is_namespace_default(object)).collect();
+    objects.append(&mut cron_jobs);
+    objects.into_iter().map(without_state).collect()
+}
+
+/// Removes the fields that change by themselves.
+fn without_state(mut object: Value) -> Value {
+    object.meta_mut().retain(|field, _| matches!(&**field, "name" | "labels" | "annotations"));
+    remove(&mut object, &["status"]);
+    object
 }
 
 impl SavedObjects {
-    /// Returns the active revisions of a workload and of the others in its group, with their configuration.
+    /// Returns the active revisions of a workload and of the others in its group, with their configuration from
+    /// before an update.
     pub fn capture(world: &World, workload: Workload<'_>) -> Self {
-        let group =
-            crate::group::of_workload(world, workload.namespace(), workload.reference()).unwrap_or_default();
+        let mut saved = Self::capture_group(world, workload, true);
+        for name in claims_before_update(world, workload) {
+            let is_mounted = Workload::of_claim(world, workload.namespace(), &name).next().is_some();
+            if !is_mounted && let Some(claim) = world.claims.get(workload.namespace(), &name) {
+                saved.claims.push(without_state(to_value(&**claim)));
+            }
+        }
+        saved
+    }
+
+    /// Like [`Self::capture`], but with the current configuration of the workloads whose update is not held. A
+    /// password that was just changed is already in the data.
+    pub fn capture_current(world: &World, workload: Workload<'_>) -> Self {
+        Self::capture_group(world, workload, false)
+    }
+
+    fn capture_group(world: &World, workload: Workload<'_>, is_before_update: bool) -> Self {
+        let group = group::of_workload(world, workload.namespace(), workload.reference()).unwrap_or_default();
         let others = group.workloads().filter(|other| *other != workload.reference());
         let others = others.filter_map(|other| Workload::find(world, workload.namespace(), other));
         let mut saved = Self::default();
         for member in [workload].into_iter().chain(others) {
             if let Some(active) = member.active_revision(world) {
-                saved.add_configuration(world, member, &active);
+                if is_before_update || PendingUpdate::of(world, member).is_some() {
+                    saved.add_configuration(world, member, &active);
+                } else {
+                    saved.add_distinct(configuration(world, member, &active));
+                }
                 saved.add_workload(member, &active);
                 saved.add_images(world, member, &active);
             }
@@ -126,7 +168,11 @@ impl SavedObjects {
         if annotation(workload.metadata(), TEMPLATE_REVISION).is_some() {
             recorded.retain(|object| kind(object) != "Secret");
         }
-        for object in recorded.into_iter().chain(current) {
+        self.add_distinct(recorded.into_iter().chain(current));
+    }
+
+    fn add_distinct(&mut self, objects: impl IntoIterator<Item = Value>) {
+        for object in objects {
             if !self.objects.iter().any(|known| id(known) == id(&object)) {
                 self.objects.push(object);
             }
@@ -192,12 +238,18 @@ impl SavedObjects {
 
     /// Reads a Secret. The namespace's users can change it, so it must not make an administrator create other kinds.
     pub fn read(secret: &Secret) -> Option<Self> {
-        let saved: Self = serde_json::from_slice(&secret.data.as_ref()?.get(KEY)?.0).ok()?;
-        let is_valid = |object: &Value| {
-            let known = World::KINDS.iter().find(|known| known.1 == kind(object) && KINDS.contains(&known.1));
+        Self::read_key(secret, KEY)
+    }
+
+    pub(super) fn read_key(secret: &Secret, key: &str) -> Option<Self> {
+        let saved: Self = serde_json::from_slice(&secret.data.as_ref()?.get(key)?.0).ok()?;
+        let is_valid = |object: &Value, kinds: &[&str]| {
+            let known = World::KINDS.iter().find(|known| known.1 == kind(object) && kinds.contains(&known.1));
             is_built_in(object) && known.is_some_and(|known| plan_core::Object::read(*known, object).is_ok())
         };
-        saved.objects.iter().all(is_valid).then_some(saved)
+        let are_valid = saved.objects.iter().all(|object| is_valid(object, &KINDS))
+            && saved.claims.iter().all(|claim| is_valid(claim, &[CLAIM]));
+        are_valid.then_some(saved)
     }
 }
 

@@ -22,6 +22,8 @@ pub enum MoveError {
         if *.is_lost { "lost" } else { "not Ready" }
     )]
     SourceDown { claim: String, node: String, is_lost: bool },
+    #[error("{0}")]
+    Unsafe(crate::placement::Obstacle),
     #[error("there is no node {0}")]
     NoNode(String),
     #[error("the pods cannot run on node {0}: {1}")]

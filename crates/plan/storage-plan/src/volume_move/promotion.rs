@@ -7,14 +7,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use plan_core::fencing::{confirm_lost, fence_timeout_of, is_lost};
 use plan_core::identity::object_ref;
 use plan_core::nodes::{is_out_of_service, is_ready};
-use plan_core::objects::{guarded_patch, name, namespace};
+use plan_core::objects::{name, namespace};
 use plan_core::storage::matching::volume_of;
 use plan_core::{Plan, World};
-use serde_json::json;
 
 use super::{MoveError, MovePhase, MoveWait, MovedVolume, Obstacle, Step, Unit, VolumeMove, enter, fail};
-use crate::copies::{Lineage, Relation, Version, compare};
-use crate::placement::{Copies, Location, PROMOTION, Placement, home, superseded_name};
+use crate::copies::{CopyName, Lineage, Relation, Version, compare};
+use crate::placement::{Copies, Location, Placement, Transition, check, home};
 use crate::standby;
 use crate::volume_move::VolumeMoveExt;
 
@@ -49,7 +48,10 @@ pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Res
     }
     let source = home(world, volume);
     let target = target(world, current, unit)?;
-    match world.nodes.get("", source).filter(|_| !is_lost(world, source)) {
+    // A source that is merely unreachable may still acknowledge writes, which the promoted copy would lack. For a Ready
+    // one, `try_plan` requires that a volume is missing.
+    let source_node = if is_lost(world, source) { None } else { world.nodes.get("", source) };
+    match source_node {
         Some(node) if !is_ready(node) && plan_core::nodes::is_rebooting(node) => {
             return Ok(Step::Wait(object_ref(&**node), MoveWait::Rebooting));
         }
@@ -102,8 +104,10 @@ fn newer_target<'w>(
 ) -> Option<&'w str> {
     let versions = |node: &str| -> Option<Vec<Version>> {
         let all = unit.volumes.values().map(|(_, volume)| {
-            let copy =
-                copies.get(name(&volume.metadata))?.get(node).filter(|_| home(world, volume) != node)?;
+            if home(world, volume) == node {
+                return None;
+            }
+            let copy = copies.get(name(&volume.metadata))?.get(node)?;
             copy.replica_version(&Lineage::default())
         });
         all.collect::<Option<Vec<_>>>().filter(|all| all.iter().all(|each| each.time == all[0].time))
@@ -153,6 +157,7 @@ fn try_plan(
         let time = copies.get(target).and_then(|copy| copy.replica_time()).ok_or_else(incomplete)?;
         times.insert(time);
         match copies.get(source) {
+            // A node that responds justifies the promotion only by lacking the data.
             Some(copy) => is_justified |= !copy.has_volume,
             None if is_lost(world, source) => {
                 is_justified = true;
@@ -161,20 +166,22 @@ fn try_plan(
             None if current.is_past_return(world) => {}
             None => return Err(MoveError::MayStillWrite(source.to_owned())),
         }
-        let handoff = Placement::handoff(world, volume, copies, (target, time), now).to_string();
-        plan.actions.push(guarded_patch(*volume, json!({"metadata": {"annotations": {PROMOTION: handoff}}})));
+        let promote = Transition::Promote(Placement::handoff(world, volume, copies, (target, time), now));
+        plan.actions.push(check::write(world, volume, copies, &promote).map_err(MoveError::Unsafe)?);
         moved.push(MovedVolume {
             claim: (*claim).to_owned(),
             volume: volume_name.to_owned(),
             source_node: source.to_owned(),
             storage_class_name: None,
-            kept_as: Some(superseded_name(volume_name, Location::of(volume).generation)),
+            kept_as: Some(CopyName::superseded(volume_name, Location::of(volume).generation)),
         });
     }
     let claim = &current.spec.claim_name;
+    // All volumes are intact, so a promotion would give up the writes since the last sync for nothing.
     if !is_justified {
         return Err(MoveError::NotLost(claim.clone()));
     }
+    // A database whose tables and log are from different instants may be corrupt.
     if times.len() > 1 {
         return Err(MoveError::StandbysDiffer(claim.clone()));
     }

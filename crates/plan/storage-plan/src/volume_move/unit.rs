@@ -13,9 +13,9 @@ use plan_core::references::missing_object;
 use plan_core::scheduling::affinity::selects;
 use plan_core::scheduling::move_target::check_move_target;
 use plan_core::stateful_sets::{self, ordinal_of_claim};
-use plan_core::storage::inventory::pod_uses_claim;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner::is_provisioned_by_stead;
+use plan_core::workload::{Workload, sets_with_template_for};
 
 use super::templates::Template;
 use super::{MoveError, Obstacle};
@@ -61,15 +61,18 @@ impl<'w> Unit<'w> {
         let mut queue = vec![claim.to_owned()];
         while let Some(next) = queue.pop() {
             let claim = world.claims.get(namespace, &next).filter(|claim| !is_ephemeral_claim(claim));
-            let Some(claim) = claim.filter(|_| seen.insert(next.clone())) else { continue };
+            let Some(claim) = claim else { continue };
+            if !seen.insert(next.clone()) {
+                continue;
+            }
             let Some(volume) = volume_of(world, claim) else { continue };
             if !is_provisioned_by_stead(volume) {
                 unit.unmanaged.push((claim, volume));
                 continue;
             }
             unit.volumes.insert(name(&claim.metadata), (claim, volume));
-            let mut sets = world.stateful_sets.in_namespace(namespace);
-            if let Some((set, ordinal)) = sets.find_map(|set| Some((&**set, ordinal_of_claim(set, &next)?))) {
+            let mut sets = sets_with_template_for(world, namespace, &next).into_iter();
+            if let Some((set, ordinal)) = sets.find_map(|set| Some((set, ordinal_of_claim(set, &next)?))) {
                 unit.replica.get_or_insert((set, ordinal));
                 queue.extend(stateful_sets::claim_names(set, ordinal));
             }
@@ -78,9 +81,9 @@ impl<'w> Unit<'w> {
                     .extend(template.claims.iter().copied().filter(|other| follows(other)).map(String::from));
                 unit.templates.push(template);
             }
-            for pod in world.pods.in_namespace(namespace).map(|pod| &**pod) {
+            for pod in world.pods.mounting(namespace, &next) {
                 let is_new = || !unit.pods.iter().any(|known| std::ptr::eq(*known, pod));
-                if !is_terminal(pod) && pod_uses_claim(pod, &next) && is_new() {
+                if !is_terminal(pod) && is_new() {
                     unit.pods.push(pod);
                     queue.extend(claim_names(pod).map(String::from));
                 }
@@ -89,8 +92,8 @@ impl<'w> Unit<'w> {
         unit
     }
 
-    /// Like [`Unit::of`], but without the unprotected volumes that a StatefulSet's replica does not need, and without
-    /// their pods. A Job that dumps a database to another volume must not block its failover.
+    /// Like [`Unit::of`], but without the unprotected volumes that the PVC's workloads do not need, and without their
+    /// pods. A Job that dumps a database to another volume must not block its failover.
     pub fn for_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
         let route = |claim: &str| {
             let copy =
@@ -100,18 +103,20 @@ impl<'w> Unit<'w> {
         // Each StatefulSet decides on the promotion of its own volumes.
         let mut unit = Self::collect(world, namespace, claim, |other| {
             route(other).is_some_and(|other| Some(other) == route(claim))
-                && world
-                    .stateful_sets
-                    .in_namespace(namespace)
-                    .all(|set| ordinal_of_claim(set, other).is_none())
+                && sets_with_template_for(world, namespace, other).is_empty()
         });
-        let Some((set, ordinal)) = unit.replica else { return unit };
-        let template =
-            Pod { spec: set.spec.as_ref().and_then(|spec| spec.template.spec.clone()), ..Pod::default() };
+        let replica = unit.replica;
+        let workloads: Vec<Workload<'w>> = match replica {
+            Some((set, _)) => vec![Workload::StatefulSet(set)],
+            None => Workload::of_claim(world, namespace, claim).collect(),
+        };
+        if workloads.is_empty() {
+            return unit;
+        }
         let is_needed = |other: &str| {
             other == claim
-                || ordinal_of_claim(set, other) == Some(ordinal)
-                || pod_uses_claim(&template, other)
+                || replica.is_some_and(|(set, ordinal)| ordinal_of_claim(set, other) == Some(ordinal))
+                || workloads.iter().any(|workload| workload.shared_claims().any(|shared| shared == other))
                 || world.standby_copies.get(namespace, other).is_some()
         };
         unit.volumes.retain(|other, _| is_needed(other));
@@ -122,9 +127,12 @@ impl<'w> Unit<'w> {
 
     /// Returns the custom resource that controls the PVCs or the pods, unless a StatefulSet creates the pods.
     pub(super) fn custom_owner(&self) -> Option<&'w OwnerReference> {
+        if self.replica.is_some() {
+            return None;
+        }
         let claims = self.volumes.values().map(|(claim, _)| &claim.metadata);
         let mut members = claims.chain(self.pods.iter().map(|pod| &pod.metadata));
-        members.find_map(custom_controller).filter(|_| self.replica.is_none())
+        members.find_map(custom_controller)
     }
 
     /// Returns the uids of the controllers of the pods, also while a pod is being replaced.

@@ -7,8 +7,7 @@ use plan_core::fencing::is_lost;
 use plan_core::state_restore::check_start;
 use storage_plan::failover::{Decision, Group, Trigger, decide};
 use storage_plan::placement::{
-    Copies, DiskStep, GENERATION, Location, PROMOTION, Placement, Repair, check_mount, next_repair,
-    preserve_replica,
+    Copies, DiskStep, Location, Placement, Repair, check, check_mount, next_repair, preserve_replica,
 };
 use storage_plan::volume_move::{MovePhase, VolumeMove, promotion};
 
@@ -16,6 +15,8 @@ use crate::checks::Violation;
 use crate::objects::{Condition, NAMESPACE, VOLUME};
 use crate::site::{Kind, NAMES, Site, id_of, timestamp};
 
+const GENERATION: &str = "stead.dev/volume-generation";
+const PROMOTION: &str = "stead.dev/promoting";
 /// The number of repairs after which the records are taken not to converge.
 const MAX_REPAIRS: usize = 20;
 
@@ -102,10 +103,18 @@ impl Site {
     /// Executes repairs until none is left. Returns whether no obstacle remains.
     fn repair(&mut self, leader: usize) -> bool {
         for _ in 0..MAX_REPAIRS {
-            match next_repair(&self.store(leader).objects.world(), VOLUME, &self.copies(leader)) {
+            let world = self.store(leader).objects.world();
+            let copies = self.copies(leader);
+            match next_repair(&world, VOLUME, &copies) {
                 None => return true,
                 Some(Repair::Wait(_)) => return false,
                 Some(Repair::Write(action)) => self.objects(leader).execute(&action),
+                Some(Repair::Locate(transition)) => {
+                    let volume = world.volumes.get("", VOLUME).expect("a PV");
+                    let write =
+                        check::write(&world, volume, &copies, &transition).expect("a safe transition");
+                    self.objects(leader).execute(&write);
+                }
                 Some(Repair::Disk(node, steps)) => {
                     let machine = &mut self.machines[id_of(&node)];
                     let had_volume = machine.disk.volume.clone();
@@ -223,6 +232,7 @@ impl Site {
         let time = self.end_of_round();
         if self.sync(leader, target, time) {
             self.objects(leader).standby = Some((target, Some(time)));
+            self.objects(leader).is_found = false;
         }
     }
 

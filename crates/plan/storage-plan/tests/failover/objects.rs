@@ -16,6 +16,7 @@ use plan_core::storage::BIND_COMPLETED;
 use plan_core::storage::provisioner::{HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
 use plan_core::{Action, World};
 use serde_json::{Value, json};
+use storage_plan::standby::FOUND;
 
 use crate::site::{A, INTERVAL, Kind, NAMES, id_of, timestamp};
 
@@ -111,6 +112,8 @@ pub(crate) struct Objects {
     pub(crate) annotations: BTreeMap<String, String>,
     /// The node of the StandbyCopy, and the time of its last sync.
     pub(crate) standby: Option<(usize, Option<i64>)>,
+    /// Whether the StandbyCopy has the annotation [`FOUND`].
+    pub(crate) is_found: bool,
     pub(crate) pod: Option<PodId>,
     is_age_unlimited: bool,
 }
@@ -118,7 +121,7 @@ pub(crate) struct Objects {
 impl Objects {
     pub(crate) fn new(nodes: Vec<NodeState>, is_age_unlimited: bool) -> Self {
         let annotations = [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())].into();
-        Self { nodes, home: A, annotations, standby: None, pod: None, is_age_unlimited }
+        Self { nodes, home: A, annotations, standby: None, is_found: false, pod: None, is_age_unlimited }
     }
 
     pub(crate) fn volume(&self) -> Value {
@@ -140,6 +143,12 @@ impl Objects {
 
     /// Applies a write to the PV or the StandbyCopy. Others only check or report something.
     pub(crate) fn execute(&mut self, action: &Action) {
+        if let Action::Create(copy) = action
+            && copy["kind"] == "StandbyCopy"
+        {
+            self.standby = copy["spec"]["nodeName"].as_str().map(|node| (id_of(node), None));
+            self.is_found = copy["metadata"]["annotations"][FOUND].is_string();
+        }
         let (Action::Patch { target, patch } | Action::PatchStatus { target, patch }) = action else {
             return;
         };
@@ -149,6 +158,8 @@ impl Objects {
                 *node = patch["spec"]["nodeName"].as_str().map_or(*node, id_of);
                 let time = patch["status"]["syncTime"].as_str().and_then(apimachinery::time::parse);
                 *synced = time.map(jiff::Timestamp::as_second).or(*synced);
+                self.is_found =
+                    patch["metadata"]["annotations"].get(FOUND).map_or(self.is_found, Value::is_string);
             }
             _ => {}
         }
@@ -201,10 +212,11 @@ impl Objects {
         if let Some((node, synced)) = self.standby {
             let spec = json!({"volumeName": VOLUME, "nodeName": NAMES[node], "intervalSeconds": INTERVAL});
             let status = json!({"syncTime": synced.map(|second| format_micros(timestamp(second)))});
-            put(
-                "StandbyCopy",
-                json!({"metadata": {"name": VOLUME, "namespace": NAMESPACE}, "spec": spec, "status": status}),
-            );
+            let mut metadata = json!({"name": VOLUME, "namespace": NAMESPACE});
+            if self.is_found {
+                metadata["annotations"][FOUND] = "true".into();
+            }
+            put("StandbyCopy", json!({"metadata": metadata, "spec": spec, "status": status}));
         }
         world
     }

@@ -2,7 +2,7 @@
 
 use explain::Remedy;
 use serde_json::json;
-use storage_plan::placement::{Doubt, RECOVERED, UNVERIFIED};
+use storage_plan::placement::Doubt;
 
 use super::case::{Case, CaseSpec, claim, mounts_data, object, pod, run, set};
 use crate::harness::{Hosts, Stead, kill_daemon_and_pods, poll, until};
@@ -73,10 +73,12 @@ pub(super) fn silent_node(case: &Case<'_>) {
     case.apply(&object("v1", "Node", "silent", json!({})));
     case.patch(
         &volume,
-        &json!({"metadata": {"annotations": {RECOVERED: "{}", UNVERIFIED: Doubt::Comparing.as_str()}}}),
+        &json!({"metadata": {"annotations": {"stead.dev/recovered": "{}", "stead.dev/unverified-location": Doubt::Comparing.as_str()}}}),
     );
     case.paste("sts/db -n default", Remedy::ChooseCopy);
-    until("the volume is located", || !case.field(&volume, ".metadata.annotations").contains(UNVERIFIED));
+    until("the volume is located", || {
+        !case.field(&volume, ".metadata.annotations").contains("unverified-location")
+    });
 
     let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}}]);
     case.stead.apply(&pod("bare", json!({"nodeName": "silent", "volumes": volumes}), json!({})).to_string());

@@ -58,8 +58,7 @@ pub(super) fn images(case: &Case<'_>) {
         case.apply(&workload);
         let target = format!("{}/db", kind.to_lowercase());
         case.advice(&target, Remedy::SetImage).fill("IMAGE", "busybox").paste();
-        let recovered = if kind == "Deployment" { "is not waiting for anything" } else { "is healthy" };
-        case.wait_for_explanation(&target, recovered);
+        case.wait_for_explanation(&target, "is healthy");
     }
     case.apply(&pod("p", json!({}), json!({"image": "myapp"})));
     crate::harness::images::link_layers("myapp", case.stead.dir());

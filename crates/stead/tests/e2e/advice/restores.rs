@@ -35,3 +35,15 @@ pub(super) fn held_update(case: &Case<'_>) {
         assert_eq!(case.field("pod/db-0", ".spec.containers[0].image"), image);
     }
 }
+
+pub(super) fn crashed_deployment(case: &Case<'_>) {
+    case.apply(&crate::protection::manifest("deploy/app", "1"));
+    case.run("rollout status app");
+    case.run("annotate app stead.dev/snapshot-before-update=true");
+    case.run("volume snapshot app --before-update");
+    case.apply(&crate::protection::manifest("deploy/app", "bad"));
+    let mut advice = case.advice("deploy/app", Remedy::UndoWithData);
+    advice.command += " --yes";
+    advice.paste();
+    assert_eq!(case.run("exec app -- uniq /data/log"), "1-1-1\n");
+}

@@ -3,7 +3,7 @@
 use super::OffsiteStorage;
 use crate::harness::{Stead, poll};
 
-const SET: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
+pub(super) const SET: &str = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}},
   template: {metadata: {labels: {app: db}}, spec: {terminationGracePeriodSeconds: 0, containers: [{name: main,
     image: busybox, command: [sleep, infinity], volumeMounts: [{name: data, mountPath: /data}]}]}},
   volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 8Mi}}}}]}}";
@@ -56,14 +56,15 @@ fn back_up_as_namespace_user(stead: &Stead, offsite: &OffsiteStorage) {
 #[test]
 #[ignore = "needs root"]
 fn a_schedule_backs_up_and_reports_failures() {
-    let (offsite, stead) = (OffsiteStorage::new(), Stead::start("backup-schedule", &["busybox"]));
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("backup-schedule", &["busybox"]);
     stead.apply(SET);
     stead.wait("condition=Available", "sts/db");
     assert!(!stead.run("why sts/db").contains("backup "));
     let error = stead.expect_failure(&offsite.backup_command("schedule", "--cron '61 * * * *'"));
     assert!(error.contains("'61 * * * *' for '--cron") && !offsite.path("backups").exists(), "{error}");
     let error = stead.expect_failure(&offsite.backup_command("schedule", "--cron '0 0 30 2 *'"));
-    assert!(error.contains("spec.schedule") && !offsite.path("backups").exists(), "{error}");
+    assert!(error.contains("matches no date") && !offsite.path("backups").exists(), "{error}");
     let output = stead.run(&offsite.backup_command("schedule", "--cron '@every 3s' --verify=false"));
     assert!(output.contains("backupschedule.stead.dev/backups created"), "{output}");
     wait_for_output(&stead, "why", &["statefulset/db: the last complete backup is "]);
@@ -76,7 +77,7 @@ fn a_schedule_backs_up_and_reports_failures() {
         r#"patch secret {secret} -n kube-system -p '{{"stringData":{{"password":"sardine"}}}}'"#
     ));
     for why in ["why", "why sts/db"] {
-        wait_for_output(&stead, why, &["is overdue", "failed: wrong password"]);
+        wait_for_output(&stead, why, &["is overdue", "failed: wrong password", "and is retried at "]);
     }
     // The right password replaces the one in the Secret.
     stead.run(&offsite.backup_command("schedule", "--suspend"));

@@ -6,6 +6,7 @@ mod servers;
 use std::{fs, thread};
 
 use self::servers::{RestServer, Sshd};
+use super::coverage::{protect, recover, wait_for_maintenance};
 use super::{Bucket, OffsiteStorage, largest_file, pvc_and_pod_yaml};
 use crate::harness::{Hosts, Stead, until};
 
@@ -21,9 +22,12 @@ fn stderr_of(stead: &Stead, line: &str) -> String {
 #[test]
 #[ignore = "needs root, sshd, rclone"]
 fn cluster_is_recovered_from_sftp_and_rest_servers() {
-    let (mut sftp, mut rest) = (OffsiteStorage::new(), OffsiteStorage::new());
-    let (sshd, rest_server) = (Sshd::start(sftp.dir.path()), RestServer::start(rest.dir.path()));
-    (sftp.repository, rest.repository) = (sshd.url(&sftp.path("box")), rest_server.url.clone());
+    let mut sftp = OffsiteStorage::new();
+    let mut rest = OffsiteStorage::new();
+    let sshd = Sshd::start(sftp.dir.path());
+    let rest_server = RestServer::start(rest.dir.path());
+    sftp.repository = sshd.url(&sftp.path("box"));
+    rest.repository = rest_server.url.clone();
     let mut stead = Stead::start("backup-servers", &["busybox"]);
     stead.apply(&pvc_and_pod_yaml("db", "standard", "Filesystem", MOUNT));
     stead.wait_for_pod_ready("db");
@@ -51,6 +55,20 @@ fn cluster_is_recovered_from_sftp_and_rest_servers() {
     stead.run(&format!("backup create repository {ca}"));
     stead.run("backup create box");
     stead.run("backup verify");
+    let volume = stead.field("pvc/db", ".spec.volumeName");
+    fs::copy(sftp.path("key"), sftp.path("ssh-privatekey")).expect("a copy");
+    fs::remove_dir_all(sftp.path(".ssh"))
+        .and_then(|()| fs::remove_file(sftp.path("known_hosts")))
+        .expect("no keys");
+    for (name, offsite) in [("box", &sftp), ("repository", &rest)] {
+        let printed = protect(&stead, &format!("--backup-to {name}"));
+        assert!(!printed.contains("PRIVATE") && !printed.contains("sesame"), "{printed}");
+        wait_for_maintenance(&stead);
+        let secrets = [("RESTIC_REST_PASSWORD", "sesame")];
+        assert_eq!(recover(&printed, offsite.dir.path(), &secrets, &volume), "precious\n");
+    }
+    // The recovery has written the host keys again.
+    let key = format!("{key} --known-hosts '{}'", sftp.path("known_hosts").display());
     for (name, offsite, flags) in [("backup-sftp", &sftp, &key), ("backup-rest", &rest, &ca)] {
         stead.replace(name, &offsite.backup_command("restore", &format!("--node-name {name} {flags}")));
         stead.wait_for_pod_ready("db");
@@ -61,8 +79,10 @@ fn cluster_is_recovered_from_sftp_and_rest_servers() {
 #[test]
 #[ignore = "needs root, sshd"]
 fn nightly_worker_is_recovered_from_a_scheduled_backup_on_sftp() {
-    let (mut offsite, hosts) = (OffsiteStorage::new(), Hosts::new(2));
-    let (host, dir) = (hosts.share(0), offsite.dir.path().to_owned());
+    let mut offsite = OffsiteStorage::new();
+    let hosts = Hosts::new(2);
+    let host = hosts.share(0);
+    let dir = offsite.dir.path().to_owned();
     // The worker cannot reach the server's loopback address.
     let sshd = thread::spawn(move || {
         host.enter_network();

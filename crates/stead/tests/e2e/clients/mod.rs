@@ -3,6 +3,7 @@
 
 mod connections;
 mod ingress;
+mod java;
 mod kubectl;
 
 use std::path::{Path, PathBuf};

@@ -2,9 +2,6 @@
 
 use std::process::Command;
 
-use serde::Deserialize;
-use serde_json::Value;
-
 use super::{Example, Writer, assert_no_lost_writes, nats, until};
 use crate::harness::{Stead, example};
 
@@ -88,8 +85,7 @@ fn a_topic_over_three_brokers_outlives_the_loss_of_one() {
 /// Runs one round of a script as broker 1, which has lost its volume. `topics` takes the place of `kafka-topics.sh`.
 fn passes(script: &str, topics: &str) -> bool {
     let manifest = std::fs::read_to_string(example("kafka/kafka.yaml")).expect("the manifest");
-    let mut objects =
-        serde_yaml_ng::Deserializer::from_str(&manifest).map(|yaml| Value::deserialize(yaml).expect("YAML"));
+    let mut objects = apimachinery::yaml::parse(&manifest).expect("YAML").into_iter();
     let scripts = objects.find(|object| object["kind"] == "ConfigMap").expect("the scripts");
     let text = |name: &str| scripts["data"][name].as_str().expect("a script");
     let script = text(script).replace(". /scripts/partitions.sh", text("partitions.sh"));

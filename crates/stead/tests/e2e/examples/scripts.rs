@@ -3,11 +3,30 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::harness::{command, example};
+
+/// The newest shellcheck whose advice all scripts follow. Each release adds checks, which must not fail the tests of
+/// unchanged scripts, so a newer one reports only errors.
+const NEWEST_STRICT: [u32; 2] = [0, 11];
+const STRICT: &str = "info";
+
+/// The lowest severity that the installed shellcheck reports.
+static SEVERITY: LazyLock<&str> = LazyLock::new(|| {
+    let output = command::run(Command::new("shellcheck").arg("--version"));
+    severity(&String::from_utf8_lossy(&output.stdout))
+});
+
+/// Returns the lowest severity to report, given the output of `shellcheck --version`.
+fn severity(output: &str) -> &'static str {
+    let version = output.lines().find_map(|line| line.strip_prefix("version: ")).expect("a version");
+    let series: Vec<u32> =
+        version.split('.').take(2).map(|number| number.parse().expect("a number")).collect();
+    if series[..] <= NEWEST_STRICT[..] { STRICT } else { "error" }
+}
 
 fn files(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path());
@@ -18,7 +37,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 fn shellcheck(shell: &str, script: &str) -> String {
     let mut shellcheck = Command::new("shellcheck");
     // SC1091: sourced files are checked separately.
-    shellcheck.args(["--norc", "--severity=info", "--exclude=SC1091"]);
+    shellcheck.args(["--norc", "--severity", *SEVERITY, "--exclude=SC1091"]);
     if !script.starts_with("#!") && !script.contains("# shellcheck shell=") {
         shellcheck.args(["--shell", shell]);
     }
@@ -55,8 +74,8 @@ fn check_embedded(key: &str, value: &Value) -> String {
 
 /// Returns the findings for the scripts in a manifest.
 pub(crate) fn check_manifest(text: &str) -> String {
-    let documents = serde_yaml_ng::Deserializer::from_str(text);
-    documents.map(|document| check_embedded("", &Value::deserialize(document).expect("YAML"))).collect()
+    let documents = apimachinery::yaml::parse(text).expect("YAML");
+    documents.iter().map(|document| check_embedded("", document)).collect()
 }
 
 #[test]
@@ -64,7 +83,8 @@ pub(crate) fn check_manifest(text: &str) -> String {
 fn shellcheck_accepts_every_script() {
     let mut report = String::new();
     for path in [example(""), example("../images")].iter().flat_map(|dir| files(dir)) {
-        let (name, text) = (path.to_string_lossy(), fs::read_to_string(&path).expect("a text file"));
+        let name = path.to_string_lossy();
+        let text = fs::read_to_string(&path).expect("a text file");
         let findings = if name.ends_with(".yaml") { check_manifest(&text) } else { check_file(&name, &text) };
         if !findings.is_empty() {
             report += &format!("=== {name}{findings}");
@@ -77,11 +97,22 @@ fn shellcheck_accepts_every_script() {
 #[ignore = "needs root"]
 fn embedded_scripts_are_checked() {
     for manifest in [
-        "data: {start.sh: rm $1}",
-        "data: {start: \"#!/bin/bash\\nrm $1\"}",
-        "containers: [{command: [/bin/bash, -ec], args: [rm $1]}]",
-        "readinessProbe: {exec: {command: [sh, -e, -c, rm $1]}}",
+        "data: {start.sh: rm $1 $@}",
+        "data: {start: \"#!/bin/bash\\nrm $1 $@\"}",
+        "containers: [{command: [/bin/bash, -ec], args: [rm $1 $@]}]",
+        "readinessProbe: {exec: {command: [sh, -e, -c, rm $1 $@]}}",
     ] {
-        assert!(check_manifest(manifest).contains("SC2086"), "{manifest}");
+        let findings = check_manifest(manifest);
+        assert!(findings.contains("SC2068 (error)"), "{manifest}");
+        assert_eq!(findings.contains("SC2086 (info)"), *SEVERITY == STRICT, "{manifest}");
+    }
+}
+
+#[test]
+fn newer_shellcheck_reports_only_errors() {
+    for (version, expected) in
+        [("0.9.0", "info"), ("0.11.1", "info"), ("0.12.0", "error"), ("1.0.0", "error")]
+    {
+        assert_eq!(severity(&format!("ShellCheck\nversion: {version}\n")), expected, "{version}");
     }
 }

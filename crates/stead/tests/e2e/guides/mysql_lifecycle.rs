@@ -66,5 +66,5 @@ fn nightly_a_dropped_table_is_recovered() {
     let step = |command| step(&guide, stead, command);
     step("create --memory 512Mi; check_recovery_without_snapshot; drop_orders");
     guide.run_all(stead);
-    step("check_recovered_orders; check_refused_recoveries");
+    step("check_recovered_orders; check_printed_recovery; check_refused_recoveries");
 }

@@ -270,6 +270,13 @@ drop_orders() {
   sql 'drop table orders'
 }
 
+check_printed_recovery() {
+  command=$(stead restore shop --at "$(< time)" --dry-run | grep '^  stead new ')
+  eval "$command"
+  equals 1,2,3,4,5 copied_orders
+  delete_copy
+}
+
 check_recovered_orders() { equals 1,2,3,4,5 sql 'select group_concat(n order by n) from orders'; }
 
 refuses() { prints "$1" copy "${@:2}" && delete_copy; }

@@ -179,6 +179,36 @@ fn a_dropped_table_is_recovered_and_a_failing_archive_raises_an_alert() {
 
 #[test]
 #[ignore = "needs root, image timescaledb-ha"]
+fn nightly_a_deleted_database_returns_with_its_archive_and_the_printed_command_recovers_a_time() {
+    let storage = OffsiteStorage::new();
+    let stead = Stead::start("postgres-whole", &[IMAGE]);
+    let shop = Shop(&stead);
+    let sql = |database: &str, query: &str| {
+        shop.shell(&format!("stead connect {database} -n shop -- -qAtc \"{query}\""))
+    };
+    stead.run("create namespace shop");
+    shop.shell(&format!("stead new postgres shop -n shop --replicas 1 {SMALL} --apply"));
+    sql("shop", "create table orders (n int primary key)");
+    stead.run(&storage.backup_command("create", "--init"));
+    sql("shop", "insert into orders values (1)");
+    let time = sql("shop", "select now()");
+    sql("shop", "insert into orders values (2)");
+
+    stead.run("delete namespace shop");
+    let output = shop.shell("stead restore shop -n shop --yes");
+    assert!(!output.contains("missing and not restored"), "{output}");
+    ["shop-0", "shop-archive-0"]
+        .into_iter()
+        .for_each(|pod| stead.wait_for_pod_ready(&format!("{pod} -n shop")));
+    assert_eq!(sql("shop", ROWS), "1,2");
+
+    let output = shop.shell(&format!("stead restore shop -n shop --at '{time}' --yes"));
+    shop.shell(output.lines().find(|line| line.starts_with("  stead new ")).expect("a command"));
+    assert_eq!(sql("shop-copy", ROWS), "1");
+}
+
+#[test]
+#[ignore = "needs root, image timescaledb-ha"]
 fn nightly_the_archive_survives_failovers_restores_and_lost_volumes() {
     let hosts = Hosts::new(3);
     let stead = hosts.up(0, &[IMAGE], &["--links=vxlan"]);

@@ -45,7 +45,7 @@ impl Disk {
     /// Fills the disk until only `free_bytes` bytes are free. Returns the path of the filler file.
     pub(crate) fn fill(&self, free_bytes: u64) -> PathBuf {
         let path = self.path().join("full");
-        let mut file = File::create(&path).expect("a file");
+        let mut file = File::options().create(true).append(true).open(&path).expect("a file");
         let has_more = || {
             let stats = rustix::fs::statvfs(self.path()).expect("a disk");
             stats.f_bavail * stats.f_frsize > free_bytes

@@ -34,7 +34,8 @@ fn serve(mut client: TcpStream, registry: &str) -> io::Result<()> {
     } else {
         return client.write_all(b"HTTP/1.1 403 \r\ncontent-length: 0\r\n\r\n");
     };
-    let (mut from, mut to) = (client.try_clone()?, server.try_clone()?);
+    let mut from = client.try_clone()?;
+    let mut to = server.try_clone()?;
     thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write)));
     io::copy(&mut server, &mut client).and(client.shutdown(Shutdown::Both))
 }
@@ -57,7 +58,8 @@ fn commands_and_nodes_follow_the_proxy_settings() {
     let server = hosts.up(0, &[], &["--no-node"]);
     hosts[0].enter_network();
     let registry = Registry::start();
-    let (listener, upstream) = (TcpListener::bind("10.0.0.1:3128").expect("a port"), registry.host.clone());
+    let listener = TcpListener::bind("10.0.0.1:3128").expect("a port");
+    let upstream = registry.host.clone();
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
             let upstream = upstream.clone();
@@ -88,7 +90,7 @@ fn commands_and_nodes_follow_the_proxy_settings() {
 
     let exec = |address: &str, proxy_url: &str| {
         let text = fs::read_to_string(server.kubeconfig()).expect("a kubeconfig");
-        let mut config: serde_json::Value = serde_yaml_ng::from_str(&text).expect("YAML");
+        let mut config: serde_json::Value = serde_saphyr::from_str(&text).expect("YAML");
         config["clusters"][0]["cluster"]["server"] = format!("https://{address}").into();
         config["clusters"][0]["cluster"]["proxy-url"] = proxy_url.into();
         let path = dir.path().join("kubeconfig");

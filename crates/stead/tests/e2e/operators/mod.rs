@@ -1,6 +1,7 @@
 //! Tests operators built on third-party frameworks. Each manages a replicated database through a custom resource, which
 //! it validates with a webhook that has a self-signed certificate.
 
+pub(crate) mod known;
 mod owned;
 mod quorums;
 

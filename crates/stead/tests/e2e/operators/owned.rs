@@ -110,7 +110,7 @@ fn drain_waits_for_each_pod(stead: &Stead) {
 fn restore_in_place(stead: &Stead) {
     create_claim(stead, "db-3-data");
     let error = stead.expect_failure(RESTORE);
-    assert!(error.contains("pvc/db-3-data of cache/db did not exist at the time of the backup"), "{error}");
+    assert!(error.contains("pvc/db-3-data of cache/db did not exist at the time of the copy"), "{error}");
     let plan = stead.try_run("backup restore --only ns/default --dry-run");
     assert!(plan.status.success() && format!("{plan:?}").contains("keeps its newer data"), "{plan:?}");
     let error = stead.expect_failure("backup restore --only cache/bare --yes");

@@ -69,8 +69,8 @@ fn quorum_crd() -> Value {
 /// Returns the objects of the etcd example.
 fn manifest() -> Vec<DynamicObject> {
     let text = std::fs::read_to_string(example("etcd/etcd.yaml")).expect("an example");
-    let documents = serde_yaml_ng::Deserializer::from_str(&text);
-    documents.map(|document| DynamicObject::deserialize(document).expect("an object")).collect()
+    let documents = apimachinery::yaml::parse(&text).expect("YAML");
+    documents.into_iter().map(|document| serde_json::from_value(document).expect("an object")).collect()
 }
 
 /// Reconciles one `Quorum`. Runs on every change to it or its StatefulSet.

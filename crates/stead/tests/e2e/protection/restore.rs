@@ -15,18 +15,29 @@ fn editor_protects_a_namespace_and_restores_from_each_kind_of_copy() {
     let write = |text: &str| stead.shell("deploy/app", &format!("echo {text} >/data/log"));
     deploy(&stead, "deploy/app", "1");
     expect_findings(&stead, "--as=ann", &["unprotected deployment/app: no backup"]);
-    assert_contains(&run("protect --dry-run"), "deploy/app");
+    let plan = run("protect --dry-run");
+    for text in ["deploy/app", "in time zone UTC", "all within 48h", "at most 50Gi a month"] {
+        assert_contains(&plan, text);
+    }
+    assert_contains(&stead.expect_failure("protect --time-zone Mars"), "unknown time zone Mars");
+    assert_contains(&stead.expect_failure("protect --rehearsal-budget 200"), "such as 200Gi");
     assert_eq!(stead.run("get backupschedules -o name"), "");
 
     write("backup");
-    assert_contains(&run("protect"), "deploy/app in namespace default gets backups, rehearsals, snapshots\n");
+    let output = run("protect --time-zone Europe/Berlin --rehearsal-budget 20Gi");
+    assert_contains(&output, "deploy/app in namespace default gets backups, rehearsals, snapshots\n");
     let generation = || stead.field("backupschedule/protect", ".metadata.generation");
     let before = generation();
-    run("protect");
+    let plan = run("protect");
+    assert_contains(&plan, "in time zone Europe/Berlin");
+    assert_contains(&plan, "at most 20Gi a month");
     stead.apply(&run("protect --dry-run -o yaml"));
     assert_eq!(generation(), before);
     assert_eq!(stead.run("get backups -o name").lines().count(), 1);
     until("the backup is rehearsed", || stead.field("restores", ".items[*].status.phase") == "Completed");
+    let downloaded = stead.field("restores", ".items[0].status.downloadSize");
+    assert!(downloaded.parse::<u64>().is_ok_and(|bytes| bytes >= "backup\n".len() as u64), "{downloaded:?}");
+    stead.wait(&format!("jsonpath={{.status.rehearsalUsage.bytes}}={downloaded}"), "backupschedule/protect");
     deploy(&stead, "sts/later", "1");
     stead.wait("create", "snapshotschedule/protect-sts-later");
     run("protect --remove");
@@ -53,11 +64,19 @@ fn editor_protects_a_namespace_and_restores_from_each_kind_of_copy() {
         run("restore app --yes");
         expect_log(&stead, "deploy/app", &format!("{text} 1-1-1"));
     }
-    assert!(!run("restore app --dry-run").contains("from volume"), "the volume is no longer gone");
+    // That volume is newer than the snapshot and the backup.
+    assert_contains(&run("restore app --dry-run"), "from volume");
     let listed = stead.run("backup ls -n default");
     let backup = listed.lines().last().and_then(|line| line.split(' ').next()).expect("an ID");
     run(&format!("restore app --from {backup} --yes"));
     expect_log(&stead, "deploy/app", "backup 1-1-1");
+
+    // A backup after the deletion has the PVC, but not the workload.
+    write("left");
+    stead.run("delete deploy/app --cascade=foreground");
+    stead.run("backup create -n default");
+    run("restore app --yes");
+    expect_log(&stead, "deploy/app", "left 1-1-1");
 }
 
 #[test]

@@ -2,15 +2,8 @@
 
 use serde_json::json;
 
-use super::{add_editor, assert_contains, deploy, expect_log, findings, manifest};
+use super::{add_editor, assert_contains, deploy, expect_log, findings, manifest, require_snapshots};
 use crate::harness::{Stead, example, until};
-
-fn require_snapshots(stead: &Stead, workload: &str) {
-    let secrets = || stead.run("get secrets -o name").matches("-baseline").count();
-    let before = secrets();
-    stead.run(&format!("annotate {workload} stead.dev/snapshot-before-update=true"));
-    until("the configuration is recorded", || secrets() > before);
-}
 
 #[test]
 #[ignore = "needs root"]

@@ -1,26 +1,33 @@
 //! Runs `docs/start/production.md` on two servers, and checks `stead status` after each step.
 
+use std::path::Path;
+
 use super::Node;
 use crate::backups::bucket::Bucket;
 use crate::guides::Guide;
 use crate::harness::{Hosts, poll};
 use crate::protection::{expect_findings, findings};
 
+/// Opens a page whose `stead protect` uses a bucket on the last host.
+pub(super) fn guide_with_bucket(page: &str, hosts: &Hosts, storage: &Path) -> (Bucket, Guide) {
+    let dir = storage.to_owned();
+    let host = hosts.share(hosts.count() - 1);
+    let address = format!("10.0.0.{}:9000", hosts.count());
+    let serve = move || {
+        host.enter_network();
+        Bucket::serve_at(&dir, &address)
+    };
+    let bucket = std::thread::spawn(serve).join().expect("a bucket");
+    let credentials = bucket.env_vars().map(|(name, value)| format!("{name}={value}")).join(" ");
+    (bucket, Guide::open(page).replace("$ stead protect", &format!("$ {credentials} stead protect")))
+}
+
 #[test]
 #[ignore = "needs root"]
 fn protected_database_survives_an_update_a_deletion_and_a_lost_node() {
     let hosts = Hosts::new(3);
     let storage = tempfile::tempdir().expect("a directory");
-    let dir = storage.path().to_owned();
-    let host = hosts.share(2);
-    let serve = move || {
-        host.enter_network();
-        Bucket::serve_at(&dir, "10.0.0.3:9000")
-    };
-    let bucket = std::thread::spawn(serve).join().expect("a bucket");
-    let credentials = bucket.env_vars().map(|(name, value)| format!("{name}={value}")).join(" ");
-    let guide = Guide::open("start/production.md")
-        .replace("$ stead protect", &format!("$ {credentials} stead protect"));
+    let (_bucket, guide) = guide_with_bucket("start/production.md", &hosts, storage.path());
     let mut a = Node(hosts.up(0, &["postgres"], &["--links=routes"]));
 
     guide.run(&a, "1. Deploy");

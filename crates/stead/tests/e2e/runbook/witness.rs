@@ -121,7 +121,7 @@ fn assert_rejects_others(hosts: &Hosts, server: &Node) {
         let client = runtime.block_on(cli::client(&kubeconfig)).expect("a client");
         for body in ["c", "d"].map(|name| serde_json::json!({"name": name})) {
             let sent =
-                client::send_json(&client, "POST".parse().expect("a method"), "/servers/witness", &body);
+                informers::send_json(&client, "POST".parse().expect("a method"), "/servers/witness", &body);
             let error = runtime.block_on(sent).expect_err("a refusal").to_string();
             assert!(error.contains("it has not joined with --witness"), "{error}");
         }

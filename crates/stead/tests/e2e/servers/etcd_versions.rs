@@ -24,12 +24,25 @@ fn wait_for_explanation(server: &Stead, texts: &[&str]) {
 #[test]
 #[ignore = "needs root"]
 fn unsuitable_etcd_is_refused_and_a_crashing_member_is_unhealthy() {
-    let (hosts, dir) = (Hosts::new(2), tempfile::tempdir_in(root()).unwrap());
+    let hosts = Hosts::new(2);
+    let dir = tempfile::tempdir_in(root()).unwrap();
     let set = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
     set("etcd", ETCD);
     set("etcd.flags", "");
     fs::set_permissions(dir.path().join("etcd"), Permissions::from_mode(0o755)).unwrap();
     let path = format!("{}:{}", dir.path().display(), std::env::var("PATH").unwrap());
+
+    // The advice must not lead to Ubuntu 22.04's package, and the refusal of that package names another source.
+    set("etcd.version", "3.3.25");
+    for (path, cause) in
+        [("/nowhere", "Ubuntu 24.04 or later: apt-get"), (&path, "stead needs 3.4.0 or newer")]
+    {
+        let mut up = hosts[0].command("env");
+        up.arg(format!("PATH={path}")).arg(stead_binary()).arg("--data-dir").arg(dir.path().join("first"));
+        let output = command::run(up.args(["up", "--no-node", "--store=etcd"]));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(error.contains(cause) && error.contains("the etcd project's release"), "{error}");
+    }
 
     let a = hosts.up(0, &[], &["--links=vxlan", "--store=etcd"]);
     let line = format!("{} --control-plane", a.run("node token").trim_end());

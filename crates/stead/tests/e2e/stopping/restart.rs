@@ -18,7 +18,8 @@ esac
 #[ignore = "needs root"]
 fn restart_checks_its_flags_first_and_keeps_stead_in_its_unit() {
     let stead = Stead::start("restart", &[]);
-    let (bin, lock) = (tempfile::tempdir_in(root()).unwrap(), stead.dir().join("lock"));
+    let bin = tempfile::tempdir_in(root()).unwrap();
+    let lock = stead.dir().join("lock");
     fs::write(bin.path().join("systemctl"), SYSTEMCTL).unwrap();
     fs::set_permissions(bin.path().join("systemctl"), fs::Permissions::from_mode(0o755)).unwrap();
     let restart = |flags: &str, main_pid: &std::path::Path| {
@@ -46,7 +47,16 @@ fn restart_checks_its_flags_first_and_keeps_stead_in_its_unit() {
     let (is_restarted, log) = restart("--allowed-unsafe-sysctls net.core.somaxconn", "/dev/null".as_ref());
     assert!(is_restarted && settings().contains("somaxconn") && !settings().contains("alert-delay"), "{log}");
 
-    let (taken, saved) = (std::net::TcpListener::bind("127.0.0.1:0").unwrap(), settings());
+    // The guides to a second machine add --restart to a command that has --detach.
+    for (main_pid, level) in [("/dev/null".as_ref(), "baseline"), (lock.as_path(), "restricted")] {
+        let (is_restarted, log) = restart(&format!("--detach --pod-security-warn {level}"), main_pid);
+        assert!(is_restarted && settings().contains(level), "{log}");
+    }
+    let (is_restarted, log) = restart("--forget pod-security-warn", "/dev/null".as_ref());
+    assert!(is_restarted, "{log}");
+
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let saved = settings();
     let (is_restarted, error) =
         restart(&format!("--listen {}", taken.local_addr().unwrap()), "/dev/null".as_ref());
     assert!(!is_restarted && error.contains("running again with its saved settings"), "{error}");

@@ -43,7 +43,8 @@ fn files_are_copied_both_ways() {
     let fixture = TestNamespace::new("streams-cp");
     start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
     let dir = tempfile::tempdir().expect("a folder");
-    let (source, downloaded) = (dir.path().join("here"), dir.path().join("back"));
+    let source = dir.path().join("here");
+    let downloaded = dir.path().join("back");
     let sent = pseudo_random_bytes(4 << 20);
     std::fs::write(&source, &sent).expect("written");
     for client in StreamClient::all() {
@@ -57,5 +58,35 @@ fn files_are_copied_both_ways() {
             "{client:?}: the file came back different"
         );
         std::fs::remove_file(&downloaded).expect("removed");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn directories_are_copied_as_by_kubectl() {
+    let fixture = TestNamespace::new("streams-cp-dirs");
+    start(&fixture, pod("p", IDLE_SCRIPT, json!({})));
+    for client in StreamClient::all() {
+        let run = |line: &str| {
+            let result = client.run_with_stdin(&fixture, line, b"");
+            assert!(result.status.success(), "{client:?}: {line}: {}", text(&result.stderr));
+        };
+        let dir = tempfile::tempdir().expect("a folder");
+        let local = dir.path().display();
+        std::fs::create_dir_all(dir.path().join("site/css")).expect("a folder");
+        std::fs::write(dir.path().join("site/css/a"), "a").expect("written");
+        run("exec p -- sh -c 'rm -rf /tmp/t; mkdir -p /tmp/t/dot /tmp/t/slash /tmp/t/plain'");
+        for (from, to) in [("site/.", "dot"), ("site/", "slash/"), ("site", "plain"), ("site/.", "new")] {
+            run(&format!("cp '{local}/{from}' p:/tmp/t/{to}"));
+        }
+        run("exec p -- sh -c 'cd /tmp/t && cat dot/css/a slash/site/css/a plain/site/css/a new/css/a'");
+        for (index, from) in ["dot", "dot/", "dot/."].iter().enumerate() {
+            let existing = dir.path().join(index.to_string());
+            std::fs::create_dir(&existing).expect("a folder");
+            for to in [existing.join("new"), existing] {
+                run(&format!("cp p:/tmp/t/{from} '{}'", to.display()));
+                assert!(to.join("css/a").is_file(), "{client:?}: {from} to {}", to.display());
+            }
+        }
     }
 }

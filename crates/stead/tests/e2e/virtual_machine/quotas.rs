@@ -78,5 +78,22 @@ pub(super) fn limit_each_volume_and_grow(stead: &Stead) {
     assert_eq!(write("second"), "ext4\nxfs\n");
     assert_eq!(write("third"), "");
     assert_eq!(stead.shell("quota", "df -k /v/xfs /v/ext4 | grep -cw 8192"), "2\n");
+    assert_uploads_count_towards_the_quota(stead);
     stead.run("delete pod quota");
+}
+
+/// An upload is staged outside the volume's directory, and no rename crosses projects.
+fn assert_uploads_count_towards_the_quota(stead: &Stead) {
+    stead.shell("quota", "rm -r /v/xfs/d /v/ext4/d");
+    let dir = tempfile::tempdir().expect("a directory");
+    let [small, large] = [("small", 4), ("large", 9 << 20)].map(|(name, bytes)| {
+        let path = dir.path().join(name);
+        std::fs::write(&path, vec![b'x'; bytes]).expect("a file");
+        path.display().to_string()
+    });
+    for claim in ["xfs", "ext4"] {
+        stead.run(&format!("volume cp {small} {claim}:new/file"));
+        assert_eq!(stead.shell("quota", &format!("cat /v/{claim}/new/file")), "xxxx");
+        stead.expect_failure(&format!("volume cp {large} {claim}:large"));
+    }
 }

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use node_rpc::images::{scoped, split_scope};
 
 use super::{ImageStore, Lock, Pruned, StoreError, io_error, layer_names};
+use crate::Reference;
 use crate::digest::Digest;
 use crate::layers::Retired;
-use crate::reference::Reference;
 use crate::refs::Refs;
 
 /// A callback that releases the embedded state store's reserved space, and the path to call it with.
@@ -100,7 +100,8 @@ impl ImageStore {
         refs: &Refs,
         in_use: &HashSet<PathBuf>,
     ) -> Result<usize, StoreError> {
-        let (mut retired, mut deleted) = (Vec::new(), 0);
+        let mut retired = Vec::new();
+        let mut deleted = 0;
         let attempt =
             |retired: &mut _| self.write_refs(refs).and_then(|()| self.sweep(refs, in_use, retired));
         let result = match attempt(&mut retired) {

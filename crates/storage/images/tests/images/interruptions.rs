@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use images::PullOptions;
+use images::{Mirror, PullOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::mock_registry::{MockRegistry, MockResponse};
 use crate::registry::Registry;
-use crate::support::{Tar, TestImage, TestStore, read};
+use crate::support::{Tar, TestImage, TestStore, digest, read};
 
 /// The number of bytes that a connection forwards before it breaks.
 const BYTES_PER_CONNECTION: usize = 300_000;
@@ -29,12 +30,16 @@ impl Proxy {
     async fn to(registry: &Registry, mut outage: Option<usize>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = listener.local_addr().unwrap().to_string();
-        let (passed, ranges) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(Vec::new())));
-        let (to, counted, noted) = (registry.host.clone(), Arc::clone(&passed), Arc::clone(&ranges));
+        let passed = Arc::new(AtomicUsize::new(0));
+        let ranges = Arc::new(Mutex::new(Vec::new()));
+        let to = registry.host.clone();
+        let counted = Arc::clone(&passed);
+        let noted = Arc::clone(&ranges);
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let server = TcpStream::connect(&to).await.unwrap();
-                let (counted, noted) = (Arc::clone(&counted), Arc::clone(&noted));
+                let counted = Arc::clone(&counted);
+                let noted = Arc::clone(&noted);
                 let connection = tokio::spawn(async move {
                     let (mut from_client, mut to_client) = client.into_split();
                     let (mut from_server, mut to_server) = server.into_split();
@@ -114,4 +119,67 @@ async fn download_without_progress_fails() {
     let error = store.store.pull(&name, &options, |_| {}).await.unwrap_err().to_string();
     assert!(error.contains(&format!("{} cannot be reached: Connection refused", proxy.host)), "{error}");
     assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
+}
+
+/// The offset at which [`registry_with_outage`] interrupts the layer.
+const INTERRUPTED_AT: usize = 1000;
+
+/// Starts a registry that interrupts the image's layer, responds `failures` times with `status`, and then recovers.
+async fn registry_with_outage(image: &TestImage, status: u16, failures: usize) -> MockRegistry {
+    let layer = image.layers[0].0.clone();
+    let line = format!("GET /v2/app/blobs/{}", digest(&layer));
+    let requests = AtomicUsize::new(0);
+    MockRegistry::with_image(image, move |request| {
+        (request.line == line).then(|| match requests.fetch_add(1, Ordering::Relaxed) {
+            0 => MockResponse::new(200, &layer[..INTERRUPTED_AT]),
+            number if number <= failures => MockResponse::new(status, "<html>"),
+            _ => MockResponse::new(206, &layer[INTERRUPTED_AT..]),
+        })
+    })
+    .await
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn layer_is_resumed_after_the_registry_was_down() {
+    let image = TestImage::small("x", "text");
+    let pull = async |status, failures| {
+        let registry = registry_with_outage(&image, status, failures).await;
+        let store = TestStore::new();
+        let name = format!("{}/app:1", registry.host);
+        let pulled = store.store.pull(&name, &PullOptions::default(), |_| {}).await.unwrap();
+        assert_eq!(read(&pulled.layers[0], "content"), "text");
+        let requests = registry.requests(&format!("GET /v2/app/blobs/{}", digest(&image.layers[0].0)));
+        assert_eq!(requests.last().unwrap().header("range"), format!("bytes={INTERRUPTED_AT}-"));
+    };
+    // Each count uses up the attempts that other errors get.
+    tokio::join!(pull(502, 4), pull(504, 4), pull(503, 5));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn lasting_outage_is_reported() {
+    let registry = registry_with_outage(&TestImage::small("x", "text"), 502, usize::MAX).await;
+    let options = PullOptions { resume_timeout: Some(Duration::ZERO), ..PullOptions::default() };
+    let store = TestStore::new();
+    let error = store.store.pull(&format!("{}/app:1", registry.host), &options, |_| {}).await.unwrap_err();
+    assert!(error.to_string().ends_with("refused: HTTP status 502 Bad Gateway"), "{error}");
+    assert_eq!((store.layer_count(), store.temp_entry_count()), (0, 0));
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn mirror_that_fails_for_one_layer_is_not_waited_for() {
+    let image = TestImage::new("x", [Tar::new().file("cached", ""), Tar::new().file("missing", "")]);
+    let line = format!("GET /v2/app/blobs/{}", digest(&image.layers[1].0));
+    let failing = line.clone();
+    let mirror = MockRegistry::with_image(&image, move |request| {
+        (request.line == failing).then(|| MockResponse::new(502, ""))
+    })
+    .await;
+    let registry = MockRegistry::with_image(&image, |_| None).await;
+    let mirror_config: Mirror = format!("{}=http://{}", registry.host, mirror.host).parse().unwrap();
+    let options = PullOptions { mirrors: vec![mirror_config], ..PullOptions::default() };
+    TestStore::new().store.pull(&format!("{}/app:1", registry.host), &options, |_| {}).await.unwrap();
+    assert_eq!(mirror.requests(&line).len(), 5);
 }

@@ -12,6 +12,7 @@ mod parallel;
 mod platforms;
 mod pull;
 mod push;
+mod redirects;
 mod registry;
 mod support;
 mod tokens;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::LazyLock;
 
-use fs_tree::{OpenFile, Stage, Staged, for_each, threads};
+use fs_tree::{CacheGuard, OpenFile, Stage, Staged, at_idle_priority, for_each, threads};
 use parking_lot::Mutex;
 
 use super::pass::{MAX_THREADS, Pass};
@@ -73,6 +73,8 @@ pub(super) struct Reader<'a> {
     pub(super) pass: &'a Pass<'a>,
     pub(super) file: &'a OpenFile,
     pub(super) threads: usize,
+    /// Set if the reads leave the page cache as it was.
+    pub(super) cache: Option<Mutex<CacheGuard<'a>>>,
 }
 
 impl Content {
@@ -133,14 +135,17 @@ impl Content {
         let unexplained = Mutex::new(Vec::new());
         let pass = reader.pass;
         let visited = self.chunks.iter_mut().filter(|chunk| chunk.is_in(written) || chunk.is_in(Some(due)));
-        for_each(reader.threads, visited, |chunk| {
+        let covered = visited.map(|chunk| (reader.cover(chunk.start..chunk.end), chunk));
+        for_each(reader.threads, covered, |(_guard, chunk)| {
             (pass.pipeline.checkpoint)()?;
             pass.pipeline.progress.add_done(chunk.length());
             if reader.patch(chunk, written, &self.staged)? {
                 return Ok(());
             }
             let old = *chunk;
-            let bytes = reader.read(chunk.start..chunk.end)?;
+            let read = || reader.read(old.start..old.end);
+            // Only the first pass has chunks that are due, and no pod is frozen for it.
+            let bytes = if old.is_in(written) { read() } else { at_idle_priority(read) }?;
             let splits = reader.file.size >= LARGE_FILE_BYTES && old.length() > pass.fixed_bytes;
             chunk.fingerprint = fingerprint(&bytes);
             let is_same = match old.fingerprint {
@@ -181,8 +186,10 @@ impl Content {
     ) -> Result<(), Error> {
         let pipeline = &reader.pass.pipeline;
         let count = self.chunks.len();
-        let pieces =
-            pipeline.cut(self.size()..end, fixed_bytes, |buffer, at| Ok(reader.file.read_at(buffer, at)?));
+        let pieces = pipeline.cut(self.size()..end, fixed_bytes, |buffer, at| {
+            let _guard = reader.cover(at..at + buffer.len() as u64);
+            Ok(reader.file.read_at(buffer, at)?)
+        });
         let chunks = Mutex::new(&mut self.chunks);
         for_each(reader.threads.min(threads(MAX_THREADS)), pieces, |piece| {
             (pipeline.checkpoint)()?;
@@ -214,7 +221,14 @@ impl Content {
     }
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    /// Prepares for a read, which must end before the result is dropped. Call it in ascending order.
+    fn cover(&self, range: Range<u64>) -> Option<CacheGuard<'a>> {
+        let mut cache = self.cache.as_ref()?.lock();
+        cache.cover(range);
+        Some(cache.clone())
+    }
+
     fn read(&self, range: Range<u64>) -> Result<Vec<u8>, Error> {
         let mut bytes = vec![0; (range.end - range.start) as usize];
         self.file.read_at(&mut bytes, range.start)?;
@@ -229,7 +243,10 @@ impl Reader<'_> {
         staged: &StagedChunks,
     ) -> Result<bool, Error> {
         let has_few_parts = staged.lock().get(&chunk.start).is_some_and(|parts| parts.len() < MAX_PARTS);
-        let Some(written) = written.filter(|_| has_few_parts) else { return Ok(false) };
+        if !has_few_parts {
+            return Ok(false);
+        }
+        let Some(written) = written else { return Ok(false) };
         let Some(stage) = self.pass.usable_stage() else { return Ok(false) };
         for range in chunk.overlaps(written) {
             self.pass.count_changed(range.end - range.start);

@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use fs_tree::scrub::{self, Scrub};
 use fs_tree::{
-    Changes, ListedFile, Listing, OpenFile, Proof, Root, Stage, Time, Unproven, for_each, threads,
+    CacheGuard, Changes, ListedFile, Listing, OpenFile, Proof, Root, Stage, Time, Unproven, for_each, threads,
 };
 use jiff::Timestamp;
+use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 
 use super::content::{Content, Reader};
@@ -35,6 +36,8 @@ const MAX_NEW_BYTES: u64 = 16 << 40;
 /// Reading this many small files again is faster than waiting for them to settle, if they have just been written.
 const MAX_UNSETTLED_FILES: usize = 64;
 const JUST_WRITTEN: Time = 1_000_000_000;
+/// A file that was written within this time will probably be written again before the freeze.
+const RECENTLY_WRITTEN: Time = 60 * JUST_WRITTEN;
 /// The stored part of a file is reported up to this many times, and after at least this much new content.
 const MAX_REPORTS: u64 = 8;
 const MIN_REPORTED_BYTES: u64 = 4 << 20;
@@ -313,8 +316,23 @@ impl<'a> Pass<'a> {
         self.read_from(&clone.file, &mut job, MAX_THREADS).map(|()| job.state)
     }
 
+    /// Returns whether a file's pages stay in the cache, because the freeze would otherwise be longer.
+    fn keeps_cached(&self, job: &Job<'_>) -> bool {
+        let age = Timestamp::now().as_nanosecond() - job.state.version.ctime;
+        let is_busy = job.is_large() && age < RECENTLY_WRITTEN;
+        match self.mode {
+            Mode::Frozen { .. } => true,
+            Mode::Unused => false,
+            // The freeze reads such a file completely.
+            Mode::First(..) | Mode::CatchUp(_) => {
+                job.changes.mark.is_none() && (is_busy || !job.state.is_settled)
+            }
+        }
+    }
+
     fn read_from(&self, file: &OpenFile, job: &mut Job<'_>, threads: usize) -> Result<(), Error> {
-        let reader = Reader { pass: self, file, threads };
+        let cache = (!self.keeps_cached(job)).then(|| Mutex::new(CacheGuard::new(file)));
+        let reader = Reader { pass: self, file, threads, cache };
         let state = &mut job.state;
         let written = job.changes.ranges.as_deref();
         // Readahead would multiply the cost of scattered chunks.

@@ -15,7 +15,7 @@ use crate::format::pack;
 use crate::format::tree::{Kind, Node, Tracking, TreeBuilder};
 
 /// A tree whose blobs have all been stored.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Captured {
     /// The root, without a name.
     pub(crate) node: Node,
@@ -57,7 +57,7 @@ pub(super) fn store(
             node.content = Some(state.content.ids());
             node.extended_attributes.clone_from(&state.xattrs);
             // Without a ctime or a mark, the next backup reads the file again.
-            node.ctime = attributes::timestamp(state.version.ctime).filter(|_| state.is_settled);
+            node.ctime = if state.is_settled { attributes::timestamp(state.version.ctime) } else { None };
             totals.files += 1;
             totals.bytes += node.size;
         }

@@ -39,11 +39,11 @@ impl Contents {
         std::thread::scope(|scope| {
             let sending = scope.spawn(|| {
                 match self
-                    .restore_to(from, connection, &skip)
+                    .restore_to(from, connection, &skip, &connection.closed)
                     .and_then(|()| connection.send(&Request::Commit, &[]))
                 {
                     // The replies have the reason, or show that the volume exists.
-                    Err(Error::Node(_)) => Ok(()),
+                    Err(Error::Node(_) | Error::Cancelled) => Ok(()),
                     sent => sent.inspect_err(|_| connection.closed.cancel()),
                 }
             });

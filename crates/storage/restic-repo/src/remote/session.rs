@@ -50,6 +50,11 @@ impl CapturedTree {
         self.tree.node.is_dir()
     }
 
+    /// Returns the bytes in all its files.
+    pub fn size(&self) -> u64 {
+        self.tree.totals.bytes
+    }
+
     /// Returns whether the source had no regular files.
     pub fn is_blank(&self) -> bool {
         self.is_dir() && self.tree.totals.files == 0
@@ -138,6 +143,7 @@ impl Session {
                     if !self.is_trusted {
                         self.check(kind, &id, &blob)?;
                     }
+                    let _running = self.writer.captures.read();
                     self.writer.packer.add(kind, id, blob)?;
                     self.accessible.insert(kind, &id)?;
                 }

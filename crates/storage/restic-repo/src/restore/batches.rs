@@ -25,7 +25,7 @@ const REQUESTS_PER_BATCH: usize = 4;
 const BATCH_BYTES: u64 = 3 << 20;
 const MAX_BATCH_CHUNKS: usize = 512;
 /// Reading this many unneeded bytes is cheaper than another request.
-const MAX_GAP_BYTES: u64 = 128 << 10;
+pub(super) const MAX_GAP_BYTES: u64 = 128 << 10;
 
 /// A chunk to read, and its destination.
 struct PlannedWrite {
@@ -57,7 +57,9 @@ impl<'a> Walk<'a> {
     fn next_entry(&mut self) -> Result<Option<Entry>, Error> {
         let Some((path, node)) = self.pending.pop() else { return Ok(None) };
         let mut link_to = None;
-        if let Some(tree) = node.subtree.filter(|_| node.is_dir()) {
+        if node.is_dir()
+            && let Some(tree) = node.subtree
+        {
             let blob = self.contents.index.locate(pack::Kind::Tree, &tree);
             let nodes = blob.and_then(|blob| self.trees.read(&self.contents.files, &blob));
             let nodes = nodes.map_err(self.contents.error_at(&self.from.join(&path)))?;
@@ -101,11 +103,13 @@ impl Contents {
     }
 
     /// Passes everything below a path to `target`, except the chunks whose number and size `skip` accepts.
+    /// `cancel` ends a wait for the bandwidth limit.
     pub(crate) fn restore_to(
         &self,
         from: &Path,
         target: &dyn Target,
         skip: &(dyn Fn(u64, u64) -> bool + Sync),
+        cancel: &CancellationToken,
     ) -> Result<(), Error> {
         let mut walk = Walk::new(self, from)?;
         let mut planned = None;
@@ -137,7 +141,9 @@ impl Contents {
             }
             Ok((!batch.is_empty()).then_some(batch))
         };
-        for_each(READ_THREADS, crate::until_error(next_batch), |batch| self.copy_batch(batch?, from, target))
+        for_each(READ_THREADS, crate::until_error(next_batch), |batch| {
+            self.copy_batch(batch?, from, target, cancel)
+        })
     }
 
     /// Takes the chunks out of an entry, and locates those that are not holes.
@@ -146,7 +152,8 @@ impl Contents {
         entry: &mut Entry,
         from: &'a Path,
     ) -> impl Iterator<Item = Result<PlannedWrite, Error>> + use<'a> {
-        let content = entry.node.content.take().filter(|_| has_data(entry)).unwrap_or_default();
+        let content = entry.node.content.take().unwrap_or_default();
+        let content = if has_data(entry) { content } else { Vec::new() };
         entry.hole_bytes = content.iter().filter_map(zero_size).sum();
         let size = if has_data(entry) { entry.node.size } else { 0 };
         let path = entry.path.clone();
@@ -177,6 +184,7 @@ impl Contents {
         mut batch: Vec<PlannedWrite>,
         from: &Path,
         target: &dyn Target,
+        cancel: &CancellationToken,
     ) -> Result<(), Error> {
         batch.sort_by_key(|write| (write.blob.pack, write.blob.offset));
         let runs = batch
@@ -184,6 +192,7 @@ impl Contents {
         for_each(REQUESTS_PER_BATCH, Vec::from_iter(runs).into_iter(), |run| {
             let first = run[0].blob;
             let end = run[run.len() - 1].blob.end();
+            self.limiter.admit(end - first.offset, self.bytes_per_second, cancel)?;
             let bytes = self.files.storage.read_range(
                 storage::Kind::Pack,
                 &first.pack,

@@ -1,5 +1,6 @@
 //! Tests that a backup is either restored exactly or fails.
 
+mod files;
 mod fixture;
 mod folder;
 mod restic;

@@ -1,7 +1,7 @@
 //! A replica's state, in `replica.json`, and its redo journal, with one file per pass in `journal/`.
 //!
-//! Writing the state is the commit point. Each pass is then applied, synced and removed before the next one, because
-//! only a single pass can be repeated safely.
+//! Writing the [`State`] is the commit point. Each pass is then applied, synced and removed before the next one,
+//! because only a single pass can be repeated safely.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind};
@@ -11,11 +11,11 @@ use blocks::hash::Hash;
 use fs_tree::Root;
 use move_agent::change::Decoder;
 use serde::{Deserialize, Serialize};
-use volumes::{Checksums, Replica};
+use volumes::{Replica, sector_file};
 
 use super::differences::Keeper;
-use super::origins;
 use super::writer::Writer;
+use super::{checksums, origins};
 use crate::{Error, tree};
 
 const STATE_FILE: &str = "replica.json";
@@ -43,12 +43,8 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn open(replica: Replica) -> Result<Self, Error> {
-        let state = match fs::read(replica.dir.join(STATE_FILE)) {
-            // A replica without a valid state is incomplete, and the next session repairs it.
-            Ok(text) => serde_json::from_slice(&text).unwrap_or_default(),
-            Err(error) if error.kind() == ErrorKind::NotFound => State::default(),
-            Err(error) => return Err(error.into()),
-        };
+        // A replica without a valid state is incomplete, and the next session repairs it.
+        let state = sector_file::read(&replica.dir.join(STATE_FILE))?.unwrap_or_default();
         Ok(Self { replica, state })
     }
 
@@ -116,7 +112,11 @@ impl Journal {
             return Ok(());
         }
         for path in self.passes()? {
-            let mut writer = Writer::open(&self.replica)?;
+            let deferred = checksums::prepare_backlog(&self.replica, &path)?;
+            let mut writer = match deferred {
+                Some(_) => Writer::without_checksums(&self.replica)?,
+                None => Writer::open(&self.replica)?,
+            };
             let mut decoder = Decoder::new(tree::FORMAT);
             let mut records = BufReader::new(File::open(&path)?);
             while !records.fill_buf()?.is_empty() {
@@ -127,8 +127,15 @@ impl Journal {
                     result => result?,
                 }
             }
-            writer.finish()?;
-            fs::remove_file(path)?;
+            match deferred {
+                Some(deferred) => {
+                    writer.finish_with(|| checksums::add_to_backlog(&self.replica, &path, &deferred))?;
+                }
+                None => {
+                    writer.finish()?;
+                    fs::remove_file(path)?;
+                }
+            }
             self.sync_dir()?;
         }
         self.verify(self.state.digest)?;
@@ -158,7 +165,7 @@ impl Journal {
     /// Marks the replica as incomplete, and fails.
     fn invalidate(&mut self, reason: &str) -> Result<(), Error> {
         origins::remove(&self.replica.dir)?;
-        Checksums::discard(&self.replica.dir)?;
+        checksums::discard(&self.replica.dir)?;
         self.save(State::default())?;
         Err(Error::Failed(format!(
             "the copy of volume {} failed verification: {reason}",
@@ -168,20 +175,14 @@ impl Journal {
 
     fn save(&mut self, state: State) -> Result<(), Error> {
         if state != self.state {
-            let text = serde_json::to_vec(&state).map_err(io::Error::from)?;
-            atomic_file::write(&self.replica.dir.join(STATE_FILE), &text, 0o644)?;
+            sector_file::write(&self.replica.dir.join(STATE_FILE), &state)?;
             self.state = state;
         }
         Ok(())
     }
 
     fn passes(&self) -> io::Result<Vec<PathBuf>> {
-        let mut passes = match fs::read_dir(self.dir()) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
-            entries => entries?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
-        };
-        passes.sort();
-        Ok(passes)
+        passes_in(&self.dir())
     }
 
     fn sync_dir(&self) -> io::Result<()> {
@@ -191,6 +192,16 @@ impl Journal {
     fn dir(&self) -> PathBuf {
         self.replica.dir.join(JOURNAL_DIR)
     }
+}
+
+/// Returns the passes in a directory, oldest first.
+pub(super) fn passes_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut passes = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        entries => entries?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
+    };
+    passes.sort();
+    Ok(passes)
 }
 
 /// Returns whether the journal is corrupt or does not match the data, so that no retry helps.
@@ -203,6 +214,6 @@ fn is_damage(error: &io::Error) -> bool {
 pub(super) fn clean_up(volume_dir: &Path) {
     let _ = fs::remove_file(volume_dir.join(STATE_FILE));
     let _ = origins::remove(volume_dir);
-    let _ = Checksums::discard(volume_dir);
+    let _ = checksums::discard(volume_dir);
     let _ = fs::remove_dir_all(volume_dir.join(JOURNAL_DIR));
 }

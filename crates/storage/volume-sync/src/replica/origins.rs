@@ -48,22 +48,41 @@ fn encode(key: u64, origin: &Origin) -> Record {
 
 fn decode(record: &Record) -> Option<(u64, Origin)> {
     let (checksum, rest) = record.split_first_chunk()?;
-    let (key, mut origin) =
-        rest.split_first_chunk().filter(|_| fingerprint(0, rest).to_le_bytes() == *checksum)?;
+    if fingerprint(0, rest).to_le_bytes() != *checksum {
+        return None;
+    }
+    let (key, mut origin) = rest.split_first_chunk()?;
     Some((u64::from_le_bytes(*key), Origin::decode(&mut origin).ok()?))
 }
 
 /// Appends to the log of a replica's directory. If that fails, it removes the log: a full disk must not stop a replay.
 pub(super) fn append(dir: &Path, records: &[Record]) -> io::Result<()> {
+    append_with(dir, records, || Ok(()))
+}
+
+/// Like [`append`], and calls `meanwhile` between the write and its sync.
+pub(super) fn append_with(
+    dir: &Path,
+    records: &[Record],
+    meanwhile: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    if records.is_empty() {
+        return meanwhile();
+    }
     let write = || {
         let log = File::options().write(true).create(true).truncate(false).open(dir.join(LOG_FILE))?;
         log.write_all_at(
             records.as_flattened(),
             log.metadata()?.len().next_multiple_of(RECORD_BYTES as u64),
         )?;
-        log.sync_data()
+        // The new size joins the next commit only once the data is on its way.
+        fs_tree::start_writeback(&log);
+        io::Result::Ok(log)
     };
-    if records.is_empty() { Ok(()) } else { write().or_else(|_| remove(dir)) }
+    let written = write();
+    let result = meanwhile();
+    written.and_then(|log| log.sync_data()).or_else(|_| remove(dir))?;
+    result
 }
 
 pub(crate) fn remove(dir: &Path) -> io::Result<()> {

@@ -6,11 +6,12 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use fs_tree::entry::{Entry, EntryKind, parent};
+use fs_tree::entry::{EntryKind, parent};
 use move_agent::change::Change;
 use rustix::fs::{Mode, OFlags, ResolveFlags, fsync, openat2, syncfs};
 use volumes::{Checksums, Replica};
 
+use super::checksums::{self, Recorder};
 use super::origins;
 use crate::Error;
 use crate::origin::Origin;
@@ -29,8 +30,10 @@ pub(crate) struct Writer {
     /// The paths to sync, or `None` for the whole file system.
     changed: Option<BTreeSet<Vec<u8>>>,
     dir: PathBuf,
-    /// The path of the file that is being written.
-    open_file: Option<Vec<u8>>,
+    /// Whether a file is being written.
+    is_in_file: bool,
+    /// `None` if the pass joins the backlog of the checksums.
+    recorder: Option<Recorder>,
     /// The changes to the checksums of data that is not durable yet.
     checksums: Option<Checksums>,
     /// The origins of data that is not durable yet.
@@ -40,6 +43,11 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn open(replica: &Replica) -> Result<Self, Error> {
+        checksums::catch_up(replica)?;
+        Ok(Self { recorder: Some(Recorder::new(replica)), ..Self::without_checksums(replica)? })
+    }
+
+    pub(super) fn without_checksums(replica: &Replica) -> Result<Self, Error> {
         let path = replica.data_path()?;
         let is_device = replica.spec.is_device();
         let root = OpenOptions::new().read(true).write(is_device).open(&path)?;
@@ -48,7 +56,8 @@ impl Writer {
             tree: (!is_device).then(|| fs_tree::Writer::open(&path)).transpose()?,
             changed: Some(BTreeSet::new()),
             dir: replica.dir.clone(),
-            open_file: None,
+            is_in_file: false,
+            recorder: None,
             checksums: None,
             origins: Vec::new(),
             unsaved_bytes: 0,
@@ -59,36 +68,15 @@ impl Writer {
         match change {
             Change::Note(path, origin) => return self.add_origin(path, &Origin::decode(&mut &origin[..])?),
             Change::Block { data, .. } => self.unsaved_bytes += data.len(),
-            Change::Entry { entry, .. } => {
-                self.open_file = matches!(entry.kind, EntryKind::File(_)).then(|| entry.path.clone());
-            }
-            Change::EndOfFile => self.open_file = None,
+            Change::Entry { entry, .. } => self.is_in_file = matches!(entry.kind, EntryKind::File(_)),
+            Change::EndOfFile => self.is_in_file = false,
             _ => {}
         }
         self.write(change)?;
-        self.update_checksums(change);
-        Ok(())
-    }
-
-    fn update_checksums(&mut self, change: &Change) {
-        let checksums = self.checksums.get_or_insert_with(|| Checksums::open(&self.dir));
-        match change {
-            Change::Remove(path) | Change::Entry { entry: Entry { path, .. }, is_new: true } => {
-                checksums.remove(path);
-            }
-            Change::Rename(from, to) => checksums.rename(from, to),
-            // The image of a block volume keeps its size.
-            Change::Truncate(path, size)
-            | Change::Entry { entry: Entry { path, kind: EntryKind::File(size), .. }, .. }
-                if self.tree.is_some() =>
-            {
-                checksums.truncate(path, *size);
-            }
-            Change::Block { offset, data, .. } => {
-                checksums.set(self.open_file.as_deref().unwrap_or_default(), *offset, data);
-            }
-            _ => {}
+        if let Some(recorder) = &mut self.recorder {
+            recorder.record(self.checksums.get_or_insert_with(|| Checksums::open(&self.dir)), change);
         }
+        Ok(())
     }
 
     fn write(&mut self, change: &Change) -> io::Result<()> {
@@ -118,7 +106,7 @@ impl Writer {
         let file = self.tree.as_ref().map(|tree| tree.target().handle(path)).transpose()?;
         self.origins.push(origins::record(
             &file.as_ref().unwrap_or(&self.root).metadata()?,
-            self.open_file.is_none(),
+            !self.is_in_file,
             origin,
         ));
         if self.origins.len() >= MAX_UNSAVED_ORIGINS || self.unsaved_bytes >= MAX_UNSAVED_BYTES {
@@ -130,6 +118,14 @@ impl Writer {
     pub(crate) fn finish(mut self) -> Result<(), Error> {
         self.tree.take().map_or(Ok(()), fs_tree::Writer::finish)?;
         Ok(self.save()?)
+    }
+
+    /// Like [`Writer::finish`], for a writer without checksums. `retire` runs once the data is durable, and shares the
+    /// file system's commit with the origins.
+    pub(super) fn finish_with(mut self, retire: impl FnOnce() -> io::Result<()>) -> Result<(), Error> {
+        self.tree.take().map_or(Ok(()), fs_tree::Writer::finish)?;
+        self.sync()?;
+        Ok(origins::append_with(&self.dir, &self.origins, retire)?)
     }
 
     /// Syncs the data so far, and then records its checksums and origins.

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use blocks::hash::fingerprint;
-use fs_tree::{Item, OpenFile, Proof, scrub, split, threads};
+use fs_tree::{CacheGuard, Item, OpenFile, Proof, at_idle_priority, scrub, split, threads};
 use parking_lot::Mutex;
 use rustix::fs::{Advice, fadvise};
 
@@ -67,6 +67,7 @@ impl Diff<'_, '_> {
         let mut differences = Differences::default();
         let Some(known) = self.index.get(&item.path) else { return Ok(differences) };
         let mut data = Vec::new();
+        let mut cache = CacheGuard::new(file);
         fadvise(&file.file, 0, None, Advice::Random)?;
         for sample in self.check.samples_of(seed, &item.path) {
             let segment = sample.offset..sample.offset.saturating_add(sample.length);
@@ -74,7 +75,8 @@ impl Diff<'_, '_> {
                 break;
             }
             data.resize(sample.length as usize, 0);
-            file.read_at(&mut data, sample.offset)?;
+            cache.cover(segment.clone());
+            at_idle_priority(|| file.read_at(&mut data, sample.offset))?;
             self.output.leader.advance(0)?;
             if fingerprint(seed, &data) == sample.content {
                 continue;

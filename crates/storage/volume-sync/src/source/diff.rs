@@ -36,6 +36,8 @@ pub(super) struct Diff<'a, 'o> {
     /// Identifies the source's copy of the volume.
     pub(super) tree: u64,
     pub(super) is_live: bool,
+    /// Whether files with a current version need no query, although the pass is live.
+    pub(super) trusts_versions: bool,
     pub(super) unproven: Unproven,
     /// The path and the offset of the first sample in which the replica is damaged.
     pub(super) damage: Option<(Vec<u8>, u64)>,

@@ -56,7 +56,7 @@ impl Source {
     ) -> Result<Summary, Error> {
         let is_live = *request == Message::Sync;
         let has_fingerprints = std::mem::take(&mut self.has_fingerprints);
-        let baseline = self.baseline.take().filter(|_| !is_live);
+        let baseline = self.baseline.take();
         self.must_compare |= is_live && self.is_in_doubt();
         if self.must_compare && *request == Message::TryCapture {
             return Ok(Summary::Postponed);
@@ -65,8 +65,16 @@ impl Source {
             return Ok(Summary::NeedsFingerprints);
         }
         let listing = root.scan(is_live)?;
+        let trusts_versions = is_live
+            && self.has_queried_all
+            && !self.must_compare
+            && self.confirm_versions(root, &listing, output.leader)?;
+        if trusts_versions && baseline.as_ref().is_some_and(|baseline| self.is_idle(baseline, &listing)) {
+            self.baseline = baseline;
+            return output.leader.start_progress(0).map(|()| Summary::NothingRead);
+        }
         let is_capture = matches!(request, Message::Capture | Message::TryCapture);
-        let difference = baseline.filter(|_| is_capture).map(|baseline| baseline.difference(&listing));
+        let difference = baseline.and_then(|baseline| is_capture.then(|| baseline.difference(&listing)));
         match &difference {
             Some(difference) => {
                 let added_bytes = tree::measure(&difference.changed)?.apparent_bytes;
@@ -87,6 +95,7 @@ impl Source {
             pass: self.passes,
             tree: self.location.id,
             is_live,
+            trusts_versions,
             unproven: Unproven::default(),
             damage: None,
         };
@@ -102,10 +111,18 @@ impl Source {
         }
         match summary {
             Summary::NeedsFingerprints | Summary::Postponed => {}
-            _ if is_live => self.baseline = Some(Baseline { listing, unproven }),
+            _ if is_live => {
+                self.has_queried_all = true;
+                self.baseline = Some(Baseline { listing, unproven });
+            }
             _ => self.unmeasured = difference.map(|_| listing),
         }
         Ok(summary)
+    }
+
+    /// Returns whether a pass over `listing` would find nothing to send, settle or compare.
+    fn is_idle(&self, baseline: &Baseline, listing: &Listing) -> bool {
+        self.samples.is_empty() && baseline.is_current(listing)
     }
 
     /// Measures the listing of a capture, which the freeze had no time for.

@@ -83,10 +83,10 @@ impl Diff<'_, '_> {
         let is_checked = self.check.includes(seed, &item.path);
         let mut changes = proof.decide(None);
         let mut has_metadata = old_hash != 0;
-        if proof.needs_query(size, self.is_live) || proof.is_current && is_checked {
+        if proof.needs_query(size, self.is_live && !self.trusts_versions) || proof.is_current && is_checked {
             let Some(file) = self.open(item)? else { return Ok(Read::UNPROVEN) };
             changes = self.root.changes(&file, listed, proof, self.is_live);
-            if let Some(ranges) = changes.ranges.as_mut().filter(|_| is_checked) {
+            if is_checked && let Some(ranges) = changes.ranges.as_mut() {
                 ranges.append(&mut self.compare(item, &file, proof)?);
             }
             has_metadata = old_hash == hash_entry(seed, &item.file_entry(&file)?)?;

@@ -1,27 +1,31 @@
 //! Describes the replica to the source.
 
 use std::fs::File;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use blocks::hash::fingerprint;
 use fs_tree::scrub::{Cursor, PERIOD_SECONDS, Scrub};
-use fs_tree::{Fingerprints, Item, OpenFile, Root, SEGMENT_BYTES, align, split, threads};
+use fs_tree::{
+    CacheGuard, Fingerprints, Item, OpenFile, Root, SEGMENT_BYTES, align, at_idle_priority, split, threads,
+};
 use rustix::fs::{Advice, fadvise, syncfs};
 use volumes::Checksums;
 
 use super::Target;
 use crate::index::records::{self, Sample};
-use crate::protocol::{Detail, FRAME_BYTES};
-use crate::replica::origins;
+use crate::protocol::{Detail, FRAME_BYTES, Usage};
+use crate::replica::{checksums, origins};
 use crate::serve::Leader;
 use crate::{Error, tree};
 
 const MAX_INDEX_THREADS: usize = 4;
 /// This much of a file is checked at a time, and is then still cached for its fingerprints.
 const CHECKED_BYTES: u64 = 16 << 20;
-/// The scrub waits until this much time is due, because each round lists the replica.
-const MIN_SCRUB_SECONDS: u64 = 60;
+/// The scrub waits until about this much data is due, because each round lists the replica and writes to its disk.
+const SCRUB_ROUND_BYTES: u64 = 64 << 20;
+/// The limits for that wait.
+const SCRUB_ROUND_SECONDS: RangeInclusive<u64> = 60..=3600;
 /// After an outage, the scrub catches up over several syncs.
 const MAX_SCRUB_SECONDS: u64 = PERIOD_SECONDS / 6;
 
@@ -57,6 +61,13 @@ fn add_fingerprints(
     blocks.update_ranges(file, Some(&intact), 0, threads, |segment| leader.advance(segment.read_bytes))
 }
 
+/// Returns the seconds between two rounds of the scrub. Opening a file costs about as much as reading a segment.
+fn scrub_interval(usage: Usage) -> u64 {
+    let bytes = usage.bytes.max(usage.inodes.saturating_mul(SEGMENT_BYTES as u64)).max(1);
+    (PERIOD_SECONDS * SCRUB_ROUND_BYTES / bytes)
+        .clamp(*SCRUB_ROUND_SECONDS.start(), *SCRUB_ROUND_SECONDS.end())
+}
+
 impl Target {
     /// Discards the uncommitted changes, and sends the index. Without a `detail`, the source knows no origins.
     pub(super) fn send_index(
@@ -83,6 +94,8 @@ impl Target {
         self.usage = usage;
         self.next_usage = usage;
         self.replay_bytes = 0;
+        self.reserve.reset();
+        checksums::catch_up(&self.journal.replica)?;
         self.is_compared = detail == Some(Detail::Content);
         // A replica of an older release gets its checksums as it is compared.
         if detail.is_none() || self.is_committed() && !Checksums::exist(dir) {
@@ -115,7 +128,9 @@ impl Target {
                 let part = part.start / blocks.block_bytes() as u64 * blocks.block_bytes() as u64..part.end;
                 let damaged = checksums.check(&item.path, &file, part.clone());
                 add_fingerprints(&mut blocks, &file, part, &damaged, leader)?;
-                damaged.iter().filter(|_| reports_damage).for_each(|range| blocks.set_damaged(range));
+                if reports_damage {
+                    damaged.iter().for_each(|range| blocks.set_damaged(range));
+                }
             }
             for values in blocks.values().chunks(FRAME_BYTES / size_of::<u64>()) {
                 records::write_fingerprints(frames.open()?, values);
@@ -130,12 +145,13 @@ impl Target {
         let since = self.journal.state.scrubbed_until;
         let limit = UNIX_EPOCH.checked_add(Duration::from_secs(since.saturating_add(MAX_SCRUB_SECONDS)));
         let now = SystemTime::now();
-        Scrub::new(Cursor(since), limit.filter(|_| since > 0).map_or(now, |limit| limit.min(now)))
+        let until = if since > 0 { limit.map_or(now, |limit| limit.min(now)) } else { now };
+        Scrub::new(Cursor(since), until)
     }
 
     pub(super) fn is_scrub_due(&self) -> bool {
         let since = self.journal.state.scrubbed_until;
-        since > 0 && self.scrub().cursor().0.abs_diff(since) >= MIN_SCRUB_SECONDS
+        since > 0 && self.scrub().cursor().0.abs_diff(since) >= scrub_interval(self.usage)
     }
 
     /// Sends the fingerprints of the segments that are due. The next commit has their repairs.
@@ -145,6 +161,7 @@ impl Target {
         let listing = root.scan(false)?;
         let mut frames = Frames(leader, Vec::new());
         let mut buffer = vec![0; SEGMENT_BYTES];
+        checksums::catch_up(&self.journal.replica)?;
         let mut checksums = Checksums::open(&self.journal.replica.dir);
         for item in listing.items().filter(Item::is_file) {
             let due = scrub.due(item.listed.entry.key, item.listed.entry.version.size);
@@ -155,11 +172,13 @@ impl Target {
             let path = fingerprint(seed, &item.path);
             fadvise(&file.file, 0, None, Advice::Random)?;
             fs_tree::drop_cache(&file.file);
+            let mut cache = CacheGuard::new(&file);
             for segment in due.into_iter().flat_map(|range| split(range, SEGMENT_BYTES as u64)) {
                 let offset = segment.start;
                 let length = segment.end - segment.start;
                 let data = &mut buffer[..length as usize];
-                let is_intact = checksums.check(&item.path, &file, segment).is_empty()
+                cache.cover(segment.clone());
+                let is_intact = at_idle_priority(|| checksums.check(&item.path, &file, segment).is_empty())
                     && file.read_at(data, offset).is_ok();
                 let content = if is_intact { fingerprint(seed, data) } else { Sample::DAMAGED };
                 records::write_sample(frames.open()?, Sample { path, offset, length, content });
@@ -169,5 +188,23 @@ impl Target {
         checksums.commit_or_discard()?;
         self.scrubbed_until = scrub.cursor().0;
         frames.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scrub_of_a_small_replica_runs_hourly_and_that_of_a_large_one_in_short_rounds() {
+        for (bytes, inodes, seconds) in [
+            (0, 0, 3600),
+            (1 << 30, 1000, 3600),
+            (64 << 30, 10, 590),
+            (1 << 30, 1 << 20, 147),
+            (1 << 40, 10, 60),
+        ] {
+            assert_eq!(scrub_interval(Usage { bytes, inodes }), seconds);
+        }
     }
 }

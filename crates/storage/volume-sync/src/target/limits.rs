@@ -9,41 +9,24 @@ use move_agent::change::Change;
 use rustix::fs::statvfs;
 use volumes::{Backing, Replica, VolumeSpec};
 
+use super::reserve::Reserve;
 use crate::Error;
 use crate::origin::Origin;
 use crate::protocol::Usage;
 use crate::replica::origins::RECORD_BYTES;
 use crate::tree::{MAX_TREE_BYTES, PAGE_BYTES};
 
-/// The number of bytes written between checks of the free space.
-const SPACE_CHECK_BYTES: u64 = 1 << 20;
 const PATH_MAX: usize = 4096;
 /// Attributes of this size fit in every supported file system.
 const PORTABLE_XATTR_BYTES: usize = 900;
 
-/// Keeps the host's reserve free, regardless of the usage that the source has declared.
-pub(super) struct Reserve<'a> {
-    replica: &'a Replica,
-    checked_bytes: u64,
-}
-
-impl<'a> Reserve<'a> {
-    pub(super) fn new(replica: &'a Replica) -> Self {
-        Self { replica, checked_bytes: 0 }
-    }
-
-    pub(super) fn take(&mut self, bytes: u64) -> Result<(), Error> {
-        if bytes > self.checked_bytes {
-            self.checked_bytes = bytes.max(SPACE_CHECK_BYTES);
-            self.replica.check_space(self.checked_bytes)?;
-        }
-        self.checked_bytes -= bytes;
-        Ok(())
-    }
-}
-
 /// Checks that the replica's data can grow from `current` to `next`.
-pub(super) fn check_fits(replica: &Replica, current: Usage, next: Usage) -> Result<(), Error> {
+pub(super) fn check_fits(
+    replica: &Replica,
+    reserve: &Reserve,
+    current: Usage,
+    next: Usage,
+) -> Result<(), Error> {
     let bytes = next.bytes.saturating_sub(current.bytes);
     let inodes = next.inodes.saturating_sub(current.inodes);
     let spec = &replica.spec;
@@ -65,7 +48,7 @@ pub(super) fn check_fits(replica: &Replica, current: Usage, next: Usage) -> Resu
         Backing::Directory if spec.enforce_size && next.bytes > spec.capacity_bytes => {
             Err(too_large(spec, next.bytes))
         }
-        Backing::Directory => Ok(replica.check_space(bytes)?),
+        Backing::Directory => reserve.check(replica, bytes).map(drop),
     }
 }
 

@@ -28,6 +28,12 @@ async fn synced_nodes() -> Nodes {
 }
 
 async fn scrub_for_a_week(nodes: &Nodes) {
+    make_scrub_due(nodes).await;
+    finish_scrub(nodes).await;
+    assert_eq!(describe(&nodes.copy()), describe(&nodes.source));
+}
+
+async fn make_scrub_due(nodes: &Nodes) {
     assert_eq!(round(&mut nodes.session().await).await, 0);
     assert_ne!(describe(&nodes.copy()), describe(&nodes.source));
     drop(ReplicaLock::acquire(&nodes.b, NAME, &Default::default()).unwrap());
@@ -35,12 +41,14 @@ async fn scrub_for_a_week(nodes: &Nodes) {
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&state_file).unwrap()).unwrap();
     state["scrubbedUntil"] = (state["scrubbedUntil"].as_u64().unwrap() - PERIOD_SECONDS).into();
     fs::write(state_file, state.to_string()).unwrap();
+}
+
+async fn finish_scrub(nodes: &Nodes) {
     let mut session = nodes.session().await;
     // A sixth of the week per round, of which the request for fingerprints repeats one.
     for _ in 0..7 {
         assert!(round(&mut session).await < MIB);
     }
-    assert_eq!(describe(&nodes.copy()), describe(&nodes.source));
 }
 
 /// Returns the file whose repair the source has recorded, and whether it has found an unexplained difference.
@@ -120,4 +128,33 @@ async fn damage_is_found_without_the_source_and_reported_at_the_activation() {
     assert_eq!(replica::check(&nodes.b, NAME).unwrap().unwrap().file, "small");
     nodes.activate();
     assert!(!nodes.b.findings().damage(NAME).unwrap().is_repaired);
+}
+
+/// Returns the uncached parts of a table of which 1 Mi was cached, after a scrub.
+async fn cold_ranges_after_scrub() -> Vec<std::ops::Range<u64>> {
+    let nodes = synced_nodes().await;
+    corrupt(&nodes, &nodes.copy().join("small"));
+    let [source, copy] = [nodes.source.clone(), nodes.copy()].map(|dir| {
+        let path = dir.join("table");
+        fs_tree::OpenFile { file: fs::File::open(&path).unwrap(), path, size: 4 * MIB }
+    });
+    make_scrub_due(&nodes).await;
+    [&source, &copy].into_iter().for_each(|table| evict(&table.path));
+    rustix::fs::fadvise(&source.file, 0, None, rustix::fs::Advice::Random).unwrap();
+    source.read_at(&mut vec![0; MIB as usize], MIB).unwrap();
+    finish_scrub(&nodes).await;
+    assert_eq!(findings(&nodes), (Some("small".to_owned()), false));
+    assert_eq!(fs_tree::cold_ranges(&copy, 0..4 * MIB).first(), Some(&(0..4 * MIB)));
+    fs_tree::cold_ranges(&source, 0..4 * MIB)
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn scrub_leaves_the_page_cache_as_it_was() {
+    let mut attempts = Vec::new();
+    // The kernel may reclaim a page at any time, whereas a fault shows in every attempt.
+    while attempts.last() != Some(&vec![0..MIB, 2 * MIB..4 * MIB]) {
+        assert!(attempts.len() < 4, "{attempts:?}");
+        attempts.push(cold_ranges_after_scrub().await);
+    }
 }

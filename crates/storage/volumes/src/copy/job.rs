@@ -92,8 +92,10 @@ impl CopyJob<'_> {
             let verified = snapshot.and_then(|snapshot| snapshot.verify(self.writers));
             verified.map_err(copy_error(self.source, self.writers))?;
         }
-        let identity =
-            || self.source.metadata().ok().filter(|_| !is_packed(self.source)).map(|dir| dir.ino());
+        let identity = || {
+            let dir = self.source.metadata().ok()?;
+            (!is_packed(self.source)).then(|| dir.ino())
+        };
         let before = identity();
         let data = self.volumes.open_data(self.source, self.source_spec)?;
         let open = |path: &Path| Root::open(path).map_err(VolumeError::io("copy", path));
@@ -264,7 +266,13 @@ impl CopyJob<'_> {
                 syncfs(&target)?;
             }
             Ok(result)
-        })
+        })?;
+        match (&copy.proven, self.schedule_reserve) {
+            (Some(listing), Some(_)) => {
+                crate::unchanged::record_listing(self.staging, listing).map_err(error)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Keeps the last snapshot from before an unexplained difference, because the volume may be the damaged one.

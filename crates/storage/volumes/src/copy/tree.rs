@@ -35,6 +35,8 @@ pub(crate) struct TreeCopy<'a> {
     marks: HashMap<u64, Mark>,
     /// The last round, if it was live and complete.
     baseline: Option<Baseline>,
+    /// The listing of the frozen round, if its versions prove the content of all files.
+    pub(super) proven: Option<Listing>,
 }
 
 impl<'a> TreeCopy<'a> {
@@ -47,6 +49,7 @@ impl<'a> TreeCopy<'a> {
             copied: Vec::new(),
             marks: HashMap::new(),
             baseline: None,
+            proven: None,
         }
     }
 
@@ -78,7 +81,10 @@ impl<'a> TreeCopy<'a> {
     }
 
     fn copy_changes(&mut self, round: &Round<'_>) -> io::Result<()> {
-        let baseline = self.baseline.take().filter(|_| !round.is_live);
+        if round.is_live {
+            self.baseline = None;
+        }
+        let baseline = self.baseline.take();
         let listing = round.scan()?;
         let writer = Writer::open(self.to)?;
         let Some(baseline) = baseline else {
@@ -94,7 +100,9 @@ impl<'a> TreeCopy<'a> {
                 removed_prefix = [&path[..], b"/"].concat();
             }
         }
-        self.copy_entries(round, &difference.changed, writer, Scope::Changed).map(drop)
+        let unproven = self.copy_entries(round, &difference.changed, writer, Scope::Changed)?;
+        self.proven = unproven.is_empty().then_some(listing);
+        Ok(())
     }
 
     fn copy_entries(

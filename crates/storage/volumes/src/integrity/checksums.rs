@@ -114,6 +114,16 @@ impl Checksums {
         }
     }
 
+    /// Durably moves the checksums of a directory to another.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there are none, or on an I/O error.
+    pub fn relocate(from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from.join(FILE), to.join(FILE))?;
+        [to, from].into_iter().try_for_each(|dir| File::open(dir)?.sync_all())
+    }
+
     fn edit<T: Default>(&mut self, change: impl FnOnce(&mut Entries<'_>) -> Result<T, redb::Error>) -> T {
         let Ok((transaction, _)) = &self.open else { return T::default() };
         guarded(|| change(&mut transaction.open_table(TABLE)?)).unwrap_or_else(|error| {

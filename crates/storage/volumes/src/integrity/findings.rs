@@ -7,7 +7,7 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use storage_plan::change_tracking::{Damage, FINDING_TTL};
+use storage_plan::change_tracking::{Damage, FINDING_TTL, UntrackedFile};
 
 use crate::files::ensure_dir;
 use crate::record::RECORD_FILE;
@@ -17,6 +17,7 @@ const DIR: &str = ".findings";
 const MISSED_WRITE: &str = "missed";
 const REPAIRED: &str = "repaired";
 const DAMAGED: &str = "damaged";
+const UNTRACKED: &str = "untracked";
 
 #[derive(Serialize, Deserialize)]
 struct Record<T> {
@@ -29,7 +30,8 @@ struct Record<T> {
 pub struct Findings(PathBuf);
 
 impl Findings {
-    pub(crate) fn new(volumes_dir: &Path) -> Self {
+    /// Returns the findings in the directory of the default disk.
+    pub fn new(volumes_dir: &Path) -> Self {
         Self(volumes_dir.join(DIR))
     }
 
@@ -62,6 +64,35 @@ impl Findings {
     pub fn missed_write(&self, subject: &str) -> Option<MissedWrite> {
         let Record { time, finding: (path, offset) } = read(&self.path(subject, MISSED_WRITE))?;
         Some(MissedWrite { path, offset, time })
+    }
+
+    /// Records that write tracking has refused a file of the volume at `data`, unless a more costly one is known.
+    pub(crate) fn record_untracked(&self, subject: &str, data: &Path, file: &UntrackedFile) {
+        let known = read::<(PathBuf, UntrackedFile)>(&self.path(subject, UNTRACKED));
+        let is_known = known.is_some_and(|Record { time, finding: (_, known) }| {
+            // A file that grows would otherwise be recorded in every pass.
+            let is_covered = known.cost() >= file.cost() || known.is_costly() && known.file == file.file;
+            is_covered && Timestamp::now().duration_since(time).unsigned_abs() < FINDING_TTL / 2
+        });
+        if !is_known {
+            tracing::info!(volume = subject, ?file, "write tracking has refused a file");
+            self.write(subject, UNTRACKED, (data.to_string_lossy(), file));
+        }
+    }
+
+    /// Returns the most costly file of a volume that write tracking has refused.
+    pub fn untracked(&self, subject: &str) -> Option<UntrackedFile> {
+        read::<(PathBuf, UntrackedFile)>(&self.path(subject, UNTRACKED)).map(|record| record.finding.1)
+    }
+
+    /// Returns the most costly refused file of all volumes below a directory, after the path of its volume's data.
+    pub fn untracked_below(&self, dir: &Path) -> Option<(PathBuf, UntrackedFile)> {
+        let paths = fs::read_dir(&self.0).into_iter().flatten().flatten().map(|entry| entry.path());
+        paths
+            .filter(|path| path.extension().is_some_and(|kind| kind == UNTRACKED))
+            .filter_map(|path| Some(read::<(PathBuf, UntrackedFile)>(&path)?.finding))
+            .filter(|(data, _)| data.starts_with(dir))
+            .max_by_key(|(_, file)| file.cost())
     }
 
     /// Removes the expired findings.

@@ -10,7 +10,10 @@ use std::sync::OnceLock;
 
 use blocks::hash::{Hash, fingerprint, hash};
 use fs_tree::entry::{Entry, split_time};
-use fs_tree::{Item, Listing, OpenFile, Root, StoredFile, StoredTree, Target, Visit, align, split};
+use fs_tree::{
+    CacheGuard, Item, Listing, OpenFile, Root, StoredFile, StoredTree, Target, Visit, align, split,
+};
+use parking_lot::Mutex;
 use redb::{Database, ReadOnlyDatabase, ReadOnlyTable, ReadableDatabase};
 use write_tracking::Extent;
 
@@ -121,10 +124,10 @@ impl PlainSnapshot {
     /// Reads all files from the disk, and repairs them where that is possible.
     pub(crate) fn verify(&self, requester: &dyn Writers) -> io::Result<()> {
         let mut buffer = vec![0; CHUNK_BYTES as usize];
-        self.visit(&mut |_, file| {
+        self.visit(&|_| true, &mut |_, file| {
             let Some(file) = file else { return Ok(()) };
             // A lost block may have become a hole.
-            let mut ranges = data_ranges(&file.file);
+            let mut ranges = data_ranges(file.file);
             let recorded = self.query(|table| chunk_offsets(table, file.path))?;
             ranges.extend(recorded.into_iter().map(|start| start..start + CHUNK_BYTES));
             let ranges = align(&ranges, PAGE, file.file.size);
@@ -148,8 +151,18 @@ impl PlainSnapshot {
         self.query(|table| Chunk::load(table, path, offset / CHUNK_BYTES * CHUNK_BYTES))
     }
 
+    /// Like [`StoredTree::for_each`], but opens only the wanted paths.
+    pub(crate) fn for_each_wanted(
+        &self,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
+        visit: Visit<'_>,
+    ) -> io::Result<()> {
+        self.visit(is_wanted, &mut |entry, file| visit(entry, file.map(|file| file as &dyn StoredFile)))
+    }
+
     fn visit(
         &self,
+        is_wanted: &dyn Fn(&[u8]) -> bool,
         visit: &mut dyn FnMut(Entry, Option<&PlainFile<'_>>) -> io::Result<()>,
     ) -> io::Result<()> {
         let root = Root::open(&self.data)?;
@@ -157,7 +170,7 @@ impl PlainSnapshot {
         if self.chunk(ENTRIES, 0)?.matches(0, &digest(&listing)) == Some(false) {
             self.repair.fail_entries()?;
         }
-        for item in listing.items() {
+        for item in listing.items().filter(|item| is_wanted(&item.path)) {
             if !item.is_file() {
                 visit(item.entry(), None)?;
                 continue;
@@ -166,9 +179,16 @@ impl PlainSnapshot {
             fs_tree::drop_cache(&file.file);
             let mut entry = item.file_entry(&file)?;
             entry.meta.accessed = Some(split_time(item.listed.entry.atime));
+            let cache = Mutex::new(CacheGuard::new(&file));
             visit(
                 entry,
-                Some(&PlainFile { snapshot: self, path: &item.path, file, extents: OnceLock::new() }),
+                Some(&PlainFile {
+                    snapshot: self,
+                    path: &item.path,
+                    file: &file,
+                    cache,
+                    extents: OnceLock::new(),
+                }),
             )?;
         }
         Ok(())
@@ -177,14 +197,15 @@ impl PlainSnapshot {
 
 impl StoredTree for PlainSnapshot {
     fn for_each(&self, visit: Visit<'_>) -> io::Result<()> {
-        self.visit(&mut |entry, file| visit(entry, file.map(|file| file as &dyn StoredFile)))
+        self.for_each_wanted(&|_| true, visit)
     }
 }
 
 struct PlainFile<'a> {
     snapshot: &'a PlainSnapshot,
     path: &'a [u8],
-    file: OpenFile,
+    file: &'a OpenFile,
+    cache: Mutex<CacheGuard<'a>>,
     extents: OnceLock<Option<Vec<Extent>>>,
 }
 
@@ -213,7 +234,8 @@ impl StoredFile for PlainFile<'_> {
         let start = offset / PAGE * PAGE;
         let end = (offset + buffer.len() as u64).next_multiple_of(PAGE).min(self.file.size);
         let mut data = vec![0; (end - start) as usize];
-        let unreadable = read_pages(&self.file, &mut data, start);
+        self.cache.lock().cover(start..end);
+        let unreadable = read_pages(self.file, &mut data, start);
         let mut pages = data.chunks_mut(PAGE as usize);
         for part in split(start..end, CHUNK_BYTES) {
             let chunk = self.snapshot.chunk(self.path, part.start)?;
@@ -228,7 +250,7 @@ impl StoredFile for PlainFile<'_> {
     }
 
     fn identity(&self, range: Range<u64>) -> Option<Hash> {
-        let extents = self.extents.get_or_init(|| write_tracking::extents(&self.file).ok()).as_ref()?;
+        let extents = self.extents.get_or_init(|| write_tracking::extents(self.file).ok()).as_ref()?;
         let mut numbers = vec![self.file.file.metadata().ok()?.dev(), range.start, range.end];
         let first = extents.partition_point(|extent| extent.end <= range.start);
         for extent in extents[first..].iter().take_while(|extent| extent.start < range.end) {

@@ -83,7 +83,10 @@ impl<'a> Capture<'a> {
     /// Stores the changes since the last round. No round follows a successful frozen one.
     pub(crate) fn round(&mut self, round: &Round<'_>) -> io::Result<RoundResult> {
         let listing = round.scan()?;
-        match self.baseline.take().filter(|_| !round.is_live) {
+        if round.is_live {
+            self.baseline = None;
+        }
+        match self.baseline.take() {
             Some(baseline) => {
                 let mut files = HashMap::new();
                 for item in baseline.difference(&listing).changed.items().filter(Item::is_file) {
@@ -145,7 +148,8 @@ impl<'a> Capture<'a> {
     /// Returns a file's entry in the base, and the evidence that it is up to date.
     fn look_up(&mut self, item: &Item<'_>) -> io::Result<(Option<Node>, Proof)> {
         let known = self.base.find(&self.store.pool, &node::key(&item.listed.entry))?;
-        let proof = known.as_ref().filter(|_| self.trusts_base).map(|known| known.proof(&item.listed.entry));
+        let proof =
+            if self.trusts_base { known.as_ref().map(|known| known.proof(&item.listed.entry)) } else { None };
         Ok((known, proof.unwrap_or_default()))
     }
 
@@ -181,7 +185,8 @@ impl<'a> Capture<'a> {
             ranges.sort_by_key(|range| range.start);
         }
         let mut node = Node::new(item.file_entry(&file)?, listed, changes.mark);
-        node.settled_at = i64::try_from(listed.version.ctime).ok().filter(|_| proof.is_current || is_settled);
+        node.settled_at =
+            if proof.is_current || is_settled { i64::try_from(listed.version.ctime).ok() } else { None };
         let compares = |bytes| is_whole || round.is_live && bytes > MAX_UNCOMPARED_BYTES;
         let update = Update::new(&file, &item.path, &known.runs);
         node.runs = self.store.update(round, update, &ranges, compares)?.new;
@@ -189,7 +194,7 @@ impl<'a> Capture<'a> {
             self.store.changed_bytes += size;
         }
         if !is_whole && !due.is_empty() {
-            let update = Update::new(&file, &item.path, &node.runs).listing_differences();
+            let update = Update::new(&file, &item.path, &node.runs).for_scrub();
             let Update { new, differing, .. } = self.store.update(round, update, &due, |_| true)?;
             let differing = differing.unwrap_or_default();
             // After a missed write, everything is read. A long scrub counts like changes, which accumulate meanwhile.

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use super::map::Map;
 use super::pool::{self, Pool};
@@ -13,10 +14,27 @@ use super::{BASE_MAP, CHECKSUMS, MAP, fd_path};
 use crate::Volumes;
 use crate::copy::STAGING_DIR;
 
+/// The result of listing a disk's directories, which lets an idle disk be checked with one `stat` per pool.
+#[derive(Clone, Debug)]
+pub(crate) struct KnownPools {
+    /// The modification times of the parent directories. A new pool changes one.
+    modified: [Option<SystemTime>; 3],
+    /// One directory of each pool.
+    dirs: Vec<PathBuf>,
+}
+
 impl Volumes {
     /// Frees the blocks of removed copies on this disk. Pools that are in use are left for the next call.
     pub(crate) fn free_unused_blocks(&self) {
         let parents = [self.dir.clone(), self.trash_dir(), self.dir.join(STAGING_DIR)];
+        let modified =
+            parents.each_ref().map(|parent| parent.metadata().and_then(|found| found.modified()).ok());
+        let known = self.table.pools.lock().get(&self.dir).cloned();
+        if known.is_some_and(|known| {
+            known.modified == modified && known.dirs.iter().all(|dir| pool::is_clean(dir))
+        }) {
+            return;
+        }
         let mut pools = BTreeMap::<_, Vec<_>>::new();
         for dir in parents.iter().flat_map(fs::read_dir).flatten().flatten().map(|entry| entry.path()) {
             if let Some(id) = pool::id(&dir) {
@@ -28,6 +46,8 @@ impl Volumes {
                 tracing::warn!(%error, "cannot free the blocks that deleted snapshots shared with {}", dirs[0].display());
             }
         }
+        let dirs = pools.into_values().map(|mut dirs| dirs.swap_remove(0)).collect();
+        self.table.pools.lock().insert(self.dir.clone(), KnownPools { modified, dirs });
     }
 }
 

@@ -18,6 +18,7 @@ mod rollback;
 mod runs;
 #[cfg(test)]
 mod tests;
+mod unchanged;
 mod unpack;
 
 use std::fs::{self, File};
@@ -36,9 +37,11 @@ use crate::integrity::Repair;
 use crate::persistent::DATA;
 use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
 use capture::Capture;
+pub(crate) use collect::KnownPools;
 use map::{Index, Map};
 use pool::{Pool, PoolId};
 pub(crate) use read::Packed;
+pub(crate) use unchanged::is_unchanged;
 
 const POOL: &str = "blocks";
 const CHECKSUMS: &str = "checksums";
@@ -144,7 +147,8 @@ impl Volumes {
         };
         if let Some(base) = base {
             match open(base) {
-                Ok((pool, index)) => {
+                Ok((pool, mut index)) => {
+                    index.map.scrubbed_at = unchanged::scrubbed_at(base, &index.map);
                     pool.link(dir)?;
                     return Ok(Capture::new(pool, index, self.repair(base), limits));
                 }

@@ -4,7 +4,7 @@ use std::ffi::CString;
 use std::io;
 
 use fs_tree::entry::{Entry, EntryKind, Meta, split_time};
-use fs_tree::{DirEntry, Mark, Proof};
+use fs_tree::{DirEntry, Item, Mark, Proof};
 use prost::{Message, Oneof};
 
 use super::damaged;
@@ -114,6 +114,25 @@ impl Node {
     /// Returns the size of a regular file.
     pub(super) fn size(&self) -> Option<u64> {
         if let Some(Kind::File(size)) = self.kind { Some(size) } else { None }
+    }
+
+    /// Returns whether a listed entry is this one, and has not changed apart from its access time. A file with a mark
+    /// still needs a query.
+    pub(super) fn is_current(&self, item: &Item<'_>) -> bool {
+        let listed = &item.listed.entry;
+        if item.is_file() {
+            let proof = self.proof(listed);
+            // The image of a block volume is stored without its times, so only the tracker can prove it unchanged.
+            let is_tracked_image =
+                item.path.is_empty() && proof.mark.is_some() && self.size() == Some(listed.version.size);
+            return self.path == item.path
+                && self.key == key(listed)
+                && (proof.is_current || is_tracked_image);
+        }
+        let mut current = Self::new(item.entry(), listed, None);
+        current.times.truncate(2);
+        current.times.extend(self.times.iter().skip(2));
+        current == *self
     }
 
     /// Returns the evidence that the content equals that of the source file.

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -35,6 +36,13 @@ static CLEAN_LINKS: Mutex<BTreeMap<PoolId, Arc<Mutex<Option<u64>>>>> = Mutex::ne
 /// Identifies the pool to which a directory links.
 pub(super) fn id(dir: &Path) -> Option<PoolId> {
     fs::metadata(dir.join(POOL)).ok().map(|found| (found.dev(), found.ino()))
+}
+
+/// Returns whether a directory has a pool that is known to have no unused blocks.
+pub(super) fn is_clean(dir: &Path) -> bool {
+    let Ok(found) = fs::metadata(dir.join(POOL)) else { return false };
+    let clean_links = CLEAN_LINKS.lock().get(&(found.dev(), found.ino())).cloned();
+    clean_links.is_some_and(|links| *links.lock() == Some(found.nlink()))
 }
 
 /// A block that fails its checksum, or cannot be read.
@@ -115,6 +123,14 @@ impl Pool {
     /// Starts to write the new blocks, and has the others read from the disk.
     pub(super) fn drop_cache(&self) {
         self.files().for_each(fs_tree::drop_cache);
+    }
+
+    /// Drops blocks that have been read from the cache, where they would displace the data of applications.
+    pub(super) fn evict(&self, runs: &[u64]) {
+        for blocks in runs::stored(runs) {
+            let length = NonZeroU64::new((blocks.end - blocks.start) * BLOCK);
+            let _ = fadvise(&self.file, blocks.start * BLOCK, length, Advice::DontNeed);
+        }
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {

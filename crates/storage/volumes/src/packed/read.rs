@@ -55,7 +55,7 @@ impl Packed {
         for bad in self.pool.read_checked(runs, buffer, self.map.has_checksums)? {
             let block = &mut buffer[(bad.index * BLOCK) as usize..][..BLOCK as usize];
             let offset = (first + bad.index) * BLOCK;
-            let live = self.repair.live_page(&node.path, offset).filter(|_| self.map.has_checksums);
+            let live = if self.map.has_checksums { self.repair.live_page(&node.path, offset) } else { None };
             if live.is_some_and(|live| self.pool.repair(bad.address, block, &live)) {
                 self.repair.succeed(&node.path, offset);
             } else {
@@ -117,7 +117,9 @@ impl StoredFile for PackedFile<'_> {
         for part in split(offset..offset + buffer.len() as u64, CHUNK_BYTES) {
             let first = part.start / BLOCK;
             let mut data = vec![0; ((part.end.div_ceil(BLOCK) - first) * BLOCK) as usize];
-            self.packed.read(self.node, first, &self.runs(&part), &mut data)?;
+            let runs = self.runs(&part);
+            self.packed.read(self.node, first, &runs, &mut data)?;
+            self.packed.pool.evict(&runs);
             let wanted = &mut buffer[(part.start - offset) as usize..(part.end - offset) as usize];
             wanted.copy_from_slice(&data[(part.start % BLOCK) as usize..][..wanted.len()]);
         }

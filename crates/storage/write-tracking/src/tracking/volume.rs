@@ -1,24 +1,31 @@
 //! The tracker of one volume.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use fs_tree::{Changes, FileKey, Mark, OpenFile, Tracker};
 
-use super::{Failure, Running, Slot, Tracking, lock};
+use super::{Failure, Refusal, Running, Slot, Tracking, lock};
 use crate::device::Device;
-use crate::{Untracked, query};
+use crate::{Untracked, query, slots};
 
 /// The delay before another attempt to start.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-#[derive(Debug)]
 pub(super) struct VolumeTracker {
     pub(super) tracking: Arc<Tracking>,
     pub(super) data: PathBuf,
     pub(super) device: Device,
     pub(super) slot: Slot,
+    pub(super) on_refusal: Box<dyn Fn(Refusal<'_>) + Send + Sync>,
+}
+
+impl fmt::Debug for VolumeTracker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("VolumeTracker").field("data", &self.data).finish_non_exhaustive()
+    }
 }
 
 impl VolumeTracker {
@@ -48,11 +55,13 @@ impl VolumeTracker {
         if Device::of(&file.file)? != self.device {
             return Err(Untracked::Feature("a file on another device"));
         }
-        let inode = query::inode(&file.file.metadata()?);
+        let metadata = file.file.metadata()?;
+        let inode = query::inode(&metadata);
+        let modified = metadata.modified()?;
         self.ensure_running(&mut lock(&self.slot))?;
         // The lock is not held while the query waits for the disk.
         let changes = query::run(file, self.device.kind, is_live, |record| match lock(&self.slot).as_mut() {
-            Some(running) => running.files.changes(inode, record, since, is_live),
+            Some(running) => running.files.changes(inode, record, modified, since, is_live),
             None => Ok(Changes::default()),
         });
         if changes.is_err()
@@ -60,7 +69,15 @@ impl VolumeTracker {
         {
             running.files.forget(inode);
         }
-        changes
+        changes.inspect_err(|reason| {
+            let is_changing = match reason {
+                Untracked::NoSlot { is_written } => *is_written,
+                Untracked::Feature(_) => slots::is_recent(modified),
+                // The other failures pass, or concern the whole device.
+                _ => return,
+            };
+            (self.on_refusal)(Refusal { file, reason, is_changing });
+        })
     }
 }
 

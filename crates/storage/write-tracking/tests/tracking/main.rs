@@ -5,4 +5,5 @@ mod fixture;
 mod kernels;
 mod lifecycle;
 mod random;
+mod slots;
 mod sys;

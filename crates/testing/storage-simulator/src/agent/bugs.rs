@@ -4,6 +4,7 @@ use node_rpc::{receive, send, services};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use storage_plan::placement::DiskStep;
+use storage_plan::placement::check::CheckedSteps;
 use storage_plan::placement::protocol::Command;
 use tokio::io::{AsyncWriteExt, copy, duplex, split};
 use tunnel::service::ServiceStream;
@@ -15,10 +16,10 @@ use crate::script::Bug;
 impl Agent {
     /// Returns the stream that a service gets.
     pub(super) fn with_bug(&self, service: &str, stream: ServiceStream) -> ServiceStream {
-        let bug = self.link.site.sim.bug;
-        let Some(bug) =
-            bug.filter(|_| matches!(service, services::VOLUME_PLACEMENT | services::REPLACE_VOLUME))
-        else {
+        if !matches!(service, services::VOLUME_PLACEMENT | services::REPLACE_VOLUME) {
+            return stream;
+        }
+        let Some(bug) = self.link.site.sim.bug else {
             return stream;
         };
         let (near, far) = duplex(1 << 20);
@@ -57,8 +58,12 @@ fn change_command(bug: Bug, command: Command) -> Command {
         (_, step) => Some(step),
     };
     match command {
-        Command::Lock if bug == Bug::SourceIsNotLocked => Command::Execute(Vec::new()),
-        Command::Execute(steps) => Command::Execute(steps.into_iter().filter_map(change_step).collect()),
+        Command::Lock if bug == Bug::SourceIsNotLocked => Command::Execute(CheckedSteps::default()),
+        Command::Execute(steps) => {
+            let changed = Vec::from_iter(steps.into_steps().into_iter().filter_map(change_step));
+            // Only a message from the network has steps that the checker has not seen.
+            Command::Execute(serde_json::from_value(json!(changed)).expect("the steps are valid"))
+        }
         other => other,
     }
 }

@@ -29,6 +29,7 @@ impl Agent {
         match &*service {
             services::VOLUME_TRANSFER => volume_sync::serve(self.volumes.clone(), stream).await?,
             services::VOLUME_PLACEMENT => placement::serve(&*self, &*self, stream).await?,
+            services::VOLUME_COPIES => placement::serve_copies(&self.storage, stream).await?,
             services::REPLICA_CHECK => placement::serve_check(&self.storage, stream).await?,
             services::REPLACE_VOLUME => node_storage::replace::serve(self, stream).await?,
             services::FREEZE => {
@@ -36,6 +37,7 @@ impl Agent {
                 node_storage::freeze::serve(self, &request, stream, std::future::pending()).await;
             }
             services::GROUP_COPY => self.take_snapshot(stream).await?,
+            services::SNAPSHOT_COMPARISON => node_storage::comparison::serve(&self.storage, stream).await?,
             services::BACKUP_DATA => {
                 let connection = Connection::new(stream, &Handle::current(), &self.link.process);
                 spawn_blocking(move || remote::serve(&connection, &*self)).await?;

@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 
 use anyhow::Result;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use serde_json::{Value, json};
 use storage_plan::standby::shutdown::{CONDITION, PODS_STOPPED};
 

@@ -7,9 +7,11 @@ use anyhow::{Context, Result};
 use node_rpc::receive;
 use node_storage::{GroupWriters, PodWriters};
 use plan_core::Action;
+use plan_core::objects::{annotation, label};
 use plan_core::snapshots::work::{self, SnapshotStep, SnapshotWork};
+use storage_plan::group::{SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION};
 use tunnel::service::ServiceStream;
-use volumes::{SnapshotSource, VolumeSpec};
+use volumes::{SnapshotSource, VolumeSpec, Volumes};
 
 use super::Agent;
 use crate::clock;
@@ -28,9 +30,12 @@ impl Agent {
         let spec = VolumeSpec { name: handle.clone(), snapshot, ..self.volumes.describe(&volume)? };
         let pods = PodWriters::new(Arc::clone(&self) as _, &volume, content, self.link.process.child_token());
         let volumes = self.volumes.clone();
+        let object = self.informers.world().snapshot_contents.get("", &name).cloned().context("deleted")?;
+        let is_scheduled = label(&object.metadata, SCHEDULE_LABEL).is_some();
         let take = move || {
             let writers = GroupWriters::new(pods, stream);
-            volumes.copy(&spec, &volume, &writers)?;
+            let copy = if is_scheduled { Volumes::copy_on_schedule } else { Volumes::copy };
+            copy(&volumes, &spec, &volume, &writers)?;
             volumes.describe(&spec.name).map(|taken| writers.report(&taken.version()))
         };
         tokio::task::spawn_blocking(take).await??;
@@ -45,6 +50,12 @@ impl Agent {
                 if self.link.site.sim.bug != Some(Bug::SnapshotIsNeverDeleted) =>
             {
                 self.volumes.delete(&work.handle, SystemTime::now())?;
+                let content = self.informers.world().snapshot_contents.get("", &work.content.name).cloned();
+                if content
+                    .is_some_and(|content| annotation(&content.metadata, SKIP_TRASH_ANNOTATION).is_some())
+                {
+                    self.volumes.empty_trash_where(&|name, _| name == work.handle)?;
+                }
                 Ok(Some(*on_success))
             }
             _ => Ok(None),

@@ -16,6 +16,8 @@ pub(crate) enum Space {
     Low(u64),
     /// It reports enough, but rejects stead's writes, as when another process has just filled it.
     Exhausted,
+    /// It reports the bytes that its files have left.
+    Measured { total: u64, free: u64 },
 }
 
 #[derive(Default)]
@@ -52,7 +54,10 @@ impl Disks {
 
     /// Returns the total and the available bytes, if they differ from the host's.
     pub(super) fn reported_space(&self, path: &Path) -> Option<(u64, u64)> {
-        let Space::Low(bytes) = self.space_of(path)? else { return None };
-        Some((TOTAL_BYTES, TOTAL_BYTES / 20 + bytes))
+        match self.space_of(path)? {
+            Space::Low(bytes) => Some((TOTAL_BYTES, TOTAL_BYTES / 20 + bytes)),
+            Space::Measured { total, free } => Some((total, free)),
+            Space::Exhausted => None,
+        }
     }
 }

@@ -25,7 +25,8 @@ use crate::script::{Bug, NODES, Set};
 impl Operator {
     /// Waits for a tick, and checks the operations that had ended before it. The oracle has then seen their effects.
     pub(super) async fn tick(&mut self) {
-        let (store, mut ended) = (Arc::clone(&self.site.server().store), Vec::new());
+        let store = Arc::clone(&self.site.server().store);
+        let mut ended = Vec::new();
         for operation in self.pending.clone() {
             let (kind, namespace) = operation.goal.kind();
             let kind = registry::by_gvk(API_VERSION, kind).expect("a built-in kind");
@@ -45,8 +46,10 @@ impl Operator {
     }
 
     fn finish(&mut self, world: &World, operation: &Operation, object: &Value) {
-        let (name, status) = (&operation.name, &object["status"]);
-        let (phase, message) = (text(&status["phase"]), text(&status["message"]));
+        let name = &operation.name;
+        let status = &object["status"];
+        let phase = text(&status["phase"]);
+        let message = text(&status["message"]);
         self.pending.retain(|other| other.name != *name);
         self.sim.report().trace(&format!("  {name} is {phase}: {message}"));
         self.sim.report().ended.push((name.clone(), phase.to_owned()));
@@ -76,7 +79,8 @@ impl Operator {
 
     /// Checks that a new copy has the writes from before its request, unless the set has returned to older data.
     fn check_fresh(&self, operation: &Operation, set: Set, last: Write) -> Result<()> {
-        let ((head, forks), mut oracle) = (operation.before[&set], self.sim.oracle());
+        let (head, forks) = operation.before[&set];
+        let mut oracle = self.sim.oracle();
         let history = oracle.history(set);
         let has_forked = history.forks != forks || history.may_fail_over || history.named.contains(&last);
         ensure!(
@@ -148,7 +152,8 @@ impl Operator {
         set: Set,
         status: &Value,
     ) -> Result<()> {
-        let ((head, _), mut oracle) = (operation.before[&set], self.sim.oracle());
+        let (head, _) = operation.before[&set];
+        let mut oracle = self.sim.oracle();
         let named = oracle.history(set).named.clone();
         let is_restored = |last, wanted| {
             oracle.includes(last, wanted) && oracle.includes(wanted, oracle.shared(last, head))
@@ -161,7 +166,8 @@ impl Operator {
             ensure!(is_right, "{} does not continue from write {named:?}", copy.claim);
         }
         let staged = |name: &str| items(&status["volumes"]).iter().any(|volume| volume["stagedAs"] == name);
-        let (object, spec) = (operation.name.clone(), json!({"undo": operation.name}));
+        let object = operation.name.clone();
+        let spec = json!({"undo": operation.name});
         self.replaced.extend(
             oracle.find(set, |copy| staged(&copy.name)).map(|last| (set, Saved { object, spec, last })),
         );
@@ -183,7 +189,7 @@ impl Operator {
     }
 
     /// Returns the operations with work left, including stead's own, and the sets whose pods do not run.
-    fn unfinished(&self, world: &World) -> Vec<ObjectRef> {
+    pub(super) fn unfinished(&self, world: &World) -> Vec<ObjectRef> {
         let mut found = Vec::new();
         macro_rules! add {
             ($table:ident, $object:ident => $has_work:expr) => {
@@ -218,9 +224,10 @@ impl Operator {
             return Ok(());
         }
         let mut events = self.send(Method::GET, "/api/v1/events", Value::Null).await?;
-        let (events, cache): (Vec<Event>, _) =
-            (serde_json::from_value(events["items"].take())?, self.cache().await);
-        let (world, now) = (cache.world(), jiff::Timestamp::now());
+        let events: Vec<Event> = serde_json::from_value(events["items"].take())?;
+        let cache = self.cache().await;
+        let world = cache.world();
+        let now = jiff::Timestamp::now();
         let is_down = |node: &&str| world.nodes.get("", node).is_some() && self.site.agent(node).is_none();
         let may_wait = self.has_lost_disk || self.sim.oracle().has_damage || NODES.iter().any(is_down);
         for ObjectRef { kind, namespace, name, .. } in self.unfinished(&world) {

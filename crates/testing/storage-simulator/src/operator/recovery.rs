@@ -8,7 +8,6 @@ use bytes::Bytes;
 use clap::Parser;
 use datadir::Instance;
 use serde_json::json;
-use storage_plan::placement::UNVERIFIED;
 use store::{Durability, Embedded, Encrypted, Expect, Memory, Store, Write};
 
 use super::operations::Goal;
@@ -31,7 +30,8 @@ impl Operator {
     pub(super) async fn replace_state(&self, values: Vec<(String, Bytes)>) -> Result<()> {
         let store = Memory::new();
         for (key, value) in values {
-            let (key, value) = (key.into(), Some(value));
+            let key = key.into();
+            let value = Some(value);
             store.write(Write { key, value, expect: Expect::Absent, durability: Durability::Sync }).await?;
         }
         self.site.server().store = Arc::new(store);
@@ -53,7 +53,9 @@ impl Operator {
         let mut values = cluster::state::recovery::rolled_back(snapshot, current);
         if self.sim.bug == Some(Bug::RestoreIsNotVerified) {
             for (_, value) in &mut values {
-                *value = String::from_utf8_lossy(value).replace(UNVERIFIED, "example.com/ignored").into();
+                *value = String::from_utf8_lossy(value)
+                    .replace("stead.dev/unverified-location", "example.com/ignored")
+                    .into();
             }
         }
         self.replace_state(values).await
@@ -66,7 +68,8 @@ impl Operator {
 
     /// Runs `stead backup restore`, and starts the server from its data directory.
     async fn recover(&self, flags: &[&str]) -> Result<()> {
-        let (dir, password) = (self.site.data_dir(SERVER), self.sim.dir.join("password"));
+        let dir = self.site.data_dir(SERVER);
+        let password = self.sim.dir.join("password");
         std::fs::write(&password, PASSWORD)?;
         let [data_dir, password, from] =
             [&dir, &password, &self.sim.repository()].map(|path| path.display().to_string());
@@ -102,12 +105,13 @@ impl Operator {
         if self.recovery_point().is_none() {
             return Ok(());
         }
-        (self.has_lost_disk, self.state) = (true, None);
+        self.has_lost_disk = true;
+        self.state = None;
         self.erase(SERVER).await?;
         self.wait(FENCE_TIMEOUT, |_| false).await;
         // A new machine cannot know which of two clusters it replaces.
         let is_shared = self.sim.oracle().backups.iter().any(|backup| backup.is_from_drill);
-        let id = self.recovery_point().filter(|_| is_shared).map(|backup| backup.id);
+        let id = if is_shared { self.recovery_point().map(|backup| backup.id) } else { None };
         let flags: Vec<&str> = id.as_deref().into_iter().chain(["--keep-nodes"]).collect();
         self.recover(&flags).await
     }
@@ -115,7 +119,10 @@ impl Operator {
     pub(super) async fn drill(&mut self) -> Result<()> {
         self.cache().await;
         self.wait(SETTLE_TIMEOUT, |this| this.pending.is_empty()).await;
-        let Some(backup) = self.recovery_point().filter(|_| self.pending.is_empty()) else { return Ok(()) };
+        if !self.pending.is_empty() {
+            return Ok(());
+        }
+        let Some(backup) = self.recovery_point() else { return Ok(()) };
         let mut drill = Self { started: self.started, ..Self::new(Site::new(&self.sim, true)) };
         self.sim.is_drilling.store(true, Ordering::Relaxed);
         drill.recover(&[&backup.id]).await?;

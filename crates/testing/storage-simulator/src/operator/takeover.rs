@@ -9,7 +9,6 @@ use plan_core::nodes::is_ready;
 use plan_core::objects::name;
 use serde_json::json;
 use storage_plan::failover::{Decision, Group, Trigger, decide};
-use storage_plan::placement::UNVERIFIED;
 
 use super::{Operator, SETTLE_TIMEOUT};
 use crate::script::{Bug, NODES, Set};
@@ -17,7 +16,8 @@ use crate::site::Site;
 
 impl Operator {
     pub(super) async fn take_over(&mut self) -> Result<()> {
-        let (former, survivor) = (self.site.leader(), self.site.follower());
+        let former = self.site.leader();
+        let survivor = self.site.follower();
         let is_lost = |node: &&str| *node == former || (*node != survivor && self.site.agent(node).is_none());
         let lost: BTreeSet<String> = NODES.into_iter().filter(is_lost).map(str::to_owned).collect();
         lost.iter().for_each(|node| self.fail(node, Site::power_off));
@@ -64,7 +64,9 @@ impl Operator {
         let mut values = cluster::state::recovery::taken_over(copy, survivor, &running, Timestamp::now());
         if self.sim.bug == Some(Bug::TakeoverTrustsItsState) {
             for (_, value) in &mut values {
-                *value = String::from_utf8_lossy(value).replace(UNVERIFIED, "example.com/ignored").into();
+                *value = String::from_utf8_lossy(value)
+                    .replace("stead.dev/unverified-location", "example.com/ignored")
+                    .into();
             }
         }
         self.replace_state(values).await

@@ -29,8 +29,10 @@ use crate::value::{boolean, is_empty, items, number, object, objects_mut, set_or
 /// `patchAllocatedValues`, `dropTypeDependentFields`).
 pub(super) fn preserve_allocations(new: &mut Value, old: &Value) {
     let needs_ip = needs_cluster_ip(new);
-    // A LoadBalancer with node port allocation disabled keeps its existing ports.
-    let (needed_ports, needs_ports) = (may_have_node_ports(old), may_have_node_ports(new));
+    let needed_ports = may_have_node_ports(old);
+    let needs_ports = may_have_node_ports(new);
+    // A LoadBalancer with node port allocation disabled keeps only the ports that the update still names.
+    let keeps_ports = needs_node_ports(old) && needs_node_ports(new);
     let old_spec = &old["spec"];
     let Some(spec) = object(new, "spec") else { return };
     match (needs_cluster_ip(old), needs_ip) {
@@ -39,9 +41,9 @@ pub(super) fn preserve_allocations(new: &mut Value, old: &Value) {
         (false, _) => {}
     }
     match (needed_ports, needs_ports) {
-        (true, true) => keep_node_ports(spec, &old_spec["ports"]),
+        (true, true) if keeps_ports => keep_node_ports(spec, &old_spec["ports"]),
         (true, false) => drop_node_ports(spec, &old_spec["ports"]),
-        (false, _) => {}
+        _ => {}
     }
     let has_health_check = |spec: &Map<String, Value>| {
         let field_equals = |field: &str, value: &str| spec.get(field).is_some_and(|current| current == value);

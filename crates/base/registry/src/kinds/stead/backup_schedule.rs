@@ -1,6 +1,7 @@
 //! `stead.dev/v1` BackupSchedule.
 
 use apimachinery::field::{FieldError, Path};
+use apimachinery::quantity::Quantity;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -18,6 +19,9 @@ pub(crate) static KIND: Kind = super::kind(
 
 /// The name is a label value on the schedule's Backups.
 const MAX_NAME_LEN: usize = 63;
+
+/// The lowest budget of rehearsals. A lower one almost certainly lacks its unit.
+const MIN_BUDGET_BYTES: i64 = 1 << 20;
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -37,6 +41,13 @@ fn validate(errors: &mut Errors, path: &Path, schedule: &Value) {
     super::restore::check_rehearsal(errors, &path.child("rehearsal"), schedule);
     super::check_schedule(errors, path, spec);
     super::check_retention(errors, &path.child("retention"), &spec["retention"]);
+    let budget = &spec["protection"]["rehearsalBudget"];
+    if !budget.is_null()
+        && !Quantity::from_value(budget).is_ok_and(|budget| budget.value() >= MIN_BUDGET_BYTES)
+    {
+        let path = path.child("protection").child("rehearsalBudget");
+        errors.add(FieldError::invalid(&path, budget.clone(), "must be at least 1Mi, such as 200Gi"));
+    }
     let only = path.child("protection").child("only");
     for (index, entry) in crate::value::items(&spec["protection"]["only"]).iter().map(text).enumerate() {
         if boolean(&spec["allNamespaces"]) {
@@ -46,14 +57,17 @@ fn validate(errors: &mut Errors, path: &Path, schedule: &Value) {
             ));
         } else if apimachinery::names::parse_selection(entry)
             .is_none_or(|(kind, _)| kind == "PersistentVolumeClaim")
+            && !super::group_snapshot::is_qualified_resource(entry)
         {
-            errors.add(FieldError::invalid(&only.index(index), entry, "must be sts/NAME or deploy/NAME"));
+            let format = "must be sts/NAME or deploy/NAME, or KIND.GROUP/NAME for a custom resource";
+            errors.add(FieldError::invalid(&only.index(index), entry, format));
         }
     }
 }
 
 fn cells(schedule: &Value, now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&schedule["spec"], &schedule["status"]);
+    let spec = &schedule["spec"];
+    let status = &schedule["status"];
     let state = match (boolean(&spec["suspend"]), boolean(&status["overdue"])) {
         (true, _) => "Suspended",
         (false, true) => "Overdue",

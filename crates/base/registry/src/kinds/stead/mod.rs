@@ -83,7 +83,8 @@ impl Strategy for Rules {
 
     fn validate(&self, object: &Value) -> Vec<FieldError> {
         let object = &normalized(object);
-        let (mut errors, path) = (Errors::new(), Path::new("spec"));
+        let mut errors = Errors::new();
+        let path = Path::new("spec");
         check_unsigned(&mut errors, &path, &object["spec"]);
         (self.validate)(&mut errors, &path, object);
         errors
@@ -103,13 +104,18 @@ impl Strategy for Rules {
     }
 
     fn validate_status(&self, new: &Value, _old: &Value) -> Vec<FieldError> {
-        let (mut errors, path) = (Errors::new(), Path::new("status"));
+        let mut errors = Errors::new();
+        let path = Path::new("status");
         check_unsigned(&mut errors, &path, &new["status"]);
         check::conditions(&mut errors, &path.child("conditions"), &new["status"]["conditions"]);
         errors
     }
 
     fn is_status_recomputable(&self, new: &Value, old: &Value) -> bool {
+        // A schedule whose last update is lost repeats its run.
+        if new["kind"] == "SnapshotSchedule" || group_snapshot::is_only_advanced(new, old) {
+            return true;
+        }
         // A standby copy whose last update is lost appears older than it is, which is safe.
         let is_repeated_sync = new["kind"] == "StandbyCopy"
             && [old, new].iter().all(|copy| copy["status"]["syncTime"].is_string());

@@ -32,6 +32,8 @@ const CONFLICTS: &[(&str, &[&str])] = &[
     ("snapshots", &["repository", "backup", "at", "only", "toNamespace", "rehearsal"]),
     ("groupSnapshot", &["undo", "snapshots", "copies", "at"]),
     ("copies", &["undo", "snapshots", "at", "rehearsal"]),
+    ("newest", &["undo", "snapshots", "groupSnapshot", "copies", "repository", "backup", "rehearsal"]),
+    ("include", &["backup", "toNamespace", "rehearsal"]),
     ("rehearsal", &["toNamespace", "noIsolation"]),
     ("backup", &["at"]),
 ];
@@ -110,8 +112,11 @@ fn validate(errors: &mut Errors, path: &Path, restore: &Value) {
             "requires sts/NAME or deploy/NAME as the first entry of spec.only",
         ));
     }
-    if only.is_empty() && !(spec["groupSnapshot"].is_null() && spec["copies"].is_null()) {
+    if only.is_empty() && !spec["groupSnapshot"].is_null() {
         errors.add(FieldError::required(&path.child("only"), "name the workload whose data is restored"));
+    }
+    if !items(&spec["include"]).is_empty() && spec["groupSnapshot"].is_null() {
+        errors.add(FieldError::required(&path.child("groupSnapshot"), "spec.include adds to this snapshot"));
     }
     check_source_namespace(errors, &path.child("fromNamespace"), &spec["fromNamespace"], restore);
     if let Some(target) = spec["toNamespace"].as_str() {
@@ -144,7 +149,8 @@ pub(super) fn check_rehearsal(errors: &mut Errors, path: &Path, schedule: &Value
 }
 
 fn cells(restore: &Value, _now: Timestamp) -> Vec<Value> {
-    let (spec, status) = (&restore["spec"], &restore["status"]);
+    let spec = &restore["spec"];
+    let status = &restore["status"];
     let contents = match (spec["undo"].as_str(), items(&spec["only"])) {
         (Some(undone), _) => format!("undo of {undone}"),
         _ if spec["snapshots"].is_array() => "snapshots".to_owned(),

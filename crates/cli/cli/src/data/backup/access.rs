@@ -10,7 +10,9 @@ use plan_core::objects::name;
 use restic_location::is_folder;
 use serde_json::{Value, json};
 use storage_plan::backup::ancestry::Ancestry;
-use storage_plan::backup::maintenance::{BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus};
+use storage_plan::backup::maintenance::{
+    BackupMaintenance, BackupMaintenanceSpec, BackupMaintenanceStatus, ListSpec, ListedBackup,
+};
 use storage_plan::backup::{API_VERSION, BackupRepository, Phase, Progress, SYSTEM_NAMESPACE};
 
 use super::password::Password;
@@ -98,7 +100,8 @@ impl Access {
         spec: &BackupMaintenanceSpec,
     ) -> Result<Vec<Self>> {
         let repository = host.open(args)?;
-        let (mut ancestry, mut namespace) = (Ancestry::default(), SYSTEM_NAMESPACE.to_owned());
+        let mut ancestry = Ancestry::default();
+        let mut namespace = SYSTEM_NAMESPACE.to_owned();
         if let Some(prune) = &spec.prune {
             namespace = env.namespace().map_or(namespace, str::to_owned);
             if let Some(id) = &prune.cluster {
@@ -142,7 +145,7 @@ impl Access {
             }
             Self::Leader { session, reference, .. } => {
                 let spec = BackupMaintenanceSpec { repository: reference.clone(), ..spec.clone() };
-                submit(session, &spec).await?
+                submit(session, &spec, &json!({})).await?
             }
         };
         if status.phase != Phase::Completed {
@@ -157,14 +160,34 @@ fn is_known(known: &[BackupRepository], text: &str) -> Result<bool> {
     Ok(known.iter().any(|each| each.matches(text) || each.matches(&url)))
 }
 
-async fn submit(session: &Session, spec: &BackupMaintenanceSpec) -> Result<BackupMaintenanceStatus> {
+/// Has the leader check a repository now, as it does daily. Returns the backups that the session's namespace may see.
+pub(crate) async fn check(session: &Session, repository: &str) -> Result<Vec<ListedBackup>> {
+    let spec = BackupMaintenanceSpec {
+        repository: repository.to_owned(),
+        list: Some(ListSpec::default()),
+        ..BackupMaintenanceSpec::default()
+    };
+    let status = submit(session, &spec, &json!({storage_plan::backup::check::ANNOTATION: "true"})).await?;
+    if status.phase != Phase::Completed {
+        bail!("{}", status.message);
+    }
+    Ok(status.backups)
+}
+
+async fn submit(
+    session: &Session,
+    spec: &BackupMaintenanceSpec,
+    annotations: &Value,
+) -> Result<BackupMaintenanceStatus> {
     let prefix = match (&spec.prune, &spec.verify) {
         (Some(_), _) => "prune-",
         (_, Some(_)) => "verify-",
         _ => "list-",
     };
-    let object = json!({"apiVersion": API_VERSION, "kind": "BackupMaintenance",
-        "metadata": {"generateName": prefix, "namespace": session.namespace}, "spec": spec});
+    let metadata =
+        json!({"generateName": prefix, "namespace": session.namespace, "annotations": annotations});
+    let object =
+        json!({"apiVersion": API_VERSION, "kind": "BackupMaintenance", "metadata": metadata, "spec": spec});
     let created = session.create(object).await?;
     let check = |object: &Value| match serde_json::from_value::<BackupMaintenance>(object.clone()) {
         Ok(BackupMaintenance { status, .. }) if !status.phase.is_finished() => {

@@ -74,7 +74,11 @@ fn parse_rate(text: &str) -> Result<String, &'static str> {
 /// Validates `--cron`, so that an error names the flag instead of a field of the generated object.
 pub(crate) fn parse_cron(text: &str) -> Result<String, String> {
     let example = "write minute, hour, day, month and weekday, such as '15 3 * * *'";
-    Schedule::parse(text, None).map(|_| text.to_owned()).map_err(|error| format!("{error}; {example}"))
+    let schedule = Schedule::parse(text, None).map_err(|error| format!("{error}; {example}"))?;
+    match schedule.next(jiff::Timestamp::now()) {
+        Some(_) => Ok(text.to_owned()),
+        None => Err(format!("it matches no date; {example}")),
+    }
 }
 
 /// Validates `--time-zone`.

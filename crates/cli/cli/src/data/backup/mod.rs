@@ -1,6 +1,6 @@
 //! `stead backup`: creates and follows the objects that the leader's backup controller acts on.
 
-mod access;
+pub(super) mod access;
 pub(super) mod create;
 mod flags;
 mod host;
@@ -10,7 +10,7 @@ mod password;
 pub(super) mod registration;
 pub(super) mod schedule;
 pub(crate) mod selective;
-mod storage;
+pub(super) mod storage;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
@@ -92,6 +92,9 @@ impl Backup {
     ///
     /// Fails if the operation fails, or needs a [`Host`] that `env` lacks.
     pub async fn run(&self, env: &Env<'_>) -> Result<()> {
+        if let BackupCommand::Restore(args) = &self.verb {
+            crate::time::echo(&env.err, "--at", args.at());
+        }
         match &self.verb {
             BackupCommand::Create(args) => create::run(args, env).await,
             BackupCommand::Schedule(args) => schedule::run(args, env).await,

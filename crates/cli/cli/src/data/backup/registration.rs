@@ -52,7 +52,7 @@ impl Session {
                 match find(text).or_else(|| find(&url)) {
                     Some(found) => found,
                     None if is_ui => bail!(
-                        "the UI uses only configured repositories: add this one in a terminal, with `stead backup create`"
+                        "the UI uses only configured repositories: add this one in a terminal, with `stead protect --backup-to`"
                     ),
                     None if env.host.is_none() && url != text && !text.starts_with('/') => bail!(
                         "there is no BackupRepository {text:?}: write the name of one, the absolute path of a \
@@ -100,7 +100,7 @@ impl Session {
             None => Password::provided(args.credentials.password_file.as_deref())?,
         };
         let is_generated = known.is_none();
-        let password = known.map_or_else(|| Password::generate(saved_file.filter(|_| init)), Ok)?;
+        let password = known.map_or_else(|| Password::generate(if init { saved_file } else { None }), Ok)?;
         let node = match &local {
             Some(instance) if is_folder(url)? => instance.node.clone(),
             _ => None,
@@ -131,7 +131,9 @@ impl Session {
             }
             bail!("{}", status.message);
         }
-        if let Some(node) = spec.node.filter(|_| local.is_none()) {
+        if local.is_none()
+            && let Some(node) = spec.node
+        {
             writeln!(self.err, "{url} is a directory on node {node}");
         }
         if init {
@@ -146,6 +148,11 @@ impl Session {
             .get(&repository.spec.secret_name)
             .await
             .ok()
+    }
+
+    /// Returns a repository's settings with its password and keys, if the user may read them.
+    pub(crate) async fn settings_of(&self, repository: &BackupRepository) -> Option<Settings> {
+        Some(saved_settings(repository, &self.secret_of(repository).await?))
     }
 
     /// Warns about saved settings that do not suit a schedule.
@@ -168,7 +175,8 @@ impl Session {
         args: &RepositoryArgs,
         env: &Env<'_>,
     ) -> Result<()> {
-        let (url, secret_name) = (&repository.spec.url, &repository.spec.secret_name);
+        let url = &repository.spec.url;
+        let secret_name = &repository.spec.secret_name;
         let Some(secret) = self.secret_of(repository).await else { return Ok(()) };
         let saved = saved_settings(repository, &secret);
         let mut given = override_settings(saved.clone(), url, args)?;
@@ -222,7 +230,7 @@ impl Session {
     }
 
     /// Allows the leader to create a configured repository once more, as on a new disk.
-    pub(super) async fn allow_init(&self, repository: &str) -> Result<()> {
+    pub(crate) async fn allow_init(&self, repository: &str) -> Result<()> {
         let all =
             self.repositories().await?.context("--init requires permission to manage BackupRepositories")?;
         for object in all.iter().filter(|known| known.matches(repository)) {

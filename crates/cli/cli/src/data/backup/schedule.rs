@@ -92,9 +92,9 @@ pub(super) async fn run(args: &Args, env: &Env<'_>) -> Result<()> {
         bail!(needs_cron);
     }
     let named = |wanted: &str| existing.iter().find(|schedule| schedule.name() == wanted);
-    let only = existing.first().filter(|_| existing.len() == 1);
+    let only = if existing.len() == 1 { existing.first() } else { None };
     let mut current =
-        args.name.as_deref().map_or(only, named).filter(|_| args.repository.repository.is_none());
+        if args.repository.repository.is_none() { args.name.as_deref().map_or(only, named) } else { None };
     let repository = match current {
         Some(current) => current["spec"]["repository"].as_str().unwrap_or_default().to_owned(),
         None => session.repository(&args.repository, env, args.cron.is_some()).await?,
@@ -107,7 +107,8 @@ pub(super) async fn run(args: &Args, env: &Env<'_>) -> Result<()> {
     current = current.or_else(|| named(&name));
     object["metadata"] = json!({"name": name, "namespace": scope.namespace});
     if let Some(current) = current {
-        (object["metadata"], object["spec"]) = (current["metadata"].clone(), current["spec"].clone());
+        object["metadata"] = current["metadata"].clone();
+        object["spec"] = current["spec"].clone();
         // A running backup changes the status at any time.
         object["metadata"]["resourceVersion"] = Value::Null;
     }
@@ -132,7 +133,7 @@ async fn list(session: &Session, scope: &Scope) -> Result<()> {
     if schedules.is_empty() {
         writeln!(
             session.out,
-            "there are no schedules: create one with `stead backup schedule REPOSITORY --cron '15 3 * * *'`"
+            "there are no schedules: create one with `stead protect --backup-to REPOSITORY`"
         );
     }
     for schedule in &schedules {
@@ -142,8 +143,10 @@ async fn list(session: &Session, scope: &Scope) -> Result<()> {
 }
 
 fn describe(schedule: &BackupSchedule, preposition: &str) -> String {
-    let (spec, meta) = (&schedule.spec, &schedule.metadata);
-    let cron = Schedule::parse(&spec.schedule, spec.time_zone.as_deref()).ok().filter(|_| !spec.suspend);
+    let spec = &schedule.spec;
+    let meta = &schedule.metadata;
+    let cron =
+        if spec.suspend { None } else { Schedule::parse(&spec.schedule, spec.time_zone.as_deref()).ok() };
     let next = cron.and_then(|cron| Some(cron.format_local(cron.next(Timestamp::now())?)));
     format!(
         "backupschedule.stead.dev/{} {preposition} namespace {}\n  scope:       {}\n  schedule:    {}\n  \
@@ -153,14 +156,15 @@ fn describe(schedule: &BackupSchedule, preposition: &str) -> String {
         if spec.all_namespaces { "the whole cluster" } else { "this namespace" },
         spec.schedule,
         next.as_deref().unwrap_or("none; the schedule is suspended (--resume)"),
-        format_retention(&spec.retention)
+        format_retention(&schedule.retention())
     )
 }
 
 /// Prints the retention rules that the change of a schedule has removed.
 pub(crate) fn warn_of_dropped_rules(session: &Session, old: &Value, new: &Value) {
     let mut rules = old["spec"]["retention"].as_object().cloned().unwrap_or_default();
-    rules.retain(|rule, _| new["spec"]["retention"][rule].is_null());
+    let current = json!(BackupSchedule::deserialize(new).unwrap_or_default().retention());
+    rules.retain(|rule, _| current[rule].is_null());
     let dropped = Retention::deserialize(Value::from(rules)).unwrap_or_default();
     if !dropped.is_empty() {
         let rules = format_retention(&dropped);

@@ -10,11 +10,11 @@ use http::Method;
 use plan_core::objects::{name, namespace};
 use serde_json::{Value, json};
 use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
-use storage_plan::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSpec};
+use storage_plan::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSource, RestoreSpec};
 
 use super::{Env, RepositoryArgs};
+use crate::data::point_in_time;
 use crate::session::Session;
-pub(crate) use flags::parse_time;
 pub(super) use flags::{Flags, RehearsalFlags};
 
 /// Restores the selection of `flags` from `backup`, or from the latest one.
@@ -36,6 +36,10 @@ pub(super) async fn run(
     spec.backup =
         backup.map(str::to_owned).or_else(|| repository.repository.take_if(|text| is_backup_id(text)));
     spec.repository = Some(session.repository(&repository, env, false).await?);
+    if spec.rehearsal.is_none() {
+        let workloads = spec.only.iter().map(String::as_str).collect();
+        point_in_time::suggest(&session, workloads, flags.at).await;
+    }
     let namespace = home(&session, source, &mut spec).await;
     submit(&session, &namespace, spec, flags.yes).await
 }
@@ -65,7 +69,8 @@ pub(crate) async fn submit(
     mut spec: RestoreSpec,
     yes: bool,
 ) -> Result<()> {
-    let must_ask = !yes && spec.to_namespace.is_none() && spec.rehearsal.is_none();
+    let is_in_place = spec.to_namespace.is_none() && spec.rehearsal.is_none();
+    let must_ask = !yes && is_in_place;
     if must_ask || spec.dry_run {
         let preview = execute(session, namespace, &RestoreSpec { dry_run: true, ..spec.clone() }).await?;
         print_plan(session, &preview);
@@ -73,11 +78,14 @@ pub(crate) async fn submit(
             return Ok(());
         }
         stead_console::confirm(&session.out)?;
-        (spec.backup, spec.at) = (preview.status.backup, None);
+        spec.backup = preview.status.backup;
+        spec.at = None;
     }
     let restore = execute(session, namespace, &spec).await?;
-    if !must_ask {
-        print_warnings(session, &restore);
+    match (must_ask, is_in_place) {
+        (true, _) => {}
+        (false, true) => print_plan(session, &restore),
+        (false, false) => print_warnings(session, &restore),
     }
     print_result(session, &restore);
     Ok(())
@@ -96,23 +104,32 @@ pub(crate) async fn execute(session: &Session, namespace: &str, spec: &RestoreSp
 
 /// Creates a Restore and returns it once it has ended. Fails if it is rejected before it changes anything.
 pub(crate) async fn attempt(session: &Session, namespace: &str, spec: &RestoreSpec) -> Result<Restore> {
+    let restore = run_to_end(session, namespace, spec).await?;
+    if !restore.status.output.is_empty() {
+        writeln!(session.out, "{}", restore.status.output.trim_end());
+    }
+    if is_rejected(&restore) {
+        bail!("nothing was changed: {}", restore.status.message);
+    }
+    Ok(restore)
+}
+
+/// Creates a Restore and returns it once it has ended, with any result.
+pub(crate) async fn run_to_end(session: &Session, namespace: &str, spec: &RestoreSpec) -> Result<Restore> {
     let object = json!({"apiVersion": API_VERSION, "kind": "Restore",
         "metadata": {"generateName": "restore-", "namespace": namespace}, "spec": spec});
     let created = session.create(object).await?;
     let restore = session.follow(&created, progress).await??;
-    let status = &restore.status;
-    let is_rejected = status.phase == RestorePhase::Failed && status.volumes.is_empty() && !status.replaced;
-    if spec.dry_run || is_rejected {
+    if spec.dry_run || is_rejected(&restore) {
         // The object records no change, so it does not matter if the user may not delete it.
         session.delete(&created).await.ok();
     }
-    if !status.output.is_empty() {
-        writeln!(session.out, "{}", status.output.trim_end());
-    }
-    if is_rejected {
-        bail!("nothing was changed: {}", status.message);
-    }
     Ok(restore)
+}
+
+fn is_rejected(restore: &Restore) -> bool {
+    let status = &restore.status;
+    status.phase == RestorePhase::Failed && status.volumes.is_empty() && !status.replaced
 }
 
 fn progress(object: &Value) -> ControlFlow<serde_json::Result<Restore>, String> {
@@ -130,16 +147,17 @@ fn progress(object: &Value) -> ControlFlow<serde_json::Result<Restore>, String> 
 }
 
 fn origin(restore: &Restore) -> String {
-    match (&restore.status.backup, &restore.status.backup_time) {
-        _ if restore.spec.group_snapshot.is_some() => "the snapshot".to_owned(),
-        _ if !restore.spec.copies.is_empty() => "the copies on the nodes".to_owned(),
-        (Some(id), Some(time)) => format!("backup {id} of {}", time.0.strftime("%Y-%m-%d %H:%M:%S UTC")),
-        _ if restore.spec.undo.is_some() => "the trash".to_owned(),
-        _ => "snapshots".to_owned(),
+    match (restore.spec.source(), &restore.status.backup, &restore.status.backup_time) {
+        (RestoreSource::GroupSnapshot(_), ..) => "the snapshot".to_owned(),
+        (RestoreSource::Snapshots(_), ..) => "snapshots".to_owned(),
+        (RestoreSource::Copies(_), ..) => "the copies on the nodes".to_owned(),
+        (RestoreSource::Undo(_), ..) => "the trash".to_owned(),
+        (_, Some(id), Some(time)) => format!("backup {id} of {}", time.0.strftime("%Y-%m-%d %H:%M:%S UTC")),
+        _ => "the backup".to_owned(),
     }
 }
 
-fn print_plan(session: &Session, restore: &Restore) {
+pub(crate) fn print_plan(session: &Session, restore: &Restore) {
     writeln!(
         session.out,
         "this restores from {} into namespace {}:",
@@ -157,6 +175,9 @@ fn print_plan(session: &Session, restore: &Restore) {
     for object in &restore.status.reverted {
         writeln!(session.out, "  {object}: reverted");
     }
+    for workload in restore.status.stopped.iter().filter(|one| !restore.status.reverted.contains(one)) {
+        writeln!(session.out, "  {workload}: stopped during the restore");
+    }
     print_warnings(session, restore);
 }
 
@@ -164,11 +185,17 @@ pub(crate) fn print_warnings(session: &Session, restore: &Restore) {
     restore.status.warnings.iter().for_each(|warning| writeln!(session.err, "warning: {warning}"));
 }
 
-fn print_result(session: &Session, restore: &Restore) {
-    let (status, target) = (&restore.status, restore.target_namespace());
+pub(crate) fn print_unproven(session: &Session, rehearsal: &Restore) {
+    rehearsal.status.unproven.iter().for_each(|limit| writeln!(session.out, "  it could not prove {limit}"));
+}
+
+pub(crate) fn print_result(session: &Session, restore: &Restore) {
+    let status = &restore.status;
+    let target = restore.target_namespace();
     let seconds = status.duration_seconds.unwrap_or(0);
     if restore.spec.rehearsal.is_some() {
         writeln!(session.out, "the rehearsal of {} succeeded in {seconds} s", origin(restore));
+        print_unproven(session, restore);
         return;
     }
     let volumes = super::format_volume_count(status.volumes.len());
@@ -184,11 +211,16 @@ fn print_result(session: &Session, restore: &Restore) {
         );
     }
     if status.volumes.iter().any(|volume| volume.had_data) || !status.reverted.is_empty() {
-        writeln!(
-            session.out,
-            "the replaced data stays in the trash for a day; to undo: stead backup restore --undo {} -n {}",
-            name(&restore.metadata),
-            namespace(&restore.metadata)
-        );
+        let undo = match &restore.spec.only[..] {
+            [workload] if !restore.is_copy() => {
+                format!("stead restore {workload} --undo -n {target}")
+            }
+            _ => format!(
+                "stead backup restore --undo {} -n {}",
+                name(&restore.metadata),
+                namespace(&restore.metadata)
+            ),
+        };
+        writeln!(session.out, "the replaced data stays in the trash for a day; to undo: {undo}");
     }
 }

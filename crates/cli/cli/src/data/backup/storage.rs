@@ -36,7 +36,8 @@ impl StorageArgs {
         }
         // An invalid location is reported first, and without any password in it.
         restic_location::is_folder(url)?;
-        let (mut loaded, ssh_host) = (settings::from_env(url), settings::ssh_host(url));
+        let mut loaded = settings::from_env(url);
+        let ssh_host = settings::ssh_host(url);
         let ca_variables: &[&str] = match url.split_once(':') {
             Some(("s3", _)) => &["AWS_CA_BUNDLE", "RESTIC_CACERT"],
             Some(("rest", _)) => &["RESTIC_CACERT"],
@@ -61,7 +62,9 @@ impl StorageArgs {
         }
         if let Some(file) = &self.known_hosts {
             loaded.insert(KNOWN_HOSTS.to_owned(), read_text(file, "the host keys")?);
-        } else if let Some(host) = ssh_host.filter(|_| self.ssh_key.is_some()) {
+        } else if self.ssh_key.is_some()
+            && let Some(host) = ssh_host
+        {
             loaded.extend(known_host_keys(&host)?.map(|keys| (KNOWN_HOSTS.to_owned(), keys)));
         }
         Ok(self.loaded.get_or_init(|| loaded).clone())
@@ -76,7 +79,7 @@ pub(super) fn read_text(file: &Path, content: &str) -> Result<String> {
 }
 
 /// Returns only the certificates of a PEM file, which may also hold the server's private key.
-fn certificates(pem: &str) -> String {
+pub(crate) fn certificates(pem: &str) -> String {
     const END: &str = "-----END CERTIFICATE-----";
     let parts = pem.split_inclusive(END).filter(|part| part.ends_with(END));
     let blocks = parts.filter_map(|part| Some(&part[part.rfind("-----BEGIN CERTIFICATE-----")?..]));

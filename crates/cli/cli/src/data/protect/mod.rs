@@ -1,42 +1,52 @@
 //! `stead protect`: maintains one BackupSchedule with `spec.protection`, from which the leader derives the other
 //! copies.
 
+mod recovery;
 mod report;
+mod repository;
 
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
+use apimachinery::quantity;
 use http::Method;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use plan_core::World;
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::world::to_value;
 use serde_json::{Value, json};
 use storage_plan::backup::retention::Retention;
 use storage_plan::backup::{API_VERSION, BackupSchedule, Protection, SYSTEM_NAMESPACE, scheduled_backup};
-use storage_plan::protection::{AWAITING_BACKUP, is_candidate, last_backup, protects};
+use storage_plan::protection::{OtherData, is_candidate, protects, selects};
 
 use super::Env;
-use super::backup::{CredentialArgs, RepositoryArgs, absolute_url, create, parse_cron, registration};
+use super::backup::{
+    CredentialArgs, RepositoryArgs, absolute_url, create, parse_cron, parse_time_zone, registration,
+};
 use super::operations::{collection_of, path_of};
-use super::restore::{find_workload, parse_workload};
+use super::restore::{find_any, parse_workload};
 use crate::output::{DryRun, Format};
 use crate::session::Session;
 
 /// The name of the schedule, in each namespace and for the cluster.
 const NAME: &str = "protect";
 const DEFAULT_CRON: &str = "15 3 * * *";
-/// The kinds that the plan reads.
-const KINDS: [&str; 7] =
-    ["Deployment", "Namespace", "Node", "PersistentVolumeClaim", "Pod", "ReplicaSet", "StatefulSet"];
-/// The time for the leader to start the first backup, and to decide on the other copies after it.
+/// The kinds that the plan reads, besides those of related workloads.
+const KINDS: [&str; 4] = ["CustomResourceDefinition", "Namespace", "Node", "SnapshotSchedule"];
+/// The time for the leader to start the first backup, and to decide on the other copies.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for the first measurement of a node that has just joined. A node that is down gets none.
+const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time after which the result is printed although the backup is still running.
+const QUICK_BACKUP: Duration = Duration::from_secs(30);
 
 /// Flags of `stead protect`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Protect {
-    /// NAME, sts/NAME or deploy/NAME (default: all workloads of the cluster or of -n, including later ones)
+    /// NAME, sts/NAME, deploy/NAME, or KIND/NAME of a custom resource (default: all workloads of the cluster or of
+    /// -n, including later ones)
     #[arg(value_parser = parse_workload)]
     workload: Option<String>,
     /// Backup repository: a directory, s3://BUCKET/FOLDER, sftp:USER@HOST:FOLDER, rest:URL or the name of a
@@ -46,11 +56,20 @@ pub struct Protect {
     /// Times of the backups in cron format (default: every night)
     #[arg(long, value_name = "SCHEDULE", value_parser = parse_cron)]
     cron: Option<String>,
+    /// Time zone of the backups' times, such as Europe/Berlin (default: UTC)
+    #[arg(long, value_name = "ZONE", value_parser = parse_time_zone)]
+    time_zone: Option<String>,
     /// Test the backups by starting isolated copies of the workloads (default: true)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     rehearse: Option<bool>,
-    /// End the protection; existing backups and snapshots are kept
-    #[arg(long, conflicts_with_all = ["cron", "rehearse", "output"])]
+    /// Most data that rehearsals download in a month, such as 200Gi (default: the size of all volumes, at least 50Gi)
+    #[arg(long, value_name = "SIZE", value_parser = parse_budget)]
+    rehearsal_budget: Option<String>,
+    /// Start a new repository if the configured one has disappeared
+    #[arg(long, conflicts_with = "remove")]
+    init: bool,
+    /// End the protection; backups are kept, and periodic snapshots expire except for the newest
+    #[arg(long, conflicts_with_all = ["cron", "time_zone", "rehearse", "rehearsal_budget", "output"])]
     remove: bool,
     /// Print the plan and change nothing
     #[arg(long, value_name = "WHERE", num_args = 0..=1, default_missing_value = "client", require_equals = true, hide_possible_values = true)]
@@ -65,6 +84,13 @@ pub struct Protect {
     credentials: CredentialArgs,
 }
 
+fn parse_budget(text: &str) -> Result<String, &'static str> {
+    let is_valid = quantity::Quantity::parse(text).is_ok_and(|budget| budget.value() >= 1 << 20);
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("write a size of at least 1Mi in Mi, Gi or Ti, such as 200Gi, or use --rehearse=false")
+}
+
 impl Protect {
     fn is_dry_run(&self) -> bool {
         self.dry_run.is_some_and(|mode| mode != DryRun::None)
@@ -74,7 +100,7 @@ impl Protect {
     ///
     /// # Errors
     ///
-    /// Fails if the repository cannot be opened, or the first backup is not complete.
+    /// Fails if the repository cannot be read, or the first backup is not complete.
     pub async fn run(&self, env: &Env<'_>) -> Result<()> {
         let connected = env.connect().await?;
         let is_cluster = self.workload.is_none() && connected.scope().await?.all_namespaces;
@@ -87,7 +113,7 @@ impl Protect {
             );
         }
         let scope = &session.in_namespace(if is_cluster { "" } else { &session.namespace });
-        let world = &scope.world(&KINDS).await?;
+        let world = &scope.world(&[&KINDS[..], &plan_core::related::KINDS].concat()).await?;
         // kube-system can have both a schedule for itself and one for the cluster.
         let name =
             if !is_cluster && session.namespace == SYSTEM_NAMESPACE { "protect-namespace" } else { NAME };
@@ -108,6 +134,12 @@ impl Protect {
             .filter(|one| protects(&schedule, *one) && is_candidate(world, *one))
             .collect();
         report::print_plan(scope, world, &schedule, &workloads).await;
+        report::print_advice(scope, world, &workloads);
+        let others = other_data(world, &schedule);
+        let resources = others.iter().filter_map(|data| Some((data.namespace(), data.workload()?)));
+        let expected: Vec<_> = (workloads.iter().map(|one| (one.namespace(), one.reference())))
+            .chain(resources.filter(|(ns, resource)| selects(&schedule, ns, *resource)))
+            .collect();
         if self.is_dry_run() {
             return Ok(());
         }
@@ -115,23 +147,21 @@ impl Protect {
             stead_console::confirm(&session.out)?;
         }
         let saved = self.save(session, env, schedule).await?;
+        let listed = match repository::check(session, &saved).await {
+            Ok(listed) => listed,
+            Err(error) => {
+                report::print_copies(session, &wait_for_copies(session, &saved, &expected).await?);
+                return Err(error.context("the protection is saved, but its repository cannot be read"));
+            }
+        };
         let has_backups = existing.is_some_and(|old| {
             old.spec.repository == saved.spec.repository && old.status.last_successful_time.is_some()
         });
-        if !has_backups || workloads.iter().any(|one| last_backup(world, *one).is_none()) {
-            back_up(session, &saved).await?;
+        let mut backup = None;
+        if !has_backups || listed.is_empty() || !repository::covers(scope, world, &saved, &workloads).await? {
+            backup = Some(start_backup(session, &saved, has_backups).await?);
         }
-        let decided = wait_for(session, &saved, |current| {
-            let entries = current
-                .status
-                .protected
-                .iter()
-                .filter(|entry| !entry.skipped.iter().any(|text| text.ends_with(AWAITING_BACKUP)));
-            workloads
-                .iter()
-                .all(|one| entries.clone().any(|entry| entry.is_about(one.namespace(), one.reference())))
-        });
-        report::print_result(session, &decided.await?).await
+        report_outcome(session, &saved, &expected, backup.as_ref()).await
     }
 
     /// Applies the arguments to a schedule. Its other settings stay as the user has changed them.
@@ -140,24 +170,41 @@ impl Protect {
         let is_new = spec.protection.is_none();
         let protection = spec.protection.get_or_insert_with(Protection::default);
         protection.rehearse = self.rehearse.or(protection.rehearse);
+        if let Some(budget) = &self.rehearsal_budget {
+            protection.rehearsal_budget = Some(Quantity(budget.clone()));
+        }
         match &self.workload {
             None => protection.only.clear(),
             Some(text) => {
                 let namespace = plan_core::objects::namespace(&schedule.metadata);
-                let workload = find_workload(world, namespace, text)?
+                let argument = find_any(world, namespace, text)?
                     .with_context(|| format!("{text} not found in namespace {namespace}: `stead get sts,deploy -A` lists the workloads"))?;
-                if workload.claims(world).next().is_none() {
+                let workload = WorkloadRef::parse(&argument).context("it is no workload")?;
+                if Workload::find(world, namespace, workload)
+                    .is_some_and(|found| found.claims(world).next().is_none())
+                {
                     bail!(
-                        "{} has no PVC, so there is nothing to copy: `stead status` shows where its data is",
-                        workload.reference()
+                        "{workload} has no PVC, so there is nothing to copy: `stead status` shows where its data is"
                     );
                 }
-                if is_new || !protection.selects(workload.reference()) {
-                    protection.only.push(workload.reference().argument());
+                let group = plan_core::group::of_workload(world, namespace, workload).unwrap_or_default();
+                // The status of a protection names the StatefulSet of a custom resource that has one.
+                let subjects = if matches!(workload, WorkloadRef::Custom(_)) {
+                    group.subjects()
+                } else {
+                    vec![workload]
+                };
+                for subject in subjects {
+                    if is_new || !protection.selects(subject) {
+                        protection.only.push(subject.argument());
+                    }
                 }
             }
         }
         spec.schedule = self.cron.clone().unwrap_or_else(|| spec.schedule.clone());
+        if self.time_zone.is_some() {
+            spec.time_zone.clone_from(&self.time_zone);
+        }
         if let Some(location) = &self.backup_to {
             // This rejects a location with a password, which must not be printed.
             absolute_url(location)?;
@@ -185,6 +232,9 @@ impl Protect {
         let repository = Some(schedule.spec.repository.clone()).filter(|repository| !repository.is_empty());
         let args = RepositoryArgs { repository, credentials: self.credentials.clone() };
         schedule.spec.repository = session.repository(&args, env, true).await.context("--backup-to")?;
+        if self.init {
+            session.allow_init(&schedule.spec.repository).await?;
+        }
         session.warn_about_settings(&schedule.spec.repository).await?;
         Ok(serde_json::from_value(session.send(method, &path, &to_value(&schedule)).await?)?)
     }
@@ -199,9 +249,9 @@ impl Protect {
                     session.namespace
                 );
             }
-            entries.retain(|entry| {
-                WorkloadRef::parse(entry)
-                    .is_none_or(|one| Some(one) != WorkloadRef::parse(text) && one.name() != text)
+            entries.retain(|entry| match WorkloadRef::parse(entry) {
+                Some(WorkloadRef::Custom(resource)) => !resource.is_named_by(text),
+                one => one.is_none_or(|one| Some(one) != WorkloadRef::parse(text) && one.name() != text),
             });
         }
         let suffix = if self.is_dry_run() { "?dryRun=All" } else { "" };
@@ -218,7 +268,7 @@ impl Protect {
             let verb = if self.is_dry_run() { "would end" } else { "has ended" };
             writeln!(
                 session.out,
-                "the protection {verb}: its standby copies are removed, and existing backups and snapshots are kept"
+                "the protection {verb}: its standby copies are removed, backups are kept, and periodic snapshots expire except for the newest"
             );
         } else {
             writeln!(session.out, "there is no such protection to end");
@@ -242,6 +292,13 @@ impl Protect {
     }
 }
 
+/// Returns the data of the schedule's scope that has no workload of its own.
+fn other_data<'w>(world: &'w World, schedule: &BackupSchedule) -> Vec<OtherData<'w>> {
+    let mut all = OtherData::all(world);
+    all.retain(|data| schedule.covers(data.namespace()));
+    all
+}
+
 fn new_schedule(name: &str, namespace: &str, is_cluster: bool) -> BackupSchedule {
     let mut schedule = BackupSchedule::default();
     schedule.metadata.name = Some(name.to_owned());
@@ -252,6 +309,7 @@ fn new_schedule(name: &str, namespace: &str, is_cluster: bool) -> BackupSchedule
         keep_daily: Some(7),
         keep_weekly: Some(4),
         keep_monthly: Some(6),
+        keep_within: Some(Protection::KEEP_WITHIN.to_owned()),
         ..Retention::default()
     };
     schedule
@@ -262,7 +320,9 @@ async fn print_objects(session: &Session, mut schedule: BackupSchedule, format: 
     let Format::Data(format) = format else { bail!("--output: write yaml or json") };
     let mut objects = Vec::new();
     let location = schedule.spec.repository.clone();
-    if let Some(known) = session.repositories().await?.filter(|_| !location.is_empty()) {
+    if let Some(known) = session.repositories().await?
+        && !location.is_empty()
+    {
         let url = absolute_url(&location)?;
         let found = known.iter().find(|one| one.matches(&location) || one.matches(&url));
         let name = found
@@ -311,15 +371,65 @@ async fn wait_for(
     })?
 }
 
-/// Follows the backup with which a new schedule begins, or starts another.
-async fn back_up(session: &Session, schedule: &BackupSchedule) -> Result<()> {
+/// Waits until the leader has decided on the copies of all workloads.
+async fn wait_for_copies(
+    session: &Session,
+    schedule: &BackupSchedule,
+    workloads: &[(&str, WorkloadRef<'_>)],
+) -> Result<BackupSchedule> {
+    let is_decided = |current: &BackupSchedule| {
+        let entries = &current.status.protected;
+        workloads
+            .iter()
+            .all(|(namespace, workload)| entries.iter().any(|entry| entry.is_about(namespace, *workload)))
+    };
+    let decided = wait_for(session, schedule, is_decided).await?;
+    let is_measured =
+        |current: &BackupSchedule| !current.status.protected.iter().any(|entry| entry.awaits_measurement);
+    if is_measured(&decided) {
+        return Ok(decided);
+    }
+    let measured = wait_for(session, schedule, |current| is_decided(current) && is_measured(current));
+    tokio::time::timeout(MEASUREMENT_TIMEOUT, measured).await.unwrap_or(Ok(decided))
+}
+
+/// Returns the Backup with which a new schedule begins, or starts another.
+async fn start_backup(session: &Session, schedule: &BackupSchedule, has_backups: bool) -> Result<Value> {
     let is_new = schedule.status.last_schedule_time.is_none();
     wait_for(session, schedule, |current| current.status.last_schedule_time.is_some()).await?;
     let world = session.world(&["Backup"]).await?;
-    if let Some(first) = world.backups.owned_by(&schedule.metadata).next().filter(|_| is_new).cloned() {
-        return create::wait(session, &to_value(&*first), false).await;
+    let first = world.backups.owned_by(&schedule.metadata).find(|backup| {
+        let is_running =
+            !backup.status.phase.is_finished() && backup.spec.repository == schedule.spec.repository;
+        is_new || (is_running && !has_backups)
+    });
+    if let Some(first) = first {
+        return Ok(to_value(&**first));
     }
-    let backup =
-        scheduled_backup(schedule, &jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S-%3f").to_string());
-    create::wait(session, &session.create(backup).await?, false).await
+    let suffix = jiff::Timestamp::now().strftime("%Y%m%d-%H%M%S-%3f").to_string();
+    session.create(scheduled_backup(schedule, &suffix)).await
+}
+
+/// Prints the copies that the workloads get, and follows the backup to its end. The other copies do not depend on it.
+async fn report_outcome(
+    session: &Session,
+    schedule: &BackupSchedule,
+    workloads: &[(&str, WorkloadRef<'_>)],
+    backup: Option<&Value>,
+) -> Result<()> {
+    let follow = async || match backup {
+        Some(backup) => create::wait(session, backup, false).await,
+        None => Ok(()),
+    };
+    let quick = tokio::time::timeout(QUICK_BACKUP, follow()).await;
+    report::print_copies(session, &wait_for_copies(session, schedule, workloads).await?);
+    repository::print_recovery(session, schedule).await?;
+    if let Ok(outcome) = quick {
+        return outcome;
+    }
+    writeln!(
+        session.out,
+        "The backup continues if you interrupt this command. Small workloads can be restored before it ends."
+    );
+    follow().await
 }

@@ -55,7 +55,7 @@ pub(super) async fn run(session: &Session, CopiesArgs { claim, output }: &Copies
     Ok(())
 }
 
-fn row(ListedCopy { location, relation, copy }: ListedCopy) -> Vec<String> {
+fn row(ListedCopy { location, relation, copy, .. }: ListedCopy) -> Vec<String> {
     let state = match relation {
         Relation::Same | Relation::Newer => "newest",
         Relation::Older => "older",

@@ -3,14 +3,16 @@
 use std::fmt;
 use std::ops::ControlFlow;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
 use http::Method;
-use plan_core::workload::WorkloadRef;
+use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::{Value, json};
 use storage_plan::backup::API_VERSION;
+use storage_plan::group::AWAITS_RELATED;
 
 use crate::data::backup::{RetentionArgs, parse_cron, parse_time_zone};
+use crate::data::restore::{TARGET_KINDS, find_any};
 use crate::session::Session;
 
 /// The part of a set's name that fits into a snapshot's name, besides the time and a random suffix.
@@ -19,34 +21,65 @@ const MAX_PREFIX_LEN: usize = 41;
 /// The volumes that a command acts on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
-    /// StatefulSet, Deployment or PersistentVolumeClaim.
-    kind: &'static str,
+    /// The argument of a workload, such as `sts/db`. That of a custom resource lacks its group until it is resolved.
+    workload: Option<String>,
     pub(crate) name: String,
+    /// Whether the argument had no kind.
+    is_bare: bool,
 }
 
 impl Target {
-    /// Parses `KIND/NAME`. A name alone is that of a PVC.
+    /// Parses `KIND/NAME`. A name alone is that of a PVC, until it is [resolved](Self::resolve).
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let (kind, name) = text.split_once('/').unwrap_or(("pvc", text));
         apimachinery::names::dns1123_subdomain(name)?;
-        match registry::by_name(kind).map(|kind| kind.kind) {
-            Some(kind @ ("StatefulSet" | "Deployment" | "PersistentVolumeClaim")) => {
-                Ok(Self { kind, name: name.to_owned() })
-            }
-            _ => Err("write sts/NAME, deploy/NAME or pvc/NAME".to_owned()),
-        }
+        let kind = registry::by_name(kind).map(|kind| kind.kind);
+        let workload = match kind.and_then(|kind| WorkloadRef::new(kind, name)) {
+            Some(workload) => Some(workload.argument()),
+            None if kind == Some("PersistentVolumeClaim") => None,
+            None if registry::names_custom_resource(text) => Some(text.to_owned()),
+            None => return Err("write sts/NAME, deploy/NAME or pvc/NAME".to_owned()),
+        };
+        Ok(Self { workload, name: name.to_owned(), is_bare: name == text })
     }
 
-    /// Returns the workload, unless this is a PVC.
+    /// Finds a custom resource. Takes a name alone for that of a workload, if the command needs one, or no PVC has or
+    /// should have that name.
+    pub(crate) async fn resolve(&self, session: &Session, needs_workload: bool) -> Result<Self> {
+        let custom = self.workload.as_deref().filter(|text| registry::names_custom_resource(text));
+        if !self.is_bare && custom.is_none() {
+            return Ok(self.clone());
+        }
+        let world = session.world(&TARGET_KINDS).await?;
+        let ns = &session.namespace;
+        let is_claim = world.is_hidden("PersistentVolumeClaim")
+            || world.claims.get(ns, &self.name).is_some()
+            || Workload::of_claim(&world, ns, &self.name).next().is_some();
+        let workload = match custom {
+            Some(text) => Some(find_any(&world, ns, text)?.with_context(|| {
+                format!("no PVC in namespace {ns} belongs to {text}: write sts/NAME, deploy/NAME or pvc/NAME")
+            })?),
+            None if needs_workload || !is_claim => find_any(&world, ns, &self.name)?,
+            None => None,
+        };
+        Ok(Self { workload, ..self.clone() })
+    }
+
+    /// Returns whether this is a PVC.
+    pub(crate) fn is_claim(&self) -> bool {
+        self.workload.is_none()
+    }
+
+    /// Returns the workload of a resolved target, unless that is a PVC.
     pub(crate) fn workload(&self) -> Option<WorkloadRef<'_>> {
-        WorkloadRef::new(self.kind, &self.name)
+        WorkloadRef::parse(self.workload.as_deref()?)
     }
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.workload() {
-            Some(workload) => f.write_str(&workload.argument()),
+        match &self.workload {
+            Some(workload) => f.write_str(workload),
             None => write!(f, "pvc/{}", self.name),
         }
     }
@@ -68,11 +101,13 @@ pub(crate) async fn snapshot(
     let mut spec = workload.to_spec();
     if before_update {
         spec["beforeUpdate"] = true.into();
+        metadata["annotations"][AWAITS_RELATED] = "true".into();
     }
     let object =
         json!({"apiVersion": API_VERSION, "kind": "GroupSnapshot", "metadata": metadata, "spec": spec});
     let created = session.create(object).await?;
-    let (name, status) = (created.name(), session.follow(&created, progress).await?);
+    let name = created.name();
+    let status = session.follow(&created, progress).await?;
     if status["phase"] != "Completed" {
         // A failed snapshot has no data, and would block its name.
         session.delete(&created).await.ok();
@@ -88,6 +123,13 @@ pub(crate) async fn snapshot(
 fn progress(snapshot: &Value) -> ControlFlow<Value, String> {
     let status = &snapshot["status"];
     let activity = match (status["phase"].as_str(), status["message"].as_str()) {
+        // Release 0.4 records no hash, and takes no other snapshots.
+        (Some("Completed"), _)
+            if snapshot.annotation(AWAITS_RELATED).is_some()
+                && status["revision"]["templateHash"].is_string() =>
+        {
+            "waiting for the snapshots of related databases".to_owned()
+        }
         (Some("Completed" | "Failed"), _) => return ControlFlow::Break(status.clone()),
         (_, Some(error)) => format!("retrying: {error}"),
         (Some("Running"), None) => "copying its volumes".to_owned(),
@@ -99,7 +141,7 @@ fn progress(snapshot: &Value) -> ControlFlow<Value, String> {
 /// Flags of `stead volume schedule`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct ScheduleArgs {
-    /// The workload, as sts/NAME or deploy/NAME
+    /// The workload, as NAME, sts/NAME or deploy/NAME
     #[arg(value_parser = Target::parse)]
     target: Target,
     /// Times in cron format
@@ -117,12 +159,15 @@ pub(super) struct ScheduleArgs {
 
 /// Creates a SnapshotSchedule or updates it. An update without `--keep-*` flags keeps the retention policy.
 pub(super) async fn schedule(session: &Session, args: &ScheduleArgs) -> Result<()> {
-    let Some(workload) = args.target.workload() else {
-        bail!("a schedule needs a StatefulSet or a Deployment: write sts/NAME or deploy/NAME")
+    let target = args.target.resolve(session, true).await?;
+    let Some(workload) = target.workload() else {
+        bail!("a schedule needs a workload: write sts/NAME or deploy/NAME")
     };
     let namespace = &session.namespace;
     let plural = format!("{}s", workload.kind().to_lowercase());
-    if get(session, "apis/apps/v1", &format!("{plural}/{}", workload.name())).await?.is_none() {
+    if !matches!(workload, WorkloadRef::Custom(_))
+        && get(session, "apis/apps/v1", &format!("{plural}/{}", workload.name())).await?.is_none()
+    {
         bail!(
             "{workload} not found in namespace {namespace}: `stead get {plural} -n {namespace}` lists them"
         );

@@ -5,12 +5,15 @@ pub(super) mod group;
 mod moves;
 mod rollback;
 mod snapshots;
+mod standby;
 
 use anyhow::{Result, bail};
 
 use self::group::Target;
 pub use self::moves::{PromoteArgs, promote};
-use super::Env;
+pub use self::standby::find_standby;
+use super::{Env, files};
+use crate::session::Session;
 
 /// Flags of `stead volume`.
 #[derive(Clone, Debug, clap::Args)]
@@ -23,9 +26,13 @@ pub struct Volume {
 enum VolumeCommand {
     /// List the copies of a PVC on all nodes and in all repositories, newest first
     Copies(copies::CopiesArgs),
+    /// List the files of a PVC, or of one of its copies
+    Files(files::list::Args),
+    /// Copy files from a PVC or one of its copies, or into a PVC
+    Cp(files::cp::Args),
     /// Take a snapshot of a PVC or a whole workload, and wait until it is complete
     Snapshot {
-        /// The PVC's name, sts/NAME or deploy/NAME
+        /// The PVC or workload, as NAME, pvc/NAME, sts/NAME or deploy/NAME
         #[arg(value_parser = Target::parse)]
         target: Target,
         /// Name of the snapshot (default: the target's name and a timestamp)
@@ -153,15 +160,11 @@ impl Volume {
         let session = env.connect();
         match &self.verb {
             VolumeCommand::Copies(args) => copies::run(&session.await?, args).await,
-            VolumeCommand::Snapshot { target, name, before_update } => match target.workload() {
-                Some(workload) => group::snapshot(&session.await?, workload, name.as_deref(), *before_update)
-                    .await
-                    .map(drop),
-                None if *before_update => {
-                    bail!("--before-update needs a workload: write sts/NAME or deploy/NAME")
-                }
-                None => snapshots::take(&session.await?, &target.name, name.as_deref()).await,
-            },
+            VolumeCommand::Files(args) => files::list::run(&session.await?, args).await,
+            VolumeCommand::Cp(args) => files::cp::run(&session.await?, args).await,
+            VolumeCommand::Snapshot { target, name, before_update } => {
+                snapshot(&session.await?, target, name.as_deref(), *before_update).await
+            }
             VolumeCommand::Schedule(args) => group::schedule(&session.await?, args).await,
             VolumeCommand::Rollback(args) => rollback::run(&session.await?, args).await,
             VolumeCommand::Restore { snapshot, claim, size, dry_run } => {
@@ -172,11 +175,20 @@ impl Volume {
             }
             VolumeCommand::Resize { claim, size } => snapshots::resize(&session.await?, claim, size).await,
             VolumeCommand::Move(args) => moves::run_move(&session.await?, args).await,
-            VolumeCommand::Promote(args) => promote(&session.await?, args).await,
+            VolumeCommand::Promote(args) => moves::run_promotion(&session.await?, args).await,
             VolumeCommand::Local(_) => bail!(
                 "this command works on a node's disk: run it as root on that node; from here, `stead get pvc` lists \
                  the volumes, and `stead volume copies PVC` their copies"
             ),
         }
+    }
+}
+
+async fn snapshot(session: &Session, target: &Target, name: Option<&str>, before_update: bool) -> Result<()> {
+    let target = target.resolve(session, before_update).await?;
+    match target.workload() {
+        Some(workload) => group::snapshot(session, workload, name, before_update).await.map(drop),
+        None if before_update => bail!("--before-update needs a workload: write sts/NAME or deploy/NAME"),
+        None => snapshots::take(session, &target.name, name).await,
     }
 }

@@ -12,10 +12,10 @@ use plan_core::stateful_sets::ordinal_of_claim;
 use serde::Deserialize;
 use storage_plan::backup::API_VERSION;
 use storage_plan::failover::replication_warning;
-use storage_plan::standby::StandbyCopy;
 use storage_plan::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 
 use super::group::{Target, get};
+use super::standby::find_standby;
 use crate::session::Session;
 
 /// Flags of `stead volume move`.
@@ -52,7 +52,7 @@ pub struct PromoteArgs {
 
 pub(super) fn parse_claim(text: &str) -> Result<String, String> {
     match Target::parse(text) {
-        Ok(target) if target.workload().is_none() => Ok(target.name),
+        Ok(target) if target.is_claim() => Ok(target.name),
         _ => Err("write the name of a PVC, like data-db-0".to_owned()),
     }
 }
@@ -71,7 +71,9 @@ pub(super) async fn run_move(session: &Session, args: &MoveArgs) -> Result<()> {
     let status = submit(session, &spec).await?.status;
     let node = &status.target_node;
     for moved in &status.volumes {
-        let (claim, destination, source) = (&moved.claim, moved.destination(node), &moved.source_node);
+        let claim = &moved.claim;
+        let destination = moved.destination(node);
+        let source = &moved.source_node;
         writeln!(
             session.out,
             "pvc/{claim} moved to {destination}; node {source} keeps the old copy in its trash for a day"
@@ -79,7 +81,9 @@ pub(super) async fn run_move(session: &Session, args: &MoveArgs) -> Result<()> {
     }
     if status.volumes.is_empty() {
         writeln!(session.out, "pvc/{} is already there: nothing was moved", args.claim);
-    } else if let Some(downtime) = status.downtime_milliseconds.filter(|_| status.awaits_pods) {
+    } else if status.awaits_pods
+        && let Some(downtime) = status.downtime_milliseconds
+    {
         writeln!(session.out, "the pods were down for {downtime} ms plus their own restart");
     }
     Ok(())
@@ -102,7 +106,8 @@ async fn cancel(session: &Session, claim: &str) -> Result<()> {
     for mut object in moves {
         let found = VolumeMove::deserialize(&object)?;
         if found.is_running() && found.includes(claim) {
-            (object["apiVersion"], object["kind"]) = (API_VERSION.into(), "VolumeMove".into());
+            object["apiVersion"] = API_VERSION.into();
+            object["kind"] = "VolumeMove".into();
             session.delete(&object).await?;
             let effect = match found.status.phase {
                 MovePhase::Switching => "the switch had begun, and may still complete",
@@ -122,15 +127,23 @@ async fn cancel(session: &Session, claim: &str) -> Result<()> {
     Ok(())
 }
 
+/// Names the copies that are newer than the standby copy, and then promotes that.
+pub(super) async fn run_promotion(session: &Session, args: &PromoteArgs) -> Result<()> {
+    if let Some(synced) = find_standby(session, &args.claim).await?.sync_time() {
+        crate::data::restore::warn_of_better_in(session, &args.claim, "standby", synced).await;
+    }
+    promote(session, args).await
+}
+
 /// Continues with a PVC's standby copy.
 ///
 /// # Errors
 ///
 /// Fails if there is no complete copy, the user declines, or the promotion fails.
 pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
-    let (claim, namespace) = (&args.claim, &session.namespace);
-    let copy = get(session, &format!("apis/{API_VERSION}"), &format!("standbycopies/{claim}")).await?;
-    let copy = copy.map(StandbyCopy::deserialize).transpose()?.unwrap_or_default();
+    let claim = &args.claim;
+    let namespace = &session.namespace;
+    let copy = find_standby(session, claim).await?;
     let synced = copy.sync_time().with_context(|| {
         format!("pvc/{claim} has no complete standby copy: `stead get standbycopies -n {namespace}` lists the copies")
     })?;
@@ -160,7 +173,9 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
     };
     let status = submit(session, &spec).await?.status;
     for moved in status.volumes {
-        let (claim, source, old) = (moved.claim, moved.source_node, moved.kept_as.unwrap_or_default());
+        let claim = moved.claim;
+        let source = moved.source_node;
+        let old = moved.kept_as.unwrap_or_default();
         writeln!(
             session.out,
             "pvc/{claim} now uses the copy on node {}; node {source} keeps the old data as volume {old}",

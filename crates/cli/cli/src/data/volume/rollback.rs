@@ -2,27 +2,29 @@
 
 use anyhow::Result;
 use jiff::Timestamp;
+use plan_core::workload::WorkloadRef;
 use storage_plan::group::rollback::{Request, select_for_claim, select_for_workload};
 use storage_plan::restore::RestoreSpec;
 
 use super::group::Target;
 use crate::data::backup::selective;
+use crate::data::point_in_time;
+use crate::data::restore::TARGET_KINDS;
 use crate::session::Session;
 
 /// The kinds that the selection reads.
-const KINDS: [&str; 5] =
-    ["Deployment", "GroupSnapshot", "PersistentVolumeClaim", "StatefulSet", "VolumeSnapshot"];
+const KINDS: [&str; 4] = ["GroupSnapshot", "PersistentVolumeClaim", "StatefulSet", "VolumeSnapshot"];
 
 /// Flags of `stead volume rollback`.
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Args {
-    /// The workload or PVC, as sts/NAME, deploy/NAME or pvc/NAME
+    /// The workload or PVC, as NAME, sts/NAME, deploy/NAME or pvc/NAME
     #[arg(value_parser = Target::parse)]
     target: Target,
     /// The GroupSnapshot or VolumeSnapshot (default: the latest)
     snapshot: Option<String>,
     /// Use the last snapshot up to this time, like '2026-12-20 12:00' (UTC unless it has an offset)
-    #[arg(long, value_name = "TIME", value_parser = selective::parse_time, conflicts_with = "snapshot")]
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "snapshot")]
     at: Option<Timestamp>,
     /// Print the plan and change nothing
     #[arg(long)]
@@ -33,19 +35,23 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(session: &Session, args: &Args) -> Result<()> {
-    let world = session.world(&KINDS).await?;
-    if let Some(kind) = KINDS.iter().find(|kind| **kind != "Deployment" && world.is_hidden(kind)) {
+    crate::time::echo(&session.err, "--at", args.at);
+    let target = args.target.resolve(session, false).await?;
+    let world = session.world(&[&KINDS[..], &TARGET_KINDS].concat()).await?;
+    if let Some(kind) = KINDS.iter().find(|kind| world.is_hidden(kind)) {
         anyhow::bail!("listing objects of kind {kind} in namespace {} is forbidden", session.namespace);
     }
     let snapshot = args.snapshot.as_deref().and_then(|name| name.rsplit('/').next());
     let request = Request { namespace: &session.namespace, snapshot, at: args.at };
-    let selection = match args.target.workload() {
+    let selection = match target.workload() {
         Some(workload) => select_for_workload(&world, request, workload),
-        None => select_for_claim(&world, request, &args.target.name),
+        None => select_for_claim(&world, request, &target.name),
     }?;
     let time = selection.time.strftime("%Y-%m-%d %H:%M:%S UTC");
     let verb = if args.dry_run { "would roll" } else { "rolling" };
-    writeln!(session.out, "{verb} {} back to snapshot {} of {time}", args.target, selection.name);
+    writeln!(session.out, "{verb} {target} back to snapshot {} of {time}", selection.name);
+    let workload = target.workload().map(WorkloadRef::argument);
+    point_in_time::suggest(session, workload.as_deref().into_iter().collect(), args.at).await;
     let spec =
         RestoreSpec { snapshots: selection.snapshots, dry_run: args.dry_run, ..RestoreSpec::default() };
     selective::submit(session, &session.namespace, spec, args.yes).await

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::api::{Url, segment};
 use crate::error::Error;
 use crate::pods;
-use crate::selection::{Filters, ObjectQuery};
+use crate::selection::{self, Filters, ObjectQuery};
 use crate::session::Session;
 
 /// The response header that lists a deleted pod's containers, starting with the default one.
@@ -38,6 +38,47 @@ pub(super) async fn deleted_pod(session: &Session, name: &str) -> Result<Option<
     }))
 }
 
+/// Adds the type to the name of a workload, unless a pod has or had that name.
+pub(super) async fn qualify(session: &Session, reference: &str) -> Result<String, Error> {
+    if !reference.contains('/')
+        && let Ok(None) = find_pod(session, reference).await
+        && let Some(workload) = selection::find_workload(session, reference).await?
+    {
+        return Ok(format!("{}/{reference}", workload.resource.kind.to_lowercase()));
+    }
+    Ok(reference.to_owned())
+}
+
+/// Returns an existing pod, or else a [deleted one](deleted_pod).
+async fn find_pod(session: &Session, name: &str) -> Result<Option<Value>, Error> {
+    let query = ObjectQuery::named(session.resource("pods").await?, &session.namespace, name);
+    match session.api.find(&query.url(&Filters::default())).await? {
+        None => deleted_pod(session, name).await,
+        existing => Ok(existing),
+    }
+}
+
+/// Returns the pods of a Deployment or DaemonSet that were deleted after `since`, oldest first. The pods of a
+/// StatefulSet keep their names, so their logs include those of their predecessors.
+pub(super) async fn replaced_pods(
+    session: &Session,
+    reference: &str,
+    since: &str,
+) -> Result<Vec<Value>, Error> {
+    let Some((kind, _)) = reference.split_once('/') else { return Ok(Vec::new()) };
+    let mut replaced = Vec::new();
+    if matches!(&*session.resource(kind).await?.kind, "Deployment" | "DaemonSet") {
+        for name in recorded_pods(session, reference, since).await? {
+            match find_pod(session, &name).await {
+                // A deleted pod has no UID, and a terminating one has been replaced too.
+                Ok(pod) => replaced.extend(pod.filter(|pod| pod.uid().is_empty() || pod.is_terminating())),
+                Err(error) => session.eprintln(format!("Warning: pod {name}: {error}"))?,
+            }
+        }
+    }
+    Ok(replaced)
+}
+
 /// Like [`pods::resolve_pods`], but falls back to the latest deleted pod. With `all`, the pods that were deleted after
 /// `since` precede the existing ones.
 pub(super) async fn resolve_pods(
@@ -61,13 +102,7 @@ pub(super) async fn resolve_pods(
             continue;
         }
         // A CronJob selects no pods, so its existing ones are found only here.
-        let url = ObjectQuery::named(session.resource("pods").await?, &session.namespace, name)
-            .url(&Filters::default());
-        let pod = match session.api.find(&url).await? {
-            None => deleted_pod(session, name).await,
-            existing => Ok(existing),
-        };
-        match pod {
+        match find_pod(session, name).await {
             Ok(Some(pod)) if !all => return Ok(vec![pod]),
             Ok(Some(pod)) => found.insert(0, pod),
             Ok(None) => {}
@@ -75,7 +110,10 @@ pub(super) async fn resolve_pods(
             Err(error) => return Err(error),
         }
     }
-    error.filter(|_| found.is_empty()).map_or(Ok(found), Err)
+    match error {
+        Some(error) if found.is_empty() => Err(error),
+        _ => Ok(found),
+    }
 }
 
 /// Returns the pod names in a workload's timeline, oldest first.

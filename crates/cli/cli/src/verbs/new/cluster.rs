@@ -4,6 +4,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 use templates::{Existing, Manifest, Request};
 
+use crate::api::PatchType;
 use crate::apply::with_last_applied;
 use crate::error::Error;
 use crate::manifests::ResolvedObject;
@@ -101,7 +102,15 @@ pub(super) async fn resolve(
 ) -> Result<Vec<ResolvedObject>, Error> {
     let mut objects = Vec::new();
     for mut object in manifest.objects.iter().cloned() {
-        let (resource, name) = (session.resource_of(&object).await?, object.name().to_owned());
+        let resource = match session.resource_of(&object).await {
+            Err(Error::Plain(_)) if object["apiVersion"] == "cert-manager.io/v1" => {
+                return Err(Error::plain(
+                    "--tls: cert-manager is not installed: install it, or use --tls stead",
+                ));
+            }
+            resource => resource?,
+        };
+        let name = object.name().to_owned();
         let source = format!("{}/{name}", resource.type_name());
         if resource.namespaced {
             object.meta_mut().insert("namespace".to_owned(), request.namespace.into());
@@ -128,6 +137,22 @@ pub(super) async fn apply(session: &Session, objects: &[ResolvedObject], is_new:
         } else {
             Apply::default().apply_object(session, object).await?;
         }
+        if object.object["spec"]["allocateLoadBalancerNodePorts"] == false {
+            release_node_ports(session, object).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes the node ports that a Service was given earlier. An apply keeps them, and they would accept every client.
+async fn release_node_ports(session: &Session, service: &ResolvedObject) -> Result<(), Error> {
+    let url = service.resource.url(&service.namespace, &service.name);
+    let mut live = session.api.get(&url).await?;
+    let ports = live["spec"]["ports"].as_array_mut().into_iter().flatten();
+    let released = ports.filter_map(|port| port.as_object_mut()?.remove("nodePort")).count();
+    if released > 0 {
+        let patch = serde_json::json!({"spec": {"ports": live["spec"]["ports"]}});
+        session.api.patch(&url, PatchType::Merge, &patch).await?;
     }
     Ok(())
 }

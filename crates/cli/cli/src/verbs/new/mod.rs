@@ -51,6 +51,9 @@ pub struct New {
     /// Accept clients from outside the namespace and the cluster
     #[arg(long, value_name = "TYPE", num_args = 0..=1, require_equals = true, default_missing_value = "LoadBalancer", value_parser = ["LoadBalancer", "NodePort", "none"])]
     expose: Option<String>,
+    /// Like --expose, but only for the clients in this range, such as 192.0.2.0/24; can be repeated
+    #[arg(long, value_name = "CIDR", value_delimiter = ',')]
+    expose_to: Option<Vec<String>>,
     /// A further DNS name or IP address for the certificate; can be repeated
     #[arg(long, value_delimiter = ',')]
     host: Option<Vec<String>>,
@@ -222,6 +225,11 @@ impl New {
     }
 
     fn options(&self) -> Options {
+        let without_empty =
+            |list: &Vec<String>| list.iter().filter(|entry| !entry.is_empty()).cloned().collect();
+        let source_ranges: Option<Vec<String>> = self.expose_to.as_ref().map(without_empty);
+        let has_ranges = source_ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
+        let service_type = self.expose.as_ref().map(|kind| kind.replace("none", "ClusterIP"));
         Options {
             replicas: self.replicas,
             size: self.size.clone(),
@@ -229,9 +237,10 @@ impl New {
             cpu: self.cpu.clone(),
             storage_class: self.storage_class.clone(),
             image: self.image.clone(),
-            service_type: self.expose.as_ref().map(|kind| kind.replace("none", "ClusterIP")),
+            service_type: service_type.or_else(|| has_ranges.then(|| "LoadBalancer".to_owned())),
+            source_ranges,
             tls: self.tls.clone(),
-            hosts: self.host.clone().map(|hosts| hosts.into_iter().filter(|host| !host.is_empty()).collect()),
+            hosts: self.host.as_ref().map(without_empty),
             parameters: self.set.iter().cloned().collect(),
             settings: self.setting.iter().cloned().collect(),
         }

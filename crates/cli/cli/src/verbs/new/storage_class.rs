@@ -49,8 +49,7 @@ async fn is_reported_missing(session: &Session, class: &str) -> Result<bool, Err
     let warnings = Warnings::default();
     let result = session.api.with_warnings_to(Out::new(warnings.clone())).create(&url, &claim).await;
     let text = warnings.0.lock();
-    Ok(result.is_ok()
-        && String::from_utf8_lossy(&text).contains(&format!("StorageClass {class:?} does not exist")))
+    Ok(result.is_ok() && String::from_utf8_lossy(&text).contains(&registry::missing_class_phrase(class)))
 }
 
 #[derive(Clone, Default)]

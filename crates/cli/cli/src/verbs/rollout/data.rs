@@ -94,8 +94,9 @@ pub(super) async fn snapshots(
         reference(found).and_then(|workload| Workload::find(&world, found.object.namespace(), workload));
     let entries = workload.map(|workload| history::entries(&world, workload)).unwrap_or_default();
     let selected = entries.iter().filter_map(|entry| history::of_revision(&entries, entry.revision.number));
-    let described = selected.map(|history::Entry { snapshot, revision, time }| {
-        let state = if revision.ready { "" } else { ", not Ready" };
+    let described = selected.map(|entry| {
+        let history::Entry { snapshot, revision, time } = entry;
+        let state = if entry.has_served() { "" } else { ", not Ready" };
         (
             revision.number,
             format!("{} ({}{state})", name(&snapshot.metadata), time.strftime("%Y-%m-%d %H:%M:%S UTC")),

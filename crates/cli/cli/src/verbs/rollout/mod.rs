@@ -4,20 +4,27 @@ mod data;
 pub(super) mod pulls;
 pub(super) mod status;
 
+use std::time::Duration;
+
 use apimachinery::annotations::{PAUSED, RESTARTED_AT};
 use apimachinery::meta::ObjectExt;
 use apimachinery::time;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
 use crate::api::PatchType;
+use crate::data::restore::parse_workload;
 use crate::describe;
+use crate::duration;
 use crate::error::Error;
 use crate::manifests::Files;
 use crate::output::{DryRun, Report, tabwriter};
 use crate::rollout;
 use crate::selection::{self, FetchedObject, Filters, ObjectQuery};
 use crate::session::{Failures, Session};
+
+/// The default of `rollout undo --timeout`.
+const READY_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Subcommands of `rollout`.
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -65,6 +72,15 @@ pub struct Undo {
     /// Also restore the data, configuration and images from before the update; later writes are lost
     #[arg(long, conflicts_with = "output")]
     with_data: bool,
+    /// With --with-data: also restore this related database, and stop its other users; can be repeated
+    #[arg(long, value_name = "WORKLOAD", requires = "with_data", value_parser = parse_workload)]
+    include: Vec<String>,
+    /// With --with-data: leave the related databases outside the workload's group unchanged
+    #[arg(long, requires = "with_data", conflicts_with = "include")]
+    alone: bool,
+    /// With --with-data: how long to wait for the pods to become Ready (default: 5m); 0 does not wait
+    #[arg(long, value_name = "TIME", requires = "with_data", value_parser = duration::parse)]
+    timeout: Option<SignedDuration>,
     /// Do not ask for confirmation
     #[arg(long, short)]
     yes: bool,
@@ -84,7 +100,7 @@ pub struct Change {
 /// Arguments that select the workloads.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Targets {
-    /// TYPE NAME… or TYPE/NAME…
+    /// NAME, TYPE NAME… or TYPE/NAME…
     words: Vec<String>,
     #[command(flatten)]
     files: Files,
@@ -202,8 +218,13 @@ impl Undo {
             )));
         }
         if self.with_data {
-            let dry_run = self.report.dry_run != DryRun::None;
-            let undo = crate::data::update::Undo { revision: self.to_revision, dry_run, yes: self.yes };
+            let undo = crate::data::update::Undo {
+                revision: self.to_revision,
+                include: (self.alone || !self.include.is_empty()).then(|| self.include.clone()),
+                timeout: self.timeout.map_or(READY_TIMEOUT, SignedDuration::unsigned_abs),
+                dry_run: self.report.dry_run != DryRun::None,
+                yes: self.yes,
+            };
             return data::undo(session, found, undo).await;
         }
         let history = history(session, found).await?;
@@ -245,7 +266,8 @@ impl Change {
         }
         if rollout::is_paused(&found.object) == pause {
             let state = if pause { "already paused" } else { "not paused" };
-            let (resource, name) = (&found.resource, found.object.name());
+            let resource = &found.resource;
+            let name = found.object.name();
             return Err(Error::plain(format!("{}.{} {name:?} is {state}", resource.plural, resource.group)));
         }
         let patch = match &*found.resource.kind {

@@ -22,7 +22,7 @@ use crate::verbs::{self, Command};
 /// The longest output of a command.
 const MAX_OUTPUT: usize = 16 << 20;
 /// The subcommands of `backup` and `volume` that the UI runs.
-const DATA_COMMANDS: [&str; 4] = ["create", "restore", "rollback", "snapshot"];
+const DATA_COMMANDS: [&str; 5] = ["create", "files", "restore", "rollback", "snapshot"];
 
 /// The request body.
 #[derive(Debug, Deserialize)]
@@ -76,7 +76,8 @@ impl OutputBuffer {
 
 /// Runs a command, and returns its output and exit code.
 pub(super) async fn run(session: &Session, request: RunRequest) -> Value {
-    let (out, err) = (OutputBuffer::default(), OutputBuffer::default());
+    let out = OutputBuffer::default();
+    let err = OutputBuffer::default();
     let code = match prepare(session, &request.arguments, request.stdin, &out, &err) {
         Ok(command) => command.await,
         Err(error) => report_error(&error, err.clone()),
@@ -93,7 +94,8 @@ pub(super) fn prepare(
     out: &OutputBuffer,
     err: &OutputBuffer,
 ) -> Result<LocalBoxFuture<'static, u8>, Error> {
-    let (Line { namespace, command }, err) = (parse_command(arguments)?, err.clone());
+    let Line { namespace, command } = parse_command(arguments)?;
+    let err = err.clone();
     let mut session = session.with_namespace(namespace, Out::new(out.clone()), Out::new(err.clone()));
     session.stdin = Some(stdin.into_bytes());
     Ok(Box::pin(async move {
@@ -193,6 +195,8 @@ fn is_allowed(command: &Command, subcommand: &str) -> bool {
             | Command::Drain(_)
             | Command::Cordon(_)
             | Command::Uncordon(_)
+            | Command::Restore(_)
+            | Command::Status(_)
             | Command::Why(_)
             | Command::Timeline(_)
             | Command::Top(_)
@@ -229,6 +233,9 @@ mod tests {
             "apply -f -",
             "backup restore disk 5d0c1a2f --only sts/db --yes",
             "-n shop volume rollback sts/db before --dry-run",
+            "volume files data:/uploads --from=before -o json",
+            "restore pvc/data --path /uploads --from=before",
+            "status -A -o json",
             "drain b --reboot --dry-run",
             "get pods -o jsonpath={.items}",
             "patch sts/db -p {}",
@@ -264,6 +271,7 @@ mod tests {
         check("get pods --kubeconfig=/etc/passwd", "unexpected argument '--kubeconfig'");
         check("exec db-0 -- sh", "the UI does not run \"exec\": run it in a terminal");
         check("backup prune --keep-last=1", "the UI does not run \"backup prune\"");
+        check("volume cp ./key data:/", "the UI does not run \"volume cp\"");
         check("ui", "the UI does not run \"ui\"");
         check("", "unrecognized subcommand");
     }

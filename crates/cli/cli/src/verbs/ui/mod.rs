@@ -6,6 +6,7 @@
 mod access;
 mod browser;
 mod commands;
+mod download;
 mod files;
 mod lines;
 mod reasons;

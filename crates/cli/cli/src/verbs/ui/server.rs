@@ -18,7 +18,7 @@ use super::response::{
     Content, as_data, buffered, content, failure, json, status_error, with_security_headers,
 };
 use super::tasks::Tasks;
-use super::{files, reasons, watches, yaml};
+use super::{download, files, reasons, watches, yaml};
 use crate::api::Url;
 use crate::error::Error;
 use crate::gateway::forward_request;
@@ -95,6 +95,10 @@ impl Server {
             (&Method::GET, "/stead/tasks") => respond(Ok(self.tasks.list())),
             (&Method::DELETE, _) if is_below("/stead/tasks") => {
                 respond(self.tasks.stop(path.trim_start_matches("/stead/tasks/")))
+            }
+            (&Method::GET, "/stead/download") => {
+                let query = request.uri().query().unwrap_or_default();
+                download::handle(&self.session, query).await.unwrap_or_else(|error| failure(&error))
             }
             (&Method::GET, "/stead/yaml") => {
                 respond(yaml::handle(&self.session, request.uri().query().unwrap_or_default()).await)

@@ -12,6 +12,7 @@ use plan_core::{KindName, World};
 use registry::GC_KINDS;
 use serde_json::Value;
 
+use super::snapshots::{Snapshots, add_referenced};
 use super::{CLUSTER_EVENTS_NAMESPACE, crash_logs, items};
 use crate::error::Error;
 use crate::resource::{Resource, crd_resources};
@@ -50,9 +51,11 @@ pub(super) async fn readable_scope<'n>(
     namespace: Option<&'n str>,
     (version, kind): KindName,
 ) -> Result<Option<&'n str>, Error> {
-    let known = registry::by_gvk(version, kind)
-        .filter(|_| CLUSTER_WIDE_KINDS.contains(&kind) || SHARED_KINDS.contains(&kind));
-    let (Some(known), Some(_)) = (known, namespace) else { return Ok(namespace) };
+    let is_shared = CLUSTER_WIDE_KINDS.contains(&kind) || SHARED_KINDS.contains(&kind);
+    if !is_shared || namespace.is_none() {
+        return Ok(namespace);
+    }
+    let Some(known) = registry::by_gvk(version, kind) else { return Ok(namespace) };
     let one = Resource::from(known).collection(None).with("limit", "1");
     match session.api.quiet().get(&one).await {
         Err(error) if error.is_forbidden() || error.is_not_found() => Ok(namespace),
@@ -73,14 +76,17 @@ pub(crate) async fn fetch(
     namespace: Option<&str>,
     of_cluster: bool,
     target: &Value,
+    snapshots: Snapshots,
 ) -> Result<ClusterState, Error> {
     let mut world = World::default();
     let mut lists =
-        kinds(session, namespace, &mut world, |kind| !NAMESPACE_DELETION_KINDS.contains(&kind)).await?;
+        kinds(session, namespace, snapshots, &mut world, |kind| !NAMESPACE_DELETION_KINDS.contains(&kind))
+            .await?;
     let is_emptied =
         lists.iter().any(|(kind, list)| kind.1 == "Namespace" && list.iter().any(ObjectExt::is_terminating));
     if is_emptied {
-        let more = kinds(session, namespace, &mut world, |kind| NAMESPACE_DELETION_KINDS.contains(&kind));
+        let more =
+            kinds(session, namespace, snapshots, &mut world, |kind| NAMESPACE_DELETION_KINDS.contains(&kind));
         lists.extend(more.await?);
     }
     let is_other = !World::KINDS.iter().any(|(version, kind)| {
@@ -98,7 +104,8 @@ pub(crate) async fn fetch(
         .filter(|definition| is_emptied || definition["metadata"]["uid"] == target["metadata"]["uid"]);
     let defined: Vec<Resource> =
         holding.filter_map(|definition| crd_resources(definition).into_iter().next()).collect();
-    lists.extend(instances(session, namespace.filter(|_| is_emptied), &defined, &mut world).await?);
+    let scope = if is_emptied { namespace } else { None };
+    lists.extend(instances(session, scope, &defined, &mut world).await?);
     for (kind, mut objects) in lists {
         if kind.1 == "Pod" {
             crash_logs::add(session, namespace, target, &mut objects).await;
@@ -107,8 +114,15 @@ pub(crate) async fn fetch(
             session.eprintln(format!("Warning: leaving out a {} that cannot be read: {error}", kind.1))?;
         }
     }
+    if snapshots == Snapshots::Unfinished {
+        add_referenced(session, namespace, &mut world).await?;
+    }
     if world.nodes.iter().any(|node| is_marked_not_ready(node)) {
         node_leases(session, &mut world).await?;
+    }
+    let has_data = !world.claims.is_empty() || !world.stateful_sets.is_empty();
+    if has_data && ["BackupRepository", "Node"].iter().any(|kind| world.is_hidden(kind)) {
+        crate::verbs::risks::add_coverage(session, namespace, &mut world).await?;
     }
     let events = events(session, namespace, of_cluster).await?;
     if is_emptied || events.iter().any(|event| event.message.as_deref().is_some_and(is_webhook_failure)) {
@@ -152,7 +166,8 @@ async fn instances(
     kinds: &[Resource],
     world: &mut World,
 ) -> Result<Vec<(KindName, Vec<Value>)>, Error> {
-    let (api, mut found) = (session.api.quiet(), Vec::new());
+    let api = session.api.quiet();
+    let mut found = Vec::new();
     for kind in kinds.iter().filter(|kind| registry::by_gvk(&kind.api_version(), &kind.kind).is_none()) {
         if let Some(list) = api.find(&kind.collection(namespace)).await? {
             let name = (intern(&kind.api_version()), intern(&format!("{}.{}", kind.kind, kind.group)));
@@ -166,8 +181,12 @@ async fn instances(
 /// Returns `target` with its kind, if it is a custom resource.
 fn custom(world: &mut World, target: &Value) -> Option<(KindName, Vec<Value>)> {
     let text_field = |field: &str| target[field].as_str();
-    let (version, kind) = (text_field("apiVersion")?, text_field("kind")?);
-    let (group, _) = version.split_once('/').filter(|_| registry::by_gvk(version, kind).is_none())?;
+    let version = text_field("apiVersion")?;
+    let kind = text_field("kind")?;
+    if registry::by_gvk(version, kind).is_some() {
+        return None;
+    }
+    let (group, _) = version.split_once('/')?;
     let name = (intern(version), intern(&format!("{kind}.{group}")));
     world.register_kind(name, !target.namespace().is_empty());
     Some((name, vec![target.clone()]))
@@ -176,6 +195,7 @@ fn custom(world: &mut World, target: &Value) -> Option<(KindName, Vec<Value>)> {
 async fn kinds(
     session: &Session,
     namespace: Option<&str>,
+    snapshots: Snapshots,
     world: &mut World,
     predicate: impl Fn(&str) -> bool,
 ) -> Result<Vec<(KindName, Vec<Value>)>, Error> {
@@ -187,7 +207,7 @@ async fn kinds(
         let known = known.ok_or_else(|| Error::plain(format!("no such kind: {} {}", kind.0, kind.1)))?;
         let scope = readable_scope(session, namespace, *kind).await?;
         let is_partial = CLUSTER_WIDE_KINDS.contains(&kind.1) && scope.is_some();
-        match api.find(&Resource::from(known).collection(scope)).await {
+        match api.find(&snapshots.restrict(*kind, Resource::from(known).collection(scope))).await {
             // A cluster without a snapshot controller does not serve the snapshot API.
             Ok(list) => Ok((*kind, is_partial, Some(list.map_or_else(Vec::new, items)))),
             Err(error) if may_be_hidden(*kind, &error) => Ok((*kind, is_partial, None)),
@@ -232,7 +252,8 @@ async fn other_kinds(
 }
 
 async fn events(session: &Session, namespace: Option<&str>, of_cluster: bool) -> Result<Vec<Event>, Error> {
-    let (api, resource) = (session.api.quiet(), session.resource("events").await?);
+    let api = session.api.quiet();
+    let resource = session.resource("events").await?;
     let mut urls = vec![resource.collection(namespace)];
     if of_cluster && namespace.is_some_and(|namespace| namespace != CLUSTER_EVENTS_NAMESPACE) {
         urls.push(resource.collection(Some(CLUSTER_EVENTS_NAMESPACE)));

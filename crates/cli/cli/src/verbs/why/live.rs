@@ -16,6 +16,7 @@ use tokio::sync::mpsc::{self, Sender};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::fetch::{CLUSTER_WIDE_KINDS, NAMESPACE_DELETION_KINDS, NODE, may_be_hidden, readable_scope};
+use super::snapshots::{Snapshots, add_referenced};
 use super::{as_data, crash_logs, items, survey_waiting};
 use crate::api::{Api, Url};
 use crate::error::Error;
@@ -31,6 +32,8 @@ const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The timeout for reading the logs of failed containers.
 const LOG_TIMEOUT: Duration = Duration::from_secs(1);
+/// The timeout for fetching the finished snapshots that other objects refer to.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Events are cached separately from the world.
 const EVENT: KindName = ("v1", "Event");
@@ -55,7 +58,8 @@ pub(crate) async fn follow_reasons(
     namespace: Option<&str>,
     mut on_change: impl AsyncFnMut(Result<Value, Error>) -> ControlFlow<()>,
 ) {
-    let (api, sources) = (session.api.quiet(), sources(session, namespace).await);
+    let api = session.api.quiet();
+    let sources = sources(session, namespace).await;
     let (updates, mut coming) = mpsc::channel(CHANNEL_CAPACITY);
     let follow = |index: usize| feed(&api, &sources[index].url, index, updates.clone());
     let mut view = View::new(session, namespace, &sources);
@@ -65,7 +69,7 @@ pub(crate) async fn follow_reasons(
             biased;
             Some(()) = followers.next() => {}
             () = view.is_due() => {
-                if let Some(output) = view.refresh() && on_change(Ok(output)).await.is_break() {
+                if let Some(output) = view.refresh().await && on_change(Ok(output)).await.is_break() {
                     return;
                 }
             }
@@ -113,7 +117,8 @@ impl<'a> View<'a> {
         let now = Instant::now();
         let unlisted =
             (0..sources.len()).filter(|index| !sources[*index].is_for_namespace_deletion).collect();
-        let (mut world, events) = (World::default(), Vec::new());
+        let mut world = World::default();
+        let events = Vec::new();
         if sources.iter().any(|source| source.is_partial) {
             world.hide(NODE);
         }
@@ -141,9 +146,13 @@ impl<'a> View<'a> {
     }
 
     /// Recomputes the output. Returns `None` if it is unchanged.
-    fn refresh(&mut self) -> Option<Value> {
+    async fn refresh(&mut self) -> Option<Value> {
+        // The watches report an unreachable server, and the next refresh tries again.
+        let _ = timeout(FETCH_TIMEOUT, add_referenced(self.session, self.namespace, &mut self.world)).await;
         let now = Instant::now();
-        (self.last_refresh, self.next_refresh, self.is_disconnected) = (now, now + REFRESH_INTERVAL, false);
+        self.last_refresh = now;
+        self.next_refresh = now + REFRESH_INTERVAL;
+        self.is_disconnected = false;
         let found = survey_waiting(self.session, &self.world, &self.events, None, self.namespace);
         let output = as_data(&self.world, &found);
         (output != self.last_sent).then(|| self.last_sent.clone_from(&output)).map(|()| output)
@@ -206,7 +215,9 @@ impl<'a> View<'a> {
             WatchUpdate::Change(change, event) => {
                 let Some(event) = read(event) else { return };
                 self.events.retain(|cached| cached.metadata.uid != event.metadata.uid);
-                self.events.extend(Some(event).filter(|_| change != "DELETED"));
+                if change != "DELETED" {
+                    self.events.push(event);
+                }
             }
         }
     }
@@ -240,7 +251,7 @@ fn revision(object: &Value) -> u64 {
 async fn sources(session: &Session, namespace: Option<&str>) -> Vec<Source> {
     let source = |kind: KindName, scope: Option<&str>, is_for_namespace_deletion: bool| {
         let resource = Resource::from(registry::by_gvk(kind.0, kind.1)?);
-        let url = resource.collection(scope);
+        let url = Snapshots::Unfinished.restrict(kind, resource.collection(scope));
         let is_partial = scope.is_some() && CLUSTER_WIDE_KINDS.contains(&kind.1);
         Some(Source { kind, url, is_namespaced: resource.namespaced, is_for_namespace_deletion, is_partial })
     };

@@ -4,6 +4,7 @@ mod crash_logs;
 pub(super) mod fetch;
 mod live;
 mod outdated;
+pub(super) mod snapshots;
 
 use explain::warnings::{self, ListedWarning};
 use explain::{Chain, ExplainedObject, Survey, explain, explained_kinds, render_chains, survey};
@@ -21,6 +22,7 @@ use crate::selection::{self, Filters, ObjectQuery};
 use crate::session::Session;
 use fetch::{ClusterState, fetch, hidden};
 pub(crate) use live::follow_reasons;
+use snapshots::Snapshots;
 
 /// The namespace that holds events about cluster-scoped objects.
 pub(crate) const CLUSTER_EVENTS_NAMESPACE: &str = "default";
@@ -76,8 +78,9 @@ impl Why {
             Err(error) => return Err(error),
         };
         let namespace = namespace_of(query, &object, session);
+        let snapshots = Snapshots::for_kind(&kind);
         let ClusterState { world, events } =
-            fetch(session, Some(namespace), !query.resource.namespaced, &object).await?;
+            fetch(session, Some(namespace), !query.resource.namespaced, &object, snapshots).await?;
         let name = query.name.as_deref().unwrap_or_default();
         let mut chain = explain(&world, &events, &object, &kind, namespace, name, Timestamp::now());
         chain.map_commands(&|fix| session.flags.add_to(fix));
@@ -97,7 +100,7 @@ impl Why {
         world: &World,
         chain: &Chain,
     ) -> Result<(), Error> {
-        let namespace = Some(namespace).filter(|_| query.resource.namespaced);
+        let namespace = query.resource.namespaced.then_some(namespace);
         let mut text = chain.to_string();
         let mut data = json!({"kind": query.resource.kind, "namespace": namespace, "name": query.name, "causes": chain.causes});
         if query.resource.kind == "StatefulSet" {
@@ -122,11 +125,12 @@ impl Why {
 
     /// Explains all waiting objects, optionally of one kind.
     async fn explain_all(&self, session: &Session, resource: Option<&Resource>) -> Result<(), Error> {
-        let namespace = Some(session.namespace.as_str()).filter(|_| !self.all_namespaces);
-        let namespace = namespace.filter(|_| resource.is_none_or(|resource| resource.namespaced));
-        let ClusterState { world, events } =
-            fetch(session, namespace, namespace.is_none(), &Value::Null).await?;
+        let is_namespaced = resource.is_none_or(|resource| resource.namespaced);
+        let namespace = (is_namespaced && !self.all_namespaces).then_some(session.namespace.as_str());
         let kind = resource.map(|resource| resource.kind.as_str());
+        let snapshots = kind.map_or(Snapshots::Unfinished, Snapshots::for_kind);
+        let ClusterState { world, events } =
+            fetch(session, namespace, namespace.is_none(), &Value::Null, snapshots).await?;
         let found = survey_waiting(session, &world, &events, kind, namespace);
         let resource_name = resource.map_or("objects", |resource| &resource.plural);
         let mut warnings = warnings::list(&world, &events, &found, namespace, Timestamp::now());
@@ -227,7 +231,8 @@ fn survey_waiting(
 
 /// Formats a warning: in full, or as one line if its explanation follows.
 fn format_warning(warning: &ListedWarning, namespace: Option<&str>) -> String {
-    let (severity, own) = (warning.severity.as_str(), warning.subject.namespace.as_str());
+    let severity = warning.severity.as_str();
+    let own = warning.subject.namespace.as_str();
     let scope =
         if own.is_empty() || Some(own) == namespace { String::new() } else { format!(" in namespace {own}") };
     match warning.is_explained {
@@ -290,8 +295,10 @@ fn unsupported_kind(resource: &Resource) -> Error {
 
 /// Returns the usual command-line name of a kind.
 fn display_name(kind: &registry::Kind) -> &'static str {
-    let short = kind.short_names.first().filter(|_| kind.singular.len() > "node".len());
-    short.copied().unwrap_or(kind.singular)
+    if kind.singular.len() <= "node".len() {
+        return kind.singular;
+    }
+    kind.short_names.first().copied().unwrap_or(kind.singular)
 }
 
 /// Resolves `TYPE/NAME` or `TYPE NAME`.

@@ -9,7 +9,6 @@ use node_rpc::{receive, send};
 use plan_core::fencing::is_lost;
 use plan_core::objects::name;
 use storage_plan::change_tracking::Damage;
-use storage_plan::placement::protocol::Command;
 use storage_plan::placement::{DiskStep, Obstacle, Placement};
 use storage_plan::volume_move::{MoveError, MovePhase, Step, VolumeMove, VolumeMoveExt, fail, promotion};
 use tokio_util::sync::CancellationToken;
@@ -48,7 +47,9 @@ impl Task<'_> {
             return Ok(());
         }
         let mut transfers = transfers?;
-        run_all(&mut sessions, sources.iter().map(|source| (&*source.node, Command::Lock)).collect()).await?;
+        // A pod that started after the last capture would write to the source, and the target would lack those writes.
+        let locks = sessions.iter_mut().zip(&sources).map(|(session, source)| session.lock(&source.node));
+        try_join_all(Vec::from_iter(locks)).await?;
         crate::volume_moves::reverts::check(self.cx, &sessions, target)?;
         transfers.ensure_verified(self.cx, current).await?;
         if current.status.attempts > 1 {
@@ -59,20 +60,21 @@ impl Task<'_> {
         transfers.capture().await?;
         transfers.commit(nanoseconds(now)).await?;
         transfers.close();
-        // Read the replicas' new state.
-        run_all(&mut sessions, vec![(target, Command::Execute(Vec::new())); sources.len()]).await?;
+        try_join_all(Vec::from_iter(sessions.iter_mut().map(|session| session.refresh(target)))).await?;
+        // The move may have been cancelled during the copy. This is the last check before the source gives up its
+        // volume.
         if !matches!(self.plan(&self.cx.informers.world()), Some((Step::Switch, _))) {
             return Ok(());
         }
         let mut records = Vec::new();
-        for (source, session) in sources.iter().zip(&sessions) {
+        for (source, session) in sources.iter().zip(&mut sessions) {
             let world = self.cx.informers.world();
             let volume = world.volumes.get("", &session.volume).context("the PV was deleted")?;
             let handoff =
                 Placement::handoff(&world, volume, &session.copies, (target, nanoseconds(now)), now);
-            records.push((&*source.node, Command::Execute(vec![DiskStep::Record(handoff)])));
+            records.push(session.execute(&source.node, vec![DiskStep::Record(handoff)]));
         }
-        run_all(&mut sessions, records).await?;
+        try_join_all(records).await?;
         let ended = CancellationToken::new();
         let repairing = repair_all(&mut sessions).inspect(|_| ended.cancel());
         let (repaired, released) = join(repairing, self.release_pods(&ended)).await;
@@ -112,6 +114,7 @@ impl Task<'_> {
             sessions.push(Session::open(self.cx, volume, &nodes).await);
         }
         complete_commits(&mut sessions, &target).await?;
+        // A promotion is never taken back, so the user must learn of damage while a backup is still an alternative.
         if current.status.phase == MovePhase::Pending
             && !current.spec.accept_damage
             && let Some(error) = self.find_damage(current, &volumes, &target).await?
@@ -160,17 +163,6 @@ impl Task<'_> {
             offset: damage.offset,
         }))
     }
-}
-
-/// Runs one command for each volume, concurrently.
-async fn run_all(sessions: &mut [Session<'_>], commands: Vec<(&str, Command)>) -> Result<()> {
-    let calls: Vec<_> = sessions
-        .iter_mut()
-        .zip(commands)
-        .map(|(session, (node, command))| session.run(node, command))
-        .collect();
-    try_join_all(calls).await?;
-    Ok(())
 }
 
 /// Repairs all volumes, even if that fails for some. Returns an obstacle that a promotion could remove.

@@ -8,10 +8,9 @@ use cluster::settings::{EffectiveSettings, RawSettings};
 use datadir::Instance;
 use plan_core::storage::provisioner::{DISK, ENFORCE_SIZE};
 use restic_repo::Contents;
-use serde_json::{Value, json};
+use serde_json::Value;
 use storage_controller::layout::VOLUMES_PATH;
-use storage_plan::copies::Version;
-use storage_plan::placement::{RECOVERED, Recovered};
+use storage_plan::placement::mark_backup_unusable;
 use volumes::{VolumeSpec, Volumes};
 
 use super::{Failed, is_core, is_outage};
@@ -58,10 +57,7 @@ pub(super) fn restore_volumes<'s>(
     });
     // Any copy on a node is better than a backup that cannot be restored.
     for volume in objects.iter_mut().filter(|object| failed.contains_key(object.name())) {
-        if let Some(Ok(recovered)) = volume.annotation(RECOVERED).map(serde_json::from_str::<Recovered>) {
-            let recovered = Recovered { backup: Version::default(), ..recovered };
-            volume["metadata"]["annotations"][RECOVERED] = json!(recovered).to_string().into();
-        }
+        mark_backup_unusable(volume);
     }
     // This process leaves no mounts behind.
     restored.and(volumes.close_all().map_err(Into::into)).map(|()| failed)

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use apiserver::pki::{CertificateInfo, Pki, has_same_key, has_signed};
-use client::Informers;
 use http::Method;
+use informers::Informers;
 use jiff::{SignedDuration, Timestamp};
 use node_plan::service_proxy::SETTINGS_NAMESPACE;
 use plan_core::Object;
@@ -107,8 +107,13 @@ impl Membership {
         annotations.retain(|key, value| self.node_annotation(key) != *value);
         if !annotations.is_empty() {
             let patch = json!({"metadata": {"annotations": annotations}});
-            client::send_json(&self.client, Method::PATCH, &format!("/api/v1/nodes/{}", self.node), &patch)
-                .await?;
+            informers::send_json(
+                &self.client,
+                Method::PATCH,
+                &format!("/api/v1/nodes/{}", self.node),
+                &patch,
+            )
+            .await?;
         }
         Ok(())
     }

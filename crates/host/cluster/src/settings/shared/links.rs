@@ -1,9 +1,9 @@
 //! The setting `--links`, of which every Node has a copy ([`planner::overlay::OverlayTransport`]).
 
 use anyhow::Result;
-use client::send_json;
 use datadir::Instance;
 use http::Method;
+use informers::send_json;
 use kube::Client;
 use network::Transport;
 use plan_core::World;

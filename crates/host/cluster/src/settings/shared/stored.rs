@@ -4,8 +4,8 @@ use anyhow::Result;
 use apiserver::settings::SECRET_NAME;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use kube::Client;
 use serde_json::{Value, json};
 

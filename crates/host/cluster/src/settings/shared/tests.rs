@@ -102,7 +102,7 @@ async fn new_level_warns_of_violating_pods_and_old_servers() {
     for (path, object) in
         [("namespaces/default/pods", &pod), ("namespaces/kube-system/pods", &pod), ("nodes", &node)]
     {
-        client::send_json(&api.admin, Method::POST, &format!("/api/v1/{path}"), object).await.unwrap();
+        informers::send_json(&api.admin, Method::POST, &format!("/api/v1/{path}"), object).await.unwrap();
     }
     assert_eq!(
         start(&api, "a", "pod-security=baseline").unwrap().poll(&api.admin).await,
@@ -119,7 +119,7 @@ async fn saved_flag_of_an_earlier_release_does_not_change_the_links() {
     let api = TestApi::start().await;
     let node = json!({"metadata": {"name": "a", "annotations": {plan_core::overlay::TRANSPORT: "routes"}},
         "spec": {"podCIDR": "10.42.0.0/16"}});
-    client::send_json(&api.admin, Method::POST, "/api/v1/nodes", &node).await.unwrap();
+    informers::send_json(&api.admin, Method::POST, "/api/v1/nodes", &node).await.unwrap();
     // The flag is saved, but not published.
     start(&api, "b", "links=wireguard").unwrap();
     for step @ (flags, expected, warning_count) in

@@ -64,7 +64,7 @@ async fn violating_pods(client: &Client) -> Vec<String> {
 /// Returns no objects on failure, because the setting is already applied.
 async fn list(client: &Client, plural: &str) -> Vec<Value> {
     let path = format!("/api/v1/{plural}");
-    match tokio::time::timeout(LIST_TIMEOUT, client::send_json(client, Method::GET, &path, &Value::Null))
+    match tokio::time::timeout(LIST_TIMEOUT, informers::send_json(client, Method::GET, &path, &Value::Null))
         .await
     {
         Ok(Ok(mut list)) => list["items"].as_array_mut().map(std::mem::take).unwrap_or_default(),

@@ -95,14 +95,18 @@ pub(in crate::state) async fn restore(instance: &Instance, name: Option<&str>, y
     let (exclusive, record) = take_store(instance).await?;
     let keys = instance.encryption_keys();
     let missing = || format!("{} is missing: copy it from another server or a backup", keys.display());
+    // This fails before the store is replaced, so a restore never leaves Secrets that cannot be decrypted.
     Keys::load(&keys)?.with_context(missing)?.reencrypt(&mut contents.values)?;
     let current = save_current(instance, &record).await?;
     let is_previous_damaged = current.is_none();
     let revision = current.as_ref().map_or(0, |current| current.revision);
+    // A store that was deleted and created again knows none of the nodes. Taking its membership would release the
+    // names of pods that still run on them.
     let latest = match current.filter(|current| plan::is_same_cluster(current, &contents)) {
         Some(contents) => Latest { contents, is_current: true },
         None => newest_snapshot(instance, &contents)?,
     };
+    // The new state starts above every known revision. A reused one would let a client's outdated update succeed.
     let config = record.state.successor(revision.max(latest.contents.revision).max(contents.revision), &[]);
     plan::roll_back(&mut contents, &latest, config.epoch);
     for schedule in plan::suspended_schedules(&contents) {
@@ -173,6 +177,8 @@ async fn save_current(instance: &Instance, record: &StoreRecord) -> Result<Optio
             );
             Ok(Some(current))
         }
+        // An external etcd that is only unreachable still has the latest objects, which would be lost without a
+        // snapshot.
         Err(error) if is_external && !matches!(error.downcast_ref(), Some(OpenEtcdError::Damaged)) => {
             Err(error)
         }

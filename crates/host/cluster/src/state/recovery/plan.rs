@@ -100,12 +100,15 @@ pub(super) fn involve_nodes(
     edit(contents, NODES, |node| {
         if node.name() != survivor && running.contains(node.name()) {
             node["metadata"]["annotations"][UNCONFIRMED] = epoch.to_string().into();
+            // The node runs again. If it still counted as off, its pods would be replaced while they write.
             if let Some(Value::Array(taints)) = node.pointer_mut("/spec/taints") {
                 taints.retain(|taint| taint["key"] != OUT_OF_SERVICE || taint["value"] != DECLARED_OFF);
             }
         }
     });
     edit(contents, NODE_LEASES, |lease| {
+        // The node may have written until now. With its older Lease, a stale standby copy would look recent enough
+        // for an automatic promotion.
         if lease.name() != survivor {
             lease["metadata"]["annotations"][LAST_CONTACT] = format_micros(now).into();
         }
@@ -162,14 +165,16 @@ pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revisio
     snapshot.values.extend(kept.map(|(key, value)| (key.clone(), value.clone())));
     edit(snapshot, NODES, |node| {
         node["metadata"]["annotations"][UNCONFIRMED] = epoch.to_string().into();
-        // A node that was off at the time may have been started since.
+        // A node that was off at the time may have been started since, and its pods must not be replaced while they
+        // write.
         if !latest.is_current
             && let Some(Value::Array(taints)) = node.pointer_mut("/spec/taints")
         {
             taints.retain(|taint| taint["key"] != OUT_OF_SERVICE);
         }
     });
-    // A hold describes the volume's data, which does not go back.
+    // A hold describes the volume's data, which does not go back. Without it, a pod would start on a volume that a
+    // restore has only partly replaced.
     edit(snapshot, CLAIMS, |claim| {
         let newer = object(&latest.contents, &format!("{CLAIMS}{}/{}", claim.namespace(), claim.name()));
         match newer.annotation(HOLD) {

@@ -55,6 +55,7 @@ pub(super) async fn finish_pending(instance: &Instance) -> Result<()> {
     }
     let applied = Box::pin(snapshots::read::<Rebuild>(&path)?.apply(instance)).await;
     applied.context("cannot complete the reset or restore of the state, which the next start retries")?;
+    // The new store is durable before the file that could rebuild it is removed.
     File::open(&instance.dir)?.sync_all()?;
     std::fs::remove_file(path)?;
     // If the file reappeared after a power failure, later writes would be lost.
@@ -64,6 +65,7 @@ pub(super) async fn finish_pending(instance: &Instance) -> Result<()> {
 impl Rebuild {
     /// Replaces the store.
     pub(super) async fn run(&self, instance: &Instance) -> Result<()> {
+        // The new state is durable before the old store is deleted, so that a crash in between loses no objects.
         snapshots::write(&pending_path(instance), self)?;
         finish_pending(instance).await
     }
@@ -75,6 +77,8 @@ impl Rebuild {
     async fn apply(self, instance: &Instance) -> Result<()> {
         managed_etcd::stop_orphaned_etcd(instance);
         let previous = StoreRecord::read(instance)?.unwrap_or_default();
+        // No snapshot could be taken of a damaged store, so its files are the only copy of the latest objects. In a
+        // repeated attempt the files belong to the new store, and must not replace the saved ones.
         if self.is_previous_damaged && previous.state.name != self.config.name {
             let dir = self.damaged_dir(instance);
             for path in

@@ -91,6 +91,7 @@ pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result
         ensure!(!discarded.is_empty(), NO_COMPETITOR);
     }
     let now = Timestamp::now();
+    // The reset deletes the store, so this snapshot is the only way back. The reset stops if it cannot be saved.
     snapshots::save(instance, &contents, Trigger::Replaced, now)?;
     let config = record.state.successor(contents.revision, &discarded);
     let mut running = nodes::find_running(&others).await;
@@ -102,7 +103,9 @@ pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result
     }
     plan::involve_nodes(&mut contents, &local, &running, config.epoch, now);
     match purpose {
+        // This server may have missed a move or a promotion, and pods would start on the older copy.
         Purpose::LostServers => plan::doubt_volumes(&mut contents),
+        // A doubt would let the other side's newer volumes win against the user's choice.
         Purpose::Choice => plan::end_competition(&mut contents),
     }
     let former =
@@ -123,12 +126,14 @@ async fn check_reset(instance: &Instance, record: &StoreRecord) -> Result<()> {
     outln!("checking the other servers");
     let (is_available, successor) =
         tokio::join!(has_quorum(instance, record), standing::find_successor(instance, None));
+    // A second reset would create a competing state, and one side's writes would have to be given up.
     if let Some(successor) = successor {
         bail!(
             "the state was already reset on {successor}: this server rejoins it automatically while stead runs"
         );
     }
-    if let Some(awaited) = peers::awaited(instance).filter(|_| is_available) {
+    // With a quorum, the others keep serving. Both sides would run the same pods on diverging volumes.
+    if is_available && let Some(awaited) = peers::awaited(instance) {
         let name = instance.node_name()?.unwrap_or_default();
         bail!("etcd still has a quorum; {}", peers::explain(instance, &name, &awaited));
     }

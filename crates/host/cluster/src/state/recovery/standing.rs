@@ -70,7 +70,7 @@ pub(super) async fn query_epoch(instance: &Instance, server: String) -> Option<V
 
 async fn request_epoch(instance: &Instance, server: String) -> Option<Value> {
     let client = join::reloading_client(&instance.kubeconfig(), &Servers::new(vec![server])).await.ok()?;
-    client::send_json(&client, Method::POST, &format!("/servers/{EPOCH}"), &json!({})).await.ok()
+    informers::send_json(&client, Method::POST, &format!("/servers/{EPOCH}"), &json!({})).await.ok()
 }
 
 /// Queries the known servers other than `local`. It ends early at a state that has replaced this server's.

@@ -66,6 +66,6 @@ async fn report(instance: &Instance, competitor: &Served, epochs: &[u64]) -> Res
     let path = format!("/api/v1/nodes/{}", instance.node_name()?.unwrap_or_default());
     let epochs: Vec<String> = epochs.iter().map(u64::to_string).collect();
     let patch = json!({"metadata": {"annotations": {COMPETING_EPOCHS: epochs.join(",")}}});
-    timeout(CHECK_INTERVAL, client::send_json(&client, Method::PATCH, &path, &patch)).await??;
+    timeout(CHECK_INTERVAL, informers::send_json(&client, Method::PATCH, &path, &patch)).await??;
     Ok(())
 }

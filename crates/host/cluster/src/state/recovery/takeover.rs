@@ -24,6 +24,7 @@ pub async fn check(instance: &Instance, lost: &BTreeSet<String>, force: bool) ->
         "stead is not running: start it with `{}`, and run this command while it waits for the other servers",
         instance.command("up")
     );
+    // The other server has already taken over and has accepted writes. Only `stead store choose` may give those up.
     if let Some(competitor) = &record.competitor {
         return Err(anyhow!(competitor.explain(instance)));
     }

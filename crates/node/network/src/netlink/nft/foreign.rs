@@ -5,7 +5,7 @@ use rustix::io::Errno;
 use super::{
     Hook, NF_DROP, NFNL_SUBSYS_NFTABLES, NFPROTO_INET, NFPROTO_IPV4, NFPROTO_IPV6, NFPROTO_UNSPEC,
     NFT_MSG_DELRULE, NFT_MSG_GETCHAIN, NFT_MSG_NEWCHAIN, NFT_MSG_NEWRULE, NFTA_CHAIN_HOOK, NFTA_CHAIN_NAME,
-    NFTA_CHAIN_POLICY, NFTA_CHAIN_TABLE, NFTA_HOOK_HOOKNUM, NFTA_TABLE_NAME, STEAD_TABLE_PREFIX, Table,
+    NFTA_CHAIN_POLICY, NFTA_CHAIN_TABLE, NFTA_HOOK_HOOKNUM, NFTA_TABLE_NAME, Rule, STEAD_TABLE_PREFIX, Table,
     message,
 };
 use crate::netlink::socket::Notification;
@@ -25,6 +25,33 @@ impl ForeignChain {
     /// Returns whether the chain denies by default, through its policy or through a catch-all rule like firewalld's.
     pub(crate) fn is_default_deny(&self, socket: &mut Socket) -> Result<bool, NetlinkError> {
         Ok(self.has_drop_policy || self.table.rules(socket, &self.name)?.iter().any(|rule| rule.denies_all))
+    }
+
+    /// Returns the rules that a packet meets if no condition matches it, including those of the chains on its way.
+    pub(crate) fn default_path(&self, socket: &mut Socket) -> Result<Vec<Rule>, NetlinkError> {
+        self.path_through(socket, &self.name)
+    }
+
+    /// The kernel allows no loops, and only 16 levels.
+    fn path_through(&self, socket: &mut Socket, chain: &str) -> Result<Vec<Rule>, NetlinkError> {
+        let mut path = Vec::new();
+        for rule in self.table.rules(socket, chain)? {
+            // A drop after a return is no default: it applies to what an allow-list lacks, as often in DOCKER-USER.
+            if rule.may_return && chain != self.name {
+                break;
+            }
+            let next = rule.next_chain.clone();
+            path.push(rule);
+            if let Some(next) = next {
+                path.extend(self.path_through(socket, &next)?);
+            }
+        }
+        Ok(path)
+    }
+
+    /// Returns whether this is a chain of iptables-nft, which refuses to work on a table with unknown expressions.
+    pub(crate) fn is_of_iptables(&self) -> bool {
+        self.table.family != NFPROTO_INET && self.name == "FORWARD"
     }
 }
 

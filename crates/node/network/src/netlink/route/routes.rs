@@ -25,6 +25,7 @@ const RT_TABLE_MAIN: u8 = 254;
 const RT_TABLE_LOCAL: u32 = 255;
 const RTM_F_CLONED: u32 = 0x200;
 const RTM_F_LOOKUP_TABLE: u32 = 0x1000;
+const RTM_F_FIB_MATCH: u32 = 0x2000;
 const RTNH_F_ONLINK: u32 = 4;
 const RTN_UNICAST: u8 = 1;
 const RT_SCOPE_UNIVERSE: u8 = 0;
@@ -74,7 +75,8 @@ pub(crate) enum NextHop {
 
 /// Starts a request with its `struct rtmsg` and destination.
 fn request(kind: u16, destination: IpNet, protocol: u8, (scope, flags): (u8, u32)) -> Message {
-    let (family, len) = (address_family(destination.addr()), destination.prefix_len());
+    let family = address_family(destination.addr());
+    let len = destination.prefix_len();
     let mut header = [family, len, 0, 0, RT_TABLE_MAIN, protocol, scope, RTN_UNICAST, 0, 0, 0, 0];
     header[8..].copy_from_slice(&flags.to_ne_bytes());
     let message_flags = if kind == RTM_NEWROUTE { NLM_F_CREATE | NLM_F_REPLACE } else { 0 };
@@ -162,6 +164,14 @@ pub(crate) fn lookup(socket: &mut Socket, address: impl Into<IpAddr>) -> Option<
     parse(&socket.get(request(RTM_GETROUTE, address.into(), 0, (0, RTM_F_LOOKUP_TABLE))).ok()?)
 }
 
+/// Returns the MTU that is configured on the route to `address`, if any. A plain lookup would also report a learned
+/// path MTU, which expires.
+pub(crate) fn configured_mtu(socket: &mut Socket, address: IpAddr) -> Option<u32> {
+    let body = socket.get(request(RTM_GETROUTE, address.into(), 0, (0, RTM_F_FIB_MATCH))).ok()?;
+    let (_header, attributes) = body.split_first_chunk::<12>()?;
+    Attributes(attributes).nested(RTA_METRICS).u32(RTAX_MTU)
+}
+
 /// Returns the routes of all tables except the local one.
 pub(crate) fn routes_of_all_tables(socket: &mut Socket) -> Result<Vec<Route>, NetlinkError> {
     let bodies = socket.dump("cannot list routes", &Message::new(RTM_GETROUTE, 0, &[0; 12]))?;
@@ -173,14 +183,15 @@ pub(crate) fn routes_of_all_tables(socket: &mut Socket) -> Result<Vec<Route>, Ne
 
 fn parse(body: &[u8]) -> Option<Route> {
     let (&[family, prefix_len, _, _, table, protocol, _, kind, ..], rest) = body.split_first_chunk::<12>()?;
-    let (family, attributes) = (parse_family(family)?, Attributes(rest));
+    let family = parse_family(family)?;
+    let attributes = Attributes(rest);
     Some(Route {
         table: Some(attributes.u32(RTA_TABLE).unwrap_or(table.into()))
             .filter(|table| *table != RT_TABLE_LOCAL)?,
         destination: IpNet::new(attributes.ip(RTA_DST).unwrap_or(family.unspecified()), prefix_len).ok()?,
         is_unicast: kind == RTN_UNICAST,
         // IPv6 reports loopback as the link of a route that delivers nothing.
-        link: attributes.u32(RTA_OIF).filter(|_| kind == RTN_UNICAST),
+        link: if kind == RTN_UNICAST { attributes.u32(RTA_OIF) } else { None },
         gateway: attributes.ip(RTA_GATEWAY).or_else(|| parse_ip(attributes.find(RTA_VIA)?.get(2..)?)),
         source: attributes.ip(RTA_PREFSRC),
         protocol,

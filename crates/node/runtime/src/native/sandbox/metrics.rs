@@ -33,6 +33,7 @@ impl Sandbox {
             containers: containers.collect(),
             pod: reader.cgroup(&self.hierarchies, self.record.pod_cgroup())?,
             interfaces: if self.record.config.host_network { Vec::new() } else { reader.interfaces(pid) },
+            network_pid: (!self.record.config.host_network).then_some(pid),
         })
     }
 }

@@ -43,7 +43,7 @@ impl Mounts {
         let dir: OwnedFd = File::open(bundle)?.into();
         safe_path::attach_at(&dir, &self.root, Path::new(ROOTFS))?;
         self.check_destinations(config)?;
-        self.volumes.extend(rootfs::image_volumes(&self.root, config)?);
+        rootfs::mount_image_volumes(&self.root, config)?;
         self.volumes.sort_by_key(|volume| volume.mount.destination.components().count());
         let mut listed = kernel_file_systems(config);
         let mut bind = |tree: &OwnedFd, destination: &Path, options: &[&str]| {

@@ -14,6 +14,8 @@ const CRITICAL_PERCENT: u64 = 95;
 const FULL_PERCENT: u64 = 97;
 /// How far ahead a forecast warns. A firing alert resolves beyond twice this time.
 const HORIZON: Duration = Duration::from_hours(24);
+/// Before this time, a forecast is only advice: a build or an import often ends long before it comes true.
+const IMMINENT: Duration = Duration::from_mins(30);
 
 /// The resource that is running out.
 #[derive(Clone, Copy)]
@@ -47,6 +49,11 @@ impl Shortage {
         shortages.max_by_key(|shortage| shortage.level.percent())
     }
 
+    /// Returns whether this is a forecast that leaves time to see whether it holds.
+    pub(super) fn is_distant(&self) -> bool {
+        self.is_forecast && self.level.full_in().is_none_or(|time| time > IMMINENT)
+    }
+
     pub(super) fn is_critical(&self) -> bool {
         self.level.percent() > CRITICAL_PERCENT
     }
@@ -66,7 +73,8 @@ impl Shortage {
 
     /// Returns the sentence about `subject`.
     pub(super) fn describe(&self, subject: &str) -> String {
-        let (percent, Level { used, capacity, .. }) = (self.level.percent(), self.level);
+        let percent = self.level.percent();
+        let Level { used, capacity, .. } = self.level;
         let state = if self.is_inodes {
             format!("{subject} uses {percent}% of its inodes ({used} of {capacity})")
         } else {

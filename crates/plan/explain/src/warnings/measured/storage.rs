@@ -46,7 +46,8 @@ impl Volume<'_> {
 }
 
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
-    let (world, measurements) = (inputs.world, inputs.measurements);
+    let world = inputs.world;
+    let measurements = inputs.measurements;
     let volumes = world.claims.iter().filter_map(|claim| {
         let mut volume = Volume {
             claim,
@@ -104,7 +105,8 @@ fn disk_warning(
     let largest =
         volumes.iter().take(MAX_LISTED).filter(|volume| share(volume) > shortage.level.used / 100).map(
             |volume| {
-                let (meta, amount) = (&volume.claim.metadata, shortage.amount(share(volume)));
+                let meta = &volume.claim.metadata;
+                let amount = shortage.amount(share(volume));
                 Cause::new(format!("pvc/{} in namespace {} uses {amount} of it", name(meta), namespace(meta)))
             },
         );
@@ -121,15 +123,19 @@ fn disk_warning(
         cause,
     );
     warning.key = key;
+    warning.is_advisory = shortage.is_distant();
+    warning.percent = Some(shortage.level.percent());
     let mut fills_first = false;
     for volume in volumes.into_iter().filter(|volume| volume.is_directory()) {
         warning.full_claims.extend(shortage.is_full().then(|| Key::from_meta(&volume.claim.metadata)));
         // One writer fills both a directory and its disk: the one that runs out first is reported.
-        let Some((own, of_volume)) = volume.warning.as_mut().filter(|_| !shortage.is_inodes) else {
+        let Some((own, of_volume)) = &mut volume.warning else { continue };
+        if shortage.is_inodes {
             continue;
-        };
+        }
         if shortage.is_full() || disk.bytes.available() <= own.level.available() {
-            (of_volume.covered_by, fills_first) = (Some(warning.key.clone()), true);
+            of_volume.covered_by = Some(warning.key.clone());
+            fills_first = true;
         } else if shortage.is_forecast && own.rate() >= shortage.rate() / 2 {
             warning.covered_by = Some(of_volume.key.clone());
         }
@@ -151,12 +157,17 @@ fn volume_warning(
     volume: &Volume<'_>,
     found: &mut Evaluation,
 ) -> Option<(Shortage, Warning)> {
-    let (claim, measured, meta) = (volume.claim, volume.measured, &volume.claim.metadata);
+    let claim = volume.claim;
+    let measured = volume.measured;
+    let meta = &volume.claim.metadata;
     let subject = Subject::new("PersistentVolumeClaim", namespace(meta), name(meta));
     let key = subject.key(AlertName::VolumeFilling, "");
     let grown = |capacity: u64| {
-        let ceiling = growth::ceiling(inputs.world, inputs.measurements, claim)
-            .filter(|_| measured.growth_error.is_none());
+        let ceiling = if measured.growth_error.is_none() {
+            growth::ceiling(inputs.world, inputs.measurements, claim)
+        } else {
+            None
+        };
         let scaled = u128::from(capacity) * u128::from(ceiling.map_or(0, |(bytes, _)| bytes))
             / u128::from(measured.size.max(1));
         u64::try_from(scaled).unwrap_or(u64::MAX).max(capacity)
@@ -185,15 +196,20 @@ fn volume_warning(
         subject,
         cause,
     );
+    warning.is_advisory = shortage.is_distant();
+    warning.percent = Some(shortage.level.percent());
     warning.full_claims.extend((is_enforced && shortage.is_full()).then(|| Key::from_meta(meta)));
     Some((shortage, warning))
 }
 
 /// Returns what keeps the volume from growing, if anything, and how to get more space.
 fn advice(inputs: &Inputs<'_>, volume: &Volume<'_>) -> (Option<Cause>, Fix) {
-    let (claim, measured) = (volume.claim, volume.measured);
-    let (name, namespace) = (name(&claim.metadata), namespace(&claim.metadata));
-    let (explainer, flag) = (inputs.explainer(namespace), namespace_flag(namespace));
+    let claim = volume.claim;
+    let measured = volume.measured;
+    let name = name(&claim.metadata);
+    let namespace = namespace(&claim.metadata);
+    let explainer = inputs.explainer(namespace);
+    let flag = namespace_flag(namespace);
     let inspect = |text: &str| Fix::run(Remedy::Inspect, text, format!("stead describe pvc {name}{flag}"));
     if requested_bytes(claim) > measured.size {
         let failure =
@@ -211,7 +227,8 @@ fn advice(inputs: &Inputs<'_>, volume: &Volume<'_>) -> (Option<Cause>, Fix) {
     let wanted = manual.as_ref().map_or(wanted, |(bytes, _)| wanted.min(*bytes));
     // A smaller expansion would not resolve the alert.
     let is_useful = wanted > measured.size && wanted / 5 * 4 >= measured.bytes.used;
-    let ceiling = growth::ceiling(inputs.world, inputs.measurements, claim).or(manual.filter(|_| !is_useful));
+    let manual_ceiling = if is_useful { None } else { manual };
+    let ceiling = growth::ceiling(inputs.world, inputs.measurements, claim).or(manual_ceiling);
     let Some((bytes, obstacle)) = ceiling else {
         return (None, explainer.expand_to(claim, quantity(wanted)));
     };

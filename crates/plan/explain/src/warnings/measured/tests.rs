@@ -5,7 +5,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::{Key, KindName, World};
 use planner::alert::Alert;
 use serde_json::{Value, json};
-use storage_plan::change_tracking::{Damage, Forecast, TrackingReport};
+use storage_plan::change_tracking::{Damage, Forecast, TrackingReport, UntrackedFile};
 
 use super::*;
 use crate::growth::next_size;
@@ -37,7 +37,8 @@ impl Cluster {
             "metadata": {"name": "pv", "annotations": {"pv.kubernetes.io/provisioned-by": "stead.dev/local"}}});
         this.add(("v1", "PersistentVolume"), volume);
         let level = |size| Level { used: 0, capacity: size * MI, trend: Trend::Stable };
-        let (bytes, inodes) = (level(100), level(0));
+        let bytes = level(100);
+        let inodes = level(0);
         *this.volume() = VolumeMeasurement {
             uid: "1".into(),
             node: "a".into(),
@@ -79,8 +80,11 @@ impl Cluster {
     /// Evaluates, and checks that exactly one alert fires for each expected text.
     #[track_caller]
     fn check(&mut self, expected: &[&str]) {
-        let (firing, mut found) = (self.firing.iter().collect::<Vec<_>>(), Evaluation::default());
-        let (world, measurements, delay) = (&self.world, &self.measured, SignedDuration::ZERO);
+        let firing = self.firing.iter().collect::<Vec<_>>();
+        let mut found = Evaluation::default();
+        let world = &self.world;
+        let measurements = &self.measured;
+        let delay = SignedDuration::ZERO;
         evaluate(&Inputs { world, events: &[], measurements, firing: &firing, delay, now: NOW }, &mut found);
         self.firing.retain(|alert| found.unchanged.contains(&key_of(alert)));
         for warning in found.warnings.iter().filter(|warning| warning.covered_by.is_none()) {
@@ -127,7 +131,8 @@ fn volume_grows_before_it_alerts_and_only_once_per_measurement() {
     let mut cluster = Cluster::new(Some("500Mi"));
     cluster.volume().bytes.trend = Trend::Rising(200 * MI);
     for (used, rate, expected) in [(79, 0, None), (40, 9, None), (60, 9, Some(200)), (80, 0, Some(150))] {
-        (cluster.volume().bytes.used, cluster.volume().write_rate) = (used * MI, rate * MI);
+        cluster.volume().bytes.used = used * MI;
+        cluster.volume().write_rate = rate * MI;
         assert_eq!(cluster.next_mi(), expected);
         cluster.check(&[]);
     }
@@ -165,7 +170,8 @@ fn wrong_clock_is_the_stepped_one_or_in_the_minority() {
     let created = json!({"metadata": {"name": "kube-system", "creationTimestamp": "2030-01-01T00:00:00Z"}});
     cluster.add(("v1", "Namespace"), created);
     cluster.check(&["before the cluster's creation"]);
-    (cluster.node("a").clock, cluster.node("b").clock) = (Some(leader), Some(ClockMeasurement::default()));
+    cluster.node("a").clock = Some(leader);
+    cluster.node("b").clock = Some(ClockMeasurement::default());
     cluster.check(&[]);
     let behind = Some(ClockMeasurement { offset: SignedDuration::from_mins(-5), ..Default::default() });
     cluster.node("b").clock = behind;
@@ -280,6 +286,72 @@ fn freeze_of_over_a_second_is_reported_unless_the_pod_accepts_it() {
         cluster.add(("v1", "Pod"), pod);
         let slow_freeze = Some(Duration::from_secs(2));
         cluster.volume().tracking = Some(TrackingReport { slow_freeze, ..TrackingReport::default() });
+        cluster.check(expected.as_slice());
+    }
+}
+
+#[test]
+fn large_changing_file_that_tracking_refuses_is_reported() {
+    let mut cluster = Cluster::new(None);
+    for (is_changing, expected) in [(false, None), (true, Some("is not tracked, because no slot is free"))] {
+        let reason = "no slot is free".to_owned();
+        let untracked = Some(UntrackedFile { file: "16384".into(), bytes: 1 << 30, is_changing, reason });
+        cluster.volume().tracking = Some(TrackingReport { untracked, ..TrackingReport::default() });
+        cluster.check(expected.as_slice());
+    }
+}
+
+#[test]
+fn forecast_is_advice_until_it_is_imminent() {
+    let mut cluster = Cluster::new(None);
+    for (used, per_day, expected) in [(260, 24_000, true), (260, 48_000, false), (860, 0, false)] {
+        cluster.node("a").disks[0].bytes =
+            Level { used: used * MI, capacity: 1000 * MI, trend: Trend::Rising(per_day * MI) };
+        let mut found = Evaluation::default();
+        let inputs = Inputs {
+            world: &cluster.world,
+            events: &[],
+            measurements: &cluster.measured,
+            firing: &[],
+            delay: SignedDuration::ZERO,
+            now: NOW,
+        };
+        evaluate(&inputs, &mut found);
+        assert_eq!(
+            Vec::from_iter(found.warnings.iter().map(|warning| warning.is_advisory)),
+            [expected],
+            "{per_day}"
+        );
+    }
+}
+
+#[test]
+fn only_a_server_that_listens_elsewhere_is_a_fault() {
+    let mut cluster = Cluster::new(None);
+    let status = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});
+    let metadata = json!({"name": "web", "namespace": "shop", "uid": "2", "labels": {"app": "web"}});
+    let spec = json!({"nodeName": "a", "containers": [{"name": "main"}]});
+    cluster.add(("v1", "Pod"), json!({"metadata": metadata, "spec": spec, "status": status}));
+    for (address, listeners, expected) in [
+        ("10.43.0.9", "", None),
+        ("10.43.0.9", "[::]:80", None),
+        ("10.43.0.9", "127.0.0.1:80 10.42.0.2:80", None),
+        ("10.43.0.9", "127.0.0.1:6060", None),
+        (
+            "10.43.0.9",
+            "[::ffff:127.0.0.1]:80",
+            Some("cannot reach port 80 of pod/web, which listens only on [::ffff:"),
+        ),
+        ("10.43.0.9", "0.0.0.0:8080", Some("to port 80 of pod/web, which listens only on port 8080")),
+        ("None", "0.0.0.0:8080", None),
+        ("None", "[::1]:80", Some("listens only on [::1]:80")),
+    ] {
+        let ports = json!([{"port": 80, "targetPort": 80}, {"port": 9090, "targetPort": 9090}]);
+        let spec = json!({"clusterIP": address, "selector": {"app": "web"}, "ports": ports});
+        cluster
+            .add(("v1", "Service"), json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}));
+        let listeners = listeners.split_whitespace().map(|text| text.parse().unwrap()).collect();
+        cluster.node("a").pods.insert("2".into(), PodMeasurement { listeners, ..PodMeasurement::default() });
         cluster.check(expected.as_slice());
     }
 }

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use apimachinery::size::format_bytes;
 use plan_core::Key;
 use plan_core::objects::namespace;
 use planner::alert::{Alert, Severity};
 use storage_plan::change_tracking::{
-    Damage, FINDING_TTL, FORECAST_TTL, Forecast, REMEDY, SLOW_FREEZE, thresholds, tolerated_freeze,
+    Damage, FINDING_TTL, FORECAST_TTL, Forecast, REMEDY, SLOW_FREEZE, UNTRACKED_REMEDY, UntrackedFile,
+    thresholds, tolerated_freeze,
 };
 use storage_plan::group::MAX_FREEZE_ANNOTATION;
 
@@ -18,7 +20,8 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         let Some(report) = &volume.tracking else { continue };
         let predicted = report.forecast.as_ref().and_then(|forecast| long_freeze(inputs, claim, forecast));
         let measured = || slow_freeze(inputs, claim, report.slow_freeze?);
-        found.warnings.extend(predicted.or_else(measured));
+        let refused = || untracked_file(claim, report.untracked.as_ref()?);
+        found.warnings.extend(predicted.or_else(refused).or_else(measured));
         found
             .warnings
             .extend(report.missed_write.as_ref().map(|file| missed_write(claim, &volume.node, file)));
@@ -55,6 +58,18 @@ fn long_freeze(inputs: &Inputs<'_>, claim: &Key, forecast: &Forecast) -> Option<
     );
     let cause =
         Cause::new(text).because([Cause::new(forecast.to_string())]).fix(Fix::from(REMEDY).then(accept));
+    Some(Warning::new(AlertName::LongFreeze, Severity::Warning, subject(claim), cause))
+}
+
+fn untracked_file(claim: &Key, untracked: &UntrackedFile) -> Option<Warning> {
+    if !untracked.is_costly() {
+        return None;
+    }
+    let UntrackedFile { file, bytes, reason, .. } = untracked;
+    let text =
+        format!("copies of pvc/{} reread {} while its pods are frozen", claim.name, format_bytes(*bytes));
+    let refusal = Cause::new(format!("the file {file:?} is not tracked, because {reason}"));
+    let cause = Cause::new(text).because([refusal]).fix(Fix::from(UNTRACKED_REMEDY));
     Some(Warning::new(AlertName::LongFreeze, Severity::Warning, subject(claim), cause))
 }
 

@@ -56,7 +56,9 @@ impl Cluster {
             object["metadata"][field] = value.into();
         }
         let change = self.world.apply(kind_name(kind), object).unwrap().unwrap();
-        self.evaluator.observe(&self.world, &change);
+        if let Some(observation) = super::Observation::of(&self.world, &change) {
+            self.evaluator.observe(observation);
+        }
     }
 
     fn delete(&mut self, kind: &str, name: &str) {
@@ -84,11 +86,12 @@ impl Cluster {
             if covered_by.is_none() && self.firing.iter().all(|alert| key_of(alert) != key) {
                 changes.push(format!("+{name} {subject}"));
                 let mut alert = Alert::default();
-                (alert.metadata.namespace, alert.spec.key) = (Some(key.namespace), key.name);
+                alert.metadata.namespace = Some(key.namespace);
+                alert.spec.key = key.name;
                 alert.spec.alert_name = name.to_string();
                 alert.spec.subject = AlertSubject { kind: subject.kind, name: subject.name };
-                (alert.status.state, alert.status.since) =
-                    (AlertState::Firing, Some(plan_core::numbers::time(at(second))));
+                alert.status.state = AlertState::Firing;
+                alert.status.since = Some(plan_core::numbers::time(at(second)));
                 self.firing.push(alert);
             }
         }
@@ -102,7 +105,8 @@ fn command_of_a_warning_never_endangers_data() {
     for remedy in [Remedy::NodeOff, Remedy::ForceDeletePod, Remedy::PromoteStandby] {
         let fix =
             Fix::run(remedy, "if you are sure", "risky").then(Fix::run(Remedy::Inspect, "look", "safe"));
-        let (severity, subject) = (planner::alert::Severity::Critical, Subject::new("Node", "", "a"));
+        let severity = planner::alert::Severity::Critical;
+        let subject = Subject::new("Node", "", "a");
         let warning = Warning::new(AlertName::NodeLost, severity, subject, Cause::new("lost").fix(fix));
         assert_eq!(warning.command(), Some("safe"));
     }
@@ -144,6 +148,29 @@ fn lost_protection_resolves_only_when_it_is_known_to_hold() {
     assert_eq!(cluster.step(3), "");
     cluster.evaluator.set_protection(BTreeMap::new());
     assert_eq!(cluster.step(4), "-statefulset/db");
+}
+
+#[test]
+fn a_running_database_needs_its_archive() {
+    let mut cluster = Cluster::new();
+    let set = |replicas: u32| json!({"spec": {"replicas": replicas}});
+    let database = |replicas: u32| {
+        let mut database = set(replicas);
+        database["metadata"]["annotations"]["stead.dev/archive"] =
+            "lag=2m,statefulset=wal,storage=volumes".into();
+        database
+    };
+    cluster.put("StatefulSet", "shop", database(0));
+    assert_eq!(cluster.step(0), "");
+    cluster.put("StatefulSet", "shop", database(1));
+    assert_eq!(cluster.step(1), "+ArchiveMissing statefulset/shop");
+    cluster.put("StatefulSet", "wal", set(1));
+    assert_eq!(cluster.step(2), "-statefulset/shop");
+    cluster.put("StatefulSet", "wal", set(0));
+    assert_eq!(cluster.step(3), "+ArchiveMissing statefulset/shop");
+    let labels = json!({storage_plan::restore::REHEARSAL_LABEL: "uid"});
+    cluster.put("Namespace", "/default", json!({"metadata": {"labels": labels}}));
+    assert_eq!(cluster.step(4), "-statefulset/shop");
 }
 
 #[test]

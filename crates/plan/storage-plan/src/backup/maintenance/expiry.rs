@@ -19,6 +19,8 @@ pub struct Candidate {
     pub id: String,
     /// The time at which it started.
     pub time: Timestamp,
+    /// The time at which it was stored.
+    pub finished_at: Timestamp,
     /// The ID of its cluster.
     pub cluster: Option<String>,
     /// The namespace to which it is limited.
@@ -73,7 +75,7 @@ pub fn decide(
 ) -> Result<Vec<Verdict>, Refusal> {
     let backups = oldest_first;
     let is_system = namespace == SYSTEM_NAMESPACE;
-    let cluster = spec.cluster.as_deref().filter(|_| is_system).unwrap_or(cluster);
+    let cluster = if is_system { spec.cluster.as_deref().unwrap_or(cluster) } else { cluster };
     let schedule = spec.schedule.as_ref().map(|name| format!("{namespace}/{name}"));
     let mut verdicts = vec![Verdict::Ignore; backups.len()];
     let mut scopes: BTreeMap<_, Vec<usize>> = BTreeMap::new();
@@ -155,7 +157,10 @@ fn expire(newest_first: &[&Candidate], retention: &Retention) -> Vec<Verdict> {
             by_member.entry(volume.label()).and_modify(|indices| indices.push(index));
         }
     }
-    let mut series: Vec<_> = newest_first.iter().map(|backup| (&*backup.volumes, false)).collect();
+    // Counted from its start, a backup that took days would expire as soon as it was stored.
+    let is_recent = |backup: &Candidate| retention.is_within(backup.finished_at, newest.time);
+    let mut series: Vec<_> =
+        newest_first.iter().map(|backup| (&*backup.volumes, is_recent(backup))).collect();
     for indices in by_member.into_values().chain([all, complete]) {
         let times: Vec<Timestamp> = indices.iter().map(|index| newest_first[*index].time).collect();
         for (index, is_kept) in indices.into_iter().zip(retention.keeps(&times)) {
@@ -190,7 +195,7 @@ mod tests {
             is_stamped: letter != 'u',
             is_diverged: letter == 'd',
             missing: Vec::from_iter((letter == 'p').then(|| "shop/data".to_owned())),
-            volumes: Vec::new(),
+            ..Candidate::default()
         };
         let candidates: Vec<_> = (0..).zip(backups.chars()).map(candidate).collect();
         let spec = serde_json::from_value(spec.clone()).unwrap();
@@ -250,6 +255,19 @@ mod tests {
             };
             assert_eq!(verdicts.unwrap().into_iter().map(show).collect::<String>(), expected, "{backups}");
         }
+    }
+
+    #[test]
+    fn keep_within_counts_from_the_end_of_a_backup() {
+        let hour = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
+        let backups = [(0, 1), (2, 60), (61, 62), (100, 101)].map(|(start, end)| Candidate {
+            time: hour(start),
+            finished_at: hour(end),
+            ..Candidate::default()
+        });
+        let spec = serde_json::from_value(json!({"retention": {"keepWithin": "48h"}})).unwrap();
+        let verdicts = decide(&backups, &spec, (UNKNOWN_CLUSTER, SYSTEM_NAMESPACE), hour(101)).unwrap();
+        assert_eq!(verdicts, [Verdict::Remove, Verdict::Keep, Verdict::Keep, Verdict::Keep]);
     }
 
     #[test]

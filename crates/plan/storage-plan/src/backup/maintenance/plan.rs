@@ -115,8 +115,11 @@ fn next_run(world: &World, schedule: &BackupSchedule) -> Option<Value> {
         }))
     };
     let prune = |backup: &str| {
-        let options = json!({"retention": spec.retention, "schedule": name(meta)});
-        object(backup, "prune", options).filter(|_| !spec.retention.is_empty())
+        if spec.retention.is_empty() {
+            return None;
+        }
+        let options = json!({"retention": schedule.retention(), "schedule": name(meta)});
+        object(backup, "prune", options)
     };
     let stored = world
         .backups

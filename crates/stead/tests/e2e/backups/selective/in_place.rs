@@ -37,9 +37,11 @@ fn a_set_is_restored_in_place_and_the_restore_is_undone() {
     assert_eq!(["db-0", "db-1"].map(state), ["old old"; 2]);
     assert_eq!(stead.field("sts/db", ".spec.replicas"), "2");
     assert_eq!(fs::read_dir(stead.dir().join("volumes/.trash")).expect("the trash").count(), 3);
-    stead.run(&undo);
+    let output = stead.run(&undo);
     assert_eq!(["db-0", "db-1", "db-2"].map(state), ["new new"; 3]);
-    assert_fails(&stead, &undo, "has already been undone");
+    let undone =
+        output.strip_prefix("undoing restore/").and_then(|rest| rest.split(':').next()).expect("a name");
+    assert_fails(&stead, &format!("backup restore --undo {undone} --yes"), "has already been undone");
 
     cancelling_keeps_the_current_data(&stead);
     resumes_after_a_kill_in_each_phase(&mut stead);

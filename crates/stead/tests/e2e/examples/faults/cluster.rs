@@ -7,7 +7,6 @@ use std::time::Duration;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
 use regex::Regex;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::entry::{Case, Entry, Fault};
@@ -79,8 +78,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn new(name: &str, entry: &'a Entry, manifest: &str) -> Self {
-        let mut objects = serde_yaml_ng::Deserializer::from_str(manifest)
-            .map(|yaml| Value::deserialize(yaml).expect("YAML"));
+        let mut objects = apimachinery::yaml::parse(manifest).expect("YAML").into_iter();
         let set =
             objects.find(|object| object["kind"] == "StatefulSet" && object["metadata"]["name"] == entry.set);
         let set: StatefulSet = serde_json::from_value(set.expect("the set exists")).expect("a StatefulSet");
@@ -89,7 +87,8 @@ impl<'a> Cluster<'a> {
         images.extend(
             entry.client.split(':').next().and_then(|path| path.rsplit('/').next()).map(str::to_owned),
         );
-        let images: Vec<&str> = images.iter().filter(|_| !is_online()).map(String::as_str).collect();
+        let images: Vec<&str> =
+            if is_online() { Vec::new() } else { images.iter().map(String::as_str).collect() };
         let (stead, workers, hosts) = start_nodes(name, &images);
         let cluster = Self {
             entry,
@@ -281,7 +280,10 @@ impl<'a> Cluster<'a> {
 
 impl Drop for Cluster<'_> {
     fn drop(&mut self) {
-        for member in self.members.iter().filter(|_| std::thread::panicking()) {
+        if !std::thread::panicking() {
+            return;
+        }
+        for member in &self.members {
             let uid = self.pod(member).and_then(|pod| pod.metadata.uid).unwrap_or_default();
             for (container, text) in self.logs.of_pod(&uid) {
                 let lines: Vec<&str> = text.lines().collect();

@@ -63,7 +63,7 @@ impl Entry {
             Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/e2e/examples/faults/{name}.yaml"));
         let text =
             std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-        serde_yaml_ng::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+        serde_saphyr::from_str(&text).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 }
 

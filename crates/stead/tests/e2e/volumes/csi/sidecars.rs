@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use apimachinery::value::text;
-use client::send_json;
 use http::Method;
+use informers::send_json;
 use kube::Client;
 use serde_json::{Value, json};
 

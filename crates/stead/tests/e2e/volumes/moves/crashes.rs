@@ -41,7 +41,7 @@ fn move_survives_a_kill_at_every_step_and_a_restore_of_the_state() {
     // Only the controller can point a PV elsewhere, and a worker cannot request a move.
     let patch = format!(r#"patch pv {} -p '{{"spec": {{"local": {{"path": "/other"}}}}}}'"#, volumes[0]);
     assert_contains(&cluster.a.expect_failure(&patch), "immutable");
-    let promotion = format!("annotate pv {} {}=9,1,b", volumes[0], storage_plan::placement::PROMOTION);
+    let promotion = format!("annotate pv {} stead.dev/promoting=9,1,b", volumes[0]);
     for line in [&promotion, "volume move data-db-0 --to b"] {
         [&cluster.b, &cluster.c]
             .iter()

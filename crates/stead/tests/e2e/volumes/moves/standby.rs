@@ -174,6 +174,8 @@ fn damaged_standby_is_promoted_only_on_request() {
     kill_daemon_and_pods(&mut cluster.b);
     cluster.a.run("node off b");
     let volume = cluster.a.field("pvc/data-db-0", ".spec.volumeName");
+    // The disk's report replaces an object that is gone.
+    cluster.a.run("delete standbycopies --all");
     let table = cluster.c.dir().join(format!("volumes/.replicas/{volume}/data/table"));
     let table = fs::File::options().write(true).open(table).expect("the standby has the file");
     std::os::unix::fs::FileExt::write_all_at(&table, b"rotten", 8192).expect("the block is overwritten");

@@ -141,6 +141,26 @@ fn bandwidth_limit_delays_uploads_until_cancelled() {
 
 #[test]
 #[ignore = "needs root"]
+fn bandwidth_limit_delays_downloads_until_cancelled() {
+    let fixture = Fixture::new("tmpfs");
+    fixture.create("table", &noise(1 << 20));
+    let contents = fixture.repository.contents(&fixture.back_up().0).unwrap().with_bandwidth_limit(Some(1));
+    let cancel = CancellationToken::new();
+    cancel.cancel();
+    let progress = Progress::default();
+    let target = fixture.dir.join("restored");
+    let extractor = crate::restore::Extractor::new(&target, 0, None, &progress);
+    let restored = contents.restore_to("/data".as_ref(), &extractor, &|_, _| false, &cancel);
+    // Only a wait for the limit observes the token.
+    assert!(matches!(restored, Err(Error::Cancelled)), "{restored:?}");
+    let unlimited = contents.with_bandwidth_limit(None);
+    let target = fixture.dir.join("unlimited");
+    let extractor = crate::restore::Extractor::new(&target, 0, None, &progress);
+    unlimited.restore_to("/data".as_ref(), &extractor, &|_, _| false, &cancel).unwrap();
+}
+
+#[test]
+#[ignore = "needs root"]
 fn catching_up_does_not_wait_for_the_bandwidth_limit() {
     let fixture = Fixture::new("tmpfs");
     let mut run =

@@ -80,6 +80,58 @@ fn interrupted_first_backup_continues_after_its_last_pack() {
     }
 }
 
+fn make_scrub_due(fixture: &Fixture, backup: &Backup) {
+    let mut node = fixture.repository.contents(backup).unwrap().find("/data".as_ref()).unwrap().unwrap();
+    let Tracking { scrubbed_until, .. } = &mut **node.tracking.as_mut().unwrap();
+    *scrubbed_until -= fs_tree::scrub::PERIOD_SECONDS;
+    let writer = fixture.repository.begin(&[], Transfer::default()).unwrap();
+    writer
+        .insert(
+            "/data".as_ref(),
+            crate::capture::Captured { node, totals: crate::capture::Totals::default() },
+        )
+        .unwrap();
+    writer.commit("node", "", Vec::new()).unwrap();
+}
+
+const TABLE_BYTES: u64 = 50 << 20;
+
+/// Returns the uncached parts of a table of which 3 Mi were cached, after its first backup and after a scrub.
+fn cold_ranges_after_backup_and_scrub() -> [Vec<std::ops::Range<u64>>; 2] {
+    let fixture = Fixture::new("ext4").tracked();
+    let open = |name: &str, bytes: &[u8]| {
+        let file =
+            OpenFile { file: fixture.create(name, bytes), path: name.into(), size: bytes.len() as u64 };
+        file.file.sync_all().unwrap();
+        fs_tree::drop_cache(&file.file);
+        file
+    };
+    let table = open("table", &noise(1 << 20).repeat(TABLE_BYTES as usize >> 20));
+    let small = open("small", &noise(CHUNK as usize));
+    rustix::fs::fadvise(&table.file, 0, None, rustix::fs::Advice::Random).unwrap();
+    [(); 2].map(|()| {
+        table.read_at(&mut vec![0; 3 << 20], 7 << 20).unwrap();
+        let (backup, read) = fixture.back_up();
+        assert!(read >= TABLE_BYTES, "{read}");
+        assert_eq!(fs_tree::cold_ranges(&small, 0..CHUNK).first(), Some(&(0..CHUNK)));
+        let cold = fs_tree::cold_ranges(&table, 0..TABLE_BYTES);
+        make_scrub_due(&fixture, &backup);
+        cold
+    })
+}
+
+#[test]
+#[ignore = "needs root"]
+fn backup_and_its_scrub_leave_the_page_cache_as_it_was() {
+    let expected = [0..7 << 20, 10 << 20..TABLE_BYTES];
+    let mut attempts = Vec::new();
+    // The kernel may reclaim a page at any time, whereas a fault shows in every attempt.
+    while attempts.last() != Some(&[expected.to_vec(), expected.to_vec()]) {
+        assert!(attempts.len() < 4, "{attempts:?}");
+        attempts.push(cold_ranges_after_backup_and_scrub());
+    }
+}
+
 /// Reports no write, or doubts everything.
 #[derive(Debug, Default)]
 struct Blind {
@@ -111,17 +163,7 @@ fn scrub_finds_a_missed_write_and_the_doubt_postpones_the_freeze() {
     let table = fixture.create("table", b"");
     table.set_len(40 << 20).unwrap();
     let first = fixture.back_up().0;
-    let mut node = fixture.repository.contents(&first).unwrap().find("/data".as_ref()).unwrap().unwrap();
-    let Tracking { scrubbed_until, .. } = &mut **node.tracking.as_mut().unwrap();
-    *scrubbed_until -= fs_tree::scrub::PERIOD_SECONDS;
-    let writer = fixture.repository.begin(&[], Transfer::default()).unwrap();
-    writer
-        .insert(
-            "/data".as_ref(),
-            crate::capture::Captured { node, totals: crate::capture::Totals::default() },
-        )
-        .unwrap();
-    writer.commit("node", "", Vec::new()).unwrap();
+    make_scrub_due(&fixture, &first);
 
     write_pages(&table, 7..8);
     let mut run = fixture.begin();

@@ -3,7 +3,8 @@
 use std::io;
 use std::ops::Range;
 
-use fs_tree::OpenFile;
+use fs_tree::{CacheGuard, OpenFile, at_idle_priority};
+use rustix::fs::{Advice, fadvise};
 
 use crate::copy::round::{CHUNK_BYTES, Limits, Round, prefetched};
 use crate::integrity::Repair;
@@ -21,15 +22,38 @@ pub(super) struct Update<'u> {
     pub(super) new: Vec<u64>,
     /// The ranges whose intact blocks differed from the file, if they are needed.
     pub(super) differing: Option<Vec<Range<u64>>>,
+    /// Set for a scrub.
+    cache: Option<CacheGuard<'u>>,
 }
 
 impl<'u> Update<'u> {
     pub(super) fn new(file: &'u OpenFile, path: &'u [u8], old: &'u [u64]) -> Self {
-        Self { file, path, old: Cursor::new(old), new: Vec::new(), differing: None }
+        Self { file, path, old: Cursor::new(old), new: Vec::new(), differing: None, cache: None }
     }
 
-    pub(super) fn listing_differences(self) -> Self {
-        Self { differing: Some(Vec::new()), ..self }
+    /// Makes the pass list its differences, and read without disturbing applications.
+    pub(super) fn for_scrub(self) -> Self {
+        Self { differing: Some(Vec::new()), cache: Some(CacheGuard::new(self.file)), ..self }
+    }
+
+    fn is_scrub(&self) -> bool {
+        self.cache.is_some()
+    }
+
+    fn at_priority<T>(&self, read: impl FnOnce() -> T) -> T {
+        if self.is_scrub() { at_idle_priority(read) } else { read() }
+    }
+
+    /// Returns the ranges in order. A scrub prefetches none, because their pages would pass for cached ones.
+    fn schedule<'r>(&self, ranges: &'r [Range<u64>]) -> Box<dyn Iterator<Item = Range<u64>> + 'r>
+    where
+        'u: 'r,
+    {
+        if !self.is_scrub() {
+            return Box::new(prefetched(self.file, ranges));
+        }
+        let _ = fadvise(&self.file.file, 0, None, Advice::Random);
+        Box::new(ranges.iter().cloned())
     }
 }
 
@@ -94,7 +118,7 @@ impl<'a> Store<'a> {
             fs_tree::drop_cache(&file.file);
         }
         let mut next = 0;
-        for range in prefetched(file, ranges) {
+        for range in update.schedule(ranges) {
             let end = range.end.min(file.size).div_ceil(BLOCK);
             let length = range.end - range.start;
             update.old.share(next..range.start / BLOCK, &mut update.new);
@@ -124,12 +148,15 @@ impl<'a> Store<'a> {
         let offset = blocks.start * BLOCK;
         let length = (count * BLOCK).min(update.file.size - offset);
         let (data, padding) = self.new[bytes(0..count)].split_at_mut(length as usize);
-        update.file.read_data(data, offset)?;
+        if let Some(cache) = &mut update.cache {
+            cache.cover(offset..offset + length);
+        }
+        update.at_priority(|| update.file.read_data(data, offset))?;
         blocks::clear(padding);
         let mut old_runs = Vec::new();
         update.old.share(blocks, &mut old_runs);
         let comparisons = match compares {
-            true => self.compare(update.path, offset, &old_runs, count)?,
+            true => self.compare(update, offset, &old_runs, count)?,
             false => vec![Comparison::Unknown; count as usize],
         };
         let mut old_runs = Cursor::new(&old_runs);
@@ -142,7 +169,9 @@ impl<'a> Store<'a> {
             } else {
                 written += self.write(start..end, &mut update.new)?;
             }
-            if let Some(differing) = update.differing.as_mut().filter(|_| alike[0] == Comparison::Different) {
+            if alike[0] == Comparison::Different
+                && let Some(differing) = update.differing.as_mut()
+            {
                 differing.push(offset + start * BLOCK..offset + end * BLOCK);
             }
             start = end;
@@ -155,12 +184,17 @@ impl<'a> Store<'a> {
     /// Compares the blocks that have been read with the stored ones, and repairs those if they are damaged.
     fn compare(
         &mut self,
-        path: &[u8],
+        update: &Update<'_>,
         offset: u64,
         old_runs: &[u64],
         count: u64,
     ) -> io::Result<Vec<Comparison>> {
-        let damaged = self.pool.read_checked(old_runs, &mut self.old, self.base_has_checksums)?;
+        let path = update.path;
+        let damaged = update
+            .at_priority(|| self.pool.read_checked(old_runs, &mut self.old, self.base_has_checksums))?;
+        if update.is_scrub() {
+            self.pool.evict(old_runs);
+        }
         let compare =
             |block: u64| match self.new[bytes(block..block + 1)] == self.old[bytes(block..block + 1)] {
                 true => Comparison::Same,

@@ -7,11 +7,11 @@ use crate::BadRange;
 
 const BLOCK: u64 = 4096;
 /// The offsets of two blocks of the table.
-const FIRST: u64 = 16 * BLOCK;
+pub(super) const FIRST: u64 = 16 * BLOCK;
 const SECOND: u64 = 200 * BLOCK;
 
 /// Returns a volume whose blocks all differ, and the directory of its snapshot `first`.
-fn with_distinct_blocks(file_system: &str) -> (Disk, PathBuf) {
+pub(super) fn with_distinct_blocks(file_system: &str) -> (Disk, PathBuf) {
     let disk = Disk::new(file_system, DIRECTORY, 8);
     let data: Vec<u8> = (0..MIB / 8).flat_map(u64::to_le_bytes).collect();
     disk.table().write_all_at(&data, 0).unwrap();
@@ -21,7 +21,7 @@ fn with_distinct_blocks(file_system: &str) -> (Disk, PathBuf) {
 }
 
 /// Overwrites a part of the snapshot's copy of the table.
-fn damage(snapshot: &Path, offset: u64, bytes: &[u8]) {
+pub(super) fn damage(snapshot: &Path, offset: u64, bytes: &[u8]) {
     let path = snapshot.join(if is_packed(snapshot) { POOL } else { "data/table" });
     let file = File::options().write(true).open(&path).unwrap();
     let modified = file.metadata().unwrap().modified().unwrap();
@@ -32,7 +32,7 @@ fn damage(snapshot: &Path, offset: u64, bytes: &[u8]) {
     file.set_modified(modified).unwrap();
 }
 
-fn finding(disk: &Disk) -> Option<(u64, bool)> {
+pub(super) fn finding(disk: &Disk) -> Option<(u64, bool)> {
     let Damage { copy, file, offset, is_repaired } = disk.volumes.findings().damage("live")?;
     assert_eq!([copy, file], ["first", "table"]);
     Some((offset, is_repaired))
@@ -43,7 +43,7 @@ fn roll_back(disk: &Disk, snapshot: &str) -> Result<(), VolumeError> {
     disk.commit(STAGED, "1")
 }
 
-fn make_scrub_due(snapshot: &Path) {
+pub(super) fn make_scrub_due(snapshot: &Path) {
     let mut map = Map::read(&snapshot.join(MAP)).unwrap();
     map.scrubbed_at -= fs_tree::scrub::PERIOD_SECONDS;
     map.write(&snapshot.join(MAP)).unwrap();

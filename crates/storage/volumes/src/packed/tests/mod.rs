@@ -1,7 +1,9 @@
 mod damage;
 mod disk;
+mod files;
 mod random;
 mod rollback;
+mod unchanged;
 mod upgrade;
 
 use std::cell::{Cell, RefCell};
@@ -27,6 +29,24 @@ fn measure<T>(work: impl FnOnce() -> Result<T, VolumeError>) -> [u64; 2] {
     let before = ["rchar:", "wchar:"].map(|name| (name, counter("io", name)));
     work().unwrap();
     before.map(|(name, before)| counter("io", name) - before)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn most_costly_file_that_tracking_refuses_is_recorded() {
+    let mut disk = Disk::new("ext4", DIRECTORY, 64);
+    let table = std::sync::Arc::get_mut(&mut disk.volumes.table).unwrap();
+    table.tracking = write_tracking::Tracking::with_max_files(1).into();
+    shell(&disk.data(), "truncate -s 40M admitted busy; truncate -s 50M idle");
+    disk.snapshot("first", &|_| ()).unwrap();
+    assert!(!disk.volumes.findings().untracked("live").unwrap().is_costly());
+    shell(&disk.data(), "echo 1 >> admitted; echo 1 >> busy");
+    disk.snapshot("second", &|_| ()).unwrap();
+    let findings = disk.volumes.findings();
+    let file = findings.untracked("live").unwrap();
+    assert!(file.file == "busy" && file.is_costly() && file.reason.contains("slots"), "{file:?}");
+    assert_eq!(findings.untracked_below(disk.dir.path()), Some((disk.data(), file)));
+    assert_eq!(findings.untracked_below(Path::new("/other")), None);
 }
 
 fn with_table(file_system: &str, kind: Kind) -> Disk {
@@ -78,8 +98,12 @@ fn snapshots_and_the_downtime_of_a_rollback_cost_what_changed() {
         assert_small("space after a reboot", &[free - disk.free_bytes()]);
         let third = disk.contents("live");
         let free = disk.free_bytes();
+        // The file system in a mounted image can fill holes of that at any time.
+        let image = disk.volumes.data_path("live").unwrap();
+        let allocated = || fs::metadata(&image).unwrap().blocks() * 512;
+        let available = free + allocated();
         disk.step("second", ReplaceStep::Purge).unwrap();
-        assert!(disk.free_bytes() >= free + CHANGED_BYTES);
+        assert!(disk.free_bytes() + allocated() >= available + CHANGED_BYTES);
         disk.step(STAGED, ReplaceStep::StageSnapshot("first".into())).unwrap();
         assert_small("rollback", &measure(|| disk.commit(STAGED, "rollback")));
         assert_eq!(disk.contents("live"), first);

@@ -47,7 +47,8 @@ fn cluster_ip(service: &Value) -> &str {
 #[test]
 fn cluster_ips_are_unique_until_range_is_full() {
     let mut cluster = FakeCluster::with_services(&[], "10.43.0.0/27");
-    let (mut seen, mut last) = (BTreeSet::new(), Value::Null);
+    let mut seen = BTreeSet::new();
+    let mut last = Value::Null;
     for i in 0..30 {
         let mut new = service(&format!("s{i}"), &json!({"type": CLUSTER_IP}));
         allocate(&mut new, None, &cluster).expect("a free address");
@@ -153,6 +154,9 @@ fn disabling_node_port_allocation_keeps_existing_ports() {
     new["spec"]["allocateLoadBalancerNodePorts"] = false.into();
     preserve_allocations(&mut new, &old);
     assert_eq!(new["spec"]["ports"][0]["nodePort"], 30_080);
+    new["spec"]["ports"] = json!([{"port": 80}]);
+    preserve_allocations(&mut new, &old);
+    assert_eq!(new["spec"]["ports"], json!([{"port": 80}]), "an update that omits a port releases it");
 }
 
 #[test]
@@ -190,8 +194,8 @@ fn local_load_balancer_gets_health_check_node_port() {
         spec.as_object_mut().expect("fields").extend(change.as_object().cloned().unwrap_or_default());
         spec
     };
-    let (mut cluster, empty_cluster) =
-        (FakeCluster::with_services(&[], "10.43.0.0/16"), FakeCluster::with_services(&[], "10.43.0.0/16"));
+    let mut cluster = FakeCluster::with_services(&[], "10.43.0.0/16");
+    let empty_cluster = FakeCluster::with_services(&[], "10.43.0.0/16");
     let mut first = service("a", &spec(json!({})));
     allocate(&mut first, None, &cluster).expect("a port");
     let port = number(&first["spec"]["healthCheckNodePort"]);

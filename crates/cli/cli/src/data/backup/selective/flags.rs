@@ -1,8 +1,6 @@
 //! The flags of restores into a running cluster, and of rehearsals.
 
 use anyhow::{Result, bail};
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use storage_plan::restore::{Rehearsal, RestoreSpec, ScheduledRehearsal, parse_selection};
@@ -18,8 +16,8 @@ pub(crate) struct Flags {
     /// Restore an isolated copy into this namespace, instead of in place
     #[arg(long, value_name = "NAMESPACE", conflicts_with = "rehearse")]
     to_namespace: Option<String>,
-    /// Use the latest backup made by this time, such as '2026-12-20 12:00' (UTC, unless it has an offset)
-    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "backup")]
+    /// Use the latest backup made by this time, such as 1h, 13:14 or 'yesterday 18:00' (UTC, unless it has an offset)
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "backup")]
     pub(crate) at: Option<Timestamp>,
     /// Bring back the data and objects that this Restore replaced
     #[arg(long, value_name = "RESTORE", conflicts_with_all = ["only", "to_namespace", "at", "rehearse", "backup"])]
@@ -69,6 +67,11 @@ impl RehearsalFlags {
         let (stateful_set, deployment) = match parse_selection(set) {
             Some(("StatefulSet", name)) => (name, ""),
             Some(("Deployment", name)) => ("", name),
+            _ if registry::names_custom_resource(set) => {
+                bail!(
+                    "--rehearse: {text:?} is a custom resource, which only its operator can start: name a sts or deploy"
+                )
+            }
             _ => bail!("--rehearse: {text:?}: write sts/NAME or NAMESPACE/sts/NAME, or the same with deploy"),
         };
         Ok(Some(ScheduledRehearsal {
@@ -128,32 +131,5 @@ impl Flags {
             }
         }
         Ok((namespace, spec))
-    }
-}
-
-/// Parses the value of `--at`. A date without a time means the end of that day.
-pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
-    let text = text.trim_end_matches(" UTC");
-    let civil = if text.contains([' ', 'T']) { text.to_owned() } else { format!("{text} 23:59:59") };
-    text.parse()
-        .or_else(|_| Offset::UTC.to_timestamp(civil.parse::<DateTime>()?))
-        .map_err(|_| "write a time such as '2026-12-20 12:00' or '2026-12-20 12:00+01:00'".to_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_are_in_utc_unless_they_have_an_offset() {
-        for (text, expected) in [
-            ("2026-12-20 12:00", "12:00:00"),
-            ("2026-12-20 12:00:05 UTC", "12:00:05"),
-            ("2026-12-20 12:00+01:00", "11:00:00"),
-            ("2026-12-20", "23:59:59"),
-        ] {
-            assert_eq!(parse_time(text).unwrap().to_string(), format!("2026-12-20T{expected}Z"));
-        }
-        assert!(parse_time("yesterday").is_err());
     }
 }

@@ -1,0 +1,189 @@
+"""Which Redis server becomes the primary after an outage, and when one with an empty volume may start."""
+import json
+
+import pytest
+from pod import WAITING, Pod
+
+# The file replies/POD/COMMAND has a server's response. Without it, the request fails.
+STUBS = r"""
+redis-server() { :; }
+getent() { [ -e "$ROOT/addresses/${2%%.*}" ]; }
+redis-cli() {
+  local pod=$HOSTNAME
+  while [[ $1 != -[hs] ]]; do shift; done
+  [ "$1" = -s ] || pod=${2%%.*}
+  shift 2
+  case $* in
+    'config set '* | *'sentinel failover '*) record "$pod $*" ;;
+    *) cat "$ROOT/replies/$pod/$*" 2> /dev/null ;;
+  esac
+}
+"""
+EMPTY, ABSENT = {"-p 6380 ping": "PONG"}, {}
+
+
+def server(role="slave", offset=0, written=100, priority=0, loading=0, keys=1):
+    info = ["# Server", f"loading:{loading}", f"role:{role}", f"slave_priority:{priority}",
+            f"master_repl_offset:{offset}", f"db0:keys={keys},expires=0" if keys else "", ""]
+    return {"info": "\r\n".join(info), "info replication": "\r\n".join(info),
+            "config get proc-title-template": f"proc-title-template\n{{title}} last-write={written}\n"}
+
+
+def nomination(ordinal):
+    return f"db-{ordinal} config set replica-priority 100"
+
+
+@pytest.fixture
+def pod(tmp_path):
+    pod = Pod(tmp_path, "redis", STUBS)
+    pod.write("credentials/username", "app")
+    return pod
+
+
+def run(pod, script, servers, **options):
+    for ordinal, replies in enumerate(servers):
+        for command, reply in replies.items():
+            pod.write(f"replies/db-{ordinal}/{command}", reply)
+    pod.run(script, SERVERS=str(len(servers)), REDISCLI_AUTH="password", **options)
+
+
+def guard(pod, *others):
+    run(pod, "guard.sh", [EMPTY, *others])
+
+
+def test_server_with_data_starts_without_the_others(pod):
+    pod.write("data/appendonlydir/appendonly.aof.manifest")
+    guard(pod, ABSENT, ABSENT)
+    assert (pod.status, pod.has("data/empty")) == (0, False)
+
+
+def test_unfinished_copy_still_counts_as_empty(pod):
+    pod.write("data/appendonlydir/appendonly.aof.manifest")
+    pod.write("data/empty")
+    guard(pod, ABSENT, ABSENT)
+    assert pod.status == WAITING
+
+
+def test_empty_server_follows_the_running_primary(pod):
+    guard(pod, ABSENT, server("master"))
+    assert (pod.status, pod.read("run/redis/primary"), pod.has("data/empty")) == (0, "db-2", True)
+
+
+@pytest.mark.parametrize("other", [EMPTY, server(written=0, keys=0)], ids=["empty-volume", "empty-replica"])
+def test_empty_server_starts_if_no_server_has_data(pod, other):
+    guard(pod, EMPTY, other)
+    assert (pod.status, pod.effects, pod.has("run/redis/primary")) == (0, [], False)
+
+
+@pytest.mark.parametrize("first", [EMPTY, server()], ids=["empty", "replica"])
+@pytest.mark.parametrize("second", [ABSENT, server("master", loading=1)], ids=["absent", "loading"])
+def test_empty_server_waits_for_one_that_may_have_data(pod, first, second):
+    guard(pod, first, second)
+    assert (pod.status, pod.effects) == (WAITING, [])
+    assert "may have data but do not respond: db-2" in pod.output
+
+
+@pytest.mark.parametrize(("first", "second", "newest"), [
+    (server(offset=10, written=100), server(offset=9, written=200), 1),
+    (server(offset=9), server(offset=10), 2),
+    (server(written=1000.5), server(written=999.5), 1),
+    (server(written=100.25), server(written=100.5), 2),
+    (server(written=0), EMPTY, 1),
+    (server(keys=0), EMPTY, 1),
+], ids=["offset-before-time", "offset", "time", "fraction", "copied-since-its-start", "all-keys-deleted"])
+def test_replica_with_the_newest_data_is_nominated(pod, first, second, newest):
+    guard(pod, first, second)
+    assert (pod.status, pod.effects) == (WAITING, [nomination(newest)])
+
+
+@pytest.mark.parametrize(("other", "effects"), [
+    (server(offset=9), []),
+    (EMPTY, ["db-1 -p 26379 sentinel failover db"]),
+], ids=["majority", "minority"])
+def test_failover_to_a_candidate_is_forced_only_without_a_majority_of_sentinels(pod, other, effects):
+    guard(pod, server(priority=100), other)
+    assert (pod.status, pod.effects) == (WAITING, effects)
+
+
+def take_over(pod, others, seconds=30):
+    """Runs takeover.sh on a replica whose Sentinel reports db-1 as the primary."""
+    own = server() | {"sentinel get-master-addr-by-name db": "db-1.db-pods.shop.svc\n6379\n"}
+    run(pod, "takeover.sh", [own, *others], max_sleeps=seconds // 3)
+    assert pod.status == WAITING
+    return pod.effects
+
+
+@pytest.mark.parametrize(("seconds", "effects"), [(27, []), (30, [nomination(2)])])
+def test_majority_continues_without_a_primary_that_has_no_address_for_30_seconds(pod, seconds, effects):
+    assert take_over(pod, [ABSENT, server(written=200)], seconds) == effects
+
+
+def test_primary_with_an_address_is_awaited(pod):
+    pod.write("addresses/db-1")
+    assert take_over(pod, [ABSENT, server()]) == []
+
+
+@pytest.mark.parametrize("others", [
+    [ABSENT, ABSENT], [ABSENT, EMPTY], [ABSENT, server(), ABSENT], [ABSENT, server(priority=100)],
+    [ABSENT, server(), server(), server("master")],
+], ids=["alone", "empty-volume", "half", "candidate", "primary"])
+def test_takeover_needs_a_majority_of_copies_and_no_other_successor(pod, others):
+    assert take_over(pod, others) == []
+
+
+# These scripts run in the image of curl, which has no bash.
+SERVICE = r"""
+curl() {
+  cat > /dev/null
+  case $* in
+    *PATCH*) while [ "$1" != -d ]; do shift; done; record $2 ;;
+    *) cat "$ROOT/service" ;;
+  esac
+}
+"""
+
+
+def write_service(pod, primary, election):
+    pod.stubs = SERVICE
+    for name in "token", "ca.crt":
+        pod.write(f"var/run/secrets/kubernetes.io/serviceaccount/{name}")
+    annotations = {"redis-election": str(election)} if primary else {}
+    selector = {"statefulset.kubernetes.io/pod-name": primary} if primary else {}
+    service = {"metadata": {"resourceVersion": "7", "annotations": annotations}, "spec": {"selector": selector}}
+    pod.write("service", json.dumps(service))
+
+
+def sentinel_state(primary, replica, epoch):
+    return (f"sentinel monitor db {primary}.db-pods.shop.svc 6379 2\nsentinel config-epoch db {epoch}\n"
+            f"sentinel known-replica db {replica}.db-pods.shop.svc 6379")
+
+
+@pytest.mark.parametrize(("selected", "has_state", "primary"), [
+    (None, False, "db-0"), (None, True, "db-1"), ("db-2", False, "db-2"), ("db-2", True, "db-2"),
+])
+def test_primary_comes_from_the_service_and_otherwise_from_the_volume(pod, selected, has_state, primary):
+    write_service(pod, selected, 3)
+    if has_state:
+        pod.write("data/sentinel.conf", sentinel_state("db-1", "db-2", 3))
+    pod.run("join.sh", shell="sh")
+    assert pod.read("run/redis/primary") == primary
+
+
+@pytest.mark.parametrize(("election", "expected"), [(10, ("db-2", "db-1", 10)), (9, ("db-1", "db-2", 9))])
+def test_only_a_sentinel_that_has_missed_an_election_is_corrected(pod, election, expected):
+    write_service(pod, "db-2", election)
+    pod.write("data/sentinel.conf", sentinel_state("db-1", "db-2", 9))
+    pod.run("join.sh", shell="sh")
+    assert pod.read("data/sentinel.conf") == sentinel_state(*expected)
+
+
+@pytest.mark.parametrize(("selected", "election", "is_routed"), [
+    ("db-1", 10, True), ("db-1", 9, False), ("db-1", 8, False), (None, 0, True),
+])
+def test_only_a_later_election_changes_the_service(pod, selected, election, is_routed):
+    write_service(pod, selected, 9)
+    pod.keep_functions("route.sh", "exec 3<>")
+    pod.run("route.sh", f"route db-2 {election}", shell="sh")
+    patch = {"metadata": {"resourceVersion": "7", "annotations": {"redis-election": str(election)}},
+             "spec": {"selector": {"statefulset.kubernetes.io/pod-name": "db-2"}}}
+    assert (pod.status, list(map(json.loads, pod.effects))) == (0, [patch] if is_routed else [])

@@ -1,0 +1,159 @@
+//! Sends a local tree to the server.
+
+use std::collections::HashMap;
+use std::fs::{self, File, Metadata};
+use std::io::Read;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+
+use anyhow::{Context, Result, ensure};
+use node_rpc::files::{self, Entry, Kind, MAX_DATA_BYTES, Message, Outcome};
+use rustix::fs::{Mode, OFlags};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::stream::{self, ConnectionLost, Progress};
+
+/// The unit of `st_blocks`.
+const SECTOR_BYTES: u64 = 512;
+
+/// The listing of a local file or directory. Links are listed, and not followed.
+pub(super) struct Tree(Vec<Item>);
+
+struct Item {
+    local: PathBuf,
+    /// The device and the inode.
+    identity: (u64, u64),
+    entry: Entry,
+}
+
+impl Tree {
+    /// Lists a tree, each directory before its entries.
+    pub(super) fn scan(root: &Path) -> Result<Self> {
+        let mut items = Vec::new();
+        let mut first_names = HashMap::new();
+        let mut pending = vec![(root.to_owned(), Vec::new())];
+        while let Some((local, path)) = pending.pop() {
+            let context = || format!("cannot read {local:?}");
+            let metadata = fs::symlink_metadata(&local).with_context(context)?;
+            let identity = identity_of(&metadata);
+            let kind = if metadata.is_dir() {
+                for child in fs::read_dir(&local).with_context(context)? {
+                    let child = child.with_context(context)?;
+                    pending.push((child.path(), files::join(&path, child.file_name().as_bytes())));
+                }
+                Kind::Directory
+            } else if metadata.is_symlink() {
+                Kind::Symlink(fs::read_link(&local).with_context(context)?.into_os_string().into_vec())
+            } else if !metadata.is_file() {
+                Kind::Special
+            } else if let Some(first) = first_names.get(&identity) {
+                Kind::HardLink(Vec::clone(first))
+            } else {
+                if metadata.nlink() > 1 {
+                    first_names.insert(identity, path.clone());
+                }
+                Kind::File(metadata.len())
+            };
+            items.push(Item { local, identity, entry: entry_of(path, kind, &metadata) });
+        }
+        Ok(Self(items))
+    }
+
+    pub(super) fn is_directory(&self) -> bool {
+        self.0.first().is_some_and(|root| root.entry.kind == Kind::Directory)
+    }
+
+    /// Sends the tree, and returns the server's outcome. After a local error, the server discards what it has received.
+    pub(super) async fn upload(
+        &self,
+        stream: impl AsyncRead + AsyncWrite,
+        progress: &mut Progress,
+    ) -> Result<Outcome> {
+        let (mut reader, mut writer) = tokio::io::split(stream);
+        // The server may refuse at any time, and then stops reading.
+        let mut response = pin!(async {
+            loop {
+                if let Message::Done(outcome) = stream::next(&mut reader).await? {
+                    return Ok(outcome?);
+                }
+            }
+        });
+        let sent = tokio::select! {
+            biased;
+            outcome = &mut response => return outcome,
+            sent = self.send(&mut writer, progress) => sent,
+        };
+        match sent {
+            Err(error) if !error.is::<ConnectionLost>() => Err(error),
+            _ => response.await,
+        }
+    }
+
+    async fn send(&self, writer: &mut (impl AsyncWrite + Unpin), progress: &mut Progress) -> Result<()> {
+        for item in &self.0 {
+            progress.total.add(&item.entry);
+        }
+        for item in &self.0 {
+            match item.entry.kind {
+                Kind::File(_) => item.send_file(writer, progress).await?,
+                _ => send(writer, &Message::Entry(item.entry.clone())).await?,
+            }
+            if item.entry.kind != Kind::Directory {
+                progress.add_file();
+            }
+        }
+        send(writer, &Message::Done(Ok(Outcome::default()))).await
+    }
+}
+
+impl Item {
+    async fn send_file(&self, writer: &mut (impl AsyncWrite + Unpin), progress: &mut Progress) -> Result<()> {
+        let context = || format!("cannot read {:?}", self.local);
+        let changed =
+            || format!("{:?} changed while it was copied: stop its writer, and copy again", self.local);
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let mut file = File::from(rustix::fs::open(&self.local, flags, Mode::empty()).with_context(context)?);
+        let metadata = file.metadata().with_context(context)?;
+        // A container that swaps a directory for a link must not get another file of this machine into its volume.
+        ensure!(identity_of(&metadata) == self.identity, changed());
+        let entry = entry_of(self.entry.path.clone(), Kind::File(metadata.len()), &metadata);
+        send(writer, &Message::Entry(entry)).await?;
+        // Zeros that the file has allocated stay allocated: databases write them to reserve space.
+        let is_sparse = metadata.blocks() * SECTOR_BYTES < metadata.len();
+        let zeros = vec![0; if is_sparse { MAX_DATA_BYTES } else { 0 }];
+        let mut remaining = metadata.len();
+        while remaining > 0 {
+            let length = remaining.min(MAX_DATA_BYTES as u64);
+            let mut data = Vec::with_capacity(usize::try_from(length)?);
+            file.by_ref().take(length).read_to_end(&mut data).with_context(context)?;
+            ensure!(data.len() as u64 == length, changed());
+            let message = if zeros.starts_with(&data) { Message::Hole(length) } else { Message::Data(data) };
+            send(writer, &message).await?;
+            remaining -= length;
+            progress.add_bytes(length);
+        }
+        Ok(())
+    }
+}
+
+async fn send(writer: &mut (impl AsyncWrite + Unpin), message: &Message) -> Result<()> {
+    Ok(files::send(writer, message).await.map_err(|_| ConnectionLost)?)
+}
+
+fn identity_of(metadata: &Metadata) -> (u64, u64) {
+    (metadata.dev(), metadata.ino())
+}
+
+fn entry_of(path: Vec<u8>, kind: Kind, metadata: &Metadata) -> Entry {
+    Entry {
+        path,
+        kind,
+        mode: metadata.mode() & 0o7777,
+        user: metadata.uid(),
+        group: metadata.gid(),
+        modified: (metadata.mtime(), metadata.mtime_nsec()),
+        attributes: Vec::new(),
+    }
+}

@@ -1,0 +1,109 @@
+//! `stead restore`: has the controller choose among all kinds of copy, and submits a Restore or a promotion.
+
+mod newest;
+mod target;
+mod undo;
+
+use anyhow::Result;
+use apimachinery::time::human_age;
+use jiff::Timestamp;
+use storage_plan::restore::RestoreSpec;
+
+use super::Env;
+use super::files::restore_path::PathRestore;
+pub use target::warn_of_better;
+pub(crate) use target::{
+    KINDS as TARGET_KINDS, find_any, find_workload, parse_workload, subject, warn_of_better_in,
+};
+
+/// Flags of `stead restore`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Restore {
+    /// NAME, sts/NAME, deploy/NAME, pvc/NAME, ns/NAME, or KIND/NAME of a custom resource; it may have been deleted
+    #[arg(value_parser = target::parse, required_unless_present = "undo")]
+    workload: Option<String>,
+    /// Use the newest copy up to this time, such as 1h, 13:14 or 'yesterday 18:00' (UTC, unless it has an offset)
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "from")]
+    at: Option<Timestamp>,
+    /// Use this copy: a snapshot, a backup's ID, `standby`, or a name from `stead volume copies`; in a namespace,
+    /// repeat it for several workloads
+    #[arg(long, value_name = "COPY")]
+    from: Vec<String>,
+    /// Restore only this file or directory, as the container sees it; the pods keep running
+    #[arg(long, value_name = "PATH", requires = "workload", conflicts_with = "to_namespace")]
+    path: Option<String>,
+    /// The container that has the path, if several have different volumes there
+    #[arg(short, long, value_name = "NAME", requires = "path")]
+    container: Option<String>,
+    /// Restore an isolated copy into this namespace, instead of in place
+    #[arg(long, value_name = "NAMESPACE")]
+    to_namespace: Option<String>,
+    /// Reverse the last restore or promotion
+    #[arg(long, conflicts_with_all = ["at", "from", "to_namespace"])]
+    undo: bool,
+    /// Do not revert existing Secrets, ConfigMaps and workloads
+    #[arg(long)]
+    keep_objects: bool,
+    /// Print the plan and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask for confirmation; fail if the copies are of several lineages or clusters
+    #[arg(long, short)]
+    yes: bool,
+}
+
+/// States the cost of returning to a copy from `time`.
+pub(super) fn lost_writes(time: Timestamp) -> String {
+    let now = Timestamp::now();
+    format!(
+        "the writes since {} ({} ago) are lost",
+        time.strftime("%Y-%m-%d %H:%M:%S UTC"),
+        human_age(time.min(now), now)
+    )
+}
+
+impl Restore {
+    /// Runs the command.
+    ///
+    /// # Errors
+    ///
+    /// Fails if there is no copy, the user declines, or the restore fails.
+    pub async fn run(&self, env: &Env<'_>) -> Result<()> {
+        crate::time::echo(&env.err, "--at", self.at);
+        let session = env.connect().await?;
+        if let Some(restore) = self.path_restore() {
+            return if self.undo { restore.undo(&session).await } else { restore.run(&session).await };
+        }
+        let namespace = self.workload.as_deref().and_then(target::namespace);
+        let (session, workload) = match namespace {
+            Some(namespace) => (session.in_namespace(namespace), None),
+            None => (session, self.workload.as_deref()),
+        };
+        if self.undo {
+            return undo::run(self, &session, workload).await;
+        }
+        newest::run(self, &session, workload).await
+    }
+
+    fn path_restore(&self) -> Option<PathRestore<'_>> {
+        Some(PathRestore {
+            target: self.workload.as_deref()?,
+            path: self.path.as_deref()?,
+            container: self.container.as_deref(),
+            at: self.at,
+            from: &self.from,
+            dry_run: self.dry_run,
+            yes: self.yes,
+        })
+    }
+
+    /// Returns a spec without a source.
+    fn spec(&self) -> RestoreSpec {
+        RestoreSpec {
+            to_namespace: self.to_namespace.clone(),
+            keep_objects: self.keep_objects,
+            dry_run: self.dry_run,
+            ..RestoreSpec::default()
+        }
+    }
+}

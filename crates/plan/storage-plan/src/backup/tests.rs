@@ -1,0 +1,168 @@
+//! Runs the planners of a protection together, over days and weeks.
+
+use apimachinery::patch::merge;
+use jiff::{SignedDuration, Timestamp};
+use plan_core::cause::{BackupWait, WaitCause};
+use plan_core::{Action, Key, Plan, Planner, World};
+use serde_json::{Value, json};
+
+use super::maintenance::MaintenancePlanner;
+use super::*;
+
+const PLANNERS: [&dyn Planner; 3] = [&BackupSchedulePlanner, &BackupPlanner, &MaintenancePlanner];
+
+/// The objects of a protection that 0.4.0 wrote on January 1 at 03:00, which is also its time. Operations end at once.
+struct Run {
+    objects: Vec<Value>,
+    world: World,
+    now: Timestamp,
+    /// The status with which backups end.
+    outcome: Value,
+    /// The times at which Backups were created.
+    created: Vec<String>,
+}
+
+impl Run {
+    fn new(outcome: Value) -> Self {
+        let now = "2026-01-01T03:00:00Z".parse().unwrap();
+        let schedule = json!({"kind": "BackupSchedule",
+            "metadata": {"name": "protect", "namespace": "shop", "uid": "s", "creationTimestamp": now},
+            "spec": {"schedule": "0 3 * * *", "retention": {"keepDaily": 7}, "protection": {}},
+            "status": {"protectionError": "kept"}});
+        let repository = json!({"kind": "BackupRepository", "metadata": {"name": "r"}});
+        let mut run = Self {
+            objects: vec![schedule, repository],
+            world: World::default(),
+            now,
+            outcome,
+            created: Vec::new(),
+        };
+        run.load();
+        run
+    }
+
+    fn load(&mut self) {
+        self.world = World::default();
+        for object in &self.objects {
+            let kind = World::KINDS.iter().find(|kind| object["kind"] == kind.1).unwrap();
+            self.world.apply(*kind, object.clone()).unwrap();
+        }
+    }
+
+    fn plans(&self) -> Vec<Plan> {
+        let keys = self.world.objects_in("shop").into_iter().map(|object| Key::from_meta(object.metadata()));
+        keys.flat_map(|key| PLANNERS.map(|planner| planner.plan(&self.world, &key, self.now))).collect()
+    }
+
+    fn execute(&mut self, action: Action) {
+        match action {
+            Action::Create(mut object) => {
+                object["status"] = json!({"phase": "Completed", "repository": "r", "startTime": self.now, "completionTime": self.now});
+                if object["kind"] == "Backup" {
+                    merge::apply(&mut object["status"], &self.outcome);
+                    self.created.push(self.now.strftime("%H:%M").to_string());
+                }
+                self.objects.push(object);
+            }
+            Action::PatchStatus { patch, .. } => {
+                assert!(patch["status"].get("protectionError").is_none(), "{patch}");
+                merge::apply(&mut self.objects[0], &patch);
+            }
+            Action::Delete { target, .. } => {
+                self.objects.retain(|object| object["metadata"]["name"] != *target.name);
+            }
+            _ => {}
+        }
+    }
+
+    /// Advances the clock, and plans only at the times that the planners request. Returns the times of new Backups.
+    fn advance(&mut self, minutes: i64) -> String {
+        let end = self.now + SignedDuration::from_mins(minutes);
+        while self.now < end {
+            let plans = self.plans();
+            let delay = plans.iter().filter_map(|plan| plan.requeue_after).min().unwrap();
+            let actions: Vec<_> = plans.into_iter().flat_map(|plan| plan.actions).collect();
+            if actions.is_empty() {
+                self.now = end.min(self.now + delay);
+            } else {
+                actions.into_iter().for_each(|action| self.execute(action));
+                self.load();
+            }
+        }
+        std::mem::take(&mut self.created).join(" ")
+    }
+
+    fn wait(&self) -> WaitCause {
+        BackupSchedulePlanner
+            .plan(&self.world, &Key::new("shop", "protect"), self.now)
+            .waiting_on
+            .pop()
+            .unwrap()
+            .cause
+    }
+
+    fn set_node(&mut self, ready: &str) {
+        self.objects.retain(|object| object["kind"] != "Node");
+        let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+        self.objects.push(json!({"kind": "Node", "metadata": {"name": "b"}, "status": status}));
+        self.load();
+    }
+}
+
+#[test]
+fn failed_backup_is_retried_with_a_backoff_until_it_completes() {
+    let mut run = Run::new(json!({"phase": "Failed"}));
+    assert_eq!(run.advance(200), "03:00 03:01 03:03 03:07 03:15 03:31 04:03 05:03 06:03");
+    let time = "2026-01-01T07:03:00Z".parse().unwrap();
+    assert_eq!(run.wait(), BackupWait::RetryScheduled { time }.into());
+    run.outcome = json!({});
+    assert_eq!(run.advance(24 * 60), "07:03 03:00");
+}
+
+#[test]
+fn backup_is_not_retried_after_a_manual_one_or_if_it_crashes_the_leader() {
+    let mut run = Run::new(json!({"phase": "Failed"}));
+    assert_eq!(run.advance(2), "03:00 03:01");
+    run.outcome = json!({});
+    run.execute(Action::Create(
+        json!({"kind": "Backup", "metadata": {"name": "manual", "namespace": "shop"}}),
+    ));
+    run.load();
+    assert_eq!(run.advance(600), "03:02");
+
+    let mut run = Run::new(json!({"phase": "Failed", "attempts": 30}));
+    assert_eq!(run.advance(600), "03:00");
+    assert_eq!(run.wait(), BackupWait::LastIncomplete.into());
+}
+
+#[test]
+fn partial_backup_is_retried_three_times_once_its_node_is_back() {
+    let mut run =
+        Run::new(json!({"phase": "Partial", "gaps": [{"kind": "missing", "name": "pv:old", "node": "b"}]}));
+    run.set_node("False");
+    assert_eq!(run.advance(60), "03:00");
+    assert_eq!(run.wait(), BackupWait::RetryAwaitsVolume.into());
+    run.set_node("True");
+    assert_eq!(run.advance(48 * 60), "04:00 04:10 04:30 03:00 03:00");
+}
+
+#[test]
+fn prunes_of_an_earlier_protection_keep_48_hours() {
+    let mut run = Run::new(json!({}));
+    run.advance(1);
+    let prune = run.world.backup_maintenances.iter().find_map(|run| run.spec.prune.clone()).unwrap();
+    assert_eq!(json!(prune.retention), json!({"keepDaily": 7, "keepWithin": "48h"}));
+}
+
+#[test]
+fn weeks_with_outages_leave_few_objects_which_request_nothing() {
+    let mut run = Run::new(json!({}));
+    for (phase, days) in [("Completed", 13), ("Failed", 1), ("Partial", 4), ("Completed", 4)] {
+        run.outcome = json!({"phase": phase});
+        run.advance(days * 24 * 60);
+        assert!(run.world.backups.len() <= 11, "{phase}");
+        assert!(run.world.backup_maintenances.len() <= 6, "{phase}");
+    }
+    let busy = run.plans().into_iter().filter(|plan| *plan != Plan::default());
+    assert_eq!(busy.count(), 1, "only the schedule has a timer");
+}

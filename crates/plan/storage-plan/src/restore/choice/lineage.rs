@@ -1,0 +1,162 @@
+//! Relates states to the group's current data.
+//!
+//! A PVC name can have had several volumes. A replica that is rebuilt gets a new one, and continues the group's
+//! lineage, because the other replicas keep theirs. A workload that is deleted and applied again gets new ones for all
+//! replicas, and starts a new lineage, until a restore fills them with the data of the old one.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+
+use super::subject::DELETION_SPREAD;
+use super::{Claim, State, Subject};
+use crate::copies::{StoredCopy, Version, compare};
+
+/// The relation of a state to the group's current data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Standing {
+    /// 0 for the lineage of the current data. The states of each former lineage share a higher number.
+    pub(super) lineage: usize,
+    /// Whether its lineage has continued from earlier data, and so lacks some of its writes.
+    pub(super) is_discarded: bool,
+}
+
+impl Standing {
+    /// An ancestor of the current data.
+    pub(super) const OWN: Self = Self { lineage: 0, is_discarded: false };
+
+    pub(super) fn is_former(self) -> bool {
+        self.lineage > 0
+    }
+}
+
+/// The relation of a copy to a lineage, from the closest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kinship {
+    Ancestor,
+    Discarded,
+    Unrelated,
+}
+
+/// The latest known version of a volume in a lineage.
+struct Tip {
+    volume: String,
+    version: Version,
+    /// The time at which its PVC was created, if that still exists.
+    created: Option<Timestamp>,
+}
+
+/// The volumes of a lineage, by PVC name.
+type Tips = BTreeMap<String, Vec<Tip>>;
+
+impl Tip {
+    fn kinship(&self, claim: &Claim, copy: &StoredCopy) -> Kinship {
+        if self.volume != copy.volume && !self.was_filled_from_before(claim.last_time_of(&copy.volume)) {
+            Kinship::Unrelated
+        } else if compare(&self.version, &copy.version).covers() {
+            Kinship::Ancestor
+        } else {
+            Kinship::Discarded
+        }
+    }
+
+    /// Returns whether a restore has given the volume data from the time of an earlier one, whose last copy is from
+    /// `end`. The restored copy itself may have expired since.
+    fn was_filled_from_before(&self, end: Option<Timestamp>) -> bool {
+        self.version.lineage.0.iter().any(|fork| Some(fork.from) <= end || Some(fork.from) < self.created)
+    }
+}
+
+/// Sets the standing of each state. They must be ordered newest first.
+pub(super) fn classify(subject: &Subject, states: &mut [State]) {
+    let mut unrelated = follow(subject, states, (0..states.len()).collect(), current_tips(subject), 0);
+    let mut lineage = 0;
+    while let Some(&first) = unrelated.first() {
+        lineage += 1;
+        // A state with only some of the PVCs would not identify the volumes of the others.
+        let seed = unrelated.iter().copied().find(|index| states[*index].is_proposable()).unwrap_or(first);
+        states[seed].standing = Standing { lineage, is_discarded: false };
+        let mut tips = Tips::new();
+        add_tips(&mut tips, &states[seed], |version| version.lineage.head());
+        unrelated.retain(|index| *index != seed);
+        // Clusters can share a repository and the names of static PVs, so each has its own lineages.
+        let (same_cluster, others): (Vec<usize>, Vec<usize>) =
+            unrelated.into_iter().partition(|index| states[*index].cluster == states[seed].cluster);
+        unrelated = [follow(subject, states, same_cluster, tips, lineage), others].concat();
+        unrelated.sort_unstable();
+    }
+}
+
+/// Assigns the states of one lineage, and returns the indexes of the others.
+fn follow(
+    subject: &Subject,
+    states: &mut [State],
+    indexes: Vec<usize>,
+    mut tips: Tips,
+    lineage: usize,
+) -> Vec<usize> {
+    let mut unrelated = Vec::new();
+    for index in indexes {
+        let state = &mut states[index];
+        match kinship(subject, &tips, state) {
+            Kinship::Unrelated => unrelated.push(index),
+            Kinship::Discarded => state.standing = Standing { lineage, is_discarded: true },
+            Kinship::Ancestor => {
+                state.standing = Standing { lineage, is_discarded: false };
+                // The volumes that ran beside a known one belong to the lineage, also if all were rebuilt in turn.
+                if state.is_proposable() {
+                    add_tips(&mut tips, state, Version::clone);
+                }
+            }
+        }
+    }
+    unrelated
+}
+
+fn add_tips(tips: &mut Tips, state: &State, version: impl Fn(&Version) -> Version) {
+    for (claim, item) in &state.copies {
+        let known = tips.entry(claim.clone()).or_default();
+        if known.iter().all(|tip| tip.volume != item.copy.volume) {
+            let volume = item.copy.volume.clone();
+            known.push(Tip { volume, version: version(&item.copy.version), created: None });
+        }
+    }
+}
+
+/// One replica of each PVC template is enough to continue a lineage, but every template needs one.
+fn kinship(subject: &Subject, tips: &Tips, state: &State) -> Kinship {
+    let mut by_family = BTreeMap::new();
+    for (name, item) in &state.copies {
+        let claim = &subject.claims[name];
+        let of_tips = tips.get(name).into_iter().flatten().map(|tip| tip.kinship(claim, &item.copy));
+        let Some(kinship) = of_tips.min() else { continue };
+        let closest = by_family.entry(&claim.family).or_insert(kinship);
+        *closest = kinship.min(*closest);
+    }
+    by_family.into_values().max().unwrap_or(Kinship::Unrelated)
+}
+
+/// Returns the volumes with which the group runs, or last ran.
+fn current_tips(subject: &Subject) -> Tips {
+    let mut tips = Tips::new();
+    for (name, claim) in &subject.claims {
+        // A PVC that was deleted before its siblings has missed their later history, and must not vouch for a state.
+        let mut siblings = subject.claims.values().filter(|other| other.family == claim.family);
+        if let Some(volume) = claim.last_volume()
+            && !siblings.any(|other| has_outlived(other, claim))
+        {
+            let version = claim.lineage_of(volume).head();
+            tips.insert(name.clone(), vec![Tip { volume: volume.clone(), version, created: claim.created }]);
+        }
+    }
+    tips
+}
+
+fn has_outlived(claim: &Claim, other: &Claim) -> bool {
+    if other.volume.is_some() {
+        return false;
+    }
+    let end = |claim: &Claim| claim.last_time_of(claim.last_volume()?);
+    let lead = end(claim).zip(end(other)).map(|(end, other_end)| end.duration_since(other_end));
+    claim.volume.is_some() || lead > Some(DELETION_SPREAD)
+}

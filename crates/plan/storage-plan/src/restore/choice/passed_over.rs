@@ -1,0 +1,62 @@
+//! Names the candidates that may be better than the chosen one.
+
+use super::{State, Subject};
+use crate::restore::CopyKind;
+
+/// Returns a warning for the best state of each sort that `chosen` passes over. `states` are ordered newest first.
+pub(super) fn describe(subject: &Subject, states: &[State], chosen: Option<&State>) -> Vec<String> {
+    let mut named: Vec<&State> = Vec::new();
+    for state in states {
+        let is_better = chosen.is_none_or(|chosen| may_be_better(subject, state, chosen));
+        if is_better && !named.iter().any(|other| is_same_sort(state, other)) {
+            named.push(state);
+        }
+    }
+    named.into_iter().map(|state| warning(subject, state, chosen)).collect()
+}
+
+/// Returns a warning for each node and repository that did not respond.
+pub(super) fn unreadable(subject: &Subject) -> Vec<String> {
+    let locations = subject.unreadable().into_iter();
+    locations.map(|location| format!("{location} cannot be read, and may have newer copies")).collect()
+}
+
+fn may_be_better(subject: &Subject, state: &State, chosen: &State) -> bool {
+    if state.is(chosen) {
+        return false;
+    }
+    if state.order() > chosen.order() {
+        return true;
+    }
+    // Time does not compare lineages: the later one may have started empty by mistake, or have been discarded.
+    if state.standing != chosen.standing && state.is_proposable() && !state.standing.is_discarded {
+        return true;
+    }
+    // The same holds for one replica, which may have data that the others lack.
+    let mut copies = state.copies.iter();
+    let is_replaced =
+        copies.any(|(claim, item)| subject.claims[claim].last_volume() != Some(&item.copy.volume));
+    state.kind == CopyKind::Volume && state.caveat.is_some() && is_replaced
+}
+
+/// Returns whether the newer of two states makes it unnecessary to name the older.
+fn is_same_sort(state: &State, newer: &State) -> bool {
+    let is_same_problem =
+        state.obstacle.is_some() == newer.obstacle.is_some() && state.caveat == newer.caveat;
+    is_same_problem && state.standing == newer.standing && state.cluster == newer.cluster
+}
+
+fn warning(subject: &Subject, state: &State, chosen: Option<&State>) -> String {
+    let is_newer = chosen.is_some_and(|chosen| state.order() > chosen.order());
+    let verdict = if is_newer { "is newer" } else { "is passed over" };
+    let conjunction = if is_newer { "but" } else { "because" };
+    if let Some(obstacle) = &state.obstacle {
+        return format!("{state} {verdict}, {conjunction} {obstacle}");
+    }
+    let remark = match &state.caveat {
+        Some(caveat) => format!(", {conjunction} {caveat}"),
+        None if state.is_own() => String::new(),
+        None => format!(", and {}", state.origin()),
+    };
+    format!("{state} {verdict}{remark}: to use it, run `{} --from {}`", subject.command(), state.name)
+}

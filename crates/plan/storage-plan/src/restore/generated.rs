@@ -1,0 +1,77 @@
+//! Finds the parts of a generated database that are outside the consistency group of its StatefulSet.
+//!
+//! A restore creates these *companions* if they are missing, and never changes one that exists: the WAL archive of
+//! PostgreSQL is what recovers the commits that the restore discards.
+
+use std::collections::BTreeSet;
+
+use apimachinery::annotations::{ARCHIVE, CONNECT};
+use apimachinery::meta::ObjectExt;
+use apimachinery::replication::Archive;
+use plan_core::workload::Workload;
+use plan_core::{World, related};
+use serde_json::Value;
+
+use super::adapt::{CLAIM, id, is_built_in, kind};
+use super::selection;
+use crate::group::Group;
+
+/// The labels that all objects of a generated database share.
+const IDENTITY_LABELS: [&str; 2] = ["app.kubernetes.io/name", "app.kubernetes.io/instance"];
+/// The endings of the ConfigMaps in which Patroni records the roles of the servers. It recreates them.
+const ROLE_RECORDS: [&str; 3] = ["-failover", "-leader", "-sync"];
+
+fn is_database(object: &Value) -> bool {
+    kind(object) == "StatefulSet"
+        && object.annotation(CONNECT).is_some()
+        && object.label(IDENTITY_LABELS[1]) == Some(object.name())
+}
+
+fn belongs_to(object: &Value, database: &Value) -> bool {
+    IDENTITY_LABELS.iter().all(|key| object.label(key).is_some() && object.label(key) == database.label(key))
+}
+
+/// Returns whether the object records the roles of the servers of a database among `objects`. With data from another
+/// time, it could elect a server that lacks commits.
+pub fn is_role_record(object: &Value, objects: &[Value]) -> bool {
+    let database_name = ROLE_RECORDS.iter().find_map(|ending| object.name().strip_suffix(ending));
+    let Some(database_name) = database_name else { return false };
+    let is_owner = |set: &Value| set.name() == database_name && is_database(set) && belongs_to(object, set);
+    kind(object) == "ConfigMap" && objects.iter().any(is_owner)
+}
+
+/// Returns the companions of the databases among `selected`, in creation order. `saved` has the whole namespace.
+pub fn companions(saved: &[Value], selected: &[Value]) -> Vec<Value> {
+    let databases: Vec<&Value> = selected.iter().filter(|object| is_database(object)).collect();
+    let kinds = plan_core::operator::Kinds::of_objects(saved);
+    let mut found = Vec::new();
+    for object in saved {
+        let is_part = databases.iter().any(|database| belongs_to(object, database));
+        let is_recreated = selection::is_owned_by_workload(object) || is_role_record(object, saved);
+        if !is_part || is_recreated || !selection::is_restorable(&kinds, object) {
+            continue;
+        }
+        if kind(object) == "StatefulSet" && is_built_in(object) && !is_database(object) {
+            let only = [id(object)];
+            found.extend(selection::select(saved, &only).unwrap_or_default());
+        } else if kind(object) != CLAIM {
+            found.push(object.clone());
+        }
+    }
+    let mut seen: BTreeSet<String> = selected.iter().map(id).collect();
+    // The certificates of Services are issued again.
+    found.retain(|object| !registry::serving_cert::is_managed(object) && seen.insert(id(object)));
+    selection::sort(&mut found);
+    found
+}
+
+/// Returns the name of the StatefulSet that keeps or monitors a workload's archive.
+pub fn archive_of(workload: &Value) -> Option<&str> {
+    Archive::parse(workload.annotation(ARCHIVE)?)?.stateful_set
+}
+
+/// Returns whether a group consists of the StatefulSet that keeps the archive of another.
+pub(super) fn is_archive(world: &World, group: &Group) -> bool {
+    let [keeper] = Vec::from_iter(group.workloads())[..] else { return false };
+    Workload::find(world, &group.namespace, keeper).is_some_and(|keeper| related::is_archive(world, keeper))
+}

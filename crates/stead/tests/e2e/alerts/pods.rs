@@ -1,0 +1,53 @@
+//! The alerts about Ready pods that do not serve, or serve slowly.
+
+use serde_json::json;
+
+use super::FAST;
+use crate::harness::{Stead, poll};
+use crate::protection::expect_findings;
+
+fn deploy(stead: &Stead, name: &str, script: &str) {
+    let container = json!({"name": "main", "image": "busybox", "imagePullPolicy": "Never",
+        "command": ["sh", "-c", script], "resources": {"limits": {"cpu": "10m"}}});
+    let labels = json!({"app": name});
+    let pod = json!({"terminationGracePeriodSeconds": 1, "containers": [container]});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}});
+    stead.apply(
+        &json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec})
+            .to_string(),
+    );
+}
+
+fn publish(stead: &Stead, name: &str, target_port: u16) {
+    let spec = json!({"selector": {"app": name}, "ports": [{"port": 80, "targetPort": target_port}]});
+    stead.apply(
+        &json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec}).to_string(),
+    );
+}
+
+fn expect(stead: &Stead, command: &str, text: &str) {
+    poll(|| {
+        let output = String::from_utf8_lossy(&stead.try_run(command).stdout).into_owned();
+        if output.contains(text) { Ok(()) } else { Err(format!("no {text:?} in {output}")) }
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn listeners_and_throttling_are_observed() {
+    let stead = Stead::start_with("alerts-pods", &["busybox"], FAST);
+    deploy(&stead, "local", "exec httpd -f -p 127.0.0.1:8080");
+    deploy(&stead, "other", "exec httpd -f -p 8080");
+    deploy(&stead, "busy", "while :; do :; done");
+    publish(&stead, "local", 8080);
+    publish(&stead, "other", 80);
+    expect(&stead, "why deploy/local", "which listens only on 127.0.0.1:8080");
+    expect(&stead, "why service/other", "which listens only on port 8080");
+    expect_findings(&stead, "-n default", &["broken service/local", "broken service/other"]);
+    expect(&stead, "why deploy/busy", "it reaches its CPU limit of 10m");
+
+    stead.run("delete service local");
+    publish(&stead, "other", 8080);
+    expect_findings(&stead, "-n default", &[]);
+    expect(&stead, "status -n default --all", "is slow");
+}
