@@ -26,7 +26,7 @@ pub(crate) use pebble::Pebble;
 pub(crate) use poll::{poll, poll_for, throttle, until, within};
 pub(crate) use power::{kill_daemon_and_pods, sandbox_records};
 pub(crate) use processes::{children_of, etcd_of, find_process, shim_of};
-pub(crate) use stead::{Client, Stead, example, root};
+pub(crate) use stead::{Client, Stead, example, root, split_args};
 pub(crate) use streaming_command::StreamingCommand;
 pub(crate) use test_namespace::{Objects, TestNamespace, client_of};
 pub(crate) use timeline::Timeline;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Host, Hosts, Stead, command, kill_daemon_and_pods, poll, root, until};
+use crate::harness::{Host, Hosts, Stead, command, kill_daemon_and_pods, poll, root, split_args, until};
 
 const IMAGES: &[&str] = &["busybox", "traefik"];
 /// `ann:secret`, as `htpasswd -s` writes it.
@@ -50,11 +50,11 @@ spec:
 struct Visitor<'a>(&'a Host, String);
 
 impl Visitor<'_> {
-    /// Returns the output of curl. The arguments are separated by spaces.
+    /// Returns the output of curl. An argument with a space needs single quotes.
     fn curl(&self, format: &str, args: &str) -> String {
         let mut curl = self.0.command("curl");
         curl.args(["-gks", "--noproxy", "*", "--connect-to", &format!("::{}:", self.1), "-w", format]);
-        let output = curl.args(["--max-time", "300"]).args(args.split(' ')).output().expect("curl runs");
+        let output = curl.args(["--max-time", "300"]).args(split_args(args)).output().expect("curl runs");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
@@ -148,7 +148,7 @@ fn annotations_are_translated_or_fail_closed() {
     let file = dir.path().join("all.pem").display().to_string();
     std::fs::write(&file, own.cert.pem() + &own.signing_key.serialize_pem()).unwrap();
     stead.run(&format!("-n kube-system create secret tls all --cert '{file}' --key '{file}'"));
-    office.expect(&format!("--no-insecure --cacert {file} -L http://web.test"), "web\n200");
+    office.expect(&format!("--no-insecure --cacert '{file}' -L http://web.test"), "web\n200");
     stead.run("new ingress --delete");
     assert_eq!(stead.run("get ingressclasses,daemonsets -A -o name"), "");
 }
@@ -164,7 +164,7 @@ fn nightly_updates_and_slow_uploads_lose_no_request() {
     let dir = tempfile::tempdir_in(root()).unwrap();
     std::fs::write(dir.path().join("upload"), vec![b'x'; 4_000_000]).unwrap();
     let upload = format!(
-        "--limit-rate 50000 -HExpect: -d @{}/upload http://web.test/cgi-bin/echo/up",
+        "--limit-rate 50000 -HExpect: -d '@{}/upload' http://web.test/cgi-bin/echo/up",
         dir.path().display()
     );
     assert_eq!(visitor.curl("%{http_code}", &upload), "/up 4000000\n200");

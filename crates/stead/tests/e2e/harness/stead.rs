@@ -551,7 +551,8 @@ fn choose_network_flags(given: &[String], name: &str) -> Vec<String> {
     flags
 }
 
-fn split_args(line: &str) -> Vec<String> {
+/// Splits a command line at spaces, except between single quotes.
+pub(crate) fn split_args(line: &str) -> Vec<String> {
     let mut args = Vec::new();
     let (mut arg, mut quoted, mut in_arg) = (String::new(), false, false);
     for character in line.chars() {
