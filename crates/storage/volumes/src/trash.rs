@@ -25,8 +25,9 @@ use crate::tree;
 pub(crate) const TRASH: &str = ".trash";
 /// The empty file in an entry that does not expire, because it may be the newest copy of its volume.
 const HELD: &str = "held";
-/// The file with the end of an entry's writes, if that was before its deletion: its node was off when its PVC was
-/// deleted, or a restore has read it and returned it to the trash.
+/// The link whose target is the end of an entry's writes, if that was before its deletion: its node was off when its
+/// PVC was deleted, or a restore has read it and returned it to the trash. A link is created atomically, and takes no
+/// block of a full disk.
 const FIRST_DELETION: &str = "first-deletion";
 
 /// The file with the metadata of the PVC whose deletion has moved the volume to the trash.
@@ -53,8 +54,19 @@ impl TrashedVolume {
 
     /// Returns the time after which nothing has written to it.
     pub(crate) fn first_deleted_at(&self) -> SystemTime {
-        let text = std::fs::read_to_string(self.dir.join(FIRST_DELETION)).ok();
-        text.and_then(|text| parse_time(&text)).unwrap_or(self.deleted_at)
+        let target = std::fs::read_link(self.dir.join(FIRST_DELETION)).ok();
+        target.and_then(|target| parse_time(target.to_str()?)).unwrap_or(self.deleted_at)
+    }
+}
+
+/// Records the end of the writes to the volume in `dir`, unless it has an earlier record or no longer exists.
+fn record_first_deletion(dir: &Path, time: SystemTime) -> Result<(), VolumeError> {
+    let path = dir.join(FIRST_DELETION);
+    match std::os::unix::fs::symlink(format_time(time), &path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::NotFound) => {
+            Ok(())
+        }
+        result => result.map_err(VolumeError::io("write", &path)).and_then(|()| sync(dir)),
     }
 }
 
@@ -95,15 +107,12 @@ impl Volumes {
 
     /// Records that nothing has written to a volume since `time`, before its deletion. Otherwise a volume that was
     /// abandoned on a lost node would appear to be the newest when that node returns.
-    pub fn set_end_of_writes(&self, name: &str, time: SystemTime) {
-        let Ok(path) = self.find_dir(name).map(|dir| dir.join(FIRST_DELETION)) else { return };
-        let written = File::create(&path)
-            .and_then(|mut file| file.write_all(format_time(time).as_bytes()).and_then(|()| file.sync_all()));
-        if let Err(error) = written
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            tracing::warn!(%error, "cannot record the time of volume {name}");
-        }
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, or on an I/O error. The volume must then not be deleted.
+    pub fn set_end_of_writes(&self, name: &str, time: SystemTime) -> Result<(), VolumeError> {
+        record_first_deletion(&self.find_dir(name)?, time)
     }
 
     /// Returns the record of [`Volumes::set_claim_record`].
@@ -217,8 +226,7 @@ impl Volumes {
         // The other entries have the time of their data in their record.
         let is_deleted_volume = |entry: &str| entry == name && volume_of_copy(name) == name;
         if let Some(entry) = self.trash_where(&is_deleted_volume)?.pop() {
-            // On a full disk, the entry only gets a later time.
-            let _ = std::fs::write(entry.dir.join(FIRST_DELETION), format_time(entry.first_deleted_at()));
+            record_first_deletion(&entry.dir, entry.deleted_at)?;
         }
         self.undelete_as(name, name)
     }
@@ -439,6 +447,17 @@ mod tests {
         let mut copies: Vec<_> = volumes.trash().unwrap().iter().map(TrashedVolume::to_copy).collect();
         copies.sort_by_key(|copy| copy.version.time);
         assert_eq!(copies.iter().map(|copy| &copy.name).collect::<Vec<_>>(), ["pvc-3", "pvc-2", "pvc-1"]);
+    }
+
+    #[test]
+    fn late_deletion_after_a_restore_keeps_the_first_time() {
+        let (_dir, volumes) = open();
+        volumes.provision(&spec("pvc-1")).unwrap();
+        volumes.delete("pvc-1", at(5)).unwrap();
+        volumes.borrow_trashed("pvc-1").unwrap();
+        volumes.set_end_of_writes("pvc-1", at(50)).unwrap();
+        volumes.delete("pvc-1", at(60)).unwrap();
+        assert_eq!(volumes.trash().unwrap()[0].first_deleted_at(), at(5));
     }
 
     #[test]

@@ -41,7 +41,7 @@ pub(super) async fn delete(host: &Host, volume: ObjectRef, disk: Option<String>)
             if let Some(time) =
                 released.filter(|time| time.elapsed().is_ok_and(|delay| delay > PROMPT_DELETION))
             {
-                disk.set_end_of_writes(&name, time);
+                disk.set_end_of_writes(&name, time)?;
             }
             disk.delete(&name, SystemTime::now())
         })

@@ -44,6 +44,18 @@ fn delete_undelete_and_purge_work_on_full_disk() {
 
 #[test]
 #[ignore = "needs root"]
+fn late_deletion_on_full_disk_keeps_the_time_of_the_data() {
+    with_disk(|outer| {
+        let disk = full_disk(outer, &["pvc-1"]);
+        let released = SystemTime::UNIX_EPOCH + Duration::from_secs(5);
+        disk.volumes.set_end_of_writes("pvc-1", released).unwrap();
+        assert!(disk.volumes.delete("pvc-1", SystemTime::now()).unwrap());
+        assert_eq!(SystemTime::from(disk.volumes.trash().unwrap()[0].to_copy().version.time), released);
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
 fn failed_expansion_on_full_disk_changes_nothing() {
     with_disk(|outer| {
         let disk = full_disk(outer, &["pvc-1"]);
