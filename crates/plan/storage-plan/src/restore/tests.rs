@@ -54,6 +54,19 @@ fn data_is_replaced_only_in_held_and_unused_claims() {
 }
 
 #[test]
+fn a_terminating_namespace_is_refused() {
+    let mut world = World::default();
+    let namespace = json!({"metadata": {"name": "ns", "deletionTimestamp": "2026-01-01T00:00:00Z"}});
+    world.apply(("v1", "Namespace"), namespace).unwrap();
+    let restore = serde_json::from_value(restore("r", "Pending", false)).unwrap();
+    let source = check::Selected { objects: &[], claims: [].into() };
+    assert_eq!(
+        check::plan(&world, &restore, &source).unwrap_err(),
+        Rejection::NamespaceTerminating("ns".into())
+    );
+}
+
+#[test]
 fn a_failed_restore_releases_only_its_own_complete_claims() {
     for (incomplete, holder, released) in [(false, "ns/r", 1), (true, "ns/r", 0), (false, "ns/running", 0)] {
         let restore = serde_json::from_value(restore("r", "Failed", incomplete)).unwrap();
