@@ -58,7 +58,8 @@ impl OpenFile {
         self.read_data(buffer, offset).map(|()| true)
     }
 
-    fn next_data(&self, offset: u64) -> u64 {
+    /// Returns the first offset from `offset` on that is not in a hole, or else the size.
+    pub fn next_data(&self, offset: u64) -> u64 {
         // On ext4 this also takes the inode's lock, unlike a read, and so waits for a write that has set the ctime.
         match seek(&self.file, SeekFrom::Data(offset)) {
             Ok(data) => data.min(self.size),

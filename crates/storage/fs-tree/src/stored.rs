@@ -29,7 +29,20 @@ pub trait StoredFile: Sync {
     /// Fails if the content is damaged, or on an I/O error.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
+    /// Returns sorted, disjoint ranges, outside of which the file has only zeros that need no verification.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the checksums are damaged.
+    fn data_ranges(&self) -> io::Result<Vec<Range<u64>>>;
+
     /// Identifies the blocks that store a range, if they are known. Ranges of open trees with the same identity have
     /// the same content.
     fn identity(&self, range: Range<u64>) -> Option<Hash>;
+}
+
+/// Returns the first offset from `offset` on that is in one of [`StoredFile::data_ranges`], or else `u64::MAX`.
+pub fn next_data(ranges: &[Range<u64>], offset: u64) -> u64 {
+    let range = ranges.get(ranges.partition_point(|range| range.end <= offset));
+    range.map_or(u64::MAX, |range| range.start.max(offset))
 }

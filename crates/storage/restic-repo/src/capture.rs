@@ -20,7 +20,7 @@ use fs_tree::{Baseline, Listing, Root, Stage};
 
 use crate::error::Error;
 use crate::format::id::Id;
-use crate::format::pack;
+use crate::format::{blob, pack};
 use crate::parent::{ParentBatch, ParentFile};
 use crate::transfer::Progress;
 pub(crate) use chunks::Pipeline;
@@ -33,8 +33,20 @@ pub(crate) const LARGE_FILE_BYTES: u64 = fs_tree::MIN_TRACKED_BYTES;
 
 /// The destination of a capture.
 pub(crate) trait BlobStore: Sync {
+    /// Stores a blob, whose ID is `id`, unless it is a duplicate.
+    fn put_as(&self, kind: pack::Kind, id: Id, plain: &[u8]) -> Result<(), Error>;
+
     /// Stores a blob unless it is a duplicate.
-    fn put(&self, kind: pack::Kind, plain: &[u8]) -> Result<Id, Error>;
+    fn put(&self, kind: pack::Kind, plain: &[u8]) -> Result<Id, Error> {
+        let id = blob::id(plain);
+        self.put_as(kind, id, plain).map(|()| id)
+    }
+
+    /// Stores a fixed chunk of zeros.
+    fn put_zeros(&self, size: u64) -> Result<Id, Error> {
+        let (id, zeros) = blob::zeros(size);
+        self.put_as(pack::Kind::Data, id, zeros).map(|()| id)
+    }
 }
 
 /// Receives the stored beginning of a file, from which an interrupted backup can continue.

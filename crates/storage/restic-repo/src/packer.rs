@@ -257,11 +257,10 @@ impl Packer {
 }
 
 impl BlobStore for Packer {
-    fn put(&self, kind: Kind, plain: &[u8]) -> Result<Id, Error> {
-        let id = blob::id(plain);
+    fn put_as(&self, kind: Kind, id: Id, plain: &[u8]) -> Result<(), Error> {
         if !self.has(kind, &id)? {
             self.add(kind, id, Encoded::compress(plain).map_err(|error| self.error(error))?)?;
         }
-        Ok(id)
+        Ok(())
     }
 }

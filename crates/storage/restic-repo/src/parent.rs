@@ -170,14 +170,14 @@ impl Parents {
                 let Some(children) = packer.read_tree(&tree)? else { return Ok(None) };
                 pending.extend(children);
                 totals.dirs += 1;
-            } else if let Some(chunks) = node.content {
-                for id in &chunks {
+            } else if let Some(chunks) = &node.content {
+                for id in chunks {
                     if packer.index().find(Kind::Data, id)?.is_none() {
                         return Ok(None);
                     }
                 }
                 totals.files += 1;
-                totals.bytes = totals.bytes.saturating_add(node.size);
+                totals.bytes = totals.bytes.saturating_add(node.data_size());
             }
         }
         Ok(Some(Captured { node: root, totals }))

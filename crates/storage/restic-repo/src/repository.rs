@@ -40,7 +40,7 @@ pub struct Backup {
     pub host: String,
     /// A human-readable description of the contents.
     pub description: String,
-    /// The bytes in all its files.
+    /// The bytes in all its files, without holes.
     pub size: u64,
     /// The bytes that it added to the repository.
     pub added_bytes: u64,

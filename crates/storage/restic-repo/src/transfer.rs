@@ -31,14 +31,37 @@ impl Transfer {
     }
 }
 
-/// Counters of uncompressed bytes. Files that a backup skips as unchanged are not counted.
+/// Counters of uncompressed bytes. Holes, and files that a backup skips as unchanged, are not counted.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Progress {
     done: AtomicU64,
     total: AtomicU64,
 }
 
+/// The part of a [`Progress`]'s total that belongs to one file. It omits holes, so it may be less than what is read.
+pub(crate) struct Share<'a> {
+    progress: &'a Progress,
+    remaining: AtomicU64,
+}
+
+impl Share<'_> {
+    pub(crate) fn add_done(&self, bytes: u64) {
+        let subtract = |remaining: u64| Some(remaining.saturating_sub(bytes));
+        let (Ok(before) | Err(before)) = self.remaining.fetch_update(Relaxed, Relaxed, subtract);
+        self.progress.add_done(bytes.min(before));
+    }
+
+    pub(crate) fn complete(&self) {
+        self.add_done(u64::MAX);
+    }
+}
+
 impl Progress {
+    /// Returns a share of `bytes`, which the total includes already.
+    pub(crate) fn share(&self, bytes: u64) -> Share<'_> {
+        Share { progress: self, remaining: bytes.into() }
+    }
+
     /// Returns the bytes that have been processed.
     pub fn done(&self) -> u64 {
         self.done.load(Relaxed)

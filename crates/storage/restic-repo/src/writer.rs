@@ -1,6 +1,7 @@
 //! Assembles one backup from local files and from the trees that nodes capture.
 
 use std::collections::BTreeMap;
+use std::convert::identity;
 use std::ffi::{OsStr, OsString};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
@@ -127,11 +128,11 @@ impl Writer {
                 node.links = 1;
                 node.size = bytes.len() as u64;
                 pipeline.progress.add_total(node.size);
-                let chunks = pipeline.cut(0..node.size, None, |segment, offset| {
+                let chunks = pipeline.cut(0..node.size, None, identity, |segment, offset| {
                     segment.copy_from_slice(&bytes[offset as usize..][..segment.len()]);
                     Ok(())
                 });
-                let ids = chunks.map(|chunk| self.packer.put(pack::Kind::Data, &chunk?.1));
+                let ids = chunks.map(|chunk| chunk?.store(&self.packer));
                 node.content = Some(ids.collect::<Result<_, _>>()?);
                 pipeline.progress.add_done(node.size);
                 Captured { totals: Totals { files: 1, dirs: 0, bytes: node.size }, node }

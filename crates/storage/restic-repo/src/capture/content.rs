@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use fs_tree::{CacheGuard, OpenFile, Stage, Staged, at_idle_priority, for_each, threads};
 use parking_lot::Mutex;
 
+use super::chunks::Piece;
 use super::pass::{MAX_THREADS, Pass};
 use super::{LARGE_FILE_BYTES, Pipeline};
 use crate::error::Error;
@@ -15,9 +16,12 @@ use crate::format::blob;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
 use crate::storage::NO_ID;
+use crate::transfer::Share;
 
 /// The fingerprint of a chunk that this backup has not read whole.
 const UNKNOWN: u64 = 0;
+/// The fingerprint of a chunk that was a hole.
+const HOLE: u64 = 1;
 /// A chunk with this many staged parts is staged again as one.
 const MAX_PARTS: usize = 8;
 
@@ -25,6 +29,7 @@ const MAX_PARTS: usize = 8;
 pub(super) type Ranges = [Range<u64>];
 
 /// By the offset of a chunk, its whole content and then the later writes to it, each with its offset in the chunk.
+/// A hole has no content.
 type StagedChunks = Mutex<BTreeMap<u64, Vec<(usize, Staged)>>>;
 
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +45,10 @@ pub(super) struct Chunk {
 impl Chunk {
     pub(super) fn length(&self) -> u64 {
         self.end - self.start
+    }
+
+    fn has_only_zeros(&self) -> bool {
+        self.fingerprint == HOLE || blob::zero_size(&self.id).is_some()
     }
 
     /// Returns the parts of `ranges` within the chunk.
@@ -58,7 +67,7 @@ impl Chunk {
 
 fn fingerprint(bytes: &[u8]) -> u64 {
     static SEED: LazyLock<u64> = LazyLock::new(rand::random);
-    blocks::hash::fingerprint(*SEED, bytes).max(UNKNOWN + 1)
+    blocks::hash::fingerprint(*SEED, bytes).max(HOLE + 1)
 }
 
 /// The beginning of a file, or all of it.
@@ -73,6 +82,7 @@ pub(super) struct Reader<'a> {
     pub(super) pass: &'a Pass<'a>,
     pub(super) file: &'a OpenFile,
     pub(super) threads: usize,
+    pub(super) progress: Share<'a>,
     /// Set if the reads leave the page cache as it was.
     pub(super) cache: Option<Mutex<CacheGuard<'a>>>,
 }
@@ -121,7 +131,12 @@ impl Content {
             Some(_) => chunk.is_in(written) && chunk.id != NO_ID,
             None => is_tracked || chunk.fingerprint == UNKNOWN,
         };
-        self.chunks.iter().filter(is_avoidable).map(Chunk::length).sum()
+        self.chunks
+            .iter()
+            .filter(|chunk| !chunk.has_only_zeros())
+            .filter(is_avoidable)
+            .map(Chunk::length)
+            .sum()
     }
 
     /// Reads the chunks that were `written` or are `due` for a scrub. Returns those that differed without a write.
@@ -135,10 +150,13 @@ impl Content {
         let unexplained = Mutex::new(Vec::new());
         let pass = reader.pass;
         let visited = self.chunks.iter_mut().filter(|chunk| chunk.is_in(written) || chunk.is_in(Some(due)));
+        let is_still_hole =
+            |chunk: &Chunk| chunk.has_only_zeros() && reader.file.next_data(chunk.start) >= chunk.end;
+        let visited = visited.filter(|chunk| !is_still_hole(chunk));
         let covered = visited.map(|chunk| (reader.cover(chunk.start..chunk.end), chunk));
         for_each(reader.threads, covered, |(_guard, chunk)| {
             (pass.pipeline.checkpoint)()?;
-            pass.pipeline.progress.add_done(chunk.length());
+            reader.progress.add_done(chunk.length());
             if reader.patch(chunk, written, &self.staged)? {
                 return Ok(());
             }
@@ -149,6 +167,7 @@ impl Content {
             let splits = reader.file.size >= LARGE_FILE_BYTES && old.length() > pass.fixed_bytes;
             chunk.fingerprint = fingerprint(&bytes);
             let is_same = match old.fingerprint {
+                _ if old.has_only_zeros() => blocks::is_zero(&bytes),
                 // Storing the chunk computes the same hash, and finds a duplicate.
                 UNKNOWN if written.is_some() && old.is_in(written) && !splits => false,
                 UNKNOWN => old.id == blob::id(&bytes),
@@ -186,15 +205,21 @@ impl Content {
     ) -> Result<(), Error> {
         let pipeline = &reader.pass.pipeline;
         let count = self.chunks.len();
-        let pieces = pipeline.cut(self.size()..end, fixed_bytes, |buffer, at| {
+        let next_data = |offset| reader.file.next_data(offset);
+        let pieces = pipeline.cut(self.size()..end, fixed_bytes, next_data, |buffer, at| {
             let _guard = reader.cover(at..at + buffer.len() as u64);
             Ok(reader.file.read_at(buffer, at)?)
         });
         let chunks = Mutex::new(&mut self.chunks);
         for_each(reader.threads.min(threads(MAX_THREADS)), pieces, |piece| {
             (pipeline.checkpoint)()?;
-            let chunk = piece.and_then(|(start, bytes)| reader.keep(start, &bytes, &self.staged))?;
-            pipeline.progress.add_done(chunk.length());
+            let chunk = match piece? {
+                Piece::Data(start, bytes) => {
+                    reader.progress.add_done(bytes.len() as u64);
+                    reader.keep(start, &bytes, &self.staged)?
+                }
+                Piece::Hole(range) => reader.keep_hole(range, &self.staged)?,
+            };
             chunks.lock().push(chunk);
             Ok::<_, Error>(())
         })?;
@@ -205,7 +230,11 @@ impl Content {
 
     pub(super) fn store_staged(&mut self, pipeline: &Pipeline<'_>, stage: &Stage) -> Result<(), Error> {
         let staged = std::mem::take(&mut *self.staged.lock());
-        let chunks: Vec<_> = self.chunks.iter_mut().filter(|chunk| chunk.id == NO_ID).collect();
+        let chunks = self.chunks.iter_mut().filter(|chunk| chunk.id == NO_ID);
+        let (holes, chunks): (Vec<_>, Vec<_>) = chunks.partition(|chunk| staged[&chunk.start].is_empty());
+        for hole in holes {
+            hole.id = pipeline.blobs.put_zeros(hole.length())?;
+        }
         pipeline.progress.add_total(chunks.iter().map(|chunk| chunk.length()).sum());
         for_each(threads(MAX_THREADS), chunks.into_iter(), |chunk| {
             (pipeline.checkpoint)()?;
@@ -255,6 +284,17 @@ impl<'a> Reader<'a> {
         }
         chunk.fingerprint = UNKNOWN;
         Ok(true)
+    }
+
+    /// Stages or stores a new chunk that is a hole.
+    fn keep_hole(&self, Range { start, end }: Range<u64>, staged: &StagedChunks) -> Result<Chunk, Error> {
+        let id = if self.pass.usable_stage().is_some() {
+            staged.lock().insert(start, Vec::new());
+            NO_ID
+        } else {
+            self.pass.pipeline.blobs.put_zeros(end - start)?
+        };
+        Ok(Chunk { id, start, end, fingerprint: HOLE })
     }
 
     /// Stages or stores a chunk.

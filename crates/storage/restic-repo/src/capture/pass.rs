@@ -89,7 +89,7 @@ struct Job<'l> {
     changes: Changes,
     /// The ranges to scrub.
     due: Vec<Range<u64>>,
-    /// The number of bytes to read.
+    /// The number of bytes to visit.
     bytes: u64,
 }
 
@@ -103,6 +103,16 @@ impl<'l> Job<'l> {
 
     fn is_large(&self) -> bool {
         self.listed.entry.version.size >= LARGE_FILE_BYTES
+    }
+
+    /// Estimates how many of `bytes` are outside holes.
+    fn without_holes(&self, bytes: u64) -> u64 {
+        if self.is_large() { bytes.min(self.listed.entry.allocated) } else { bytes }
+    }
+
+    /// Estimates the number of bytes to read.
+    fn data_bytes(&self) -> u64 {
+        self.without_holes(self.bytes)
     }
 }
 
@@ -120,9 +130,10 @@ pub(super) fn fixed_bytes_for_tree(listing: &Listing) -> u64 {
     fixed_bytes_for_total(large.map(|file| file.entry.version.size).fold(0, u64::saturating_add))
 }
 
-/// Returns whether a file is cut into fixed chunks.
-pub(super) fn has_fixed_chunks(size: u64) -> bool {
-    size >= LARGE_FILE_BYTES && size.is_multiple_of(PAGE_BYTES)
+/// Returns whether a file is cut into fixed chunks, given its size with and without holes. One that is mostly holes is
+/// filled in place too, like an index of Kafka.
+pub(super) fn has_fixed_chunks(size: u64, data_bytes: u64) -> bool {
+    size >= LARGE_FILE_BYTES && (size.is_multiple_of(PAGE_BYTES) || data_bytes < size / 2)
 }
 
 /// The result of a pass that was not postponed.
@@ -201,7 +212,7 @@ impl<'a> Pass<'a> {
             return Ok(false);
         }
         let (mut shared, single): (Vec<_>, Vec<_>) =
-            jobs.iter_mut().partition(|job| job.bytes >= SHARED_BYTES);
+            jobs.iter_mut().partition(|job| job.data_bytes() >= SHARED_BYTES);
         for_each(threads(MAX_THREADS), single.into_iter(), |job| self.read(job, 1))?;
         // The files that are being written come last, so that fewer of their chunks change before the freeze.
         shared.sort_by_key(|job| job.state.version.ctime);
@@ -245,8 +256,8 @@ impl<'a> Pass<'a> {
     }
 
     /// Returns the size of a file's new chunks, unless their content defines them.
-    fn fixed_bytes_for(&self, size: u64) -> Option<u64> {
-        (self.has_layouts && has_fixed_chunks(size)).then_some(self.fixed_bytes)
+    fn fixed_bytes_for(&self, size: u64, data_bytes: u64) -> Option<u64> {
+        (self.has_layouts && has_fixed_chunks(size, data_bytes)).then_some(self.fixed_bytes)
     }
 
     /// Drops the chunks that cannot be updated, and counts the bytes to read.
@@ -261,7 +272,7 @@ impl<'a> Pass<'a> {
             content.resize(size, self.fixed_bytes);
             // The data of a rewritten file may have shifted.
             let is_rewritten = self.mode.is_first()
-                && self.fixed_bytes_for(size).is_none()
+                && self.fixed_bytes_for(size, size).is_none()
                 && content.visited_bytes(written, &[]) == content.size();
             if is_rewritten || size < LARGE_FILE_BYTES {
                 *content = Content::default();
@@ -273,8 +284,9 @@ impl<'a> Pass<'a> {
             return Err(Error::Source("its new data exceeds the limit of 16Ti, counting holes".to_owned()));
         }
         job.bytes = growth + content.visited_bytes(written, &job.due);
-        self.pipeline.progress.add_total(job.bytes);
-        self.avoidable_bytes.fetch_add(growth + content.avoidable_bytes(written, is_tracked), Relaxed);
+        let avoidable = growth + content.avoidable_bytes(written, is_tracked);
+        self.pipeline.progress.add_total(job.data_bytes());
+        self.avoidable_bytes.fetch_add(job.without_holes(avoidable), Relaxed);
         Ok(())
     }
 
@@ -298,7 +310,7 @@ impl<'a> Pass<'a> {
             return Ok(());
         }
         let Some(file) = &self.open(job)? else {
-            self.pipeline.progress.add_done(job.bytes);
+            self.pipeline.progress.add_done(job.data_bytes());
             return Ok(());
         };
         self.read_from(file, job, threads)
@@ -332,7 +344,13 @@ impl<'a> Pass<'a> {
 
     fn read_from(&self, file: &OpenFile, job: &mut Job<'_>, threads: usize) -> Result<(), Error> {
         let cache = (!self.keeps_cached(job)).then(|| Mutex::new(CacheGuard::new(file)));
-        let reader = Reader { pass: self, file, threads, cache };
+        let data_bytes = job.data_bytes();
+        let progress = self.pipeline.progress.share(data_bytes);
+        let reader = Reader { pass: self, file, threads, progress, cache };
+        let allocated = job.without_holes(file.size);
+        // A file system that compresses also allocates less than the size.
+        let has_holes = allocated < file.size && file.next_extent(0) != (0..file.size);
+        let fixed_bytes = self.fixed_bytes_for(file.size, if has_holes { allocated } else { file.size });
         let state = &mut job.state;
         let written = job.changes.ranges.as_deref();
         // Readahead would multiply the cost of scattered chunks.
@@ -342,7 +360,6 @@ impl<'a> Pass<'a> {
         advise(Advice::Normal);
         state.mark = job.changes.mark;
         scrub::confirm(self.root.tracker(), file, &job.listed.entry, job.proof, &unexplained);
-        let fixed_bytes = self.fixed_bytes_for(file.size);
         let step = fixed_bytes.map_or(file.size, |bytes| (file.size / MAX_REPORTS).next_multiple_of(bytes));
         while let start = state.content.size()
             && start < file.size
@@ -351,11 +368,12 @@ impl<'a> Pass<'a> {
             state.content.extend(&reader, end, fixed_bytes)?;
             if let Mode::First(_, on_stored) = self.mode
                 && self.has_layouts
-                && job.bytes >= MIN_REPORTED_BYTES
+                && data_bytes >= MIN_REPORTED_BYTES
             {
                 on_stored(state.to_parent(job.listed))?;
             }
         }
+        reader.progress.complete();
         Ok(())
     }
 }

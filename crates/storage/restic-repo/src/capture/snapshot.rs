@@ -12,6 +12,7 @@ use fs_tree::{Details, DirEntry, FileKey, StoredFile, StoredTree, Time, Version,
 use parking_lot::Mutex;
 use rustix::fs::FileType;
 
+use super::chunks::{Piece, first_chunk_of_hole};
 use super::pass::{MAX_THREADS, fixed_bytes_for_total, has_fixed_chunks};
 use super::{Captured, LARGE_FILE_BYTES, Pipeline, Totals};
 use crate::attributes;
@@ -81,11 +82,13 @@ pub(crate) fn store(
 ) -> Result<Captured, Error> {
     let mut linked = HashMap::new();
     let mut large_bytes = 0_u64;
-    visit(tree, &mut |entry, _| {
+    visit(tree, &mut |entry, file| {
+        if let Some(file) = file {
+            pipeline.progress.add_total(total_bytes(&data_ranges(file)?));
+        }
         match entry.kind {
             EntryKind::HardLink(first) => linked.entry(first).or_insert((1, None)).0 += 1,
             EntryKind::File(size) => {
-                pipeline.progress.add_total(size);
                 large_bytes = large_bytes.saturating_add(if size >= LARGE_FILE_BYTES { size } else { 0 });
             }
             _ => {}
@@ -126,6 +129,14 @@ fn unreadable(error: &io::Error) -> Error {
     Error::Source(error.to_string())
 }
 
+fn data_ranges(file: &dyn StoredFile) -> Result<Vec<Range<u64>>, Error> {
+    file.data_ranges().map_err(|error| unreadable(&error))
+}
+
+fn total_bytes(ranges: &[Range<u64>]) -> u64 {
+    ranges.iter().map(|range| range.end - range.start).sum()
+}
+
 impl Walk<'_> {
     fn add(&mut self, entry: &Entry, file: Option<&dyn StoredFile>) -> Result<(), Error> {
         self.close_dirs_below(parent(&entry.path))?;
@@ -142,7 +153,11 @@ impl Walk<'_> {
         };
         if let (EntryKind::File(size), Some(file)) = (&entry.kind, file) {
             node.size = *size;
-            node.content = Some(self.store_file(file, *size)?);
+            let data = data_ranges(file)?;
+            node.content = Some(self.store_file(file, *size, &data)?);
+            if !entry.path.is_empty() {
+                node.record_holes(total_bytes(&data));
+            }
         }
         if let Some((links, stored)) = self.linked.get_mut(&entry.path) {
             self.last_inode += 1;
@@ -157,7 +172,7 @@ impl Walk<'_> {
             return Ok(());
         }
         self.totals.files += u64::from(node.content.is_some());
-        self.totals.bytes += node.size;
+        self.totals.bytes += node.data_size();
         self.push(node);
         Ok(())
     }
@@ -178,33 +193,43 @@ impl Walk<'_> {
     }
 
     /// Cuts a file as the capture of its volume does, so that the two share their chunks.
-    fn store_file(&self, file: &dyn StoredFile, size: u64) -> Result<Vec<Id>, Error> {
+    fn store_file(&self, file: &dyn StoredFile, size: u64, data: &[Range<u64>]) -> Result<Vec<Id>, Error> {
         let Self { pipeline, known, .. } = *self;
-        let fixed_bytes = has_fixed_chunks(size).then_some(self.fixed_bytes);
+        let fixed_bytes = has_fixed_chunks(size, total_bytes(data)).then_some(self.fixed_bytes);
+        let progress = pipeline.progress.share(total_bytes(data));
+        let next_data = |offset| fs_tree::next_data(data, offset).min(size);
+        let find_known = |rest: &Range<u64>| {
+            let is_hole = first_chunk_of_hole(rest.start..next_data(rest.start), fixed_bytes).is_some();
+            if rest.is_empty() || is_hole { None } else { known.find(file, rest) }
+        };
         let chunks = Mutex::new(Vec::new());
         let mut rest = 0..size;
         let unknown = crate::until_error(|| {
-            while let Some(chunk) = (!rest.is_empty()).then(|| known.find(file, &rest)).flatten() {
+            while let Some(chunk) = find_known(&rest) {
                 (pipeline.checkpoint)()?;
                 chunks.lock().push((rest.start, chunk.id));
-                pipeline.progress.add_done(chunk.length);
+                progress.add_done(chunk.length);
                 rest.start += chunk.length;
             }
             let read =
                 |buffer: &mut [u8], offset| file.read_at(buffer, offset).map_err(|error| unreadable(&error));
-            let next = pipeline.cut(rest.clone(), fixed_bytes, read).next().transpose()?;
-            rest.start += next.as_ref().map_or(0, |(_, bytes)| bytes.len() as u64);
+            let next = pipeline.cut(rest.clone(), fixed_bytes, next_data, read).next().transpose()?;
+            rest.start = next.as_ref().map_or(size, |piece| piece.range().end);
             Ok(next)
         });
-        for_each(if size < LARGE_FILE_BYTES { 1 } else { threads(MAX_THREADS) }, unknown, |piece| {
+        let threads = if total_bytes(data) < LARGE_FILE_BYTES { 1 } else { threads(MAX_THREADS) };
+        for_each(threads, unknown, |piece| {
             (pipeline.checkpoint)()?;
-            let (start, bytes) = piece?;
-            let id = pipeline.blobs.put(Kind::Data, &bytes)?;
-            known.insert(file, start, bytes.len() as u64, id);
-            pipeline.progress.add_done(bytes.len() as u64);
-            chunks.lock().push((start, id));
+            let piece = piece?;
+            let id = piece.store(pipeline.blobs)?;
+            if let Piece::Data(start, bytes) = &piece {
+                known.insert(file, *start, bytes.len() as u64, id);
+                progress.add_done(bytes.len() as u64);
+            }
+            chunks.lock().push((piece.range().start, id));
             Ok::<_, Error>(())
         })?;
+        progress.complete();
         let mut chunks = std::mem::take(&mut *chunks.lock());
         chunks.sort_unstable_by_key(|(start, _)| *start);
         Ok(chunks.into_iter().map(|(_, id)| id).collect())

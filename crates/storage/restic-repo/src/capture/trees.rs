@@ -22,7 +22,7 @@ pub(crate) struct Captured {
     pub(crate) totals: Totals,
 }
 
-/// Counts of files, directories and bytes.
+/// Counts of files, directories, and bytes outside holes.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Totals {
     pub(crate) files: u64,
@@ -58,8 +58,11 @@ pub(super) fn store(
             node.extended_attributes.clone_from(&state.xattrs);
             // Without a ctime or a mark, the next backup reads the file again.
             node.ctime = if state.is_settled { attributes::timestamp(state.version.ctime) } else { None };
+            if !entry.name.is_empty() {
+                node.record_holes(entry.allocated);
+            }
             totals.files += 1;
-            totals.bytes += node.size;
+            totals.bytes += node.data_size();
         }
         if node.links > 1 || node.ctime.is_some() || mark.is_some() {
             node.inode = entry.key.inode;

@@ -30,6 +30,13 @@ pub(crate) fn id(plain: &[u8]) -> Id {
     zeros.map_or_else(|| Id::digest(plain), |(_, id)| *id)
 }
 
+/// Returns the ID and the content of a fixed chunk of zeros.
+pub(crate) fn zeros(size: u64) -> (Id, &'static [u8]) {
+    static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; MAX_FIXED_BYTES as usize]);
+    let (_, id) = ZERO_CHUNKS.iter().find(|(known, _)| *known == size).expect("the size of a fixed chunk");
+    (*id, &ZEROS[..size as usize])
+}
+
 /// Returns the size of a blob that is known to have only zeros.
 pub(crate) fn zero_size(id: &Id) -> Option<u64> {
     ZERO_CHUNKS.iter().find(|(_, zeros)| zeros == id).map(|(size, _)| *size)

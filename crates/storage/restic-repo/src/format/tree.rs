@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::blob::zero_size;
 use super::id::Id;
 use super::{FormatError, base64_bytes, name, nullable};
 
@@ -69,6 +70,9 @@ pub(crate) struct Node {
     /// Set on the root of a volume, so that new marks leave its directories unchanged. restic ignores it.
     #[serde(default, rename = "stead_tracking", skip_serializing_if = "Option::is_none")]
     pub(crate) tracking: Option<Box<Tracking>>,
+    /// The size of a sparse file without its holes. restic ignores it.
+    #[serde(default, rename = "stead_data_size", skip_serializing_if = "Option::is_none")]
+    data_size: Option<u64>,
 }
 
 /// The point from which the next backup of a volume continues.
@@ -138,6 +142,7 @@ impl Node {
             content: None,
             subtree: None,
             tracking: None,
+            data_size: None,
         }
     }
 
@@ -152,6 +157,24 @@ impl Node {
 
     pub(crate) fn is_dir(&self) -> bool {
         self.kind == Kind::Dir
+    }
+
+    /// Returns the size of a file's chunks of zeros.
+    pub(crate) fn zero_bytes(&self) -> u64 {
+        self.content.iter().flatten().filter_map(zero_size).sum()
+    }
+
+    /// Records the holes of a file whose content is set, given the space that it takes. That space alone would also
+    /// omit what a file system saves by compression. The image of a block volume is restored without holes, so it has
+    /// no such record.
+    pub(crate) fn record_holes(&mut self, allocated: u64) {
+        let zeros = self.zero_bytes();
+        self.data_size = (zeros > 0).then(|| allocated.min(self.size.saturating_sub(zeros)));
+    }
+
+    /// Returns the size of a file without its recorded holes.
+    pub(crate) fn data_size(&self) -> u64 {
+        self.data_size.unwrap_or(self.size)
     }
 
     /// Returns the symlink target.

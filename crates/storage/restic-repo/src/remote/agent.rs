@@ -16,7 +16,7 @@ use super::restore;
 use crate::capture::snapshot::{self, KnownChunks};
 use crate::capture::{BlobStore, Capture, Captured, Pipeline};
 use crate::error::Error;
-use crate::format::blob::{self, Encoded};
+use crate::format::blob::Encoded;
 use crate::format::id::Id;
 use crate::format::pack::Kind;
 use crate::scratch::BlobSet;
@@ -269,12 +269,11 @@ impl<'a> Agent<'a> {
 }
 
 impl BlobStore for Agent<'_> {
-    fn put(&self, kind: Kind, plain: &[u8]) -> Result<Id, Error> {
-        let id = blob::id(plain);
+    fn put_as(&self, kind: Kind, id: Id, plain: &[u8]) -> Result<(), Error> {
         if self.known.lock().insert(kind, &id)? {
             let Encoded { bytes, uncompressed_length } = Encoded::compress(plain).map_err(Error::node)?;
             self.connection.queue(&Reply::Blob { kind, id, uncompressed_length }, &bytes)?;
         }
-        Ok(id)
+        Ok(())
     }
 }

@@ -50,7 +50,7 @@ impl CapturedTree {
         self.tree.node.is_dir()
     }
 
-    /// Returns the bytes in all its files.
+    /// Returns the bytes in all its files, without holes.
     pub fn size(&self) -> u64 {
         self.tree.totals.bytes
     }

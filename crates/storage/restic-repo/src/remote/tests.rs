@@ -2,6 +2,7 @@
 
 mod changes;
 mod guards;
+mod holes;
 mod resume;
 mod tracked;
 

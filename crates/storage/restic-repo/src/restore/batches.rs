@@ -73,7 +73,7 @@ impl<'a> Walk<'a> {
 }
 
 impl Contents {
-    /// Returns the size of the files below a path.
+    /// Like [`Contents::data_size`], but does not look up the chunks.
     pub(crate) fn size(&self, from: &Path, cancel: &CancellationToken) -> Result<u64, Error> {
         let mut walk = Walk::new(self, from)?;
         let mut size = 0_u64;
@@ -81,7 +81,9 @@ impl Contents {
             if cancel.is_cancelled() {
                 return Err(Error::Cancelled);
             }
-            size = size.saturating_add(if has_data(&entry) { entry.node.size } else { 0 });
+            if has_data(&entry) {
+                size = size.saturating_add(entry.node.size.saturating_sub(entry.node.zero_bytes()));
+            }
         }
         Ok(size)
     }
@@ -130,10 +132,11 @@ impl Contents {
                     continue;
                 }
                 let Some(mut entry) = walk.next_entry()? else { break };
-                let is_one_chunk = has_data(&entry) && matches!(entry.node.content.as_deref(), Some([_]));
+                let is_one_write = has_data(&entry)
+                    && matches!(entry.node.content.as_deref(), Some([id]) if zero_size(id).is_none());
                 planned = Some(self.take_chunks(&mut entry, from));
                 // Small files are created with their batch, and so in parallel.
-                if is_one_chunk && entry.hole_bytes == 0 && !entry.path.is_root() {
+                if is_one_write && !entry.path.is_root() {
                     file = Some(Box::new(entry.node));
                 } else {
                     target.create(entry)?;
@@ -154,7 +157,6 @@ impl Contents {
     ) -> impl Iterator<Item = Result<PlannedWrite, Error>> + use<'a> {
         let content = entry.node.content.take().unwrap_or_default();
         let content = if has_data(entry) { content } else { Vec::new() };
-        entry.hole_bytes = content.iter().filter_map(zero_size).sum();
         let size = if has_data(entry) { entry.node.size } else { 0 };
         let path = entry.path.clone();
         let mut content = content.into_iter();

@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     pub(super) node: Node,
     /// The first name of the file, if this is a further hard link.
     pub(super) link_to: Option<RelativePath>,
-    /// The number of zero bytes for which no write follows.
+    /// The size of the holes, if the leader counts them as progress, as releases up to 0.4 do.
     pub(super) hole_bytes: u64,
 }
 

@@ -129,7 +129,8 @@ impl Diff<'_, '_> {
 
     /// Writes the pass. Truncations and removals come first, so that a nearly full replica has space for the rest.
     pub(super) fn write(&mut self, shrinkage: &Shrinkage, mut plan: Plan) -> Result<(), Error> {
-        self.output.leader.start_progress(plan.read_bytes)?;
+        // The growth of a file may be a hole.
+        self.output.leader.start_progress(plan.read_bytes.min(self.measures.usage.bytes))?;
         self.output.begin_pass(self.measures.usage);
         if self.root.is_dir() && shrinkage.has_truncations {
             self.truncate_files()?;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
-use fs_tree::{StoredFile, StoredTree, Visit, split};
+use fs_tree::{StoredFile, StoredTree, Visit, next_data, split};
 use node_rpc::files::node::{Extent, Selection, Sink};
 use node_rpc::files::{Entry, Failure, Kind, MAX_DATA_BYTES, Message, Outcome, Totals, below};
 
@@ -121,8 +121,13 @@ impl Stored {
 fn send_file(entry: &Entry, file: &dyn StoredFile, sink: Sink<'_>) -> io::Result<()> {
     sink(Message::Entry(entry.clone()))?;
     let Kind::File(size) = entry.kind else { return Ok(()) };
+    let ranges = file.data_ranges()?;
     for part in split(0..size, MAX_DATA_BYTES as u64) {
         let length = part.end - part.start;
+        if next_data(&ranges, part.start) >= part.end {
+            sink(Message::Hole(length))?;
+            continue;
+        }
         let mut data = vec![0; length as usize];
         file.read_at(&mut data, part.start)?;
         sink(if blocks::is_zero(&data) { Message::Hole(length) } else { Message::Data(data) })?;

@@ -20,7 +20,7 @@ use write_tracking::Extent;
 use super::checksums::{
     CACHE_BYTES, CHUNK_BYTES, Chunk, FILE, Key, TABLE, chunk_offsets, guarded, read_pages,
 };
-use super::{Checksums, PAGE, Repair};
+use super::{Checksums, PAGE, Repair, UNKNOWN};
 use crate::Writers;
 use crate::copy::round::check_wanted;
 use crate::image::IMAGE;
@@ -126,12 +126,7 @@ impl PlainSnapshot {
         let mut buffer = vec![0; CHUNK_BYTES as usize];
         self.visit(&|_| true, &mut |_, file| {
             let Some(file) = file else { return Ok(()) };
-            // A lost block may have become a hole.
-            let mut ranges = data_ranges(file.file);
-            let recorded = self.query(|table| chunk_offsets(table, file.path))?;
-            ranges.extend(recorded.into_iter().map(|start| start..start + CHUNK_BYTES));
-            let ranges = align(&ranges, PAGE, file.file.size);
-            for part in ranges.into_iter().flat_map(|range| split(range, CHUNK_BYTES)) {
+            for part in file.data_ranges()?.into_iter().flat_map(|range| split(range, CHUNK_BYTES)) {
                 check_wanted(requester)?;
                 file.read_at(&mut buffer[..(part.end - part.start) as usize], part.start)?;
             }
@@ -247,6 +242,23 @@ impl StoredFile for PlainFile<'_> {
         }
         buffer.copy_from_slice(&data[(offset - start) as usize..][..buffer.len()]);
         Ok(())
+    }
+
+    fn data_ranges(&self) -> io::Result<Vec<Range<u64>>> {
+        let extents = align(&data_ranges(self.file), PAGE, self.file.size);
+        let mut ranges = extents.clone();
+        // A lost block may have become a hole, so every page with a checksum counts.
+        for start in self.snapshot.query(|table| chunk_offsets(table, self.path))? {
+            let end = self.file.size.min(start + CHUNK_BYTES);
+            let extent = extents.get(extents.partition_point(|extent| extent.end < end));
+            if extent.is_none_or(|extent| extent.start > start) {
+                let pages = self.snapshot.chunk(self.path, start)?.pages.into_iter();
+                let pages = pages.zip((start..).step_by(PAGE as usize));
+                let recorded = pages.filter(|(checksum, _)| u64::from(*checksum) != UNKNOWN);
+                ranges.extend(recorded.map(|(_, offset)| offset..offset + PAGE));
+            }
+        }
+        Ok(align(&ranges, PAGE, self.file.size))
     }
 
     fn identity(&self, range: Range<u64>) -> Option<Hash> {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use blocks::hash::{Hash, hash};
-use fs_tree::{StoredFile, StoredTree, Visit, split};
+use fs_tree::{StoredFile, StoredTree, Visit, align, split};
 
 use super::MAP;
 use super::map::Map;
@@ -124,6 +124,12 @@ impl StoredFile for PackedFile<'_> {
             wanted.copy_from_slice(&data[(part.start % BLOCK) as usize..][..wanted.len()]);
         }
         Ok(())
+    }
+
+    fn data_ranges(&self) -> io::Result<Vec<Range<u64>>> {
+        let pieces = runs::pieces(&self.node.runs, CHUNK_BYTES / BLOCK);
+        let ranges: Vec<_> = pieces.map(|(blocks, _)| blocks.start * BLOCK..blocks.end * BLOCK).collect();
+        Ok(align(&ranges, 1, self.node.size().unwrap_or(0)))
     }
 
     /// The addresses are not reused while the pool is open.

@@ -174,8 +174,7 @@ fn large_changes_are_staged_on_disk_or_reflinked() {
     for file_system in ["ext4", "xfs"] {
         let fixture = Fixture::new(file_system);
         let table = fixture.create("table", &noise(1 << 20));
-        let idle = fixture.create("idle", b"0");
-        idle.set_len(130 << 20).unwrap();
+        let idle = fixture.create("idle", &vec![2; 130 << 20]);
         fixture.back_up();
         table.set_len(40 << 20).unwrap();
         let mut run = fixture.begin();

@@ -160,8 +160,7 @@ fn scrub_finds_a_missed_write_and_the_doubt_postpones_the_freeze() {
     let mut fixture = Fixture::new("tmpfs");
     let tracker = Arc::new(Blind::default());
     fixture.tracker = tracker.clone();
-    let table = fixture.create("table", b"");
-    table.set_len(40 << 20).unwrap();
+    let table = fixture.create("table", &vec![1; 40 << 20]);
     let first = fixture.back_up().0;
     make_scrub_due(&fixture, &first);
 

@@ -125,6 +125,30 @@ fn lost_blocks_and_a_damaged_list_of_files_are_detected() {
 
 #[test]
 #[ignore = "needs root"]
+fn readers_skip_holes_but_not_blocks_that_were_lost() {
+    for (file_system, stored) in [("ext4", "blocks"), ("xfs", "data/index")] {
+        let disk = Disk::new(file_system, DIRECTORY, 8);
+        let index = File::create(disk.data().join("index")).unwrap();
+        index.write_all_at(&[7; BLOCK as usize], SECOND).unwrap();
+        index.set_len(10 * MIB).unwrap();
+        disk.snapshot("first", &|_| ()).unwrap();
+        shell(&disk.volumes.dir.join("first"), &format!("fallocate -p -o {SECOND} -l {BLOCK} {stored}"));
+        let mut ranges = Vec::new();
+        let snapshot = disk.volumes.open_snapshot("first").unwrap().unwrap();
+        let visited = snapshot.for_each(&mut |entry, file| {
+            if entry.path == b"index" {
+                ranges = file.unwrap().data_ranges()?;
+            }
+            Ok(())
+        });
+        visited.unwrap();
+        let bounds: Vec<_> = ranges.iter().flat_map(|range| [range.start, range.end]).collect();
+        assert_eq!(bounds, [SECOND, SECOND + BLOCK], "{file_system}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn rollback_replaces_a_block_that_is_damaged_below_the_file_system() {
     for is_space_low in [false, true] {
         let (disk, _) = with_distinct_blocks("ext4");
