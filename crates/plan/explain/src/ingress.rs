@@ -186,6 +186,9 @@ impl Explainer<'_> {
         let fix = match problem.reason {
             Reason::OrderPending => return cause,
             Reason::NotAccepted => edit_fix("change the Ingress", &object, ns),
+            Reason::AccessDenied if Options::of(&to_value(ingress)).denials.is_empty() => {
+                Fix::from("store the users in that Secret, as `htpasswd -B` writes them")
+            }
             Reason::AccessDenied => Fix::from(
                 "correct it, or use an allow-list or basic authentication; without the annotation, everyone has access",
             ),
@@ -221,6 +224,24 @@ impl Explainer<'_> {
         cause.fix(fix)
     }
 
+    /// Returns the reasons for a 403 on the paths of an Ingress that no controller serves.
+    fn denials_of_other_ingress(&self, ingress: &Ingress) -> Vec<Cause> {
+        let options = Options::of(&to_value(ingress));
+        let denials = options.denials.iter();
+        let mut hints = Vec::from_iter(
+            denials.map(|reason| format!("stead's controller would respond with 403: {reason}")),
+        );
+        let mut siblings = self.world.ingresses.in_namespace(namespace(&ingress.metadata));
+        if options.is_restricted() && siblings.any(|sibling| Report::of(sibling).is_some()) {
+            hints.push(
+                "it restricts access, so until it is served, its paths respond with 403 on the hosts of the namespace's \
+                 other Ingresses, unless one of those has the same path"
+                    .to_owned(),
+            );
+        }
+        hints.into_iter().map(Cause::healthy).collect()
+    }
+
     /// Explains an Ingress that stead does not serve.
     fn other_ingress(&self, ingress: &Ingress, display_name: &str) -> Cause {
         let class = ingress.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_deref());
@@ -238,10 +259,7 @@ impl Explainer<'_> {
             ))
             .fix(install("if the cluster has none, an administrator can install it"));
         }
-        let denials = || {
-            let all = Options::of(&to_value(ingress)).denials.into_iter();
-            all.map(|reason| Cause::healthy(format!("stead's controller would respond with 403: {reason}")))
-        };
+        let denials = || self.denials_of_other_ingress(ingress);
         let known = class.and_then(|class| self.world.ingress_classes.get("", class));
         let classes =
             Vec::from_iter(self.world.ingress_classes.iter().map(|class| name(&class.metadata))).join(", ");

@@ -26,6 +26,7 @@ fn a_denied_ingress_keeps_its_order_and_outranks_an_equal_sibling() {
     cluster.assert_stuck("a", "sibling", "a canary gets no requests");
     cluster.put("Ingress", "a/shop", &json!({"spec": {"ingressClassName": "nginx"}}));
     cluster.assert_stuck("a", "shop", "would respond with 403");
+    cluster.assert_stuck("a", "shop", "until it is served, its paths respond with 403");
 }
 
 #[test]
@@ -47,6 +48,7 @@ fn basic_authentication_needs_a_usable_user_and_stays_text() {
     assert!(!String::from_utf8_lossy(crate::certificate::value(secret, "routes.yaml")).contains("{{"));
     cluster.put("Secret", "a/users", &users("ann:$apr1$a$b\nbob:$6$a$b\n\n"));
     cluster.assert_stuck("a", "shop", "1 of the users in secret/users cannot log in");
+    cluster.assert_stuck("a", "shop", "store the users in that Secret");
 }
 
 #[test]
