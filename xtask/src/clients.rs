@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use crate::images::sources;
 use crate::setup::{self, Requirement};
 use crate::unpack::install_once;
-use crate::{conda_forge, shell};
+use crate::{conda_forge, maven, shell};
 
 /// The variable that passes the clients' directory to the tests. `bin/` has kubectl, helm and traefik, `python/` and
 /// `drivers/` a virtual environment each, and `node/` modules.
@@ -106,7 +106,7 @@ pub(crate) fn ensure_others(tools: &Path) -> Result<()> {
 
 /// Returns whether the Java clients can be fetched, and their tests compiled.
 pub(crate) fn has_java() -> bool {
-    ["mvn", "javac"].into_iter().all(|program| shell::on_path(program).is_some())
+    maven::is_available() && shell::on_path("javac").is_some()
 }
 
 /// Fetches each Java client with its dependencies into `java/NAME/`, if Maven and a JDK are installed.
@@ -116,19 +116,7 @@ pub(crate) fn ensure_java(tools: &Path) -> Result<()> {
     }
     for (name, artifacts) in JAVA_CLIENTS {
         install_once(&tools.join("clients/java").join(name), artifacts, |dir| {
-            let dependencies = Vec::from_iter(artifacts.split(' ').map(|artifact| {
-                let fields = ["groupId", "artifactId", "version"].into_iter().zip(artifact.split(':'));
-                let fields = Vec::from_iter(fields.map(|(tag, value)| format!("<{tag}>{value}</{tag}>")));
-                format!("<dependency>{}</dependency>", fields.concat())
-            }));
-            let project = format!(
-                "<project><modelVersion>4.0.0</modelVersion><groupId>dev.stead</groupId><artifactId>{name}</artifactId>\
-                 <version>1</version><dependencies>{}</dependencies></project>",
-                dependencies.concat()
-            );
-            fs::write(dir.join("pom.xml"), project)?;
-            let copy = ["--batch-mode", "--quiet", "dependency:copy-dependencies", "-DoutputDirectory=."];
-            shell::run(Command::new("mvn").args(copy).current_dir(dir))
+            maven::download(artifacts.split(' '), dir)
         })?;
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! `cargo xtask images`: builds container images from the host's Debian packages and from conda-forge, for use without
-//! a registry. See images/README.md.
+//! `cargo xtask images`: builds container images from the host's Debian packages, conda-forge and Maven, for use
+//! without a registry. See images/README.md.
 
 mod conda;
 mod debian;
@@ -28,7 +28,7 @@ use recipe::{Recipe, Root};
 pub(crate) use requirements::check_distribution;
 
 use crate::setup::{self, MMDEBSTRAP};
-use crate::{conda_forge, host, shell};
+use crate::{conda_forge, host, maven, shell};
 
 /// Increment this when the output for an unchanged recipe changes.
 const BUILDER_VERSION: &str = "2";
@@ -70,8 +70,7 @@ pub(crate) fn ensure(names: &[&str], out: &Path) -> Result<Vec<PathBuf>> {
     let (recipes, mut failures) = read_recipes(&crate::root().join("images"), names)?;
     fs::create_dir_all(out).with_context(|| format!("cannot create {}", out.display()))?;
     let wanted = |recipe: &&Recipe| recipe.is_selected(names);
-    let no_conda = conda_forge::unavailable();
-    let wanted = buildable(recipes.iter().filter(wanted), no_conda.as_deref(), sources::is_debian()?, out)?;
+    let wanted = buildable(recipes.iter().filter(wanted), &Origins::detect()?, out)?;
     let outdated: Vec<_> =
         wanted.iter().copied().filter(|recipe| !is_up_to_date(recipe, &recipes, out)).collect();
     let bases = bases(&outdated, &recipes);
@@ -131,20 +130,40 @@ fn report(failures: &Failures, out: &Path) -> Result<()> {
     bail!(message)
 }
 
+/// The sources of packages that this host can use.
+struct Origins {
+    /// The reason why conda-forge is unavailable, if it is.
+    no_conda: Option<String>,
+    has_maven: bool,
+    is_debian: bool,
+}
+
+impl Origins {
+    fn detect() -> Result<Self> {
+        Ok(Self {
+            no_conda: conda_forge::unavailable(),
+            has_maven: maven::is_available(),
+            is_debian: sources::is_debian()?,
+        })
+    }
+}
+
 /// Returns the recipes that can be built. If a recipe's packages are unavailable, writes the reason to `NAME.skipped`;
 /// the tests report that text.
 fn buildable<'a>(
     recipes: impl Iterator<Item = &'a Recipe>,
-    no_conda: Option<&str>,
-    is_debian: bool,
+    origins: &Origins,
     out: &Path,
 ) -> Result<Vec<&'a Recipe>> {
     let mut buildable = Vec::new();
     for recipe in recipes.filter(|recipe| !recipe.tags.is_empty()) {
         let marker = out.join(format!("{}.skipped", recipe.name));
-        let unavailable = match (&recipe.root, &recipe.conda, no_conda) {
-            (Root::Release { name, .. }, ..) if !is_debian => {
+        let unavailable = match (&recipe.root, &recipe.conda, &origins.no_conda) {
+            (Root::Release { name, .. }, ..) if !origins.is_debian => {
                 Some((format!("Debian {name}, and this machine does not run Debian"), None))
+            }
+            (Root::Maven { .. }, ..) if !origins.has_maven => {
+                Some(("Maven Central, and `mvn` is not on the PATH".to_owned(), None))
             }
             (_, Some(conda), Some(cause)) => {
                 Some((format!("conda-forge, and {cause}"), conda.fallback.as_ref()))
@@ -201,7 +220,7 @@ fn in_parallel(recipes: &[&Recipe], work: impl Fn(&Recipe) -> Result<()> + Sync)
 }
 
 fn needs_root(bases: &[&Recipe]) -> bool {
-    bases.iter().any(|base| matches!(base.root, Root::Debian(_) | Root::Release { .. }))
+    bases.iter().any(|base| matches!(base.root, Root::Debian(_) | Root::Release { .. } | Root::Maven { .. }))
 }
 
 /// Returns a recipe's base layer as a tar archive, for callers that need a root file system instead of an image.
@@ -287,6 +306,8 @@ fn build(recipe: &Recipe, base: &Recipe, root: &Path, out: &Path) -> Result<()> 
 mod tests {
     use super::*;
 
+    const ALL: Origins = Origins { no_conda: None, has_maven: true, is_debian: true };
+
     #[test]
     fn broken_recipes_are_named_and_the_others_are_written() {
         let dir = tempfile::tempdir().unwrap();
@@ -315,9 +336,9 @@ mod tests {
     fn without_conda_an_image_is_skipped_with_a_reason_until_conda_is_available() {
         let recipes = recipe::read_all(&crate::root().join("images")).unwrap();
         let out = tempfile::tempdir().unwrap();
-        let built = |no_conda| -> Vec<&str> {
+        let built = |no_conda: Option<&str>| -> Vec<&str> {
             let wanted = recipes.iter().filter(|recipe| ["busybox", "mongo"].contains(&&*recipe.name));
-            buildable(wanted, no_conda, true, out.path())
+            buildable(wanted, &Origins { no_conda: no_conda.map(str::to_owned), ..ALL }, out.path())
                 .unwrap()
                 .into_iter()
                 .map(|recipe| &*recipe.name)
@@ -329,6 +350,17 @@ mod tests {
         assert_eq!(reason, "the real mongo comes from conda-forge, and micromamba is not installed");
         assert_eq!(built(None), ["busybox", "mongo"]);
         assert!(!marker.exists());
+    }
+
+    #[test]
+    fn without_maven_only_kafka_is_skipped_with_a_reason() {
+        let recipes = recipe::read_all(&crate::root().join("images")).unwrap();
+        let out = tempfile::tempdir().unwrap();
+        let count =
+            |has_maven| buildable(recipes.iter(), &Origins { has_maven, ..ALL }, out.path()).unwrap().len();
+        assert_eq!(count(true), count(false) + 1);
+        let reason = fs::read_to_string(out.path().join("kafka.skipped")).unwrap();
+        assert_eq!(reason, "the real kafka comes from Maven Central, and `mvn` is not on the PATH");
     }
 
     #[test]
@@ -344,7 +376,8 @@ mod tests {
     fn an_image_of_another_debian_release_is_built_only_on_debian() {
         let recipes = recipe::read_all(&crate::root().join("images")).unwrap();
         let out = tempfile::tempdir().unwrap();
-        let count = |is_debian| buildable(recipes.iter(), None, is_debian, out.path()).unwrap().len();
+        let count =
+            |is_debian| buildable(recipes.iter(), &Origins { is_debian, ..ALL }, out.path()).unwrap().len();
         assert_eq!(count(true), count(false) + 1);
         let reason = fs::read_to_string(out.path().join("timescaledb-ha.skipped")).unwrap();
         assert!(reason.ends_with("Debian trixie, and this machine does not run Debian"), "{reason}");

@@ -20,6 +20,7 @@ mod instance;
 mod kernel;
 mod lint;
 mod macos;
+mod maven;
 mod memory;
 mod msrv;
 mod mutate;

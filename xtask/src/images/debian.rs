@@ -69,8 +69,9 @@ impl Essentials {
         }
     }
 
-    /// Builds a root with the essential packages and a recipe's packages, as a tar archive.
-    pub(super) fn build_root(&self, debian: &Debian, archive: &Path) -> Result<()> {
+    /// Builds a root with the essential packages and a recipe's packages, as a tar archive. The recipe's scripts get
+    /// `paths` as variables.
+    pub(super) fn build_root(&self, debian: &Debian, paths: &[(&str, &Path)], archive: &Path) -> Result<()> {
         self.installed.get_or_init(|| self.install()).as_ref().map_err(|error| anyhow!("{error:#}"))?;
         eprintln!("installing {} with mmdebstrap (half a minute)", debian.packages.join(", "));
         let options = ["--variant=custom", "--skip=update,output/dev,cleanup/run,cleanup/apt"];
@@ -89,6 +90,7 @@ impl Essentials {
             ("customize", CLEAN_UP),
         ];
         let mut command = mmdebstrap(&options);
+        command.envs(paths.iter().copied());
         command.env(ESSENTIALS, &self.root).env("SOURCE_DATE_EPOCH", EPOCH.to_string());
         bootstrap(command, self.release.as_deref(), &hooks, archive).inspect_err(|_| {
             // Remove the incomplete archive. mmdebstrap removes its own scratch directory.

@@ -36,7 +36,8 @@ pub(crate) struct Recipe {
     /// Exceptions to `remove`, by tag.
     keep: BTreeMap<String, Vec<PathBuf>>,
     config: Config,
-    dir: PathBuf,
+    /// The directory with `recipe.yaml`.
+    pub(super) dir: PathBuf,
 }
 
 /// The source of an image's base layer.
@@ -47,6 +48,8 @@ pub(crate) enum Root {
     Debian(Debian),
     /// The same from the named Debian release instead of the host's.
     Release { name: String, debian: Debian },
+    /// The same with jars from Maven, which the scripts install.
+    Maven { artifacts: Vec<String>, debian: Debian },
     /// A package with a static busybox.
     Busybox(String),
     /// The base layer of another recipe.
@@ -235,7 +238,11 @@ impl Recipe {
 
     /// Returns the cache key of the base layer.
     pub(crate) fn root_key(&self) -> String {
-        hex::encode(Sha256::digest(format!("{:?}", self.root)))
+        match self.root {
+            // Its scripts can read all files of the recipe.
+            Root::Maven { .. } => self.key.clone(),
+            _ => hex::encode(Sha256::digest(format!("{:?}", self.root))),
+        }
     }
 
     /// Returns the image's note if it is built without its conda-forge layer on this machine.

@@ -28,9 +28,15 @@ pub(crate) fn ensure(recipe: &Recipe, essentials: &Essentials, out: &Path) -> Re
     remove_older(&roots, &recipe.name)?;
     let unfinished = roots.join(format!("{}.tar", recipe.name));
     match &recipe.root {
-        Root::Debian(debian) => essentials.build_root(debian, &unfinished)?,
+        Root::Debian(debian) => essentials.build_root(debian, &[], &unfinished)?,
         Root::Release { name, debian } => {
-            essentials.of_release(name, &recipe.name).build_root(debian, &unfinished)?;
+            essentials.of_release(name, &recipe.name).build_root(debian, &[], &unfinished)?;
+        }
+        Root::Maven { artifacts, debian } => {
+            eprintln!("downloading {} with Maven", artifacts.join(", "));
+            let jars = tempfile::tempdir()?;
+            crate::maven::download(artifacts.iter().map(String::as_str), jars.path())?;
+            essentials.build_root(debian, &[("JARS", jars.path()), ("RECIPE", &recipe.dir)], &unfinished)?;
         }
         Root::Busybox(package) => busybox(package, &unfinished)?,
         Root::From(base) => bail!("recipe {} has no layer of its own, but that of {base}", recipe.name),
