@@ -32,6 +32,7 @@ metadata:
   name: etcd
   annotations:
     stead.dev/replication: writes=majority,failover=majority
+    stead.dev/members: "3+"  # Members can be added, but the founders are needed
 spec:
   serviceName: etcd
   replicas: 3

@@ -66,6 +66,7 @@ metadata:
   name: kafka
   annotations:
     stead.dev/replication: writes=two,failover=majority  # With acks=all and the default replication factor
+    stead.dev/members: "3"  # The voters are fixed; README.md shows how to add brokers
 spec:
   serviceName: kafka
   replicas: 3
@@ -114,7 +115,7 @@ spec:
         - name: data
           mountPath: /volume
       - name: leaders
-        image: apache/kafka:4.2.0
+        image: apache/kafka:4.3.1
         command: [sh, /scripts/leaders.sh]
         env:
         - &id  # The broker's id is the pod's ordinal
@@ -129,7 +130,7 @@ spec:
           mountPath: /scripts
       containers:
       - name: kafka
-        image: apache/kafka:4.2.0
+        image: apache/kafka:4.3.1
         env:
         - name: POD_NAME
           valueFrom:

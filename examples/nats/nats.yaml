@@ -57,6 +57,7 @@ metadata:
   name: nats
   annotations:
     stead.dev/replication: writes=two,failover=majority  # Only for streams with three replicas
+    stead.dev/members: "3+"  # Servers can be added, but the first three are needed
 spec:
   serviceName: nats
   replicas: 3

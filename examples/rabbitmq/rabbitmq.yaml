@@ -102,6 +102,7 @@ metadata:
   name: rabbitmq
   annotations:
     stead.dev/replication: writes=two,failover=majority  # Only for quorum queues and streams
+    stead.dev/members: "3"  # rabbitmq.conf and the scripts list them
 spec:
   serviceName: rabbitmq
   replicas: 3

@@ -34,6 +34,7 @@ metadata:
   name: zookeeper
   annotations:
     stead.dev/replication: writes=majority,failover=majority
+    stead.dev/members: "3"  # ZOO_SERVERS and the container `join` list them
 spec:
   serviceName: zookeeper
   replicas: 3

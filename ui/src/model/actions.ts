@@ -79,11 +79,20 @@ export function scaleSet(set: StatefulSet): Action {
   };
 }
 
-/** Returns the right command if the API will refuse to scale a generated database. */
+/** Returns what to do instead if the API will refuse to scale a set that declares its members. */
 function scaleRefusal(set: StatefulSet, replicas: string): string | undefined {
   const { name, namespace = "default", annotations, labels } = set.metadata;
-  const [members, app] = [annotations?.["stead.dev/members"], labels?.["app.kubernetes.io/name"]];
-  if (!members || !app || ["", "0", members].includes(replicas)) return undefined;
+  const members = annotations?.["stead.dev/members"];
+  if (!members || ["", "0", members].includes(replicas)) return undefined;
+  if (members.endsWith("+")) {
+    const minimum = parseInt(members);
+    return Number(replicas) < minimum ? `This application scales only to 0 or at least ${minimum}.` : undefined;
+  }
+  const app = labels?.["app.kubernetes.io/name"];
+  if (!app || !annotations["stead.dev/template-revision"]) {
+    return `This application scales only to 0 or ${members}. `
+      + "To change its members, change its configuration and then the annotation stead.dev/members.";
+  }
   return `This database scales only to 0 or ${members}. To change its members, run: `
     + `stead new ${app} ${name} -n ${namespace} --replicas ${replicas} --apply`;
 }

@@ -72,12 +72,12 @@ pub const REPLICATION: &str = "stead.dev/replication";
 /// On a StatefulSet: the continuous archive that its application writes.
 pub const ARCHIVE: &str = "stead.dev/archive";
 
-/// On a generated StatefulSet: the number of members that its configuration expects. It can be scaled only to that
-/// number or to 0.
+/// On a StatefulSet: the number of members that its configuration expects, or with a trailing `+` their minimum. It can
+/// be scaled only to such a number or to 0.
 pub const MEMBERS: &str = "stead.dev/members";
 /// On a generated StatefulSet: the number of its template's fixes that it has.
 pub const TEMPLATE_REVISION: &str = "stead.dev/template-revision";
-/// The annotations that only `stead new` writes to a StatefulSet.
+/// The annotations that `stead new` writes to a StatefulSet. Only the revision proves that it did.
 pub const STATEFUL_SET_GENERATED: [&str; 2] = [MEMBERS, TEMPLATE_REVISION];
 
 /// All annotations that users can set on a StatefulSet.

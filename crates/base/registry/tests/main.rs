@@ -4,6 +4,7 @@ mod admission;
 mod common;
 mod defaults;
 mod eviction;
+mod examples;
 mod rbac;
 mod refusals;
 mod rows;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use apimachinery::annotations::{STATEFUL_SET_GENERATED, TEMPLATE};
+use apimachinery::annotations::{MEMBERS, TEMPLATE, TEMPLATE_REVISION};
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use plan_core::holds::{held_by, holder};
 use plan_core::objects::{annotation, is_terminating, label, name, namespace};
@@ -122,20 +122,25 @@ pub fn for_writing(world: &World, ns: &str, claim_name: &str) -> Result<Option<O
 /// Returns the name of the database of `stead new` to which a PVC belongs, even if its StatefulSet has been deleted.
 fn generated_database<'w>(world: &'w World, claim: &'w PersistentVolumeClaim) -> Option<&'w str> {
     let ns = namespace(&claim.metadata);
-    let instance = label(&claim.metadata, INSTANCE_LABEL);
+    let has_credentials = |instance: &str| {
+        let credentials = world.secrets.get(ns, &format!("{instance}-credentials"));
+        credentials.is_some_and(|secret| annotation(&secret.metadata, TEMPLATE).is_some())
+    };
     let mut owners = world
         .stateful_sets
         .in_namespace(ns)
         .filter(|set| ordinal_of_claim(set, name(&claim.metadata)).is_some());
-    if let Some(set) =
-        owners.find(|set| STATEFUL_SET_GENERATED.iter().any(|key| annotation(&set.metadata, key).is_some()))
-    {
+    // A database's archive has no revision. It declares its members, but so can a user's own set.
+    if let Some(set) = owners.find(|set| {
+        let has = |key| annotation(&set.metadata, key).is_some();
+        has(TEMPLATE_REVISION)
+            || (has(MEMBERS) && label(&set.metadata, INSTANCE_LABEL).is_some_and(has_credentials))
+    }) {
         return label(&set.metadata, INSTANCE_LABEL).or(Some(name(&set.metadata)));
     }
-    let credentials = world.secrets.get(ns, &format!("{}-credentials", instance?))?;
-    annotation(&credentials.metadata, TEMPLATE)?;
     // The user's own application may share the instance label.
-    if label(&claim.metadata, COMPONENT_LABEL) == Some("database") { instance } else { None }
+    let is_database = label(&claim.metadata, COMPONENT_LABEL) == Some("database");
+    label(&claim.metadata, INSTANCE_LABEL).filter(|instance| is_database && has_credentials(instance))
 }
 
 /// Selects the node for a PVC that gets its files before its first pod, so that this pod will be able to start.
@@ -285,7 +290,7 @@ mod tests {
     #[test]
     fn generated_database_is_only_read() {
         let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet",
-            "metadata": {"namespace": "shop", "name": "db", "annotations": {STATEFUL_SET_GENERATED[1]: "1"}},
+            "metadata": {"namespace": "shop", "name": "db", "annotations": {TEMPLATE_REVISION: "1"}},
             "spec": {"selector": {}, "template": {}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}});
         let secret = json!({"apiVersion": "v1", "kind": "Secret",
             "metadata": {"namespace": "shop", "name": "db-credentials", "annotations": {TEMPLATE: "app: redis"}}});
@@ -294,6 +299,12 @@ mod tests {
         }
         let of_application =
             |all: &mut [Value; 3]| all[0]["metadata"]["labels"][COMPONENT_LABEL] = "web".into();
-        assert_eq!(access(of_application, &[secret])[1], served());
+        assert_eq!(access(of_application, std::slice::from_ref(&secret))[1], served());
+
+        let with_members = json!({"apiVersion": "apps/v1", "kind": "StatefulSet",
+            "metadata": {"namespace": "shop", "name": "db", "annotations": {MEMBERS: "1"}, "labels": {INSTANCE_LABEL: "db"}},
+            "spec": {"selector": {}, "template": {}, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}});
+        assert_eq!(access(of_application, std::slice::from_ref(&with_members))[1], served());
+        assert_eq!(access(of_application, &[with_members, secret])[1], Err(Refusal::Database("db".into())));
     }
 }

@@ -10,7 +10,9 @@ spec: {selector: {app: db}, ports: [{port: 5432}]}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: db}
+metadata:
+  name: db
+  annotations: {stead.dev/members: "1"}  # A second pod would be another database behind the same Service
 spec:
   selector: {matchLabels: {app: db}}
   template:

@@ -141,6 +141,7 @@ impl Strategy for Rules {
         validate_selector(&mut errors, &path, spec);
         validate_template(&mut errors, &path.child("template"), spec);
         validate_stead_annotations(&mut errors, set);
+        errors.extend(members::validate_annotation(set));
         persistent_volume_claim::validate_growth_limit(&mut errors, &Path::new("metadata"), set);
         for (i, template) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
             let metadata = path.child("volumeClaimTemplates").index(i).child("metadata");
@@ -175,7 +176,7 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        immutable::validate(new, old).into_iter().chain(members::validate(new, old)).collect()
+        immutable::validate(new, old).into_iter().chain(members::validate_scaling(new, old)).collect()
     }
 
     fn update_warnings(&self, new: &Value, old: &Value) -> Vec<String> {

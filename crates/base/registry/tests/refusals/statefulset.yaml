@@ -69,6 +69,23 @@ made:
   - "spec.volumeClaimTemplates[0].spec.accessModes: Required value: at least 1 access mode is required"
   - "spec.volumeClaimTemplates[0].spec.resources[storage]: Required value"
 changed:
+- when: {metadata: {annotations: {stead.dev/members: three}}}
+  then: ["metadata.annotations[stead.dev/members]: Invalid value: \"three\": must be a replica count, such as \"3\", or a minimum, such as \"3+\""]
+- given: {metadata: {annotations: {stead.dev/members: "3"}, labels: {app.kubernetes.io/name: kafka, app.kubernetes.io/instance: chart}}}
+  when: {spec: {replicas: 4}}
+  then: ["spec.replicas: Invalid value: 4: the application is configured for a replica count of 3: scale to 3 or 0, or change its configuration and then the annotation stead.dev/members"]
+- given: {metadata: {annotations: {stead.dev/members: "3", stead.dev/template-revision: "1"}, labels: {app.kubernetes.io/name: redis, app.kubernetes.io/instance: db}}}
+  when: {spec: {replicas: 5}}
+  then: ["spec.replicas: Invalid value: 5: the database is configured for a replica count of 3: to change its members, run `stead new redis db -n default --replicas 5 --apply`"]
+- given: {metadata: {annotations: {stead.dev/members: "3"}}}
+  when: {metadata: {annotations: {stead.dev/members: "5"}}, spec: {replicas: 5}}
+  then: []
+- given: {metadata: {annotations: {stead.dev/members: 3+}}}
+  when: {spec: {replicas: 5}}
+  then: []
+- given: {metadata: {annotations: {stead.dev/members: 3+}}}
+  when: {spec: {replicas: 2}}
+  then: ["spec.replicas: Invalid value: 2: the application is configured for a replica count of at least 3: scale to 3, more or 0, or remove members from it and then lower the annotation stead.dev/members"]
 - when: {metadata: {annotations: {stead.dev/restart-on-change: "yes"}}}
   then: ["metadata.annotations[stead.dev/restart-on-change]: Invalid value: \"yes\": must be \"true\" to restart the pods when their configuration changes, or \"false\""]
 - when: {metadata: {annotations: {stead.dev/when-node-lost: rebuild}}}

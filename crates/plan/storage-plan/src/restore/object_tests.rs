@@ -107,6 +107,27 @@ fn generated_database_gets_the_members_and_the_revision_of_the_backup() {
 }
 
 #[test]
+fn handwritten_set_gets_members_that_allow_the_replicas_of_the_backup() {
+    let with_members = |members: Option<&str>, replicas: u32| {
+        let mut set = set("db", "a");
+        set["metadata"]["annotations"] =
+            members.map_or(json!({}), |members| json!({"stead.dev/members": members}));
+        set["spec"]["replicas"] = replicas.into();
+        set
+    };
+    let live = with_members(Some("5"), 5);
+    for saved in [with_members(Some("3"), 3), with_members(None, 3)] {
+        assert_eq!(Reverter::default().revert(&live, &saved).reverted, Some(saved));
+    }
+    // A backup from before the annotation does not remove it needlessly.
+    assert_eq!(Reverter::default().revert(&live, &with_members(None, 5)).reverted, None);
+
+    let recorded = crate::update::record::with_template(&live, &with_members(Some("3"), 0));
+    assert_eq!(recorded["metadata"]["annotations"]["stead.dev/members"], "3");
+    assert_eq!(recorded["spec"]["replicas"], 3);
+}
+
+#[test]
 fn a_custom_resource_is_selected_with_the_objects_that_its_operator_cannot_recreate() {
     let mut cluster =
         object("Cluster", "pg", &json!({"database": "app", "roles": [{"passwordSecret": {"name": "ann"}}]}));

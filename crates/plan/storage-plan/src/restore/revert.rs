@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{REPLICATION, STATEFUL_SET_GENERATED, TEMPLATE_REVISION};
+use apimachinery::annotations::{MEMBERS, REPLICATION, TEMPLATE_REVISION};
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
 use plan_core::objects::controller_of;
@@ -102,7 +102,7 @@ impl Reverter {
             "ServiceAccount" => return Outcome { reverted: accounts::merge(live, saved), warnings },
             "StatefulSet" | "Deployment" if live["spec"]["selector"] == saved["spec"]["selector"] => {
                 reverted["spec"]["template"] = saved["spec"]["template"].clone();
-                revert_generated_annotations(&mut reverted, saved);
+                revert_descriptions(&mut reverted, saved);
                 let deletes_claims = live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"]
                     == "Delete"
                     && saved["spec"]["replicas"].as_i64() < live["spec"]["replicas"].as_i64();
@@ -181,13 +181,18 @@ fn scaling_warning(live: &Value, reverted: &Value) -> Option<String> {
     })
 }
 
-/// Reverts the annotations that describe the configuration of a generated database, which is reverted too.
-fn revert_generated_annotations(set: &mut Value, saved: &Value) {
-    if set.annotation(TEMPLATE_REVISION).is_none() {
+/// Reverts the annotations that describe a set's configuration, which is reverted too. With the current number of
+/// members, the API would reject the saved replica count.
+fn revert_descriptions(set: &mut Value, saved: &Value) {
+    let keys: &[&str] = if set.annotation(TEMPLATE_REVISION).is_some() {
+        &[MEMBERS, REPLICATION, TEMPLATE_REVISION]
+    } else if saved.annotation(MEMBERS).is_some() || saved["spec"]["replicas"] != set["spec"]["replicas"] {
+        &[MEMBERS]
+    } else {
         return;
-    }
-    let Some(annotations) = set["metadata"]["annotations"].as_object_mut() else { return };
-    for key in STATEFUL_SET_GENERATED.into_iter().chain([REPLICATION]) {
+    };
+    let Some(Value::Object(annotations)) = set["metadata"].get_mut("annotations") else { return };
+    for &key in keys {
         match saved.annotation(key) {
             Some(value) => annotations.insert(key.to_owned(), value.into()),
             None => annotations.remove(key),

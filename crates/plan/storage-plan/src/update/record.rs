@@ -134,11 +134,12 @@ pub fn with_template(workload: &Value, recorded: &Value) -> Value {
         result["spec"]["template"] = recorded["spec"]["template"].clone();
         result["spec"]["selector"] = recorded["spec"]["selector"].clone();
     }
-    // The configuration of a generated database lists its members, so it works only with that many pods.
+    // A configuration that lists its members works only with that many pods.
     if let Some(members) = recorded.annotation(MEMBERS)
         && workload.annotation(MEMBERS) != Some(members)
         && let Ok(replicas) = members.parse::<u32>()
     {
+        result["metadata"]["annotations"][MEMBERS] = members.into();
         result["spec"]["replicas"] = replicas.into();
     }
     if recorded.annotation(TEMPLATE_REVISION).is_some() {
