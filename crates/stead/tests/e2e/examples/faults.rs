@@ -63,7 +63,7 @@ matrix! {
     postgres_replicated: "needs root, image postgres",
     redis: "needs root",
     redis_sentinel: "needs root";
-    kafka: "needs root, a registry",
+    kafka: "needs root, image kafka",
     mysql_group: "needs root, image mysql",
     nats: "needs root",
     rabbitmq: "needs root, image rabbitmq",

@@ -2,61 +2,46 @@
 
 use std::process::Command;
 
-use super::{Example, Writer, assert_no_lost_writes, nats, until};
+use super::{Example, assert_no_lost_writes, until};
 use crate::harness::{Stead, example};
 
 /// The image that the manifest names.
-const IMAGE: &str = "image: apache/kafka:4.2.0";
+const IMAGE: &str = "apache/kafka:4.3.1";
 
-/// Runs NATS with the manifest's Kafka settings: the ID, the peers, the ports and the log directory.
-const STAND_IN_SCRIPT: &str = "exec nats-server --name broker-$KAFKA_NODE_ID --port 9092 --jetstream \
-    --store_dir $KAFKA_LOG_DIRS --cluster_name $CLUSTER_ID --cluster nats://0.0.0.0:9093 \
-    --routes $(echo $KAFKA_CONTROLLER_QUORUM_VOTERS | sed 's|[0-9]*@|nats://|g')";
+/// Checks the stand-in's user and programs, and that each tool finds its class. `-Xshare:on` makes Java fail if it
+/// cannot use the class archive.
+const CHECK_IMAGE: &str = r#"set -e
+    [ "$(id -un):$(id -u)" = appuser:1000 ]
+    for program in python3 perl curl javac; do if command -v $program; then exit 1; fi; done
+    for program in bash openssl keytool nc wget; do command -v $program; done
+    readlink /bin/sh | grep busybox
+    KAFKA_OPTS=-Xshare:on /opt/kafka/bin/kafka-topics.sh --version
+    for tool in $(grep -l "^exec .*run-class.sh [a-zA-Z.]* " /opt/kafka/bin/*); do
+      if $tool --help 2>&1 | grep -E "Class(NotFound|DefFound)|SLF4J"; then echo "$tool" >&2; exit 1; fi
+    done"#;
 
 #[test]
-#[ignore = "needs root, local images"]
-fn brokers_get_ids_and_peers_and_keep_their_log_after_deletion() {
-    // Debian does not package Kafka, so NATS stands in. Its servers also have an ID, know their peers by name, and
-    // replicate messages to three logs with one leader.
-    let stead = Stead::start("example-kafka", &["nats", "busybox"]);
-    let manifest = example("kafka/kafka.yaml");
-    stead.run(&format!("apply --dry-run=server -f '{}'", manifest.display()));
-    let manifest = std::fs::read_to_string(manifest).expect("the manifest");
-    let edits = [
-        (IMAGE, "image: nats:with-shell"),
-        (
-            "      - name: kafka\n",
-            &format!("      - name: kafka\n        command: [sh, -c, {STAND_IN_SCRIPT:?}]\n"),
-        ),
-        ("[sh, /scripts/leaders.sh]", "[sh, -c, exit]"),
-        ("[sh, /scripts/ready.sh]", "[bash, -c, ': < /dev/tcp/127.0.0.1/9092']"),
-        ("periodSeconds: 5", "periodSeconds: 1"),
-        ("minReadySeconds: 30", "minReadySeconds: 0"),
-    ];
-    stead.apply(&edits.iter().fold(manifest, |manifest, (from, to)| {
-        assert!(manifest.contains(from), "{from}");
-        manifest.replace(from, to)
-    }));
-    stead.run("rollout status statefulset/kafka");
-
-    let writer = Writer::start(&stead, "writer", "busybox:latest", &nats::write("kafka 9092"));
-    let info = || nats::info(&stead, "kafka-0.kafka 9092");
-    for id in 0..3 {
-        until("each broker has a copy", || info().contains(&format!("\"broker-{id}\"")));
-    }
-    stead.run("delete pod kafka-1 --grace-period=0 --force");
-    writer.wait_for_ack_after(writer.wait_for_ack_after(0) + 20);
-    stead.wait_for_pod_ready("kafka-1");
-    until("its log is whole", || nats::are_replicas_current(&info()));
-    let last = writer.wait_for_ack_after(0);
-    assert_no_lost_writes(last, &nats::info(&stead, "kafka-1.kafka 9092"));
+#[ignore = "needs root, image kafka, local images"]
+fn stand_in_has_the_programs_of_the_official_image() {
+    let stead = Stead::start("kafka-image", &["kafka"]);
+    stead.run(&format!("run single --image={IMAGE}"));
+    until("a broker without settings starts", || {
+        String::from_utf8_lossy(&stead.try_run("logs single").stdout).contains("Kafka Server started")
+    });
+    let output = stead.shell("single", CHECK_IMAGE);
+    let (_, version) = IMAGE.split_once(':').expect("a tag");
+    assert!(output.contains(version), "{output}");
 }
 
 #[test]
-#[ignore = "needs root, a registry"]
+#[ignore = "needs root, image kafka"]
 fn a_topic_over_three_brokers_outlives_the_loss_of_one() {
     let example = Example::start("kafka");
     example.wait_for_rollout("kafka");
+    for replicas in [1, 4] {
+        let error = example.stead.expect_failure(&format!("scale sts/kafka --replicas={replicas}"));
+        assert!(error.contains("scale to 3 or 0"), "{error}");
+    }
     let kafka = |args: &str| {
         example.stead.shell(
             "kafka-0",
@@ -74,11 +59,11 @@ fn a_topic_over_three_brokers_outlives_the_loss_of_one() {
         kafka("topics.sh --describe --under-replicated-partitions").trim().is_empty()
     });
     example.stead.run("create namespace other");
-    let consumed = example.stead.run(
-        "run consumer -n other --image=apache/kafka:4.2.0 --restart=Never --attach --command -- \
+    let consumed = example.stead.run(&format!(
+        "run consumer -n other --image={IMAGE} --restart=Never --attach --command -- \
          /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server kafka.default:9092 --topic writes \
-         --from-beginning --max-messages 100",
-    );
+         --from-beginning --max-messages 100"
+    ));
     assert_no_lost_writes(100, &consumed);
 }
 

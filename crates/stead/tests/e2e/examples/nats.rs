@@ -22,7 +22,7 @@ const STREAM: &str =
 
 /// Returns a script that publishes `$n` to a server (`nats-client 4222`) and waits for the quorum's acknowledgement.
 /// Its first run creates the stream.
-pub(crate) fn write(server: &str) -> String {
+fn write(server: &str) -> String {
     let request = format!("timeout 3 nc {server} -e sh /tmp/ask");
     format!(
         "{{ {{ [ -e /tmp/ask ] || {{ cat > /tmp/ask; \
@@ -32,7 +32,7 @@ pub(crate) fn write(server: &str) -> String {
 }
 
 /// Requests the stream info from the writer pod: the replicas and all published subjects.
-pub(crate) fn info(stead: &Stead, server: &str) -> String {
+fn info(stead: &Stead, server: &str) -> String {
     let (subject, filter) = (r"\$JS.API.STREAM.INFO.writes", r#"{\"subjects_filter\":\">\"}"#);
     exec_with_retry(
         stead,
@@ -42,7 +42,7 @@ pub(crate) fn info(stead: &Stead, server: &str) -> String {
 }
 
 /// Returns whether both followers have caught up with the leader.
-pub(crate) fn are_replicas_current(info: &str) -> bool {
+fn are_replicas_current(info: &str) -> bool {
     info.matches("\"current\":true").count() == 2
 }
 

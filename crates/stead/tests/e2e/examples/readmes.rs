@@ -11,9 +11,6 @@ use super::logs::Logs;
 use super::{images, is_online};
 use crate::harness::{Client, Stead, command, example};
 
-/// Marks a README whose application has no image that can be built offline.
-const NEEDS_REGISTRY: &str = "**This needs a registry**";
-
 fn readme(name: &str) -> String {
     fs::read_to_string(example(name).join("README.md")).expect("a README")
 }
@@ -93,13 +90,14 @@ pub(super) fn run_commands(stead: &Stead, commands: &str) {
 #[test]
 #[ignore = "needs root, image mongo, image mysql, image postgres, image rabbitmq, image timescaledb-ha"]
 fn every_readme_works_after_those_before_it() {
-    paste_readmes(|readme| !readme.contains(NEEDS_REGISTRY));
+    // With Kafka, a host without Maven would skip all READMEs.
+    paste_readmes(|name| name != "kafka");
 }
 
 #[test]
 #[ignore = "needs root, a registry"]
 fn readmes_with_published_images_work() {
-    paste_readmes(|readme| readme.contains(NEEDS_REGISTRY) || readme.contains("nats-box"));
+    paste_readmes(|name| name == "kafka" || readme(name).contains("nats-box"));
 }
 
 fn paste_readmes(is_selected: fn(&str) -> bool) {
@@ -110,7 +108,7 @@ fn paste_readmes(is_selected: fn(&str) -> bool) {
     let selection = std::env::var("STEAD_README").ok();
     let names =
         names.filter(|name| selection.as_ref().is_none_or(|list| list.split(',').any(|item| item == *name)));
-    let names: Vec<&str> = names.filter(|name| is_selected(&readme(name))).collect();
+    let names: Vec<&str> = names.filter(|name| is_selected(name)).collect();
     let images: BTreeSet<String> =
         names.iter().filter(|_| !is_online()).flat_map(|name| images(name)).collect();
     let stead = Stead::start("readmes", &images.iter().map(String::as_str).collect::<Vec<_>>());

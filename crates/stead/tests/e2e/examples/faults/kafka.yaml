@@ -1,5 +1,5 @@
 set: kafka
-client: apache/kafka:4.2.0
+client: apache/kafka:4.3.1
 inMember: true
 functions: |
   export KAFKA_JVM_PERFORMANCE_OPTS='-XX:+UseSerialGC -XX:TieredStopAtLevel=1'
