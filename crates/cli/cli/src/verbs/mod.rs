@@ -136,7 +136,6 @@ pub enum Command {
     /// Show what happened to an object or a namespace in the last week
     Timeline(timeline::Timeline),
     /// Show the CPU and memory usage of nodes and pods
-    #[command(subcommand)]
     Top(top::Top),
     /// Show events
     Events(events::Events),

@@ -1,9 +1,12 @@
 //! `top`: shows the resource usage of nodes and pods (`k8s.io/kubectl/pkg/cmd/top`).
 
+mod history;
+
 use apimachinery::meta::ObjectExt;
 use apimachinery::quantity::Quantity;
 use serde_json::Value;
 
+use self::history::{Period, Selection};
 use crate::api::Url;
 use crate::error::Error;
 use crate::output::table::align;
@@ -11,9 +14,19 @@ use crate::session::Session;
 
 const METRICS: &str = "/apis/metrics.k8s.io/v1beta1";
 
+/// Flags of `top`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(arg_required_else_help = true)]
+pub struct Top {
+    #[command(subcommand)]
+    kind: Option<Kind>,
+    #[command(flatten)]
+    period: Period,
+}
+
 /// Subcommands of `top`.
 #[derive(Clone, Debug, clap::Subcommand)]
-pub enum Top {
+enum Kind {
     /// Show the usage of pods
     #[command(alias = "pods", alias = "po")]
     Pod(TopPod),
@@ -23,8 +36,8 @@ pub enum Top {
 }
 
 /// Flags of `top pod`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct TopPod {
+#[derive(Clone, Debug, Default, clap::Args)]
+struct TopPod {
     /// Only this pod
     name: Option<String>,
     /// Pods of all namespaces
@@ -46,7 +59,7 @@ pub struct TopPod {
 
 /// Flags of `top node`.
 #[derive(Clone, Debug, clap::Args)]
-pub struct TopNode {
+struct TopNode {
     /// Only this node
     name: Option<String>,
     /// Only nodes with these labels
@@ -95,9 +108,15 @@ impl Usage {
 
 impl Top {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
-        match self {
-            Self::Pod(top) => top.run(session).await,
-            Self::Node(top) => top.run(session).await,
+        match (&self.kind, self.period.is_set()) {
+            (Some(Kind::Pod(top)), false) => top.run(session).await,
+            (Some(Kind::Node(top)), false) => top.run(session).await,
+            (None, false) => {
+                Err(Error::plain("specify what to show: top pod, top node, or top --since TIME"))
+            }
+            (Some(Kind::Pod(top)), true) => self.period.show(session, top.selection(session)?).await,
+            (Some(Kind::Node(top)), true) => self.period.show(session, top.selection()?).await,
+            (None, true) => self.period.show(session, TopPod::default().selection(session)?).await,
         }
     }
 }
@@ -116,7 +135,33 @@ async fn items(
     Ok(found["items"].as_array().cloned().unwrap_or_default())
 }
 
+/// Rejects a flag that the history cannot serve.
+fn reject_with_period(flag: &str, is_set: bool) -> Result<(), Error> {
+    if is_set {
+        return Err(Error::plain(format!(
+            "{flag} applies only to the current usage, because the history has just the names and totals: omit it"
+        )));
+    }
+    Ok(())
+}
+
 impl TopPod {
+    fn selection(&self, session: &Session) -> Result<Selection, Error> {
+        reject_with_period("--selector", self.selector.is_some())?;
+        reject_with_period("--containers", self.containers)?;
+        if self.all_namespaces && self.name.is_some() {
+            return Err(Error::plain("a pod is in one namespace: omit its name or --all-namespaces"));
+        }
+        Ok(Selection {
+            kind: "Pod",
+            namespace: (!self.all_namespaces).then(|| session.namespace.clone()),
+            name: self.name.clone(),
+            with_namespaces: self.all_namespaces,
+            sort_by: self.sort_by.clone(),
+            no_headers: self.no_headers,
+        })
+    }
+
     async fn run(&self, session: &Session) -> Result<(), Error> {
         let namespace = session.namespace.clone();
         let url = if self.all_namespaces {
@@ -156,6 +201,18 @@ impl TopPod {
 }
 
 impl TopNode {
+    fn selection(&self) -> Result<Selection, Error> {
+        reject_with_period("--selector", self.selector.is_some())?;
+        Ok(Selection {
+            kind: "Node",
+            namespace: None,
+            name: self.name.clone(),
+            with_namespaces: false,
+            sort_by: self.sort_by.clone(),
+            no_headers: self.no_headers,
+        })
+    }
+
     async fn run(&self, session: &Session) -> Result<(), Error> {
         let url = Url::new(format!("{METRICS}/nodes"));
         let measured = items(session, url, self.name.as_deref(), self.selector.as_deref()).await?;
