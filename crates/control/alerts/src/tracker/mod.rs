@@ -120,7 +120,7 @@ impl Entry {
         } else {
             self.critical_since = None;
         }
-        let has_changed = problem.signature() != self.signature;
+        let has_changed = problem.signature() != self.signature || problem.percent != self.percent;
         let is_old = |delays: u32| now >= self.last_described + delay * delays;
         let has_moved = problem
             .percent

@@ -244,7 +244,7 @@ fn failing_receiver_is_reported_only_to_the_others_that_cover_it() {
 }
 
 #[test]
-fn summary_follows_a_large_change_of_the_measurement_at_once() {
+fn summary_follows_a_large_change_at_once_and_a_small_one_after_the_delay() {
     let filled = |percent: u64| {
         let mut problem = Problem { percent: Some(percent), is_measured: true, ..problem("disk") };
         problem.spec.summary = format!("{percent}% full");
@@ -252,8 +252,10 @@ fn summary_follows_a_large_change_of_the_measurement_at_once() {
     };
     let mut fixture = Fixture::new();
     fixture.run(120, &filled(100));
-    for (percent, expected) in [(98, "100% full"), (83, "83% full")] {
+    for (percent, expected) in [(98, "98% full"), (96, "98% full"), (83, "83% full")] {
         fixture.run(5, &filled(percent));
         assert_eq!(fixture.tracker.published().next().unwrap().spec.summary, expected);
     }
+    fixture.run(60, &filled(82));
+    assert_eq!(fixture.tracker.published().next().unwrap().spec.summary, "82% full");
 }
