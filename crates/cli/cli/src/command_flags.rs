@@ -14,7 +14,7 @@ use crate::command_line::KUBECTL_ONLY_COMMANDS;
 use crate::verbs::Command;
 
 /// The subcommands of the binary that are not part of [`Command`].
-const SERVER_COMMANDS: &[&str] = &["up", "stop", "down", "image", "secrets", "takeover"];
+const SERVER_COMMANDS: &[&str] = &["up", "stop", "down", "check", "image", "secrets", "takeover"];
 
 /// The subcommands of [`Command`], including aliases.
 static VERBS: LazyLock<clap::Command> =
@@ -25,7 +25,7 @@ static VERBS: LazyLock<clap::Command> =
 pub(crate) struct CommandFlags {
     /// The flags for `stead` client commands.
     client: String,
-    /// The flags for `stead up`, which takes a data directory rather than a kubeconfig.
+    /// The flags for `stead up` and `stead check`, which take a data directory rather than a kubeconfig.
     up: String,
     /// The flags for `kubectl`.
     kubectl: String,
@@ -102,13 +102,14 @@ impl CommandFlags {
         };
         let with_flags = |index: usize| {
             let Some((program, verb)) = command(index) else { return words[index].to_owned() };
-            let flags = match (program, verb) {
-                ("kubectl", _) => &self.kubectl,
-                (_, "up") => &self.up,
+            let is_local = matches!(verb, "up" | "check");
+            let flags = match program {
+                "kubectl" => &self.kubectl,
+                _ if is_local => &self.up,
                 _ => &self.client,
             };
             let mut following = (index + 1..words.len()).take_while(|next| command(*next).is_none());
-            let has_namespace = verb == "up" || following.any(|next| words[next] == "-n");
+            let has_namespace = is_local || following.any(|next| words[next] == "-n");
             let namespace = if has_namespace { "" } else { &self.namespace };
             // No flags are accepted between `create` and the resource type.
             if verb == "create" {
