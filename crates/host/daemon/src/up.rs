@@ -293,6 +293,8 @@ struct Components {
     network: OnceLock<Arc<Network>>,
     /// The reason why this node could not connect its pods to other nodes at startup.
     overlay_error: OnceLock<String>,
+    /// The reason why the trial of a sandbox failed at startup.
+    sandbox_failure: OnceLock<String>,
     /// The reason why the kubelet port could not be opened at startup.
     kubelet_port_error: OnceLock<String>,
     /// The warning about self-fencing in a cluster that is unsuited to it.
@@ -455,6 +457,9 @@ fn announce_ready(in_background: bool, components: &Components, url: &str, messa
         warn_of_firewalls(components);
         if let Some(error) = components.kubelet_port_error.get() {
             warn(error);
+        }
+        if let Some(failure) = components.sandbox_failure.get() {
+            warn(&format!("no pod can start on this node: {failure}"));
         }
     }
     if let Some(error) = components.overlay_error.get() {

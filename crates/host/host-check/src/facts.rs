@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster::clock::Skew;
 use network::{Obstacle, Transport};
 use node_plan::node_pressure::{Observations, Thresholds};
-use runtime::HostCgroups;
+use runtime::{HostCgroups, trial};
 use serde::Serialize;
 use volumes::UntrackedFile;
 
@@ -36,6 +36,8 @@ pub(crate) struct Facts {
     /// The process of the running stead.
     pub(crate) pid: Option<i32>,
     pub(crate) kernel: Kernel,
+    /// The reason why the trial of a sandbox failed, if it did.
+    pub(crate) sandbox: Observed<Option<trial::Failure>>,
     /// Whether the settings accept pods that SELinux does not confine.
     pub(crate) accepts_unconfined: bool,
     pub(crate) thresholds: Thresholds,

@@ -15,6 +15,7 @@ use cluster::state::ETCD_PORTS;
 use futures::future::join_all;
 use network::inspection::{Inbound, Inspection};
 use network::{NetworkError, Obstacle, Transport};
+use runtime::trial;
 
 use crate::facts::{Api, Facts, Ipv6, NEEDS_ROOT, Observed, Ranges, Role};
 use crate::target::Target;
@@ -64,6 +65,7 @@ pub(crate) async fn gather(target: &Target, api: Option<Observed<Api>>) -> Facts
         start_errors: target.start_errors.clone(),
         pid: target.pid,
         kernel: kernel::examine(),
+        sandbox: try_sandbox(target).await,
         accepts_unconfined: settings.selinux.is_some(),
         thresholds: settings.pressure.config().thresholds,
         disks: join_all(disks).await,
@@ -76,6 +78,17 @@ pub(crate) async fn gather(target: &Target, api: Option<Observed<Api>>) -> Facts
         is_clock_synchronised: clock::is_synchronised().map_err(|error| format!("adjtimex failed: {error}")),
         api,
     }
+}
+
+async fn try_sandbox(target: &Target) -> Observed<Option<trial::Failure>> {
+    if target.settings.no_node {
+        return Ok(None);
+    }
+    if !nix::unistd::geteuid().is_root() {
+        return Err(NEEDS_ROOT.to_owned());
+    }
+    let command = target.instance.runtime().shim_command;
+    with_timeout(move || trial::run(&command)).await.ok_or_else(|| "the trial timed out".to_owned())
 }
 
 fn ipv6(target: &Target) -> Ipv6 {

@@ -9,6 +9,7 @@ mod networking;
 use cluster::clock::Skew;
 
 use plan_core::open_ports::BYPASSES_INPUT_RULES;
+use runtime::trial;
 
 use crate::facts::{Api, Facts, Observed, Role};
 use crate::report::{Finding, Report, Status};
@@ -17,6 +18,7 @@ pub(crate) fn judge(facts: &Facts) -> Report {
     let mut checks = settings(facts);
     if facts.has_node {
         checks.extend(kernel::judge(&facts.kernel));
+        checks.push(sandbox(&facts.sandbox));
     }
     for (dir, disk) in &facts.disks {
         checks.extend(disk::judge(facts, dir, disk.as_ref()));
@@ -68,6 +70,16 @@ fn settings(facts: &Facts) -> Vec<Finding> {
             format!("valid for {role}; stead is {state}"),
         ),
         Err(reason) => vec![Status::Skipped.of("settings", reason)],
+    }
+}
+
+fn sandbox(trial: &Observed<Option<trial::Failure>>) -> Finding {
+    match trial {
+        Ok(None) => Status::Ok.of("sandbox", "the namespaces and mounts of a pod can be created"),
+        Ok(Some(failure)) => {
+            Status::Failed.of("sandbox", format!("no pod can start: {}", failure.error)).fix(failure.fix())
+        }
+        Err(reason) => Status::Skipped.of("sandbox", reason),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Samples the usage of nodes, pods and volumes, their clocks and their certificates.
+//! Samples the usage of nodes, pods and volumes, their clocks and their certificates, and probes the pod network.
 //!
 //! Every node responds to the tunnel service [`node_rpc::services::USAGE`]. The leader's [`Sampler`] turns the reports
 //! into the measurements that alerts evaluate, expands PVCs with `stead.dev/grow-up-to`, and appends coarse points to
@@ -10,6 +10,7 @@
 mod certificates;
 mod clock;
 mod forecast;
+mod probes;
 mod query;
 mod records;
 mod report;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use datadir::Instance;
 use explain::measurements::Certificate;
-use node::{DiskReport, Node, UsageReport};
+use node::{DiskReport, Node, ProbeRound, ProbeTarget, UsageReport};
 use node_rpc::{receive, send};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
@@ -24,8 +24,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Request {
-    with_certificates: bool,
+pub(crate) struct Request {
+    pub(crate) with_certificates: bool,
+    /// The other nodes' endpoints, if the node is to probe the pod network.
+    pub(crate) probe_targets: Option<Vec<ProbeTarget>>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -35,6 +37,7 @@ pub(crate) struct Report {
     pub(crate) usage: UsageReport,
     pub(crate) certificates: Option<BTreeMap<String, Certificate>>,
     pub(crate) clock: ClockReading,
+    pub(crate) probes: Option<ProbeRound>,
 }
 
 /// Responds to one request.
@@ -44,19 +47,16 @@ pub(crate) struct Report {
 /// Fails if the stream breaks.
 pub async fn serve(node: Node, mut stream: ServiceStream) -> io::Result<()> {
     let request: Request = timeout(REQUEST_TIMEOUT, receive(&mut stream)).await??;
-    let report = complete(node.usage_report().await, node.data_dir(), request.with_certificates).await;
+    let (usage, probes) = tokio::join!(node.usage_report(), node.probe(request.probe_targets));
+    let report = Report { probes, ..complete(usage, node.data_dir(), request.with_certificates).await };
     timeout(REQUEST_TIMEOUT, send(&mut stream, &report)).await?
 }
 
 /// Requests a node's report.
-pub(crate) async fn request(
-    nodes: &dyn NodeServices,
-    node: &str,
-    with_certificates: bool,
-) -> io::Result<Report> {
+pub(crate) async fn request(nodes: &dyn NodeServices, node: &str, request: &Request) -> io::Result<Report> {
     let exchange = async {
         let mut stream = nodes.open(node, node_rpc::services::USAGE).await?;
-        send(&mut stream, &Request { with_certificates }).await?;
+        send(&mut stream, request).await?;
         receive(&mut stream).await
     };
     timeout(REQUEST_TIMEOUT, exchange).await?
@@ -81,7 +81,13 @@ async fn complete(usage: UsageReport, dir: &Path, with_certificates: bool) -> Re
         certificates =
             read(dir.to_owned(), |dir| Some(certificates::of_instance(&Instance::find(dir).ok()?))).await;
     }
-    Report { data_dir: dir.display().to_string(), usage, certificates, clock: ClockReading::now() }
+    Report {
+        data_dir: dir.display().to_string(),
+        usage,
+        certificates,
+        clock: ClockReading::now(),
+        probes: None,
+    }
 }
 
 /// Reads from the data directory, unless an earlier read still hangs.

@@ -183,12 +183,18 @@ impl Sampler {
             let with_certificates = is_recheck
                 || self.state.measurements.nodes.get(node).is_none_or(|known| known.certificates.is_none());
             let is_registered = world.nodes.get("", node).is_some();
+            let probe_targets = self.state.probes.request(&world, node);
             let context = Arc::clone(&self.context);
             let node = node.to_owned();
             let started = self.started;
             self.requests.spawn(async move {
                 let report = if is_registered {
-                    report::request(&*context.nodes, &node, with_certificates).await
+                    report::request(
+                        &*context.nodes,
+                        &node,
+                        &report::Request { with_certificates, probe_targets },
+                    )
+                    .await
                 } else {
                     Ok(report::without_node(&context.dir, with_certificates).await)
                 };

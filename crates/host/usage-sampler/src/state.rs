@@ -1,15 +1,17 @@
 //! Turns the nodes' reports into measurements and points. It performs no I/O.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use explain::growth::set_of;
 use explain::measurements::{
-    ClockMeasurement, DiskMeasurement, Level, Measurements, PodMeasurement, VolumeMeasurement,
+    ClockMeasurement, DiskMeasurement, Level, Measurements, PodMeasurement, StallMeasurement,
+    VolumeMeasurement,
 };
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use node::{ResourceCounters, SpaceReport, UsageReport};
+use node::{ResourceCounters, SpaceReport, Stall, UsageReport};
 use plan_core::nodes::pods_on;
 use plan_core::objects::{name, namespace, uid};
 use plan_core::pod_owners::owner_of;
@@ -22,6 +24,7 @@ use plan_core::{Key, World};
 use crate::certificates::{self, SecretCache};
 use crate::clock::ClockTracker;
 use crate::forecast::Forecast;
+use crate::probes::Probes;
 use crate::report::Report;
 use crate::sanitize;
 use crate::series::{Group, Kind, Point, SeriesId};
@@ -76,6 +79,7 @@ struct NodeState {
 #[derive(Default)]
 pub(crate) struct State {
     pub(crate) measurements: Measurements,
+    pub(crate) probes: Probes,
     leader: String,
     interval: SignedDuration,
     nodes: BTreeMap<String, NodeState>,
@@ -117,7 +121,9 @@ impl State {
         self.nodes.retain(|node, _| *node == self.leader || world.nodes.get("", node).is_some());
         self.measurements.nodes.retain(|node, _| self.nodes.contains_key(node));
         self.measurements.secrets = self.secrets.refresh(world);
+        self.probes.refresh(world);
         for (node, measured) in &mut self.measurements.nodes {
+            measured.pod_traffic = self.probes.traffic_to(node);
             if let Some(known) = &mut measured.certificates {
                 let own = world.nodes.get("", node).and_then(|node| certificates::of_node(node));
                 known.extend(own.map(|certificate| (format!("node/{node}"), certificate)));
@@ -129,6 +135,8 @@ impl State {
     pub(crate) fn observe(&mut self, world: &World, node: &str, sample: Option<Sample>) {
         let mut state = self.nodes.remove(node).unwrap_or_default();
         state.points.clear();
+        let round = sample.as_ref().and_then(|sample| sample.report.probes.as_ref());
+        self.probes.observe(world, node, round, sample.as_ref().map_or(state.sampled, |sample| sample.time));
         if let Some(Sample { report, time, offset }) = sample {
             let disks = state.observe_disks(&report, time, self.interval);
             let pods = state.measure_pods(&report.usage, time);
@@ -246,8 +254,13 @@ impl NodeState {
         let previous = std::mem::take(&mut self.throttled);
         let mut pods = BTreeMap::new();
         for pod in &usage.pods {
-            let mut measured =
-                PodMeasurement { listeners: pod.listeners.clone(), ..PodMeasurement::default() };
+            let mut measured = PodMeasurement {
+                listeners: pod.listeners.clone(),
+                listeners_age: Duration::from_secs(pod.listeners_age),
+                throttled_percent: BTreeMap::new(),
+                memory_stall: stall(pod.memory_stall),
+                io_stall: stall(pod.io_stall),
+            };
             for (name, periods) in &pod.throttled {
                 let key = (pod.uid.clone(), name.clone());
                 let added = previous.get(&key).map_or(0, |before| periods.saturating_sub(*before));
@@ -314,6 +327,10 @@ fn series_id(world: &World, kind: Kind, meta: &ObjectMeta, workload: Option<Work
         set: workload.map(|workload| Group::set_of(workload.reference())).unwrap_or_default(),
     };
     SeriesId { group, kind, name: name(meta).to_owned() }
+}
+
+fn stall(reported: Stall) -> StallMeasurement {
+    StallMeasurement { last_minute: reported.last_minute, last_five_minutes: reported.last_five_minutes }
 }
 
 fn per_second(amount: u64, elapsed: SignedDuration) -> u64 {

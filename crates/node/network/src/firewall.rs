@@ -77,6 +77,11 @@ impl Firewall {
         self.rulesets.lock().get(&family)?.services
     }
 
+    /// Returns the pod CIDRs of the other nodes.
+    pub(crate) fn remote_pod_cidrs(&self) -> Vec<IpNet> {
+        self.remote_nodes.lock().pod_cidrs.clone()
+    }
+
     /// Installs the rules of another family. If the kernel rejects them, the other rules are still maintained.
     pub(crate) fn add(&self, socket: &mut Socket, ruleset: Ruleset) -> Result<(), NetlinkError> {
         let mut rulesets = self.rulesets.lock().clone();

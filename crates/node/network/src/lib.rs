@@ -73,7 +73,7 @@ pub use host_addresses::{
 };
 pub use leases::{Lease, LeaseError, PodRef};
 pub use netlink::socket::NetlinkError;
-pub use network::{Config, Ipv6Ranges, Network, PodNetwork};
+pub use network::{Arrivals, Config, Ipv6Ranges, Network, PodNetwork, ProbeRound, ProbeTarget};
 pub use overlay::{OverlayStatus, PublicKey, RemoteNode, Transport};
 pub use policies::{AllowRule, DirectionRules, NamedPort, Peer, PodRules, Policy, PolicyErrors, Port};
 pub use services::{Frontend, Protocol, ServiceRule};

@@ -3,6 +3,7 @@
 mod identifiers;
 mod ipv6;
 mod pod_links;
+mod probe;
 mod remote_nodes;
 mod rules;
 
@@ -17,6 +18,8 @@ use tokio::sync::watch;
 pub(crate) use self::identifiers::instance_tag;
 use self::identifiers::mac;
 pub use self::ipv6::Ipv6Ranges;
+use self::probe::ProbeEndpoint;
+pub use self::probe::{Arrivals, ProbeRound, ProbeTarget};
 use crate::cidr::{Ipv4Cidr, gateway};
 use crate::diagnosis::Diagnosis;
 use crate::error::{NetworkError, Obstacle};
@@ -111,6 +114,8 @@ pub struct Network {
     port_reservations: Mutex<PortReservations>,
     overlay: Mutex<Overlay>,
     link_waiter: Mutex<LinkWaiter>,
+    /// Lock order: acquire this before the others.
+    probe_endpoint: Mutex<Option<ProbeEndpoint>>,
 }
 
 /// The bridge to which all pods of the instance are attached.
@@ -198,6 +203,7 @@ impl Network {
             port_reservations: Mutex::default(),
             overlay: Mutex::new(overlay),
             link_waiter: Mutex::new(LinkWaiter::new()?),
+            probe_endpoint: Mutex::default(),
         };
         if let Some(Err(error)) = ipv6.map(|ranges| network.enable_ipv6_blocking(ranges)) {
             tracing::warn!("cannot restore IPv6: {error}");

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use network::{ProbeRound, ProbeTarget};
+
 use crate::error::Error;
 use crate::host::Host;
 use crate::manager::Manager;
@@ -36,6 +38,25 @@ impl Node {
     /// Waits until [`Node::run`] has first configured the overlay, and returns the error if that failed.
     pub async fn overlay_error(&self) -> Option<String> {
         self.host.overlay.first_error().await
+    }
+
+    /// Returns the error and the fix if the trial of a sandbox has failed.
+    pub fn sandbox_failure(&self) -> Option<String> {
+        self.host.sandbox_failure.lock().clone()
+    }
+
+    /// Takes part in a round of probes of the pod network, unless there are no `targets` or this node takes no pods.
+    pub async fn probe(&self, targets: Option<Vec<ProbeTarget>>) -> Option<ProbeRound> {
+        match targets {
+            Some(targets) if self.host.config.max_pods > 0 => {
+                let round = self.host.network.probe(targets).await;
+                round.inspect_err(|error| tracing::debug!("cannot probe the pod network: {error}")).ok()?
+            }
+            _ => {
+                self.host.network.stop_probing();
+                None
+            }
+        }
     }
 
     /// Returns the node's name.

@@ -189,6 +189,8 @@ pub(crate) struct Host {
     pub(crate) work: PodTasks,
     /// The reason and the message of the Node's shutdown condition.
     pub(crate) shutdown: Mutex<Option<(&'static str, String)>>,
+    /// The message of [`node_plan::sandbox_trial::CONDITION`], if the last trial failed.
+    pub(crate) sandbox_failure: Mutex<Option<String>>,
     /// Cancelled when the node agent ends, which in a shutdown is later than `work`.
     pub(crate) exiting: CancellationToken,
     /// Triggers a node status update.
@@ -260,6 +262,7 @@ impl Host {
             tokens: Tokens::default(),
             work: PodTasks::default(),
             shutdown: Mutex::default(),
+            sandbox_failure: Mutex::default(),
             exiting: CancellationToken::new(),
             status_changed: Arc::default(),
         }

@@ -67,6 +67,7 @@ mod required_images;
 mod resolver;
 mod resources;
 mod runtime_handlers;
+mod sandbox_trial;
 mod security;
 mod services;
 mod sessions;
@@ -87,7 +88,9 @@ mod volume_plugin;
 mod work;
 mod worker;
 
+pub use network::{Arrivals, ProbeRound, ProbeTarget};
 pub use runtime::OciRuntime;
+pub use runtime::metrics::Stall;
 
 pub use agent::{ContainerName, Node};
 pub use error::Error;

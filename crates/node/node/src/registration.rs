@@ -140,7 +140,7 @@ fn status(host: &Host, current: Option<&Value>) -> Value {
     if let Some((reason, message)) = &*host.shutdown.lock() {
         conditions.push(condition(storage_plan::standby::shutdown::CONDITION, "True", reason, message));
     }
-    conditions.extend(network_conditions(host, current, condition));
+    conditions.extend(optional_conditions(host, current, condition));
     let os = read("/etc/os-release");
     let os = os.lines().find_map(|l| l.strip_prefix("PRETTY_NAME=")).unwrap_or("Linux").trim_matches('"');
     let version = format!("v1.36.0+stead{}", env!("CARGO_PKG_VERSION"));
@@ -170,8 +170,8 @@ fn addresses(host: &Host) -> Vec<Value> {
     ips.chain([json!({"type": "Hostname", "address": host.config.name})]).collect()
 }
 
-/// Returns the network conditions. A condition is omitted until it has been true once.
-fn network_conditions(
+/// Returns the conditions that are omitted until they have been true once.
+fn optional_conditions(
     host: &Host,
     current: Option<&Value>,
     condition: impl Fn(&str, &str, &str, &str) -> Value,
@@ -203,6 +203,12 @@ fn network_conditions(
             host.kubelet_port.error(),
             ["ListenFailed", "NoConflict"],
             "the kubelet port is open or disabled",
+        ),
+        (
+            node_plan::sandbox_trial::CONDITION,
+            host.sandbox_failure.lock().clone(),
+            ["TrialFailed", "NoFailure"],
+            "the trial of a sandbox has not failed",
         ),
     ];
     let reported =

@@ -14,7 +14,7 @@ use crate::manager::Manager;
 use crate::security::app_armor;
 use crate::{
     annotations, cpu_shares, csi, fence, floating, host_network, ipv6, lease, log_history, overlay, policies,
-    pressure, provisioning, registration, services, state_restore, var_log,
+    pressure, provisioning, registration, sandbox_trial, services, state_restore, var_log,
 };
 
 impl Node {
@@ -46,6 +46,7 @@ impl Node {
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
             let host = Arc::new(Host::new(config, parts));
+            let trial = (!is_for_shutdown).then(|| tokio::spawn(sandbox_trial::attempt(Arc::clone(&host))));
             if is_for_shutdown {
                 host.work.shut_down().await;
             }
@@ -64,6 +65,10 @@ impl Node {
             fence::rejoin::rejoin(&host, None).await;
             let manager = Manager::new(Arc::clone(&host));
             manager.start().await?;
+            if let Some(trial) = trial {
+                // A later result still reaches the Node.
+                let _ = tokio::time::timeout(sandbox_trial::START_WAIT, trial).await;
+            }
             Ok(Self {
                 host,
                 manager,
@@ -102,6 +107,7 @@ impl Node {
         tasks.spawn(overlay::run(Arc::clone(&self.host)));
         tasks.spawn(host_network::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
         tasks.spawn(state_restore::run(Arc::clone(&self.host), Arc::clone(&self.manager)));
+        tasks.spawn(sandbox_trial::retry(Arc::clone(&self.host)));
         tasks.spawn(cpu_shares::run(Arc::clone(&self.host)));
         tasks.spawn(lease::run(Arc::clone(&self.host)));
         tasks.spawn(fence::witnesses::run(Arc::clone(&self.host)));

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use backoff::Backoff;
 use mount_table::Mount;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Access, Mode, OFlags, access};
 use serde::{Deserialize, Serialize};
 
 /// The v1 controllers with per-pod cgroups. Java ignores its limits if it finds no `cpuset`.
@@ -124,6 +124,12 @@ impl Hierarchies {
 
     fn mounts(&self) -> impl Iterator<Item = &Path> {
         self.v1.iter().map(|h| h.mount.as_path()).chain(self.v2.as_deref())
+    }
+
+    /// Fails if this process may not create cgroups in every hierarchy.
+    pub(crate) fn check_writable(&self) -> io::Result<()> {
+        self.mounts()
+            .try_for_each(|mount| access(mount, Access::WRITE_OK).map_err(|e| path_error(mount, &e.into())))
     }
 
     /// Returns the directory of `path` in the v1 hierarchy of `controller`.

@@ -25,6 +25,7 @@ mod record;
 mod rlimits;
 mod seccomp;
 pub mod shim;
+pub mod trial;
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -430,6 +431,10 @@ pub trait Runtime: Send + Sync + 'static {
     async fn remove_pod_sandbox(&self, sandbox: &str) -> Result<(), Error>;
     /// Waits until the writable layers of all removed sandboxes are deleted.
     async fn wait_for_deletions(&self) {}
+    /// Runs a [`trial`], and returns the reason why no pod can start, if any. A no-op for backends without processes.
+    async fn try_sandbox(&self) -> Option<trial::Failure> {
+        None
+    }
     /// Lists all sandboxes, including those recovered after a restart of stead or a reboot.
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error>;
     /// Returns the status of a sandbox, or `None` if it does not exist.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::Resources;
 
 /// The maximum number of interfaces that are reported for a pod, which may be able to create its own.
@@ -18,6 +20,21 @@ pub struct SandboxMetrics {
     pub interfaces: Vec<InterfaceMetrics>,
     /// A process in the pod's network namespace, unless that is the host's.
     pub network_pid: Option<u32>,
+    /// The time in which the pod waited for memory.
+    pub memory_stall: Stall,
+    /// The time in which the pod waited for disks.
+    pub io_stall: Stall,
+}
+
+/// The percentages of time in which all processes of a cgroup that had work waited for a resource. They are the
+/// kernel's moving averages (pressure stall information), or 0 if it has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Stall {
+    /// The average over a minute.
+    pub last_minute: u8,
+    /// The average over five minutes.
+    pub last_five_minutes: u8,
 }
 
 /// The counters of a cgroup. A value is `None` if the kernel does not provide it.

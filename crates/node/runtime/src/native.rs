@@ -33,7 +33,7 @@ use crate::record::{self, SandboxRecord, is_safe_id, sandbox_file};
 use crate::shim::protocol::PROTOCOL;
 use crate::{
     AttachConfig, AttachSession, ContainerConfig, ContainerStatus, Error, ExecConfig, FreezeGuard, PodUsage,
-    Resources, Runtime, RuntimeEvent, SandboxConfig, SandboxStatus,
+    Resources, Runtime, RuntimeEvent, SandboxConfig, SandboxStatus, trial,
 };
 use deletions::Deletions;
 use fork_server::ForkServer;
@@ -426,6 +426,11 @@ impl Runtime for NativeRuntime {
 
     async fn wait_for_deletions(&self) {
         self.inner.deletions.wait().await;
+    }
+
+    async fn try_sandbox(&self) -> Option<trial::Failure> {
+        let command = self.inner.config.shim_command.clone();
+        tokio::task::spawn_blocking(move || trial::run(&command)).await.ok()?
     }
 
     async fn list_pod_sandboxes(&self) -> Result<Vec<SandboxStatus>, Error> {

@@ -41,6 +41,7 @@ mod supervisor;
 mod sys;
 mod terminal;
 mod title;
+mod trial;
 mod user_namespace;
 #[cfg(test)]
 mod versions;
@@ -70,6 +71,9 @@ pub fn main(args: &[OsString]) -> ExitCode {
         eprintln!("the shim is started by stead");
         return ExitCode::from(2);
     };
+    if last == crate::trial::ARGUMENT {
+        return trial::main();
+    }
     match fork_server::serve(&ProcessTitle::last_argument(last)) {
         Ok(Some(forked)) => run_shim(forked),
         Ok(None) => ExitCode::SUCCESS,

@@ -127,6 +127,8 @@ pub struct NodeMeasurement {
     pub disks: Vec<DiskMeasurement>,
     /// The pods by uid, unless the node did not respond to the last request.
     pub pods: BTreeMap<String, PodMeasurement>,
+    /// The traffic to its pods from each other node, by name, if both take part in the probes.
+    pub pod_traffic: BTreeMap<String, PodTraffic>,
     /// Whether `disks` lacks one that has not responded yet.
     pub is_partial: bool,
     /// The clock, unless the node did not respond to the last request.
@@ -135,13 +137,41 @@ pub struct NodeMeasurement {
     pub certificates: Option<BTreeMap<String, Certificate>>,
 }
 
+/// The result of the probes from the pod network of one node to that of another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PodTraffic {
+    /// There have been too few probes.
+    Unknown,
+    /// Packets of all sizes arrive.
+    Arrives,
+    /// Small packets arrive, but not those of this many bytes, which is the MTU of the pods.
+    FullSizeLost(u16),
+    /// No packet arrives.
+    Lost,
+}
+
 /// The state of a running pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodMeasurement {
     /// Its listening TCP sockets. It is also empty if they are unknown.
     pub listeners: Vec<SocketAddr>,
+    /// The time for which `listeners` has been seen unchanged. It is zero if they are unknown.
+    pub listeners_age: Duration,
     /// The share of the time since the last sample in which a container reached its CPU limit, by its name.
     pub throttled_percent: BTreeMap<String, u64>,
+    /// The time in which it waited for memory.
+    pub memory_stall: StallMeasurement,
+    /// The time in which it waited for disks.
+    pub io_stall: StallMeasurement,
+}
+
+/// The percentages of time in which a pod could do no work for lack of a resource. They are 0 if they are unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StallMeasurement {
+    /// The moving average over a minute.
+    pub last_minute: u8,
+    /// The moving average over five minutes.
+    pub last_five_minutes: u8,
 }
 
 /// The usage of a file system with the data directory or with volumes.

@@ -1,6 +1,7 @@
 //! Explains nodes that are not Ready or not schedulable.
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use node_plan::sandbox_trial;
 use plan_core::fencing::{self, LEASE_NAMESPACE};
 use plan_core::nodes::{
     self, FIREWALL_CONDITION, OUT_OF_SERVICE, OVERLAY_CONDITION, ROUTING_CONDITION, pods_on,
@@ -81,6 +82,7 @@ impl Explainer<'_> {
         }
         causes.extend(super::node_maintenance::planned_reboot(node));
         causes.extend(super::network_policy::unprogrammed_on(self, node));
+        causes.extend(failed_trial(node));
         causes.extend(unavailable_kubelet_port(conditions));
         causes.extend(self.lagging_server(name));
         causes.extend(self.lost_witness(name));
@@ -264,6 +266,17 @@ fn connectivity_cause(line: &str) -> Cause {
         Some((detail, fix)) => Cause::new(detail).fix(fix),
         None => Cause::new(line),
     }
+}
+
+/// Explains a node whose trial of a sandbox has failed.
+pub(crate) fn failed_trial(node: &Node) -> Option<Cause> {
+    let failed = nodes::condition(node, sandbox_trial::CONDITION).filter(|found| found.status == "True")?;
+    let cause = Cause::new(format!("node/{} cannot start any pod", objects::name(&node.metadata)));
+    let message = failed.message.as_deref().unwrap_or_default();
+    Some(match sandbox_trial::split(message) {
+        Some((error, fix)) => cause.output(error).fix(fix),
+        None => cause.output(message),
+    })
 }
 
 fn unavailable_kubelet_port(conditions: &[NodeCondition]) -> Option<Cause> {

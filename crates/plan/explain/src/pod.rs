@@ -25,7 +25,7 @@ use planner::scheduler::reasons;
 use planner::taint_eviction::TaintEviction;
 use storage_plan::placement::LOCATION_GATE;
 
-use super::node::RESTART_COMMAND;
+use super::node::{RESTART_COMMAND, failed_trial};
 use super::{
     CHECK_NAME, Cause, Explainer, Fix, Remedy, container, external_finalizers, namespace_flag, references,
     service, wait_message,
@@ -395,6 +395,9 @@ impl Explainer<'_> {
             Cause::new(format!("its readiness gate {} is not True", gate.condition_type))
                 .fix("the controller responsible for that condition must set it")
         }));
+        if container_statuses(pod).any(|status| container::needs_start(pod, status)) {
+            problems.extend(self.world.nodes.get("", node).and_then(|node| failed_trial(node)));
+        }
         if problems.is_empty() {
             return Cause::new(format!("pod/{name} is being started by node {node}"));
         }

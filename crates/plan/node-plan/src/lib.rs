@@ -13,4 +13,5 @@ pub mod node_pressure;
 pub mod pod_actions;
 mod pod_ips;
 pub mod protocol;
+pub mod sandbox_trial;
 pub mod service_proxy;

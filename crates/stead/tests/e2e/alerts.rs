@@ -5,9 +5,12 @@ mod delivery;
 mod failures;
 mod formats;
 mod mail_server;
+mod pod_network;
 mod pods;
 mod receiver;
+mod stalls;
 mod stuck;
+mod unprivileged;
 mod usage;
 
 pub(crate) use receiver::Receiver;

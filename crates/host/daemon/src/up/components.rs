@@ -344,6 +344,9 @@ async fn start_node(
         // Set only once per start.
         let _ = components.overlay_error.set(error);
     }
+    if let Some(failure) = node.sandbox_failure() {
+        let _ = components.sandbox_failure.set(failure);
+    }
     let requests = shutdown::listen(instance)?;
     group.spawn_until_stop(shutdown::serve(requests, node.clone(), components.pods_stopped.clone()));
     Ok(node)

@@ -21,7 +21,7 @@ use crate::netns::{self, open_namespace};
 use crate::sysctls;
 
 /// The interface name inside a pod.
-const POD_INTERFACE: &str = "eth0";
+pub(super) const POD_INTERFACE: &str = "eth0";
 /// The maximum number of addresses to skip because terminating namespaces still hold them.
 const MAX_ALLOCATION_ATTEMPTS: usize = 1024;
 
@@ -137,15 +137,7 @@ impl Network {
         let mut ip = state.leases.allocate(pod)?;
         for _ in 0..MAX_ALLOCATION_ATTEMPTS {
             let host_name = self.bridge.port_name(ip);
-            let veth = Veth {
-                host_name: &host_name,
-                host_mac: mac(HOST_MAC, ip),
-                bridge: self.bridge.index,
-                pod_name: POD_INTERFACE,
-                pod_mac: mac(POD_MAC, ip),
-                netns: netns.as_fd(),
-                mtu: self.bridge.mtu,
-            };
+            let veth = self.veth(&host_name, ip, netns);
             let label = format!("{}/{}", pod.namespace, pod.name);
             let messages = vec![
                 route::add_veth(&veth),
@@ -167,6 +159,19 @@ impl Network {
         Err(LeaseError::Exhausted { cidr: self.cidr, in_use: MAX_ALLOCATION_ATTEMPTS }.into())
     }
 
+    /// Describes the veth pair between the bridge and the namespace that gets the address `ip`.
+    pub(super) fn veth<'a>(&self, host_name: &'a str, ip: Ipv4Addr, netns: &'a File) -> Veth<'a> {
+        Veth {
+            host_name,
+            host_mac: mac(HOST_MAC, ip),
+            bridge: self.bridge.index,
+            pod_name: POD_INTERFACE,
+            pod_mac: mac(POD_MAC, ip),
+            netns: netns.as_fd(),
+            mtu: self.bridge.mtu,
+        }
+    }
+
     /// Adopts an existing link. If its lease was lost, the IP address is recovered from the MAC address.
     fn adopt_link(&self, state: &mut State, pod: &PodRef, link: &Link) -> Result<Ipv4Addr, NetworkError> {
         if let Some(lease) = state.leases.find(&pod.uid).filter(|lease| self.cidr.contains(lease.ip)) {
@@ -180,7 +185,7 @@ impl Network {
         Ok(ip)
     }
 
-    fn configure(
+    pub(super) fn configure(
         &self,
         pod_socket: &mut Socket,
         pod: &PodNetwork,

@@ -17,8 +17,16 @@ const AGE_DIVISOR: u32 = 4;
 /// The part of each table that is read. It has about 100 sockets.
 const MAX_TABLE_BYTES: u64 = 16 << 10;
 
+/// The listeners of a pod. The default stands for unknown ones.
+#[derive(Default)]
+pub(super) struct Sockets {
+    pub(super) addresses: Vec<SocketAddr>,
+    /// The time between the first and the last reading with these addresses.
+    pub(super) age: Duration,
+}
+
 struct Reading {
-    addresses: Vec<SocketAddr>,
+    addresses: Option<Vec<SocketAddr>>,
     first_seen: Instant,
     last_seen: Instant,
 }
@@ -29,7 +37,7 @@ pub(crate) struct Listeners(Mutex<BTreeMap<String, Reading>>);
 
 impl Listeners {
     /// Returns the listeners of these pods, each of which has a process in its network namespace. This blocks.
-    pub(super) fn of(&self, pods: BTreeMap<String, u32>) -> BTreeMap<String, Vec<SocketAddr>> {
+    pub(super) fn of(&self, pods: BTreeMap<String, u32>) -> BTreeMap<String, Sockets> {
         let mut readings = self.0.lock();
         readings.retain(|uid, _| pods.contains_key(uid));
         let now = Instant::now();
@@ -46,26 +54,33 @@ impl Listeners {
                 last.filter(|last| last.addresses == addresses).map_or(now, |last| last.first_seen);
             readings.insert(uid, Reading { addresses, first_seen, last_seen: now });
         }
-        readings.iter().map(|(uid, reading)| (uid.clone(), reading.addresses.clone())).collect()
+        let known = readings.iter().filter_map(|(uid, reading)| {
+            let age = reading.last_seen - reading.first_seen;
+            Some((uid.clone(), Sockets { addresses: reading.addresses.clone()?, age }))
+        });
+        known.collect()
     }
 }
 
-/// Returns nothing if a table has too many listeners, because a part would suggest that others are missing.
-fn read(pid: u32) -> Vec<SocketAddr> {
+/// Returns `None` if a table is unreadable or has too many listeners: a part would suggest that others are missing.
+fn read(pid: u32) -> Option<Vec<SocketAddr>> {
     let mut addresses = Vec::new();
     for name in ["tcp", "tcp6"] {
         let mut table = String::new();
-        // A kernel without IPv6 lacks the second table.
-        let _ = File::open(format!("/proc/{pid}/net/{name}"))
+        let result = File::open(format!("/proc/{pid}/net/{name}"))
             .and_then(|file| file.take(MAX_TABLE_BYTES).read_to_string(&mut table));
+        // A kernel without IPv6 lacks the second table.
+        if result.is_err() && name == "tcp" {
+            return None;
+        }
         let found = network::socket_table::listeners(&table);
         // The heading and the cut line are no listeners.
         if table.len() as u64 == MAX_TABLE_BYTES && found.len() + 2 >= table.lines().count() {
-            return Vec::new();
+            return None;
         }
         addresses.extend(found);
     }
     addresses.sort_unstable();
     addresses.dedup();
-    addresses
+    Some(addresses)
 }

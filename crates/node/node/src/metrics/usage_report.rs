@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use runtime::metrics::Stall;
 use serde::{Deserialize, Serialize};
 use storage_plan::change_tracking::TrackingReport;
 use volumes::FsStats;
@@ -40,6 +41,7 @@ pub struct ResourceCounters {
 
 /// The usage of a pod.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct PodReport {
     /// The pod's uid.
     pub uid: String,
@@ -48,9 +50,18 @@ pub struct PodReport {
     /// Its listening TCP sockets, unless it uses the host's network.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listeners: Vec<SocketAddr>,
+    /// The seconds for which `listeners` has been seen unchanged, or 0 if they are unknown.
+    #[serde(default)]
+    pub listeners_age: u64,
     /// The cumulative number of scheduling periods in which a container has reached its CPU limit, by its name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub throttled: BTreeMap<String, u64>,
+    /// The time in which it waited for memory.
+    #[serde(default)]
+    pub memory_stall: Stall,
+    /// The time in which it waited for disks.
+    #[serde(default)]
+    pub io_stall: Stall,
 }
 
 /// The usage of a PVC.
@@ -129,7 +140,16 @@ impl Node {
                         periods;
                 }
             }
-            Some(PodReport { listeners: listeners.remove(&uid).unwrap_or_default(), uid, usage, throttled })
+            let sockets = listeners.remove(&uid).unwrap_or_default();
+            Some(PodReport {
+                uid,
+                usage,
+                listeners: sockets.addresses,
+                listeners_age: sockets.age.as_secs(),
+                throttled,
+                memory_stall: sandbox.memory_stall,
+                io_stall: sandbox.io_stall,
+            })
         });
         let mut report = UsageReport { node, pods: pods.collect(), ..UsageReport::default() };
         let storage = volume_usage::measure(&self.host, &self.manager, SCAN_WAIT_TIMEOUT).await;

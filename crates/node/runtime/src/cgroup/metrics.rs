@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::Hierarchies;
 use super::usage::find_stat;
-use crate::metrics::{self, CgroupMetrics, DiskMetrics, InterfaceMetrics};
+use crate::metrics::{self, CgroupMetrics, DiskMetrics, InterfaceMetrics, Stall};
 
 /// The maximum number of bytes read from one file.
 const MAX_FILE_SIZE: usize = 16 << 10;
@@ -34,6 +34,19 @@ impl MetricsReader {
             self.v1(hierarchies, &path)
         };
         Some(CgroupMetrics { path, ..counters? })
+    }
+
+    /// Reads a file such as `io.pressure`. The v2 hierarchy has these files even if v1 has the controllers.
+    pub(crate) fn stall(&mut self, hierarchies: &Hierarchies, path: &str, file: &str) -> Stall {
+        let Some(dir) = hierarchies.v2_dir(path) else { return Stall::default() };
+        let full = self.read(&dir, file).lines().find(|line| line.starts_with("full ")).unwrap_or_default();
+        let percent = |key: &str| {
+            let average = full
+                .split(' ')
+                .find_map(|word| word.strip_prefix(key)?.split_once('.')?.0.parse::<u8>().ok());
+            average.unwrap_or(0)
+        };
+        Stall { last_minute: percent("avg60="), last_five_minutes: percent("avg300=") }
     }
 
     /// Returns the interfaces in the network namespace of a process.
@@ -140,6 +153,17 @@ fn device_path(number: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stall_is_that_of_all_processes_and_zero_without_psi() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = "some avg10=99.00 avg60=98.00 avg300=97.00 total=9\nfull avg10=70.10 avg60=61.99 avg300=8.00 total=5\n";
+        fs::write(dir.path().join("io.pressure"), text).unwrap();
+        let hierarchies = Hierarchies { v1: Vec::new(), v2: Some(dir.path().to_owned()) };
+        let stall = |file| MetricsReader::new().stall(&hierarchies, "/", file);
+        assert_eq!(stall("io.pressure"), Stall { last_minute: 61, last_five_minutes: 8 });
+        assert_eq!(stall("memory.pressure"), Stall::default());
+    }
 
     #[test]
     fn v2_counters_are_converted_and_missing_ones_stay_unknown() {

@@ -1,6 +1,5 @@
 //! Shim startup: leaves the daemon's session, cgroups and descriptors, and creates the pod's namespaces.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
@@ -62,7 +61,7 @@ pub(super) fn set_up(
         .thread_block()
         .and_then(|()| SignalFd::with_flags(&mask, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK))
         .map_err(|e| ShimError::system("setting up signal handling", e))?;
-    enter_namespaces(&record)?;
+    enter_namespaces(&record.config)?;
     let pod_root = record.config.user_namespace.map(|range| range.first);
     let shared_memory = SharedMemory::new(&empty_mounts, record.config.host_ipc, pod_root)
         .map_err(context("creating the pod's shared memory"))?;
@@ -99,8 +98,8 @@ fn detach(hierarchies: &Hierarchies, cgroup: &str) -> io::Result<()> {
     Ok(())
 }
 
-fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
-    let config = &record.config;
+/// Moves this process into the pod's new namespaces, and configures them.
+pub(super) fn enter_namespaces(config: &SandboxConfig) -> Result<(), ShimError> {
     let mut flags = CloneFlags::CLONE_NEWUTS;
     if !config.host_ipc {
         flags |= CloneFlags::CLONE_NEWIPC;
@@ -118,7 +117,7 @@ fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
     if !config.host_network {
         bring_loopback_up().map_err(|e| ShimError::system("bringing the loopback interface up", e))?;
     }
-    set_sysctls(&config.sysctls, config)
+    set_sysctls(config)
 }
 
 /// Default sysctls that let any user in a pod's network namespace bind ports below 1024 and ping, as in containerd 2
@@ -126,18 +125,24 @@ fn enter_namespaces(record: &SandboxRecord) -> Result<(), ShimError> {
 const DEFAULT_SYSCTLS: [(&str, &str); 2] =
     [("net.ipv4.ip_unprivileged_port_start", "0"), ("net.ipv4.ping_group_range", "0 2147483647")];
 
-/// Sets the pod's namespaced sysctls and rejects host-wide ones.
-fn set_sysctls(sysctls: &BTreeMap<String, String>, config: &SandboxConfig) -> Result<(), ShimError> {
-    let defaults = DEFAULT_SYSCTLS.iter().filter(|_| !config.host_network).copied();
-    // The pod's sysctls come last, to override the defaults.
-    for (name, value) in defaults.chain(sysctls.iter().map(|(name, value)| (&**name, &**value))) {
-        let operation = || format!("setting the sysctl {name}");
-        let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc).ok_or_else(|| {
-            ShimError::system(operation(), "it is not namespaced and would affect the host")
-        })?;
-        write_sysctl(&file, value, config.user_namespace).map_err(|e| ShimError::system(operation(), e))?;
+/// Sets the defaults where the host allows it, and then the pod's own sysctls, without which it must not start.
+fn set_sysctls(config: &SandboxConfig) -> Result<(), ShimError> {
+    let defaults = if config.host_network { &[][..] } else { &DEFAULT_SYSCTLS };
+    for (name, value) in defaults {
+        // The defaults only grant privileges, so a pod is no less isolated without them.
+        if let Err(error) = set_sysctl(name, value, config) {
+            super::log_line(&format!("skipping a default: {}", error.message()));
+        }
     }
-    Ok(())
+    config.sysctls.iter().try_for_each(|(name, value)| set_sysctl(name, value, config))
+}
+
+/// Sets a namespaced sysctl, and rejects a host-wide one.
+fn set_sysctl(name: &str, value: &str, config: &SandboxConfig) -> Result<(), ShimError> {
+    let operation = || format!("setting the sysctl {name}");
+    let file = namespaced_sysctl_path(name, config.host_network, config.host_ipc)
+        .ok_or_else(|| ShimError::system(operation(), "it is not namespaced and would affect the host"))?;
+    write_sysctl(&file, value, config.user_namespace).map_err(|e| ShimError::system(operation(), e))
 }
 
 /// Writes a sysctl as if from inside the pod's user namespace, if it has one.

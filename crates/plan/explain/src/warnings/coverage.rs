@@ -39,15 +39,17 @@ pub(super) fn lost_node(world: &World, pod: &Pod) -> Option<Key> {
     }
 }
 
-/// Returns a warning about a lost node or a full volume, if every pod is affected by one.
+/// Returns a warning about a broken node or a full volume, if every pod is affected by one.
 pub(super) fn of_pods(world: &World, pods: &[&Pod], causes: &[Warning]) -> Option<Key> {
     let full_volume = |pod: &Pod| {
         let mut claims = claim_names(pod).map(|claim| Key::new(namespace(&pod.metadata), &claim));
         let full = claims.find_map(|claim| causes.iter().find(|cause| cause.full_claims.contains(&claim)))?;
         Some(full.covered_by.as_ref().unwrap_or(&full.key).clone())
     };
+    let broken_node =
+        |pod: &Pod| lost_node(world, pod).or_else(|| nodes::without_sandboxes(world, node_name(pod)?));
     // `None` is the minimum.
-    pods.iter().map(|pod| lost_node(world, pod).or_else(|| full_volume(pod))).min()?
+    pods.iter().map(|pod| broken_node(pod).or_else(|| full_volume(pod))).min()?
 }
 
 /// Returns the first command of an explanation if it can fix other workloads too.
@@ -76,6 +78,7 @@ pub(super) fn cover_shared_causes(inputs: &Inputs<'_>, warnings: &mut [Warning])
     for warning in warnings {
         let Some(mut subjects) = affected.remove(&warning.key) else { continue };
         subjects.sort();
+        subjects.dedup();
         let more = subjects.split_off(subjects.len().min(MAX_AFFECTED)).len();
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         let ns = &warning.subject.namespace;

@@ -4,7 +4,7 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Event;
 use plan_core::objects::{annotation, namespace};
-use plan_core::pods::claim_names;
+use plan_core::pods::{claim_names, node_name};
 use plan_core::services::selects;
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::{Key, World};
@@ -164,6 +164,10 @@ impl Explainer<'_> {
                     || (subject.kind == "Pod"
                         && pods().any(|pod| pod.metadata.name.as_ref() == Some(&subject.name))))
         };
+        let cuts_off_pods = |warning: &Warning| {
+            warning.name == AlertName::PodNetworkBlocked
+                && pods().any(|pod| node_name(pod) == Some(&warning.subject.name))
+        };
         let is_reported = |warning: &Warning| match warning.name.is_measured() {
             true => warning.command().is_some_and(|command| {
                 chain.steps().iter().any(|step| step.command.as_deref() == Some(command))
@@ -184,7 +188,9 @@ impl Explainer<'_> {
         super::evictions::Evictions::default().evaluate(&inputs, &mut live);
         let mut warnings = live.warnings;
         warnings.extend(stored(world));
-        warnings.retain(|warning| concerns(&warning.subject) && !is_reported(warning));
+        warnings.retain(|warning| {
+            (concerns(&warning.subject) || cuts_off_pods(warning)) && !is_reported(warning)
+        });
         warnings.sort_by_key(|warning| (warning.severity, warning.name));
         warnings.dedup_by(|a, b| a.key == b.key);
         warnings.into_iter().flat_map(|warning| warning.chain.causes).collect()

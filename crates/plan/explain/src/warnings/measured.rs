@@ -2,8 +2,10 @@
 
 mod certificates;
 mod clocks;
+mod pod_network;
 mod ports;
 mod space;
+mod stalls;
 mod storage;
 mod throttling;
 mod tracking;
@@ -14,8 +16,10 @@ use super::{AlertName, Evaluation, Inputs, key_of};
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     storage::evaluate(inputs, found);
     tracking::evaluate(inputs, found);
+    pod_network::evaluate(inputs, found);
     ports::evaluate(inputs, found);
     throttling::evaluate(inputs, found);
+    stalls::evaluate(inputs, found);
     let wrong_leader_clock = clocks::evaluate(inputs, found);
     for mut warning in certificates::warnings(inputs) {
         warning.covered_by = wrong_leader_clock.clone().or(warning.covered_by);
@@ -45,7 +49,13 @@ fn keep_unmeasured(inputs: &Inputs<'_>, found: &mut Evaluation) {
             Some(AlertName::CertificateExpiring) => {
                 is_node && node.is_none_or(|node| node.certificates.is_none())
             }
-            Some(AlertName::PortNotListening | AlertName::CpuThrottled) => measurements.nodes.is_empty(),
+            Some(
+                AlertName::PortNotListening
+                | AlertName::CpuThrottled
+                | AlertName::MemoryStalled
+                | AlertName::IoStalled,
+            ) => measurements.nodes.is_empty(),
+            Some(AlertName::PodNetworkBlocked) => pod_network::is_unknown(inputs, alert),
             Some(AlertName::DiskFilling) => is_node && node.is_none_or(|node| node.is_partial),
             Some(AlertName::ClockWrong) => is_node && node.is_none_or(|node| node.clock.is_none()),
             Some(name @ (AlertName::LongFreeze | AlertName::MissedWrite | AlertName::CopyDamaged)) => {

@@ -1,4 +1,4 @@
-//! Lost nodes, competing takeovers, and a control plane that tolerates no further failure.
+//! Nodes that are lost or start no pods, competing takeovers, and a control plane that tolerates no further failure.
 
 use k8s_openapi::api::core::v1::Node;
 use plan_core::nodes::{is_marked_not_ready, is_silent};
@@ -8,6 +8,7 @@ use plan_core::{Key, World};
 use planner::alert::Severity;
 
 use super::{AlertName, Evaluation, Inputs, Subject, Warning};
+use crate::node::failed_trial;
 use crate::{Cause, Fix, Remedy};
 
 fn is_lost(node: &Node) -> bool {
@@ -17,6 +18,22 @@ fn is_lost(node: &Node) -> bool {
 /// Returns the key of the node's warning if the node is lost.
 pub(super) fn lost(world: &World, node: &str) -> Option<Key> {
     is_lost(world.nodes.get("", node)?).then(|| Subject::new("Node", "", node).key(AlertName::NodeLost, ""))
+}
+
+/// Returns the key of the node's warning if it cannot start pods.
+pub(super) fn without_sandboxes(world: &World, node: &str) -> Option<Key> {
+    failed_trial(world.nodes.get("", node)?)?;
+    Some(Subject::new("Node", "", node).key(AlertName::SandboxUnavailable, ""))
+}
+
+fn sandbox_unavailable(world: &World, node: &Node) -> Option<Warning> {
+    let cause = failed_trial(node)?;
+    let subject = Subject::new("Node", "", name(&node.metadata));
+    let covered_by = lost(world, &subject.name);
+    Some(Warning {
+        covered_by,
+        ..Warning::new(AlertName::SandboxUnavailable, Severity::Critical, subject, cause)
+    })
 }
 
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
@@ -52,6 +69,7 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         }
         found.warnings.push(warning);
     }
+    found.warnings.extend(world.nodes.iter().filter_map(|node| sandbox_unavailable(world, node)));
     // Two servers never tolerate a failure, and are meant to be taken over by hand.
     let is_healthy_pair = |servers: &Servers| servers.is_pair() && servers.is_healthy();
     let at_risk = servers.filter(|servers| servers.failure_tolerance == 0 && !is_healthy_pair(servers));

@@ -18,12 +18,16 @@ pub enum AlertName {
     CompetingTakeovers,
     /// A node is not Ready or does not respond.
     NodeLost,
+    /// A node's trial of a sandbox has failed.
+    SandboxUnavailable,
     /// The control plane stops if another server fails.
     QuorumAtRisk,
     /// A node's disk is running out of space or inodes.
     DiskFilling,
     /// A volume is running out of space or inodes.
     VolumeFilling,
+    /// Probes from the pod network of one node do not reach that of another.
+    PodNetworkBlocked,
     /// A container was killed for lack of memory.
     #[serde(rename = "OOMKilled")]
     OomKilled,
@@ -64,6 +68,11 @@ pub enum AlertName {
     /// A container is held at its CPU limit.
     #[serde(rename = "CPUThrottled")]
     CpuThrottled,
+    /// A pod spends its time waiting for memory.
+    MemoryStalled,
+    /// A pod spends its time waiting for disks.
+    #[serde(rename = "IOStalled")]
+    IoStalled,
     /// A Job failed.
     JobFailed,
     /// An object keeps waiting for a cause that no other alert reports.
@@ -91,6 +100,9 @@ impl AlertName {
                 | Self::CopyDamaged
                 | Self::CpuThrottled
                 | Self::DiskFilling
+                | Self::IoStalled
+                | Self::MemoryStalled
+                | Self::PodNetworkBlocked
                 | Self::PortNotListening
                 | Self::LongFreeze
                 | Self::MissedWrite
@@ -103,6 +115,7 @@ impl AlertName {
         match self {
             Self::CompetingTakeovers => "takeover",
             Self::NodeLost => "node",
+            Self::SandboxUnavailable => "sandbox",
             Self::QuorumAtRisk => "quorum",
             Self::DiskFilling => "disk",
             Self::VolumeFilling => "volume",
@@ -121,8 +134,11 @@ impl AlertName {
             Self::LongFreeze => "freeze",
             Self::MissedWrite => "scrub",
             Self::CopyDamaged => "damage",
+            Self::PodNetworkBlocked => "network",
             Self::PortNotListening => "port",
             Self::CpuThrottled => "cpu",
+            Self::MemoryStalled => "memory",
+            Self::IoStalled => "io",
             Self::JobFailed => "job",
             Self::Stuck => "stuck",
             Self::CertificateExpiring => "certificate",

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::FAST;
-use crate::harness::{Stead, poll};
+use crate::harness::{Disk, Stead, poll};
 use crate::protection::expect_findings;
 
 fn deploy(stead: &Stead, name: &str, script: &str) {
@@ -25,7 +25,8 @@ fn publish(stead: &Stead, name: &str, target_port: u16) {
     );
 }
 
-fn expect(stead: &Stead, command: &str, text: &str) {
+#[track_caller]
+pub(super) fn expect(stead: &Stead, command: &str, text: &str) {
     poll(|| {
         let output = String::from_utf8_lossy(&stead.try_run(command).stdout).into_owned();
         if output.contains(text) { Ok(()) } else { Err(format!("no {text:?} in {output}")) }
@@ -35,7 +36,9 @@ fn expect(stead: &Stead, command: &str, text: &str) {
 #[test]
 #[ignore = "needs root"]
 fn listeners_and_throttling_are_observed() {
-    let stead = Stead::start_with("alerts-pods", &["busybox"], FAST);
+    // The findings must not depend on how full the host's disk is.
+    let root = Disk::new("256g");
+    let stead = Stead::start_in(root.path(), "alerts-pods", &["busybox"], FAST);
     deploy(&stead, "local", "exec httpd -f -p 127.0.0.1:8080");
     deploy(&stead, "other", "exec httpd -f -p 8080");
     deploy(&stead, "busy", "while :; do :; done");
@@ -50,4 +53,25 @@ fn listeners_and_throttling_are_observed() {
     publish(&stead, "other", 8080);
     expect_findings(&stead, "-n default", &[]);
     expect(&stead, "status -n default --all", "is slow");
+    past_usage_is_shown_to_a_viewer(&stead);
+}
+
+fn past_usage_is_shown_to_a_viewer(stead: &Stead) {
+    let pod = stead.field("pods -l app=busy", ".items[0].metadata.name");
+    stead.run("delete deployment busy");
+    stead.wait("delete", &format!("pod/{pod}"));
+    stead.run("create rolebinding ann --clusterrole=view --user=ann");
+    expect(stead, "top --since 1h --as=ann", &pod);
+    expect(stead, &format!("top pod {pod} --since yesterday --as=ann"), "MEMORY(bytes)");
+    expect(stead, "top node --since 1h", "alerts-pods");
+    expect(stead, "top pod -A --since 1h --sort-by=cpu", "NAMESPACE");
+    for (line, expected) in [
+        (&*format!("top pod {pod} --since 2d --until 1d"), "has no recorded usage"),
+        ("top pod --since 1h --until 2h", "swap them"),
+        ("top pod --since 1h --containers", "--containers applies only to the current usage"),
+        ("top pod -A --since 1h --as=ann", "forbidden"),
+    ] {
+        let error = stead.expect_failure(line);
+        assert!(error.contains(expected), "{line}: {error}");
+    }
 }

@@ -26,7 +26,7 @@ fn start_set(stead: &Stead, volumes: &[(&str, &str, &str)], placement: &Value) {
     stead.wait_for_pod_ready("db-0");
 }
 
-fn create_class(stead: &Stead, name: &str, parameters: &str) {
+pub(super) fn create_class(stead: &Stead, name: &str, parameters: &str) {
     stead.apply(&format!(
         "{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: {name}}}, \
          provisioner: stead.dev/local, allowVolumeExpansion: true, parameters: {{{parameters}}}}}"

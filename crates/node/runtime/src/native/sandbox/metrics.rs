@@ -34,6 +34,8 @@ impl Sandbox {
             pod: reader.cgroup(&self.hierarchies, self.record.pod_cgroup())?,
             interfaces: if self.record.config.host_network { Vec::new() } else { reader.interfaces(pid) },
             network_pid: (!self.record.config.host_network).then_some(pid),
+            memory_stall: reader.stall(&self.hierarchies, &self.record.pod_cgroup(), "memory.pressure"),
+            io_stall: reader.stall(&self.hierarchies, &self.record.pod_cgroup(), "io.pressure"),
         })
     }
 }

@@ -1,10 +1,12 @@
 //! Warns about Ready pods that do not listen where a Service sends the connections.
 //!
 //! Charts often declare ports that nothing uses, so a missing listener alone proves no fault. The evidence is a server
-//! that listens elsewhere: on loopback, or on another port while none of the Service's ports works.
+//! that listens elsewhere: on loopback, or on another port while none of the Service's ports works. A pod without a
+//! reachable listener may be starting, or have no clients, so it is reported late and only as advice.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Pod, Service};
 use plan_core::objects::{is_terminating, name, namespace};
@@ -13,20 +15,25 @@ use plan_core::world::services::services_of;
 use planner::alert::Severity;
 use planner::endpoint_slice::find_port;
 
+use crate::measurements::PodMeasurement;
 use crate::warnings::{AlertName, Evaluation, Inputs, Subject, Warning};
-use crate::{Cause, edit_fix};
+use crate::{Cause, Fix, Remedy, edit_fix, namespace_flag};
+
+/// The time that a server without a readiness probe may take to open its first port.
+const START_TIME: Duration = Duration::from_mins(10);
 
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     let mut reported = BTreeSet::new();
     for pod in inputs.world.pods.iter() {
         let Some(measured) = inputs.measurements.of_pod(pod) else { continue };
-        if measured.listeners.is_empty() || !is_running_and_ready(pod) || is_terminating(&pod.metadata) {
+        let is_undecided = measured.listeners.is_empty() && measured.listeners_age < START_TIME;
+        if is_undecided || !is_running_and_ready(pod) || is_terminating(&pod.metadata) {
             continue;
         }
         for key in services_of(inputs.world, pod) {
             if !reported.contains(&key)
                 && let Some(service) = inputs.world.services.get(&key.namespace, &key.name)
-                && let Some(warning) = check(service, pod, &measured.listeners)
+                && let Some(warning) = check(service, pod, measured)
             {
                 found.warnings.push(warning);
                 reported.insert(key);
@@ -48,12 +55,12 @@ fn may_hide_listeners(pod: &Pod) -> bool {
         })
 }
 
-fn check(service: &Service, pod: &Pod, listeners: &[SocketAddr]) -> Option<Warning> {
+fn check(service: &Service, pod: &Pod, measured: &PodMeasurement) -> Option<Warning> {
     let spec = service.spec.as_ref()?;
     let tcp = spec.ports.iter().flatten().filter(|port| port.protocol.as_deref().unwrap_or("TCP") == "TCP");
     let targets: Vec<u16> = tcp.filter_map(|port| find_port(pod, port)?.try_into().ok()).collect();
     let (local, reachable): (Vec<SocketAddr>, Vec<_>) =
-        listeners.iter().partition(|address| address.ip().to_canonical().is_loopback());
+        measured.listeners.iter().partition(|address| address.ip().to_canonical().is_loopback());
     let is_served = |port: u16| reachable.iter().any(|address| address.port() == port);
     if targets.iter().all(|port| is_served(*port)) || may_hide_listeners(pod) {
         return None;
@@ -81,9 +88,15 @@ fn check(service: &Service, pod: &Pod, listeners: &[SocketAddr]) -> Option<Warni
             ))
             .fix(edit_fix("unless the server is still starting, correct targetPort", &format!("service {service_name}"), ns))
         }
+        None if has_address && reachable.is_empty() && measured.listeners_age >= START_TIME => Cause::new(format!(
+            "service/{service_name} sends connections to port {} of pod/{pod_name}, which accepts none on any port",
+            targets[0]
+        ))
+        .fix(Fix::run(Remedy::Logs, "check that its server runs", format!("stead logs {pod_name}{}", namespace_flag(ns)))),
         None => return None,
     };
     let subject = Subject::new("Service", ns, service_name);
     let warning = Warning::new(AlertName::PortNotListening, Severity::Warning, subject, cause);
-    Some(Warning { is_advisory: is_partly_served, ..warning })
+    let listens_elsewhere = on_loopback.is_some() || !reachable.is_empty();
+    Some(Warning { is_advisory: is_partly_served || !listens_elsewhere, ..warning })
 }

@@ -44,7 +44,9 @@ impl Shortage {
                         .full_in()
                         .is_some_and(|time| time < horizon)
             };
-            (!is_forecast || fills()).then_some(Self { level, is_inodes, is_forecast })
+            // A new leader needs samples before it can end a forecast. Meanwhile the alert has the current usage.
+            let is_undecided = is_firing && level.trend == Trend::Unknown && level.capacity > 0;
+            (!is_forecast || is_undecided || fills()).then_some(Self { level, is_inodes, is_forecast })
         });
         shortages.max_by_key(|shortage| shortage.level.percent())
     }
@@ -87,6 +89,9 @@ impl Shortage {
                     "{state}, and will be full in about {time} at {} per hour",
                     self.amount(self.rate().div_ceil(24))
                 )
+            }
+            None if self.is_forecast && self.level.trend == Trend::Unknown => {
+                format!("{state}, and its growth is not known yet")
             }
             None => state,
         }

@@ -15,7 +15,7 @@ use planner::alert::Severity;
 
 use super::space::Shortage;
 use crate::growth::{self, Obstacle, quantity, requested_bytes};
-use crate::measurements::{DiskMeasurement, Trend, VolumeMeasurement};
+use crate::measurements::{DiskMeasurement, Level, VolumeMeasurement};
 use crate::warnings::{AlertName, Evaluation, Inputs, Subject, Warning};
 use crate::{Cause, Fix, Remedy, edit_fix, message, namespace_flag};
 
@@ -66,7 +66,7 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         let Some(shortage) =
             Shortage::find(disk.bytes, disk.inodes, inputs.is_firing(&key), |capacity| capacity)
         else {
-            keep_forecast(inputs, key, [disk.bytes.trend, disk.inodes.trend], found);
+            keep_unmeasured(inputs, key, disk.bytes, found);
             continue;
         };
         let stored = volumes.iter_mut().filter(|stored| {
@@ -77,9 +77,9 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     found.warnings.extend(volumes.into_iter().filter_map(|volume| Some(volume.warning?.1)));
 }
 
-/// Keeps an alert firing until a new leader has enough samples for a forecast.
-fn keep_forecast(inputs: &Inputs<'_>, key: Key, trends: [Trend; 2], found: &mut Evaluation) {
-    if trends.contains(&Trend::Unknown) && inputs.is_firing(&key) {
+/// Keeps an alert firing if the measurement is empty.
+fn keep_unmeasured(inputs: &Inputs<'_>, key: Key, bytes: Level, found: &mut Evaluation) {
+    if bytes.capacity == 0 && inputs.is_firing(&key) {
         found.unchanged.insert(key);
     }
 }
@@ -174,7 +174,7 @@ fn volume_warning(
     };
     let Some(shortage) = Shortage::find(measured.bytes, measured.inodes, inputs.is_firing(&key), grown)
     else {
-        keep_forecast(inputs, key, [measured.bytes.trend, measured.inodes.trend], found);
+        keep_unmeasured(inputs, key, measured.bytes, found);
         return None;
     };
     if measured.size != current_size(claim) {

@@ -90,7 +90,7 @@ impl Cluster {
         for warning in found.warnings.iter().filter(|warning| warning.covered_by.is_none()) {
             let alert = json!({"metadata": {"namespace": warning.key.namespace}, "spec": {"key": warning.key.name,
                 "alertName": warning.name, "severity": warning.severity, "subject": warning.subject,
-                "description": warning.chain.to_string()}});
+                "advisory": warning.is_advisory, "description": warning.chain.to_string()}});
             self.firing.push(serde_json::from_value(alert).unwrap());
         }
         let texts: Vec<_> = self.firing.iter().map(|alert| &alert.spec.description).collect();
@@ -353,5 +353,94 @@ fn only_a_server_that_listens_elsewhere_is_a_fault() {
         let listeners = listeners.split_whitespace().map(|text| text.parse().unwrap()).collect();
         cluster.node("a").pods.insert("2".into(), PodMeasurement { listeners, ..PodMeasurement::default() });
         cluster.check(expected.as_slice());
+    }
+    for (address, minutes, expected) in
+        [("None", 10, None), ("10.43.0.9", 9, None), ("10.43.0.9", 10, Some("accepts none"))]
+    {
+        let spec = json!({"clusterIP": address, "selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 80}]});
+        cluster
+            .add(("v1", "Service"), json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}));
+        let listeners_age = Duration::from_mins(minutes);
+        cluster
+            .node("a")
+            .pods
+            .insert("2".into(), PodMeasurement { listeners_age, ..PodMeasurement::default() });
+        cluster.check(expected.as_slice());
+        assert!(cluster.firing.iter().all(|alert| alert.spec.advisory));
+    }
+}
+
+#[test]
+fn blocked_pod_network_outlasts_missing_probes_but_not_its_nodes() {
+    let mut cluster = Cluster::new(None);
+    cluster.add(("v1", "Node"), json!({"metadata": {"name": "b"}}));
+    for node in ["a", "b"] {
+        cluster.node(node).clock = Some(ClockMeasurement::default());
+    }
+    let lost = "pods on node/b cannot reach pods on node/a";
+    for (traffic, expected) in [
+        (PodTraffic::Unknown, None),
+        (PodTraffic::FullSizeLost(1450), Some("not those of 1450 bytes")),
+        (PodTraffic::Arrives, None),
+        (PodTraffic::Lost, Some(lost)),
+        (PodTraffic::Unknown, Some(lost)),
+    ] {
+        cluster.node("a").pod_traffic.insert("b".into(), traffic);
+        cluster.check(expected.as_slice());
+    }
+    cluster.node("a").pod_traffic.clear();
+    cluster.node("b").clock = None;
+    cluster.check(&[lost]);
+    cluster.world.remove(("v1", "Node"), &Key::new("", "b"), 99).unwrap();
+    cluster.check(&[]);
+}
+
+#[test]
+fn cleanup_shows_before_a_new_leader_knows_the_trend() {
+    let mut cluster = Cluster::new(None);
+    for (used, trend, expected) in [
+        (260, Trend::Unknown, None),
+        (1000, Trend::Stable, Some("is 100% full")),
+        (260, Trend::Unknown, Some("is 26% full (260Mi of 1000Mi), and its growth is not known yet")),
+        (260, Trend::Stable, None),
+    ] {
+        cluster.node("a").disks[0].bytes = Level { used: used * MI, capacity: 1000 * MI, trend };
+        cluster.check(expected.as_slice());
+        assert!(cluster.firing.iter().all(|alert| alert.spec.advisory == (used == 260)));
+    }
+}
+
+#[test]
+fn lasting_stalls_are_advice_and_memory_comes_first() {
+    let mut cluster = Cluster::new(None);
+    let container = json!({"name": "main", "resources": {"limits": {"memory": "16Mi"}}});
+    let metadata = json!({"name": "db", "namespace": "shop", "uid": "2"});
+    cluster.add(
+        ("v1", "Pod"),
+        json!({"metadata": metadata, "spec": {"nodeName": "a", "containers": [container]}}),
+    );
+    for (memory, io, sustained_io, expected) in [
+        (10, 50, 50, None),
+        (0, 99, 25, None),
+        (0, 51, 26, Some("pod/db is slow: it waits for disk I/O 51% of the time")),
+        (0, 26, 26, Some("26% of the time")),
+        (0, 25, 26, None),
+        (
+            21,
+            99,
+            99,
+            Some("for memory 21% of the time\n→ raise resources.limits.memory: stead edit pod/db -n shop"),
+        ),
+        (6, 0, 0, Some("6% of the time")),
+        (5, 0, 0, None),
+    ] {
+        let memory_stall = StallMeasurement { last_minute: memory, last_five_minutes: 0 };
+        let io_stall = StallMeasurement { last_minute: io, last_five_minutes: sustained_io };
+        cluster
+            .node("a")
+            .pods
+            .insert("2".into(), PodMeasurement { memory_stall, io_stall, ..Default::default() });
+        cluster.check(expected.as_slice());
+        assert!(cluster.firing.iter().all(|alert| alert.spec.advisory));
     }
 }

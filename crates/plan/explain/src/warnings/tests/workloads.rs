@@ -217,3 +217,24 @@ fn a_pair_alerts_only_while_a_server_lags_or_competes() {
     );
     assert!(cluster.text.contains("`stead store choose a` on a"), "{}", cluster.text);
 }
+
+#[test]
+fn a_node_that_cannot_start_pods_covers_them() {
+    let mut waiting = pod(false, 1005);
+    waiting["status"]["containerStatuses"][0]["state"] =
+        json!({"waiting": {"reason": "CreateContainerError"}});
+    let mut cluster = cluster_with(waiting);
+    let failed =
+        json!({"type": "SandboxUnavailable", "status": "True", "message": "mounting proc: denied; move"});
+    cluster.put(
+        "Node",
+        "/a",
+        json!({"status": {"conditions": [{"type": "Ready", "status": "True"}, failed]}}),
+    );
+    assert_eq!(cluster.step(2000), "+SandboxUnavailable node/a");
+    let expected =
+        "node/a cannot start any pod\n  mounting proc: denied\n→ move\nalso affected: statefulset/db";
+    assert!(cluster.text.contains(expected), "{}", cluster.text);
+    cluster.node("a", "True");
+    assert_eq!(cluster.step(2010), format!("-node/a, {DEGRADED}"));
+}
