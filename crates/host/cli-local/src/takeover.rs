@@ -207,7 +207,7 @@ impl Takeover {
                         subject(claim)
                     );
                 }
-                Decision::Keep | Decision::AwaitNodes | Decision::Refuse(_) => {
+                Decision::Keep | Decision::AwaitNodes | Decision::StopPods { .. } | Decision::Refuse(_) => {
                     failures.push(format!("cannot promote {}: node {source} has returned", subject(claim)));
                 }
             }

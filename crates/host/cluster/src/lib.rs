@@ -26,6 +26,7 @@ pub mod presence;
 pub mod settings;
 pub mod silent_nodes;
 pub mod state;
+pub mod step_down;
 pub mod store_discovery;
 pub mod tasks;
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! The services through which the leader changes a node's volumes, with their locks and guards.
 //!
 //! [`placement`] decides which copy is writable, [`replace`] exchanges a volume's data for a restore, [`files`] reads
-//! and writes single files, and [`freeze`] pauses the writers of a copy. The crate knows pods only through [`Machine`],
-//! so the storage simulator runs it unchanged. It does not provision volumes.
+//! and writes single files, [`freeze`] pauses the writers of a copy, and [`disk_health`] stops those of a failed disk.
+//! The crate knows pods only through [`Machine`], so the storage simulator runs it unchanged. It does not provision
+//! volumes.
 //!
 //! **Invariant: a volume's data is replaced, set aside or handed over only while no process uses it, and no pod can
 //! start on it.**
 
 pub mod comparison;
+pub mod disk_health;
 mod error;
 pub mod files;
 pub mod freeze;

@@ -21,6 +21,9 @@ pub trait Machine: Send + Sync {
     /// Returns the pods whose processes may use a PVC, including those that the API no longer has.
     fn users<'a>(&'a self, claim: &'a Key) -> BoxFuture<'a, Result<Vec<String>, Error>>;
 
+    /// Kills the processes of those pods, and returns once they have exited.
+    fn stop_users<'a>(&'a self, claim: &'a Key) -> BoxFuture<'a, Result<(), Error>>;
+
     /// Returns whether a pod has containers.
     fn has_containers<'a>(&'a self, pod: &'a str) -> BoxFuture<'a, bool>;
 

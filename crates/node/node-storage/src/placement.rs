@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
+use k8s_openapi::api::core::v1::PersistentVolume;
 use parking_lot::Mutex;
 use plan_core::objects::name;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner::is_provisioned_by_stead;
+use storage_plan::failover::stop;
 use storage_plan::placement::check_mount;
 use tokio_util::sync::CancellationToken;
 
@@ -56,17 +58,39 @@ impl Storage {
     ///
     /// Fails if the volume is being moved, or belongs to another node.
     pub fn check_writable(&self, namespace: &str, claim: &str) -> Result<(), Error> {
-        let volume = {
-            let world = self.informers.world();
-            let volume = world.claims.get(namespace, claim).and_then(|claim| volume_of(&world, claim));
-            volume.filter(|volume| is_provisioned_by_stead(volume)).cloned()
-        };
-        let Some(volume) = volume else { return Ok(()) };
+        let Some(volume) = self.provisioned_volume(namespace, claim) else { return Ok(()) };
         let volume_name = name(&volume.metadata);
         // A handoff is recorded before its lock is released, so the lock is read first.
         if self.sessions.get(volume_name).is_some_and(|slot| slot.is_locked.load(Ordering::SeqCst)) {
             return Err(Error::Locked(volume_name.to_owned()));
         }
         Ok(check_mount(&volume, &self.node, self.volumes.placement(volume_name)?.as_ref())?)
+    }
+
+    /// Checks that a pod may mount a PVC's volume.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Storage::check_writable`], and while the volume's disk is reported as failed.
+    pub fn check_mountable(&self, namespace: &str, claim: &str) -> Result<(), Error> {
+        if let Some(volume) = self.provisioned_volume(namespace, claim) {
+            stop::check_disk(&self.informers.world(), &volume)?;
+        }
+        self.check_writable(namespace, claim)
+    }
+
+    /// Checks that a process may start with a PVC's volume, which its pod may have mounted long ago.
+    ///
+    /// # Errors
+    ///
+    /// Fails while the volume's pods must stay stopped.
+    pub fn check_start(&self, namespace: &str, claim: &str) -> Result<(), Error> {
+        self.provisioned_volume(namespace, claim).map_or(Ok(()), |volume| Ok(stop::check_start(&volume)?))
+    }
+
+    fn provisioned_volume(&self, namespace: &str, claim: &str) -> Option<PersistentVolume> {
+        let world = self.informers.world();
+        let volume = volume_of(&world, world.claims.get(namespace, claim)?)?;
+        is_provisioned_by_stead(volume).then(|| volume.clone())
     }
 }

@@ -35,6 +35,25 @@ pub(crate) async fn users(runtime: &dyn Runtime, namespace: &str, claim: &str) -
         .collect())
 }
 
+/// Stops the sandboxes that mount the PVC, and returns once their processes have exited.
+pub(crate) async fn stop_users(runtime: &dyn Runtime, namespace: &str, claim: &str) -> Result<(), Error> {
+    // A sandbox without a shim is included, because only its stop verifies that it has no processes.
+    for sandbox in runtime.list_pod_sandboxes().await? {
+        if mounts_pvc(&sandbox.config, namespace, claim) {
+            runtime.stop_pod_sandbox(&sandbox.config.id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the pod need not stay stopped because of a failed disk. A container must be checked after its sandbox
+/// was created: [`stop_users`] then finds every sandbox that has passed.
+pub(crate) fn check_start(host: &Host, pod: &Pod) -> Result<(), String> {
+    let namespace = plan_core::objects::namespace(&pod.metadata);
+    let checked = claimed_volumes(pod).try_for_each(|(_, claim)| host.storage.check_start(namespace, &claim));
+    checked.map_err(|error| error.to_string())
+}
+
 /// Checks that no deleted or terminal pod still uses one of this pod's PVCs. Comparing pod names is not enough, because
 /// a Deployment's pods have unique names, and two servers on one directory corrupt its data.
 pub(crate) async fn check_not_in_use(host: &Host, pod: &Pod) -> Result<(), VolumeNotReady> {
@@ -66,7 +85,7 @@ pub(crate) async fn check_not_in_use(host: &Host, pod: &Pod) -> Result<(), Volum
 /// Checks that this node has the writable copy of each of the pod's local volumes.
 pub(crate) fn check_writable(host: &Host, pod: &Pod) -> Result<(), VolumeNotReady> {
     claimed_volumes(pod).try_for_each(|(volume, claim)| {
-        let checked = host.storage.check_writable(plan_core::objects::namespace(&pod.metadata), &claim);
+        let checked = host.storage.check_mountable(plan_core::objects::namespace(&pod.metadata), &claim);
         checked.map_err(|error| VolumeNotReady { volume: volume.name.clone(), reason: error.to_string() })
     })
 }

@@ -97,6 +97,12 @@ impl Machine for Host {
             .boxed()
     }
 
+    fn stop_users<'a>(&'a self, claim: &'a Key) -> BoxFuture<'a, Result<(), Error>> {
+        claims::stop_users(&*self.runtime, &claim.namespace, &claim.name)
+            .map(|stopped| stopped.map_err(Error::machine))
+            .boxed()
+    }
+
     fn has_containers<'a>(&'a self, pod: &'a str) -> BoxFuture<'a, bool> {
         async move { self.runtime.containers(pod).await.is_ok_and(|containers| !containers.is_empty()) }
             .boxed()

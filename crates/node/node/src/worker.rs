@@ -1,5 +1,6 @@
 //! One task per pod, which loops: observe, plan, write the status, act, and wait for the next change.
 
+mod abandon;
 mod actions;
 mod admit;
 mod clock;
@@ -210,7 +211,10 @@ pub(crate) async fn run(host: Arc<Host>, handle: Arc<Handle>, recovered: Option<
     let mut pending_since = (recovered.is_none() && worker.has_phase("Pending")).then(Instant::now);
     loop {
         let step_started = Instant::now();
-        let outcome = worker.step().await;
+        let mut outcome = worker.step().await;
+        if matches!(outcome, Err(StepError::Failed(_))) && worker.abandon().await == Ok(true) {
+            outcome = Ok(Step::Finished);
+        }
         worker.host.operations.record_pod_sync(pending_since.is_some(), step_started.elapsed());
         if let Some(since) = pending_since.take_if(|_| worker.has_phase("Running")) {
             worker.host.operations.record_pod_start(since.elapsed());
@@ -410,6 +414,11 @@ impl Worker {
         pod_volumes::remove_pod_dir(&self.host, &self.handle.uid)
             .await
             .inspect_err(|error| self.report_unmount_failure(error))?;
+        self.release_name().await
+    }
+
+    /// Deletes the object of a pod whose processes have exited.
+    async fn release_name(&self) -> Result<bool, String> {
         // Release the resources before the API shows them as free.
         self.host.admission.release(&self.handle.uid);
         self.linger().await;

@@ -1,17 +1,52 @@
-//! Explains volumes that wait for a disk, or for the node of their data source.
+//! Explains failed disks, and volumes that wait for a disk or for the node of their data source.
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use plan_core::objects::{name, namespace};
 use plan_core::pods::claim_names;
 use plan_core::storage::capacity::Unfit;
+use plan_core::storage::disk_failure;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::new_volume::NewVolume;
-use plan_core::storage::provisioner::disk_error;
+use plan_core::storage::provisioner::{disk, disk_error};
 
 use super::unschedulable::MAX_NODES;
 use super::{Cause, Explainer};
 
+/// The advice for a failed disk. A restart unmounts the file system, which its repair needs.
+const REPAIR: &str =
+    "read the kernel's log on that node, repair or replace the disk, and restart the machine";
+
 impl Explainer<'_> {
+    /// Explains the disks that a node reports as failed.
+    pub(crate) fn failed_disks(&self, node: &Node) -> Vec<Cause> {
+        let causes = disk_failure::failed_disks(node).into_iter().filter_map(|disk| {
+            let failure = disk.failure?;
+            let text =
+                format!("{} (for {})", failure.describe(disk.path.as_deref()), self.age(failure.since));
+            Some(Cause::new(text).fix(REPAIR))
+        });
+        causes.collect()
+    }
+
+    /// Explains the PVCs of a workload or a pod that are on failed disks. Their pods may still be Ready.
+    pub(crate) fn unwritable_claims(&self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
+        let world = self.world;
+        if world.nodes.iter().all(|node| disk_failure::failed_disks(node).is_empty()) {
+            return Vec::new();
+        }
+        let causes = self.claims_of(kind, ns, object).into_iter().filter_map(|claim| {
+            let volume = volume_of(world, world.claims.get(ns, &claim)?)?;
+            let (node, failure) = disk_failure::of_volume(world, volume)?;
+            let problem = failure.describe(disk(volume));
+            let text = format!(
+                "pvc/{claim} cannot be written: node/{} reports that {problem}",
+                name(&node.metadata)
+            );
+            Some(Cause::new(text).fix(REPAIR))
+        });
+        causes.collect()
+    }
+
     /// Explains an unready pod whose disk is unavailable. If it started before, its containers report only I/O errors.
     pub(crate) fn unavailable_disk(&self, pod: &Pod) -> Option<Cause> {
         let world = self.world;

@@ -245,6 +245,11 @@ impl<'w> Explainer<'w> {
             kind if kind.contains('.') => self.custom_with_dependents(kind, namespace, name),
             kind => vec![self.explain_object(kind, namespace, name)],
         };
+        let unwritable = self.unwritable_claims(kind, namespace, name);
+        if !unwritable.is_empty() && causes.iter().all(Cause::is_healthy) {
+            let text = format!("{}/{name} has a volume on a failed disk", kind.to_lowercase());
+            causes = vec![Cause::new(text).because(unwritable).about(kind, namespace, name)];
+        }
         causes.extend(self.volume_copies(kind, namespace, name));
         causes.extend(scaled_by(self.world, kind, namespace, name).map(Cause::healthy));
         Chain { causes }

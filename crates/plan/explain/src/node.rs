@@ -38,6 +38,7 @@ impl Explainer<'_> {
         };
         let conditions = node.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
         let mut causes = Vec::from_iter(self.competing_takeover(node));
+        causes.extend(self.failed_disks(node));
         match conditions.iter().find(|condition| condition.type_ == "Ready") {
             None => causes.push(Cause::new("its status is not known yet")),
             Some(ready) if ready.status != "True" => {

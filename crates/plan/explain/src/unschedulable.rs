@@ -140,7 +140,7 @@ impl<'w> Explainer<'w> {
             ))
             .fix("upgrade stead on that node"),
             FilterFailure::Csi(failure) => super::csi::filter_failure(failure, node_name),
-            FilterFailure::NotReady => self.explain_object("Node", "", node_name),
+            FilterFailure::NotReady | FilterFailure::DiskFailed => self.explain_object("Node", "", node_name),
             FilterFailure::NodeAffinity => node_affinity_mismatch(pod, node),
             FilterFailure::Taint(taint) if is_condition_taint(taint) => {
                 self.explain_object("Node", "", node_name)

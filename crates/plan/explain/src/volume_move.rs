@@ -16,7 +16,7 @@ use plan_core::workload::Workload;
 use storage_plan::failover::replication_warning;
 use storage_plan::placement::{DATA_MISSING, DISPUTED, Doubt, LOCATION_UNKNOWN, Location, home, kept};
 use storage_plan::protection::recorded_backup;
-use storage_plan::standby::StandbyWait;
+use storage_plan::standby::{DISK_FAILED, StandbyWait};
 use storage_plan::volume_move::images::SHARE_WITH_STANDBY;
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
 
@@ -64,6 +64,16 @@ pub(crate) fn standby_sentence(wait: &StandbyWait) -> Sentence {
             human_duration(*age),
             human_duration(*limit)
         ),
+        StandbyWait::DiskFailed { obstacle: None } => format!("is no longer synced, because {DISK_FAILED}"),
+        StandbyWait::DiskFailed { obstacle: Some(obstacle) } => format!(
+            "is no longer synced, because {DISK_FAILED}; it is promoted once its node can run the pod, but {obstacle}"
+        ),
+        StandbyWait::TooOldForFailedDisk { age, limit } => format!(
+            "was {} old at the last possible write to its pod's failed disk, so it is not promoted automatically \
+             ({MAX_STANDBY_AGE} is {}): repair the disk, or give up those writes with `stead volume promote`",
+            human_duration(*age),
+            human_duration(*limit)
+        ),
         StandbyWait::UnprotectedSibling(claim) => format!(
             "cannot be promoted, because its pod also uses pvc/{claim}, which has no standby copy: move that PVC to a \
              StorageClass with standbyCopies"
@@ -89,11 +99,10 @@ pub(crate) fn kept_copies(claim: &PersistentVolumeClaim) -> Option<Cause> {
 }
 
 impl<'w> Explainer<'w> {
-    /// Returns the moves, standby copies and promotions of the PVCs of a workload or a pod, or of one PVC.
-    pub(crate) fn volume_copies(&mut self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
+    /// Returns the names of the PVCs of a workload or a pod, or of one PVC.
+    pub(crate) fn claims_of(&self, kind: &str, ns: &str, object: &str) -> Vec<String> {
         let world = self.world;
-        let mut causes = Vec::new();
-        let claims: Vec<String> = match (kind, world.stateful_sets.get(ns, object)) {
+        match (kind, world.stateful_sets.get(ns, object)) {
             ("StatefulSet", Some(set)) if self.is_brief => world
                 .pods
                 .owned_by(&set.metadata)
@@ -117,7 +126,14 @@ impl<'w> Explainer<'w> {
                 .collect(),
             (PVC, _) => vec![object.to_owned()],
             _ => Vec::new(),
-        };
+        }
+    }
+
+    /// Returns the moves, standby copies and promotions of the PVCs of a workload or a pod, or of one PVC.
+    pub(crate) fn volume_copies(&mut self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
+        let world = self.world;
+        let mut causes = Vec::new();
+        let claims = self.claims_of(kind, ns, object);
         for claim in claims.iter().filter_map(|claim| world.claims.get(ns, claim)) {
             let moves = moves_of(world, claim).map(|running| ("VolumeMove", name(&running.metadata)));
             let copy = world
@@ -238,6 +254,7 @@ impl<'w> Explainer<'w> {
         let problem = match volume.map(|volume| home(world, volume)) {
             _ if moves_of(world, claim).any(|running| running.spec.promote) => return None,
             Some(node) if is_lost(world, node) => format!("is on node {node}, which is lost"),
+            _ if copy.status.message == DISK_FAILED => "needs a disk that has failed".to_owned(),
             _ if copy.status.message.contains(DATA_MISSING) => "has lost its data or its disk".to_owned(),
             None if !copy.status.message.is_empty()
                 && pods_using_claim(world, ns, claim_name).next().is_none() =>

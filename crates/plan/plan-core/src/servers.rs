@@ -10,6 +10,7 @@ use crate::nodes::{
     ETCD_LAGGING, LEADER, SERVER, VOTER, WITH_SERVERS, is_cordoned, is_ready, is_silent, is_witness,
 };
 use crate::objects::{annotation, name};
+use crate::storage::disk_failure;
 
 /// The control plane state according to the Node objects. A single server does not publish it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -144,13 +145,18 @@ impl Servers {
 pub const FENCING_IN_PAIR: &str = "with --fence-after and no witness, the loss of one of two servers can stop the pods \
                                    on all nodes: join a witness, or run `stead up --restart --forget fence-after`";
 
-/// The servers between which etcd's votes move, so that a drained server can be shut down.
+/// The servers between which etcd's votes move, so that a drained server can be shut down, and those between which the
+/// leadership moves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Handover {
     /// The cordoned servers.
     pub from: BTreeSet<String>,
     /// The healthy servers that are not cordoned.
     pub to: BTreeSet<String>,
+    /// The servers whose data directory is on a failed disk.
+    failed: BTreeSet<String>,
+    /// The healthy servers, cordoned or not.
+    healthy: BTreeSet<String>,
 }
 
 impl Handover {
@@ -162,8 +168,15 @@ impl Handover {
         };
         Self {
             from: names(is_cordoned),
-            to: names(|node| !is_cordoned(node) && is_available(node) && !is_lagging(node)),
+            to: names(|node| !is_cordoned(node) && is_intact(node)),
+            failed: names(has_failed_disk),
+            healthy: names(is_intact),
         }
+    }
+
+    /// Returns whether the leader must step down, because its disk has failed and another server can lead.
+    pub fn replaces_leader(&self, leader: &str) -> bool {
+        self.failed.contains(leader) && !self.healthy.is_empty()
     }
 
     /// Returns whether the named server is about to give up its vote.
@@ -183,6 +196,14 @@ fn is_lagging(node: &Node) -> bool {
     is_available(node) && annotation(&node.metadata, ETCD_LAGGING).is_some()
 }
 
+fn has_failed_disk(node: &Node) -> bool {
+    disk_failure::of_disk(node, None).is_some()
+}
+
+fn is_intact(node: &Node) -> bool {
+    is_available(node) && !is_lagging(node) && !has_failed_disk(node)
+}
+
 fn is_available(node: &Node) -> bool {
     is_ready(node) && !is_silent(node)
 }
@@ -198,11 +219,11 @@ mod tests {
 
     use super::*;
 
-    /// Returns the summary for servers in shorthand: `*` marks the leader, upper case a voter, `!` an unreachable
-    /// server and `<` a lagging etcd.
-    fn summary_of(store_location: &str, servers: &str) -> String {
+    /// Returns servers from a shorthand: `*` marks the leader, upper case a voter, `!` an unreachable server, `<` a
+    /// lagging etcd and `#` a failed disk.
+    fn nodes_of(store_location: &str, servers: &str) -> Vec<Node> {
         let node = |token: &str| -> Node {
-            let name = token.trim_end_matches(['*', '!', '<']);
+            let name = token.trim_end_matches(['*', '!', '<', '#']);
             let ready = if token.contains('!') { "Unknown" } else { "True" };
             let mut annotations = json!({SERVER: "10.0.0.1:6443"});
             if token.contains('*') {
@@ -211,6 +232,10 @@ mod tests {
             if token.contains('<') {
                 annotations[ETCD_LAGGING] = Value::from("true");
             }
+            if token.contains('#') {
+                let disk = json!({"failure": {"error": "ReadOnly", "since": jiff::Timestamp::UNIX_EPOCH}});
+                annotations[crate::storage::capacity::STORAGE] = json!({"disks": [disk]}).to_string().into();
+            }
             if name != name.to_lowercase() {
                 annotations[VOTER] = Value::from("true");
             }
@@ -218,8 +243,19 @@ mod tests {
             let node = json!({"metadata": {"name": name, "annotations": annotations}, "status": status});
             Codec::read(node.into()).expect("a node")
         };
-        let nodes: Vec<Node> = servers.split_whitespace().map(node).collect();
-        Servers::from_nodes(&nodes).map_or_else(String::new, |servers| servers.summary())
+        servers.split_whitespace().map(node).collect()
+    }
+
+    fn summary_of(store_location: &str, servers: &str) -> String {
+        Servers::from_nodes(&nodes_of(store_location, servers)).map_or_else(String::new, |all| all.summary())
+    }
+
+    #[test]
+    fn leader_with_a_failed_disk_steps_down_only_if_another_server_can_lead() {
+        let steps_down =
+            |servers| Handover::from_nodes(&nodes_of(WITH_SERVERS, servers)).replaces_leader("A");
+        assert_eq!(["A*# B", "A*# B! C"].map(steps_down), [true; 2]);
+        assert_eq!(["A* B#", "A*#", "A*# B!", "A*# B<", "A*# B#"].map(steps_down), [false; 5]);
     }
 
     #[test]

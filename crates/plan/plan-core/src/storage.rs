@@ -5,6 +5,7 @@ pub mod adoption;
 pub mod capacity;
 pub mod claim_record;
 pub mod consumers;
+pub mod disk_failure;
 pub mod expansion;
 pub mod inventory;
 pub mod matching;

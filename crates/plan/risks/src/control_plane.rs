@@ -11,7 +11,8 @@ use plan_core::fencing::{LEASE_NAMESPACE, fence_policy};
 use plan_core::nodes::{SILENT, is_witness, is_worker};
 use plan_core::objects::name;
 use plan_core::servers::{FENCING_IN_PAIR, Servers};
-use plan_core::takeover::{Method, Takeover, decide};
+use plan_core::storage::capacity::{Shortfall, StorageReport, disk_report};
+use plan_core::takeover::{Method, RESET_BYTES, Takeover, decide};
 
 use crate::backups;
 use crate::loss::{Loss, is_up};
@@ -85,9 +86,29 @@ pub(crate) fn takeover(world: &World, loss: &Loss) -> Option<String> {
     let lost = Vec::from_iter(loss.nodes.iter().map(String::as_str)).join(" ");
     match decide(&request) {
         Ok(Method::KeepState) if has_quorum => None,
-        Ok(_) => Some(format!("`stead takeover {lost}` on {survivor}")),
+        Ok(_) => {
+            let space =
+                missing_space(world, &survivor).map(|space| format!("free {space} on {survivor}, then "));
+            Some(format!("{}`stead takeover {lost}` on {survivor}", space.unwrap_or_default()))
+        }
         Err(_) => Some(format!("restore the quorum on {survivor}, then fail over (docs/operate/runbook.md)")),
     }
+}
+
+/// Returns the amounts that a server must free to reset its state, and to start pods afterwards.
+fn missing_space(world: &World, server: &str) -> Option<Shortfall> {
+    let node = world.nodes.get("", server)?;
+    let disk = disk_report(node, None).filter(|disk| disk.probed && disk.error.is_none())?;
+    let Shortfall { bytes, inodes } = StorageReport::of(node)?.shortfall.unwrap_or_default();
+    let missing = Shortfall::rounded(bytes.max(RESET_BYTES.saturating_sub(disk.free_bytes)), inodes);
+    (missing != Shortfall::default()).then_some(missing)
+}
+
+/// Returns whether a server that would have to take over lacks the space for that.
+fn is_survivor_full(world: &World, loss: &Loss) -> bool {
+    let members = Servers::managed_members(world.nodes.iter().map(|node| &**node));
+    takeover(world, loss).is_some()
+        && members.difference(&loss.nodes).any(|server| missing_space(world, server).is_some())
 }
 
 /// Returns the warning for self-fencing nodes in a cluster that is unsuited to them.
@@ -146,7 +167,7 @@ pub(crate) fn risk(world: &World, loss: &Loss, now: Timestamp) -> Option<Risk> {
         loss: loss.to_string(),
         data_loss,
         recovery,
-        level: if warning.is_some() { Level::Warning } else { Level::Info },
+        level: if warning.is_some() || is_survivor_full(world, loss) { Level::Warning } else { Level::Info },
         advice: advice.map(Advice::new),
     })
 }

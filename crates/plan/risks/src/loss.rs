@@ -76,6 +76,11 @@ impl Loss {
         }
     }
 
+    /// Returns whether a disk is lost without its node.
+    pub(crate) fn has_disks(&self) -> bool {
+        !self.disks.is_empty()
+    }
+
     /// Returns whether a path on a node is lost. `None` selects the data directory.
     pub(crate) fn includes(&self, node: &str, path: Option<&str>) -> bool {
         let is_below = |disk: &str| {

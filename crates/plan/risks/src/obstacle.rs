@@ -7,7 +7,7 @@ use plan_core::objects::name;
 use plan_core::pods::{condition, images, node_name};
 use plan_core::references::missing_object;
 use storage_plan::standby;
-use storage_plan::volume_move::{MoveWait, Step, VolumeMoveSpec, moves_of, next_step};
+use storage_plan::volume_move::{MovePhase, MoveWait, Step, VolumeMoveSpec, moves_of, next_step};
 
 use crate::control_plane::{ADD_SERVERS, ControlPlane};
 use crate::forecast::{Forecast, Stage, is_contested};
@@ -186,6 +186,19 @@ fn unschedulable(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Memb
         }
         _ => None,
     });
+    let refused = || {
+        let mut moves = world.volume_moves.in_namespace(&workload.subject.namespace);
+        let failed = moves.find(|found| {
+            found.status.phase == MovePhase::Failed
+                && forecast
+                    .world
+                    .volume_moves
+                    .get(&workload.subject.namespace, name(&found.metadata))
+                    .is_none()
+                && member.volumes.iter().any(|(claim, _)| found.includes(name(&claim.metadata)))
+        });
+        Some(failed?.status.message.clone())
+    };
     let contested = || {
         let node =
             standby.or_else(|| node_name(pods.first()?)).filter(|node| is_contested(simulation, node))?;
@@ -200,7 +213,7 @@ fn unschedulable(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Memb
         let object = missing_object(world, &workload.subject.namespace, pods.first()?.spec.as_ref()?)?;
         Some(format!("its new pod needs {object}, which does not exist"))
     };
-    let reason = unfit.or_else(contested).or_else(pending).or_else(incomplete)?;
+    let reason = unfit.or_else(refused).or_else(contested).or_else(pending).or_else(incomplete)?;
     let advice = standby.and_then(|node| uncordon(forecast, node));
     Some(Obstacle { reason, advice, breaks_protection: standby.is_some() })
 }

@@ -1,11 +1,12 @@
-//! The decision about the volumes of a lost node. The standby planner, `stead takeover` and `stead risks` all call
-//! [`decide`].
+//! The decision about the volumes of a lost node or a failed disk. The standby planner, `stead takeover` and
+//! `stead risks` all call [`decide`].
 //!
 //! The PVs and StandbyCopies that it reads follow the nodes' disks ([`crate::placement`]): a complete copy of a lost
 //! volume gets a StandbyCopy even if it had none. The promotion reads the disks once more. **Invariant: nothing is
 //! promoted while its source may write, or before the nodes that respond have reported their copies after a reset.**
 
 mod policy;
+pub mod stop;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +32,7 @@ const BACKING_MARGIN: SignedDuration = SignedDuration::from_secs(15);
 /// The origin of a request to fail over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// A node was fenced or declared off. No user sees the age of the copy.
+    /// A node was fenced or declared off, or a disk has failed. No user sees the age of the copy.
     Automatic,
     /// `stead takeover`, which shows the age and asks.
     Takeover,
@@ -56,6 +57,11 @@ pub enum Decision<'w> {
     Keep,
     /// Nodes that may have newer copies have not reported them yet.
     AwaitNodes,
+    /// A disk has failed, and the copies are promoted once its node has [stopped](stop) the pods.
+    StopPods {
+        /// The reason why the pods could not start on the copies' node. They are not stopped while it holds.
+        obstacle: Option<Obstacle>,
+    },
     /// Continue with the standby copies.
     Promote {
         /// Their node.
@@ -65,7 +71,7 @@ pub enum Decision<'w> {
         /// The reason why the pods could not start there yet. The promotion waits for as long as it holds.
         obstacle: Option<Obstacle>,
     },
-    /// The volumes stay on the lost node.
+    /// The volumes stay where they are.
     Refuse(Refusal),
 }
 
@@ -84,7 +90,7 @@ pub enum Refusal {
     MissedFinalSync,
     /// The copies may lack the writes of too long a time.
     TooOld {
-        /// The time from the last sync until the node was last seen.
+        /// The time from the last sync until the last possible write.
         age: Duration,
         /// The allowed age.
         limit: Duration,
@@ -127,14 +133,28 @@ impl<'w> Group<'w> {
         workloads
     }
 
-    /// Returns whether a pod with a volume of the lost node has been started on a node that is not lost.
+    /// Returns whether the volumes need a failed disk of the source.
+    pub fn has_failed_disk(&self, world: &World) -> bool {
+        stop::has_failed_disk(world, &self.unit, self.source)
+    }
+
+    /// Returns whether a pod with a volume of the source has been started on another node, which is not lost.
     fn has_unfenced_pod(&self, world: &World) -> bool {
         let stranded = self.unit.volumes.iter().filter(|(_, (_, volume))| home(world, volume) == self.source);
         let mut pods = stranded.flat_map(|(claim, _)| pods_using_claim(world, self.namespace, claim));
         pods.any(|pod| {
             plan_core::pods::phase(pod) == "Running"
-                && node_name(pod).is_some_and(|node| !is_lost(world, node))
+                && node_name(pod).is_some_and(|node| node != self.source && !is_lost(world, node))
         })
+    }
+
+    /// Returns the time after which none of the volumes can have been written.
+    fn last_write(&self, world: &World, now: Timestamp) -> Timestamp {
+        // The time that the whole site was down loses no writes.
+        let seen =
+            if is_lost(world, self.source) { last_seen(world, self.source).unwrap_or(now) } else { now };
+        let volumes = self.unit.volumes_on(world, self.source);
+        volumes.map(|volume| stop::last_write(world, volume).unwrap_or(seen)).max().unwrap_or(seen).min(seen)
     }
 
     fn copies(&self, world: &'w World) -> impl Iterator<Item = &'w StandbyCopy> {
@@ -145,9 +165,11 @@ impl<'w> Group<'w> {
 /// Decides whether a group continues with its standby copies.
 pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Timestamp) -> Decision<'w> {
     let Group { claim, source, unit, .. } = group;
+    let is_source_lost = is_lost(world, source);
+    let has_failed = is_source_lost || (trigger == Trigger::Automatic && group.has_failed_disk(world));
     // A source that still writes would diverge from the promoted copy, and those writes would be lost. The deletion
     // of a Node does not prove that its pods have stopped.
-    if !is_lost(world, source) || world.nodes.get("", source).is_none() || group.has_unfenced_pod(world) {
+    if !has_failed || world.nodes.get("", source).is_none() || group.has_unfenced_pod(world) {
         return Decision::Keep;
     }
     // The surviving server may have missed a move or a later sync. Its StandbyCopy would then name an older copy than
@@ -179,7 +201,12 @@ pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Ti
         Some(refusal) => Decision::Refuse(refusal),
         None => {
             let obstacle = world.nodes.get("", node).and_then(|node| unit.check_promotion(world, node).err());
-            Decision::Promote { node, synced, obstacle }
+            // A failed disk may work again at any moment, and the pods may have volumes on other disks.
+            if is_source_lost || stop::is_complete(world, unit, source) {
+                Decision::Promote { node, synced, obstacle }
+            } else {
+                Decision::StopPods { obstacle }
+            }
         }
     }
 }
@@ -193,8 +220,10 @@ fn refuse_automatic(world: &World, group: &Group<'_>, synced: Timestamp, now: Ti
         return Some(Refusal::Unrecorded);
     }
     // After an orderly shutdown, the last writes are intact on a node that is likely to return. Only the user may
-    // give them up.
-    if group.copies(world).any(|copy| shutdown::lacks_final_sync(world, copy)) {
+    // give them up. A failed disk gets no final sync, and its writes may not be intact.
+    if !group.has_failed_disk(world)
+        && group.copies(world).any(|copy| shutdown::lacks_final_sync(world, copy))
+    {
         return Some(Refusal::MissedFinalSync);
     }
     // After a final sync the copies lack nothing, however old they are, unless the node has run again since.
@@ -203,8 +232,7 @@ fn refuse_automatic(world: &World, group: &Group<'_>, synced: Timestamp, now: Ti
     if !may_have_run && group.copies(world).all(|copy| copy.status.final_sync.is_some()) {
         return None;
     }
-    // The time that the whole site was down loses no writes.
-    let age = last_seen(world, group.source).unwrap_or(now).duration_since(synced);
+    let age = group.last_write(world, now).duration_since(synced);
     let interval = group.copies(world).map(StandbyCopy::interval).min().unwrap_or_default();
     let limit = policy::max_age(&group.workloads(world))
         .unwrap_or_else(|| default_max_age(interval, fence_timeout_of(world, group.source)));

@@ -4,7 +4,7 @@
 //! From then on its absence means that the disk is not mounted. Nothing below it is created recursively, so a disk that
 //! disappears during an operation causes an error, and no write to the mount point.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::ErrorKind;
@@ -12,11 +12,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use plan_core::storage::disk_failure::DiskError;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{DiskProblem, VolumeError};
 use crate::files::{ensure_dir, sync};
 use crate::packed::KnownPools;
+use crate::probe::probe;
 use crate::snapshots::Sources;
 use crate::{VolumeSpec, Volumes, fstab, mounts, tear_down};
 
@@ -222,6 +224,20 @@ impl Volumes {
             free_bytes: volumes.space()?.available.saturating_sub(volumes.headroom()?),
             has_project_quotas: crate::quota::is_enforced(&volumes.dir),
         })
+    }
+
+    /// Probes the data directory, `None`, and each disk that may have volumes. Returns the error of each that rejects
+    /// all writes.
+    pub fn probe_writes(&self) -> BTreeMap<Option<PathBuf>, DiskError> {
+        let used = self.table.entries().into_iter().filter(|entry| entry.is_initialized);
+        let others = used.map(|entry| (Some(entry.path.clone()), entry.dir()));
+        let dirs = std::iter::once((None, self.table.default_dir.clone())).chain(others);
+        dirs.filter_map(|(disk, dir)| Some((disk, probe(&dir)?))).collect()
+    }
+
+    /// Returns whether the disk of this handle rejects all writes.
+    pub fn has_failed(&self) -> bool {
+        probe(&self.dir).is_some()
     }
 
     /// Returns a handle on the disk that has the volume, or this handle if no available disk has it.

@@ -55,6 +55,7 @@ pub mod nfs;
 mod packed;
 mod persistent;
 mod placement;
+mod probe;
 mod projected;
 mod projected_links;
 mod quota;

@@ -1,6 +1,7 @@
 //! A node agent without containers. It takes the real agent's decisions, and runs its real storage services.
 
 mod bugs;
+mod disks;
 mod pods;
 mod services;
 mod shutdown;
@@ -74,6 +75,7 @@ impl Agent {
             is_shutting_down: AtomicBool::default(),
         });
         agent.link.spawn(Arc::clone(&agent).run());
+        agent.link.spawn(Arc::clone(&agent).monitor_disk());
         agent
     }
 

@@ -41,6 +41,22 @@ impl Site {
         Ok(())
     }
 
+    /// Makes a machine's disk read-only.
+    pub(crate) fn fail_disk(&self, node: &str) {
+        self.machine(node).has_suspect_disk = true;
+        host::with_disks(|disks| disks.read_only.insert(self.data_dir(node)));
+    }
+
+    pub(crate) fn repair_disks(&self) {
+        for node in NODES {
+            host::with_disks(|disks| disks.read_only.remove(&self.data_dir(node)));
+        }
+    }
+
+    pub(crate) fn is_read_only(&self, node: &str) -> bool {
+        host::with_disks(|disks| disks.read_only.contains(&self.data_dir(node)))
+    }
+
     /// Has a machine's disk reject stead's writes for a few seconds.
     pub(crate) fn fill_disk(self: &Arc<Self>, node: &str) {
         let dir = self.data_dir(node);

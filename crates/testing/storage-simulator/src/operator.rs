@@ -123,6 +123,8 @@ impl Operator {
             Event::LimitSpace(place) => self.limit_space(self.locate(place).await),
             Event::FillDisk(place) => self.fill_disk(self.locate(place).await),
             Event::FreeDisk(place) => self.free_disk(self.locate(place).await),
+            Event::FailDisk(place) => self.fail(self.locate(place).await, Site::fail_disk),
+            Event::RepairDisks => self.site.repair_disks(),
             Event::WithdrawStandby => self.withdraw_standby().await?,
             Event::DeleteStandby => self.delete_standby().await?,
             Event::ExpectWhy(text) => self.expect_why(text).await?,
@@ -133,12 +135,18 @@ impl Operator {
             Event::PowerOff(place) => self.fail(self.locate(place).await, Site::power_off),
             Event::Disconnect(place) => self.fail(self.locate(place).await, Site::kill),
             Event::Lose(place) => self.lose(self.locate(place).await).await?,
-            Event::Predict(place) => self.predict_and_fail(self.locate(place).await, true).await?,
-            Event::PredictDisconnect(place) => self.predict_and_fail(self.locate(place).await, false).await?,
+            Event::Predict(place) => self.predict_and_fail(self.locate(place).await, None).await?,
+            Event::PredictDisconnect(place) => {
+                self.predict_and_fail(self.locate(place).await, Some(Site::kill)).await?;
+            }
+            Event::PredictFailedDisk(place) => {
+                self.predict_and_fail(self.locate(place).await, Some(Site::fail_disk)).await?;
+            }
             Event::MakeWitness(node) => self.make_witness(node).await?,
             Event::Boot(node) => self.site.boot(node),
             Event::TakeOver => self.take_over().await?,
-            Event::CordonAll => self.cordon_all().await?,
+            Event::CordonAll => self.cordon_all(true).await?,
+            Event::UncordonAll => self.cordon_all(false).await?,
             Event::DisableFailover => self.disable_failover().await?,
             Event::SaveDisk(place) => self.save_disk(self.locate(place).await)?,
             Event::RevertDisk(place) => self.revert_disk(self.locate(place).await).await?,

@@ -161,6 +161,7 @@ pub(crate) enum Event {
     /// Like `Disconnect`, which is also what a killed stead amounts to, and compares the outcome in the same way.
     PredictDisconnect(NodeOrSet),
     CordonAll,
+    UncordonAll,
     /// Marks a node as a witness, so that it gets no pods and no copies.
     MakeWitness(NodeOrSet),
     /// Removes `when-node-lost` from [`Set::Db`].
@@ -176,6 +177,12 @@ pub(crate) enum Event {
     /// Leaves a machine's disk with only the host's reserve.
     FillDisk(NodeOrSet),
     FreeDisk(NodeOrSet),
+    /// Makes a machine's disk read-only, also across reboots.
+    FailDisk(NodeOrSet),
+    /// Like `FailDisk`, and compares the outcome with the prediction for the loss of the machine.
+    PredictFailedDisk(NodeOrSet),
+    /// Makes all disks writable again.
+    RepairDisks,
     /// Recreates the StorageClass of [`Set::Db`] without standby copies.
     WithdrawStandby,
     /// Deletes all StandbyCopies.

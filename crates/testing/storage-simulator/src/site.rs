@@ -56,6 +56,8 @@ pub(crate) struct Machine {
     pub(crate) pods: BTreeMap<Set, Writer>,
     /// The time at which the pods are killed, unless the lease is renewed.
     pub(crate) fence: Option<Instant>,
+    /// Whether the disk has ever failed. Only then is it probed, because each probe starts a thread.
+    pub(crate) has_suspect_disk: bool,
 }
 
 #[derive(Default)]
@@ -129,6 +131,11 @@ impl Site {
         NODES.into_iter().find(|node| self.machine(node).pods.contains_key(&set))
     }
 
+    /// Returns whether a set's pod runs, and can write.
+    pub(crate) fn is_serving(&self, set: Set) -> bool {
+        self.node_of(set).is_some_and(|node| !self.is_read_only(node))
+    }
+
     /// Adds a machine, which keeps any data in its directory.
     pub(crate) fn install(&self, node: &str) -> Result<()> {
         std::fs::create_dir_all(self.data_dir(node).join("pki"))?;
@@ -196,7 +203,7 @@ impl Site {
         if self.sim.is_idle.load(Ordering::Relaxed) {
             return;
         }
-        for node in NODES {
+        for node in NODES.into_iter().filter(|node| !self.is_read_only(node)) {
             for (set, pod) in &mut self.machine(node).pods {
                 if pod.freezes.receiver_count() > 0 {
                     continue;

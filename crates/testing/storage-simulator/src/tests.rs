@@ -1,6 +1,7 @@
 mod bugs;
 mod choices;
 mod damage;
+mod failed_disks;
 mod predictions;
 mod scenarios;
 mod standby;

@@ -12,6 +12,7 @@ use plan_core::fencing::is_lost;
 use plan_core::nodes::{is_out_of_service, is_ready, is_silent};
 use plan_core::objects::{annotation, name};
 use plan_core::state_restore::UNCONFIRMED;
+use plan_core::storage::disk_failure::failed_disks;
 use plan_core::{Change, Object, World};
 use storage_plan::placement::kept::{self, Listings};
 use storage_plan::placement::protocol::{Listed, Request};
@@ -67,6 +68,7 @@ fn needs_survey(world: &World, change: &Change, tracked: &BTreeSet<String>) -> b
             is_silent(node),
             is_out_of_service(node),
             annotation(&node.metadata, UNCONFIRMED).is_some(),
+            failed_disks(node).len(),
         )
     };
     match (&change.old, &change.new) {

@@ -21,6 +21,7 @@ use cluster::kubeconfig::AdminKubeconfig;
 use cluster::listener::ConnectionRouter;
 use cluster::settings::{EffectiveSettings, Publisher, Ranges, Settings, effective_alert_delay};
 use cluster::state::{SharedStore, State};
+use cluster::step_down::StepDown;
 use cluster::store_discovery::StoreDiscovery;
 use cluster::tasks::TaskGroup;
 use cluster::{advertise, catch_up, dual_stack, node_network};
@@ -99,7 +100,20 @@ pub(super) async fn run(
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy = {
         let (instance, settings) = (instance.clone(), settings.clone());
-        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, settings, audit }
+        let step_down = StepDown::default();
+        Candidacy {
+            instance,
+            server,
+            services,
+            names,
+            admin,
+            router,
+            role_tx,
+            fatal_tx,
+            settings,
+            audit,
+            step_down,
+        }
     };
     let (router, admin) = (candidacy.router.clone(), Arc::clone(&candidacy.admin));
     candidacy.spawn(Arc::clone(&shared_store), &components.server);
@@ -230,6 +244,7 @@ struct Candidacy {
     fatal_tx: mpsc::Sender<anyhow::Error>,
     settings: Settings,
     audit: Option<AuditLog>,
+    step_down: StepDown,
 }
 
 /// The reason that a leadership term ended.
@@ -347,6 +362,7 @@ impl Candidacy {
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,
             cause = certificates.wrong_clock() => Err(cause),
+            cause = self.step_down.wait(peers.handover(), &self.server.name) => Err(cause),
             () = state.reconcile_members(peers.members(), peers.handover()) => {
                 api.retire_server(&self.server.name).await.map_err(status_error)?;
                 Ok(RoleChange::Standalone)

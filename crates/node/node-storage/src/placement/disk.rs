@@ -76,8 +76,12 @@ pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Resu
                 volumes.reassign(&VolumeSpec { lineage: lineage.clone(), ..volumes.describe(name)? })?;
             }
             DiskStep::MarkVolume(target, mark) => {
-                // A disk that has become read-only needs its standby copy most.
                 if let Err(error) = volumes.set_sync_mark(name, target, *mark) {
+                    // The leader learns of a failure only seconds later, and must not commit what it has read since.
+                    if volumes.locate(name)?.has_failed() {
+                        return Err(error.into());
+                    }
+                    // A full disk needs its standby copy most.
                     tracing::warn!(%error, "cannot record the sync of volume {name}");
                 }
                 continue;

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{Pod, Volume};
 use node_plan::node_pressure::{
     Capacity, Condition, ContainerUsage, DiskUsage, Observations, PodUsage, Resource, ThresholdMet,
 };
+use plan_core::storage::capacity::Shortfall;
 
 use super::state::PressureMonitor;
 use crate::clock::now;
@@ -33,6 +34,14 @@ pub(super) fn observe(host: &Host) -> Observations {
         disk: Capacity { available: disk.f_bavail * disk.f_frsize, capacity },
         inodes: Capacity { available: disk.f_favail, capacity: disk.f_files },
     }
+}
+
+/// Returns the amounts to free on the data directory's disk, while it is under pressure.
+pub(crate) fn disk_shortfall(host: &Host) -> Option<Shortfall> {
+    if !host.pressure.conditions(host).contains(&Condition::DiskPressure) {
+        return None;
+    }
+    host.config.pressure.thresholds.disk_shortfall(&observe(host))
 }
 
 /// Returns the memory that is free or that the kernel can reclaim.

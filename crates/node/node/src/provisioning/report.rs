@@ -1,5 +1,5 @@
-//! Publishes the state of the node's disks for the scheduler, apart from the registration because servers of older
-//! releases reject it.
+//! Publishes the state of the node's disks for the scheduler and for failover, apart from the registration because
+//! servers of older releases reject it.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -8,21 +8,24 @@ use std::time::Duration;
 
 use http::Method;
 use informers::send_json;
+use node_storage::disk_health::DiskMonitor;
 use plan_core::Object;
 use plan_core::objects::{annotation, name};
 use plan_core::storage::capacity::{DiskReport, STORAGE, StorageReport};
+use plan_core::storage::disk_failure::PROBE_INTERVAL;
 use plan_core::storage::parameters::Parameters;
 use plan_core::storage::provisioner::PROVISIONER;
 use serde_json::json;
+use storage_plan::failover::stop;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use volumes::Volumes;
 
 use super::blocking;
+use crate::clock::now;
 use crate::host::Host;
+use crate::pressure::measure::disk_shortfall;
 
-/// The interval between measurements. Free space has no notification.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time for which a small change in free space is not published.
 const SMALL_CHANGE_DELAY: Duration = Duration::from_mins(5);
 
@@ -30,18 +33,27 @@ const SMALL_CHANGE_DELAY: Duration = Duration::from_mins(5);
 pub(super) async fn run(host: &Host, mut failed_claims: watch::Receiver<BTreeSet<String>>) {
     let changed = Arc::new(Notify::new());
     let waker = Arc::clone(&changed);
-    host.informers.on_change(move |_, change| {
-        if matches!(
-            (&change.old, &change.new),
-            (None, Some(Object::Node(_))) | (_, Some(Object::StorageClass(_)))
-        ) {
+    host.informers.on_change(move |_, change| match (&change.old, &change.new) {
+        (None, Some(Object::Node(_))) | (_, Some(Object::StorageClass(_))) => waker.notify_one(),
+        (_, Some(Object::PersistentVolume(volume))) if stop::check_start(volume).is_err() => {
             waker.notify_one();
         }
+        _ => {}
     });
     let mut published_at = Instant::now();
+    let mut monitor = DiskMonitor::default();
     loop {
         let failed = failed_claims.borrow_and_update().clone();
-        let report = measure(host).await.map(|disks| StorageReport { disks, failed_claims: failed });
+        let health = monitor.check(host, now).await;
+        let mut report = measure(host, !health.is_empty()).await.map(|disks| StorageReport {
+            disks,
+            failed_claims: failed,
+            shortfall: disk_shortfall(host),
+            ..StorageReport::default()
+        });
+        if let Some(report) = &mut report {
+            health.add_to(report);
+        }
         let node = host.informers.world().nodes.get("", &host.config.name).cloned();
         let is_published = node.as_ref().is_some_and(|node| annotation(&node.metadata, STORAGE).is_some());
         let is_due = match (node.and_then(|node| StorageReport::of(&node)), &report) {
@@ -49,24 +61,35 @@ pub(super) async fn run(host: &Host, mut failed_claims: watch::Receiver<BTreeSet
             _ => is_published || report.is_some(),
         };
         if is_due {
-            let text = report.as_ref().map(|report| json!(report).to_string());
-            let patch = json!({"metadata": {"annotations": {STORAGE: text}}});
-            let path = format!("/api/v1/nodes/{}", host.config.name);
-            match send_json(&host.client, Method::PATCH, &path, &patch).await {
-                Ok(_) => published_at = Instant::now(),
-                Err(error) => tracing::debug!("cannot publish the node's free space: {error}"),
+            match publish(host, report.as_ref()).await {
+                Ok(()) => published_at = Instant::now(),
+                Err(error) => tracing::debug!("cannot publish the state of the node's disks: {error}"),
             }
         }
         tokio::select! {
             () = changed.notified() => {}
             Ok(()) = failed_claims.changed() => {}
-            () = tokio::time::sleep(CHECK_INTERVAL), if is_published || report.is_some() => {}
+            // Neither free space nor a failure has a notification.
+            () = tokio::time::sleep(PROBE_INTERVAL) => {}
         }
     }
 }
 
-/// Returns `None` if no placement depends on a report.
-async fn measure(host: &Host) -> Option<Vec<DiskReport>> {
+async fn publish(host: &Host, report: Option<&StorageReport>) -> Result<(), kube::Error> {
+    let text = report.map(|report| json!(report).to_string());
+    let patch = json!({"metadata": {"annotations": {STORAGE: text}}});
+    let path = format!("/api/v1/nodes/{}", host.config.name);
+    let result = send_json(&host.client, Method::PATCH, &path, &patch).await;
+    let has_failure = report.is_some_and(|report| report.disks.iter().any(|disk| disk.failure.is_some()));
+    if result.is_err() && has_failure {
+        // The embedded store may be on the failed disk. It serves a write to the status before it has flushed that.
+        return send_json(&host.client, Method::PATCH, &format!("{path}/status"), &patch).await.map(drop);
+    }
+    result.map(drop)
+}
+
+/// Returns `None` if no placement depends on a report, unless it `is_required`.
+async fn measure(host: &Host, is_required: bool) -> Option<Vec<DiskReport>> {
     let (classes, has_peers) = {
         let world = host.informers.world();
         let own = world.storage_classes.iter().filter(|class| class.provisioner == PROVISIONER);
@@ -76,7 +99,8 @@ async fn measure(host: &Host) -> Option<Vec<DiskReport>> {
         (classes.collect::<Vec<_>>(), world.nodes.iter().nth(1).is_some())
     };
     let (paths, volumes) = (host.volumes.allowed_disks(), Arc::clone(&host.volumes));
-    if !has_peers && paths.is_empty() && !classes.iter().any(|(_, parameters)| parameters.enforce_size) {
+    let has_quotas = classes.iter().any(|(_, parameters)| parameters.enforce_size);
+    if !is_required && !has_peers && !has_quotas && paths.is_empty() {
         return None;
     }
     let disks = std::iter::once(None).chain(paths.into_iter().map(Some));
@@ -94,6 +118,7 @@ fn measure_disk(volumes: &Volumes, disk: Option<PathBuf>, classes: &[(String, Pa
         free_bytes: status.as_ref().map_or(0, |status| status.free_bytes >> 20 << 20),
         project_quotas: status.as_ref().is_ok_and(|status| status.has_project_quotas),
         error: status.err().map(|error| error.to_string()),
+        ..DiskReport::default()
     }
 }
 

@@ -20,7 +20,7 @@ use crate::host::host_name;
 use crate::probes::Prober;
 use crate::records::{annotation_keys, find};
 use crate::work::blocking;
-use crate::{env_file, etc_files, log_history, pod_files, pod_volumes, resources, security};
+use crate::{claims, env_file, etc_files, log_history, pod_files, pod_volumes, resources, security};
 
 /// The exit code of a container that could not be started (upstream's `ContainerCannotRun`).
 const CANNOT_RUN: i32 = 128;
@@ -45,6 +45,7 @@ impl Worker {
             let id = id.clone();
             move || {
                 sandbox_check?;
+                claims::check_start(&this.host, &pod)?;
                 log_history::record_pod(&this.host, &pod);
                 this.recheck_images(&pod, &container)
                     .and_then(|()| this.configure(&pod, &container, &id, backoff_step))

@@ -40,7 +40,11 @@ pub(super) fn clean_up_dead_sandbox(
     };
     for id in container_ids(dir) {
         let container_dir = record::container_dir(dir, &id);
-        let recorded = record_killed(&container_dir, cause);
+        let recorded = match record_killed(&container_dir, cause) {
+            // Unlike a full disk, a failed one will not take the record later, and the pod must not stay Ready.
+            Err(e) if e.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
+            recorded => recorded,
+        };
         recorded.map_err(|e| Error::System {
             operation: format!("recording the exit of container {id}"),
             cause: e.to_string(),

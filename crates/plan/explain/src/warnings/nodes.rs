@@ -1,9 +1,10 @@
-//! Lost nodes, competing takeovers, and a control plane that tolerates no further failure.
+//! Lost nodes, failed disks, competing takeovers, and a control plane that tolerates no further failure.
 
 use k8s_openapi::api::core::v1::Node;
 use plan_core::nodes::{is_marked_not_ready, is_silent};
 use plan_core::objects::name;
 use plan_core::servers::Servers;
+use plan_core::storage::disk_failure::failed_disks;
 use plan_core::{Key, World};
 use planner::alert::Severity;
 
@@ -17,6 +18,22 @@ fn is_lost(node: &Node) -> bool {
 /// Returns the key of the node's warning if the node is lost.
 pub(super) fn lost(world: &World, node: &str) -> Option<Key> {
     is_lost(world.nodes.get("", node)?).then(|| Subject::new("Node", "", node).key(AlertName::NodeLost, ""))
+}
+
+/// Returns the key of the warning about the node's failed disks, if it has any.
+pub(super) fn failed_disk(world: &World, node: &str) -> Option<Key> {
+    let has_failed_disk = !failed_disks(world.nodes.get("", node)?).is_empty();
+    has_failed_disk.then(|| Subject::new("Node", "", node).key(AlertName::DiskFailed, ""))
+}
+
+fn disk_warning(inputs: &Inputs<'_>, node: &Node) -> Option<Warning> {
+    let causes = Some(inputs.explainer("").failed_disks(node)).filter(|causes| !causes.is_empty())?;
+    let node = name(&node.metadata);
+    let cause = Cause::new(format!("node/{node} has a failed disk")).because(causes);
+    let warning =
+        Warning::new(AlertName::DiskFailed, Severity::Critical, Subject::new("Node", "", node), cause);
+    // The node has already repeated its probe.
+    Some(Warning { is_immediate: true, ..warning })
 }
 
 pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
@@ -52,6 +69,7 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
         }
         found.warnings.push(warning);
     }
+    found.warnings.extend(world.nodes.iter().filter_map(|node| disk_warning(inputs, node)));
     // Two servers never tolerate a failure, and are meant to be taken over by hand.
     let is_healthy_pair = |servers: &Servers| servers.is_pair() && servers.is_healthy();
     let at_risk = servers.filter(|servers| servers.failure_tolerance == 0 && !is_healthy_pair(servers));

@@ -38,7 +38,9 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
             Cause::new(text).fix(Fix::run(Remedy::Inspect, "list the copies and their nodes", command));
         // The workload is down until a user decides, which the node's alert does not convey.
         let refusal = match problem {
-            StandbyWait::TooOld { .. } => Some("is too old for an automatic promotion"),
+            StandbyWait::TooOld { .. } | StandbyWait::TooOldForFailedDisk { .. } => {
+                Some("is too old for an automatic promotion")
+            }
             StandbyWait::Unrecorded => Some("needs a manual promotion"),
             _ => None,
         };
@@ -58,11 +60,13 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     }
 }
 
-/// Returns the warning of a lost node that has the volume or its copy, or that could store a copy that has no node.
+/// Returns the warning of a lost node or a failed disk that has the volume or its copy, or that could store a copy that
+/// has no node.
 fn lost_node(world: &World, copy: &StandbyCopy) -> Option<Key> {
+    let warning = |node: &str| nodes::lost(world, node).or_else(|| nodes::failed_disk(world, node));
     if copy.spec.node_name.is_empty() {
-        return world.nodes.iter().find_map(|node| nodes::lost(world, name(&node.metadata)));
+        return world.nodes.iter().find_map(|node| warning(name(&node.metadata)));
     }
-    nodes::lost(world, &copy.spec.node_name)
-        .or_else(|| nodes::lost(world, home(world, world.volumes.get("", &copy.spec.volume_name)?)))
+    warning(&copy.spec.node_name)
+        .or_else(|| warning(home(world, world.volumes.get("", &copy.spec.volume_name)?)))
 }

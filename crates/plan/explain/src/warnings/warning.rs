@@ -18,6 +18,8 @@ pub enum AlertName {
     CompetingTakeovers,
     /// A node is not Ready or does not respond.
     NodeLost,
+    /// A node's disk rejects all writes.
+    DiskFailed,
     /// The control plane stops if another server fails.
     QuorumAtRisk,
     /// A node's disk is running out of space or inodes.
@@ -103,6 +105,7 @@ impl AlertName {
         match self {
             Self::CompetingTakeovers => "takeover",
             Self::NodeLost => "node",
+            Self::DiskFailed => "failed-disk",
             Self::QuorumAtRisk => "quorum",
             Self::DiskFilling => "disk",
             Self::VolumeFilling => "volume",

@@ -4,6 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use apimachinery::quantity::Quantity;
+use plan_core::storage::capacity::Shortfall;
 
 use super::Condition;
 
@@ -124,6 +125,18 @@ impl Thresholds {
             .filter_map(|breach| u64::try_from(breach.threshold.value()).ok())
             .max()
             .unwrap_or(0)
+    }
+
+    /// Returns the amounts to free on the disk, if it is below a threshold.
+    pub fn disk_shortfall(&self, observed: &Observations) -> Option<Shortfall> {
+        let met = self.met(observed);
+        let missing = |resource: Resource| {
+            let breaches = met.iter().filter(|breach| breach.resource == resource);
+            let amounts = breaches.map(|breach| breach.threshold.value().abs_diff(breach.available.value()));
+            amounts.max().unwrap_or(0)
+        };
+        let shortfall = Shortfall::rounded(missing(Resource::EphemeralStorage), missing(Resource::Inodes));
+        (shortfall != Shortfall::default()).then_some(shortfall)
     }
 
     /// Returns the thresholds that are met, memory first.

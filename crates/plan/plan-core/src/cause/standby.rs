@@ -43,6 +43,18 @@ pub enum StandbyWait {
         /// The allowed age.
         limit: Duration,
     },
+    /// A disk with one of the pod's volumes has failed, so the copy keeps its last state.
+    DiskFailed {
+        /// The reason why the pod could not start on the copy's node, if only that prevents an automatic promotion.
+        obstacle: Option<String>,
+    },
+    /// That disk has failed, and the copy is too old for an automatic promotion.
+    TooOldForFailedDisk {
+        /// The time from the last sync until the last possible write.
+        age: Duration,
+        /// The allowed age.
+        limit: Duration,
+    },
     /// Another PVC of the same pod has no standby copy, so the pod could not start on this one.
     UnprotectedSibling(String),
 }

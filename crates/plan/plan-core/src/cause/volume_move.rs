@@ -19,6 +19,8 @@ pub enum MoveWait {
     PodsDoNotFit(String),
     /// The source of a promotion has not been declared fenced yet.
     Fencing,
+    /// The source of a promotion has a failed disk, and has not confirmed that the pods have stopped.
+    StoppingPods,
     /// A PodDisruptionBudget does not allow the eviction.
     DisruptionBudget,
     /// The StatefulSet would not recreate the pod, because a lower ordinal is not Ready.
@@ -52,6 +54,7 @@ impl MoveWait {
             Self::NodeNotReady => "to become Ready",
             Self::PodsDoNotFit(problem) => &format!("to be able to run the pods: {problem}"),
             Self::Fencing => "to be fenced",
+            Self::StoppingPods => "to stop the pods of its failed disk",
             Self::DisruptionBudget => "to allow an eviction",
             Self::PredecessorNotReady => "to become Ready, because the StatefulSet starts its pods in order",
             Self::ReplicasNotReady => "to become Ready, because a return must not stop a second replica",

@@ -12,6 +12,7 @@ use crate::nodes::is_ready;
 use crate::objects::name;
 use crate::pods::{is_terminal, node_name};
 use crate::storage::capacity::Unfit;
+use crate::storage::disk_failure;
 use crate::storage::matching::volume_of;
 use crate::world::World;
 
@@ -21,6 +22,8 @@ pub enum FilterFailure<'w> {
     Cordoned,
     /// The node is not Ready.
     NotReady,
+    /// The disk of the node's data directory has failed, so no container can start.
+    DiskFailed,
     /// The node does not match the pod's `nodeSelector` or required node affinity.
     NodeAffinity,
     /// The node has a taint that the pod does not tolerate.
@@ -77,6 +80,7 @@ impl fmt::Display for FilterFailure<'_> {
         let message = match self {
             Self::Cordoned => "node(s) were unschedulable",
             Self::NotReady => "node(s) were not ready",
+            Self::DiskFailed => "node(s) had a failed disk",
             Self::NodeAffinity => "node(s) didn't match Pod's node affinity/selector",
             Self::Taint(taint) => {
                 let value = taint.value.as_deref().unwrap_or_default();
@@ -122,6 +126,9 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
     }
     if !is_ready(node) {
         return vec![FilterFailure::NotReady];
+    }
+    if disk_failure::of_disk(node, None).is_some() {
+        return vec![FilterFailure::DiskFailed];
     }
     if pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false)) && predates_user_namespaces(node)
     {

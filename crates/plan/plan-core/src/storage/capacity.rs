@@ -2,18 +2,19 @@
 //!
 //! A report may be outdated, so it only guides placement. The node checks again when it creates the volume.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use apimachinery::size::format_bytes;
 use k8s_openapi::api::core::v1::Node;
 use serde::{Deserialize, Serialize};
 
+use super::disk_failure::{DiskFailure, StopConfirmation};
 use super::parameters::{Backing, Parameters};
 use crate::objects::annotation;
 
 /// The Node annotation with a [`StorageReport`]. Nodes of older releases lack it, and so does a single node that uses
-/// neither other disks nor quotas.
+/// neither other disks nor quotas, unless its disk has failed.
 pub const STORAGE: &str = "stead.dev/storage";
 
 /// The state of a node's disks.
@@ -25,6 +26,41 @@ pub struct StorageReport {
     /// The UIDs of the PVCs whose last provisioning attempt failed.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub failed_claims: BTreeSet<String>,
+    /// The volumes whose pods the node has stopped on request, by the name of their PV.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stopped_volumes: BTreeMap<String, StopConfirmation>,
+    /// The amounts to free on the data directory's disk, while it is below an eviction threshold.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shortfall: Option<Shortfall>,
+}
+
+/// The amounts that must be freed on a disk. Both are 0 if they are unknown.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shortfall {
+    /// The bytes.
+    pub bytes: u64,
+    /// The inodes.
+    pub inodes: u64,
+}
+
+impl Shortfall {
+    /// Rounds the amounts up, so that they are easy to read and change rarely.
+    pub fn rounded(bytes: u64, inodes: u64) -> Self {
+        let round_up = |amount: u64, unit| amount.checked_next_multiple_of(unit).unwrap_or(amount);
+        Self { bytes: round_up(bytes, 16 << 20), inodes: round_up(inodes, 1000) }
+    }
+}
+
+impl fmt::Display for Shortfall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.bytes, self.inodes) {
+            (0, 0) => f.write_str("space"),
+            (bytes, 0) => f.write_str(&format_bytes(bytes)),
+            (0, inodes) => write!(f, "{inodes} inodes"),
+            (bytes, inodes) => write!(f, "{} and {inodes} inodes", format_bytes(bytes)),
+        }
+    }
 }
 
 /// The state of one disk.
@@ -43,6 +79,11 @@ pub struct DiskReport {
     /// The reason why the disk cannot be used, with the fix.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// Whether the node's release detects a failure of the disk, and reports a [`Shortfall`].
+    pub probed: bool,
+    /// The failure of the disk. `error` then describes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failure: Option<DiskFailure>,
 }
 
 impl StorageReport {
@@ -97,7 +138,7 @@ impl Unfit {
         match self {
             Self::NotAllowed { path } => format!("node(s) did not have {path} as a --volume-path"),
             Self::Unavailable { path, .. } => {
-                format!("node(s) reported that {path} is not mounted or not readable")
+                format!("node(s) reported that {path} is not mounted or has failed")
             }
             Self::NoQuotas { path } => format!("node(s) did not have project quotas on {path}"),
             Self::NoSpace { .. } => "node(s) did not have enough free storage".to_owned(),

@@ -10,9 +10,9 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use super::capacity;
 use super::matching::requested_storage;
 use super::parameters::{Backing, Parameters};
+use super::{capacity, disk_failure};
 use crate::objects::{annotation, label, name, uid};
 use crate::scheduling::affinity::selects;
 use crate::world::World;
@@ -105,8 +105,15 @@ pub fn enforces_size(volume: &PersistentVolume) -> bool {
     annotation(&volume.metadata, ENFORCE_SIZE) == Some("true")
 }
 
-/// Returns a message with the fix if the volume's node reports that its disk is unavailable.
+/// Returns a message if the volume's node reports that its disk is unavailable.
 pub fn disk_error(world: &World, volume: &PersistentVolume) -> Option<String> {
+    if let Some((node, failure)) = disk_failure::of_volume(world, volume) {
+        return Some(format!(
+            "node/{} reports that {}",
+            name(&node.metadata),
+            failure.describe(disk(volume))
+        ));
+    }
     let disk = disk(volume)?;
     let node = world.nodes.iter().find(|node| is_on_node(volume, node))?;
     let error = capacity::disk_report(node, Some(disk))?.error?;

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 
 pub use ancestry::{Ancestry, COMPETING_EPOCHS, Relation, Status, Step, competing_epochs, next_step};
 
+/// The space that a reset of a small state needs: two of etcd's log segments of 64 MB, and the copies of its database.
+pub const RESET_BYTES: u64 = 144 << 20;
+
 /// The result of an attempt to connect to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Presence {

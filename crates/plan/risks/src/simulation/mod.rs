@@ -1,6 +1,7 @@
 //! Runs the planners that respond to a failure on a copy of the world, with a simulated clock.
 
 mod api;
+mod disks;
 mod nodes;
 
 use std::collections::BTreeSet;
@@ -8,6 +9,7 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 use plan_core::fencing::LEASE_NAMESPACE;
 use plan_core::objects::name;
+use plan_core::storage::disk_failure::DETECTION_TIME;
 use plan_core::world::heartbeats::Heartbeats;
 use plan_core::world::to_value;
 use plan_core::{Change, Key, Object, Planner, World};
@@ -36,6 +38,8 @@ const MAX_TASKS: usize = 100_000;
 enum Task {
     /// Run one of [`PLANNERS`].
     Plan(usize, Key),
+    /// Report the disks that were lost at this time.
+    FailedDisks(Timestamp),
     /// Start or remove a pod.
     Pod(Key),
     /// Provision volumes and promote copies. This comes last, so that other pods take their capacity first.
@@ -76,6 +80,9 @@ impl<'w> Simulation<'w> {
                 this.renew_lease(node);
             }
         }
+        if loss.has_disks() {
+            this.tasks.insert((now.saturating_add(DETECTION_TIME).unwrap_or(now), Task::FailedDisks(now)));
+        }
         this
     }
 
@@ -105,6 +112,7 @@ impl<'w> Simulation<'w> {
                     self.tasks.extend(plan.requeue_after.map(|delay| (self.after(delay), task)));
                     self.execute(plan.actions);
                 }
+                Task::FailedDisks(since) => self.report_failed_disks(*since),
                 Task::Pod(key) => self.sync_pod(key),
                 Task::Storage => self.sync_storage(),
             }

@@ -12,6 +12,7 @@ use plan_core::storage::provisioner::{HOSTNAME_LABEL, disk};
 use plan_core::world::to_value;
 use plan_core::{Key, World};
 use serde_json::json;
+use storage_plan::failover::stop;
 use storage_plan::placement::{Copies, LocalCopy, Location, Replica, home, moved_annotations};
 use storage_plan::standby;
 use storage_plan::volume_move::{MovePhase, Step, VolumeMove, VolumeMoveSpec, next_step, promotion};
@@ -25,7 +26,7 @@ const START_OVERHEAD: SignedDuration = SignedDuration::from_secs(5);
 const MAX_READINESS_DELAY: SignedDuration = SignedDuration::from_mins(10);
 
 impl Simulation<'_> {
-    fn responds(&self, node: &str) -> bool {
+    pub(super) fn responds(&self, node: &str) -> bool {
         !self.loss.nodes.contains(node) && is_up(&self.world, node)
     }
 
@@ -45,7 +46,8 @@ impl Simulation<'_> {
         claims.filter_map(|claim| volume_of(&self.world, claim)).collect()
     }
 
-    /// A pod uses its whole grace period. It becomes Ready only if its predecessor was, and takes as long.
+    /// A pod uses its whole grace period, unless it was killed because of a failed disk. It becomes Ready only if its
+    /// predecessor was, and takes as long.
     pub(super) fn sync_pod(&mut self, key: &Key) {
         let pod = self.world.pods.get(&key.namespace, &key.name).cloned();
         let Some(pod) = pod.filter(|pod| node_name(pod).is_some_and(|node| self.responds(node))) else {
@@ -53,7 +55,9 @@ impl Simulation<'_> {
         };
         let target = object_ref(&*pod);
         if let Some(end) = &pod.metadata.deletion_timestamp {
-            if end.0 <= self.now {
+            let is_stopped =
+                self.volumes_of(&pod).into_iter().any(|volume| stop::check_start(volume).is_err());
+            if is_stopped || end.0 <= self.now {
                 return self.delete(&target, Some(0));
             }
             self.tasks.insert((end.0, Task::Pod(key.clone())));
@@ -77,6 +81,7 @@ impl Simulation<'_> {
     }
 
     pub(super) fn sync_storage(&mut self) {
+        self.confirm_stops();
         let nodes =
             self.world.nodes.iter().map(|node| name(&node.metadata)).filter(|node| self.responds(node));
         for action in Vec::from_iter(nodes.flat_map(|node| actions::plan(&self.world, node, "/volumes"))) {

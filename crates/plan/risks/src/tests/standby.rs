@@ -3,7 +3,8 @@
 use apimachinery::annotations::{MAX_STANDBY_AGE, PROMOTE, WHEN_NODE_LOST};
 use apimachinery::patch::merge;
 use insta::assert_snapshot;
-use plan_core::nodes::{REBOOT_DEADLINE, SILENT};
+use plan_core::nodes::{LEADER, REBOOT_DEADLINE, SILENT, WITH_SERVERS};
+use plan_core::storage::capacity::STORAGE;
 use plan_core::storage::matching::volume_name;
 use serde_json::{Value, json};
 
@@ -17,6 +18,10 @@ impl Cluster {
         patch["spec"]["template"] = template(split(path).1, cpu);
         self.set(path, "b", "copied", &patch);
         self.copy(path, &json!({}));
+    }
+
+    fn report(&mut self, node: &str, report: &Value) {
+        self.patch("Node", &format!("/{node}"), &annotated(STORAGE, &report.to_string()));
     }
 
     fn copy(&mut self, set: &str, status: &Value) {
@@ -182,4 +187,39 @@ fn pod_with_external_storage_moves_unless_an_operator_owns_it() {
     Info | unknown: it depends on the storage of pvc/files | automatically, in about 5m56s plus the time to attach volumes and pull images
     Warning | unknown: it depends on the storage of pvc/files | unknown: its operator decides whether to replace the pod
     ");
+}
+
+#[test]
+fn failed_disk_fails_over_automatically_if_its_node_detects_that() {
+    let mut cluster = wiki();
+    cluster.report("b", &json!({"disks": [{"probed": true}, {"path": "/ssd", "probed": true}]}));
+    assert_snapshot!(cluster.lose("wiki", "disk/b:/ssd"), @"Info | up to 12s | automatically, in about 13s");
+    cluster.patch("Node", "/c", &json!({"spec": {"unschedulable": true}}));
+    let risk = cluster.lose("wiki", "disk/b:/ssd");
+    assert!(risk.starts_with("Alert") && risk.contains("it is cordoned"), "{risk}");
+}
+
+#[test]
+fn space_that_a_takeover_and_a_promotion_need_is_named() {
+    let mut cluster = Cluster::new("worker voter learner");
+    cluster.patch("Node", "/b", &annotated(LEADER, WITH_SERVERS));
+    cluster.protect("wiki", "0");
+    cluster.set("blog", "b", "copied", &json!({}));
+    cluster.copy("blog", &json!({}));
+    let disks = json!([{"probed": true, "freeBytes": 16 << 20}, {"path": "/ssd"}]);
+    cluster.report("c", &json!({"disks": disks}));
+    let takeover = "by hand: free 128Mi on c, then `stead takeover b` on c";
+    for name in ["wiki", "servers"] {
+        let risk = cluster.risk(name, "node/b");
+        assert_eq!((&*risk.recovery.text, risk.level), (takeover, Level::Warning));
+    }
+    cluster.report("c", &json!({"disks": disks, "shortfall": {"bytes": 432 << 20}}));
+    let conditions = json!([{"type": "Ready", "status": "True"}, {"type": "DiskPressure", "status": "True"}]);
+    let taint = json!({"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"});
+    cluster.patch("Node", "/c", &json!({"spec": {"taints": [taint]}, "status": {"conditions": conditions}}));
+    for name in ["wiki", "blog"] {
+        let risk = cluster.lose(name, "node/b");
+        let expected = "cannot run on node c: its disk is too full to start pods: free 432Mi on";
+        assert!(risk.starts_with("Alert") && risk.contains(expected), "{risk}");
+    }
 }

@@ -1,13 +1,17 @@
+mod failed_disk;
+
 use apimachinery::annotations::{MAX_STANDBY_AGE, REPLICATION, WHEN_NODE_LOST};
 use jiff::SignedDuration;
 use plan_core::fencing::{AUTO_FAILOVER, AUTO_FAILOVER_DEPLOYMENTS, FENCE_AFTER, LAST_CONTACT};
-use plan_core::nodes::{CLOCK_SKEW, OUT_OF_SERVICE, VOTER, WITNESS};
+use plan_core::nodes::{CLOCK_SKEW, DATA_DIR, OUT_OF_SERVICE, VOTER, WITNESS};
+use plan_core::storage::capacity::STORAGE;
 use plan_core::{Action, Key, Planner};
 use serde_json::{Value, json};
 
 use super::{Decision, Group, Trigger, decide};
 use crate::standby::StandbyPlanner;
 use crate::volume_move::tests::{Cluster, NOW};
+use crate::volume_move::{Step, next_step};
 
 const CLAIM: &str = "data-db-0";
 
@@ -153,4 +157,32 @@ fn waiting_promotion_is_withdrawn_once_its_copy_is_too_old() {
         "{plan:?}"
     );
     assert!(format!("{:?}", plan.waiting_on).contains("TooOld"), "{plan:?}");
+}
+
+#[test]
+fn promotion_to_a_full_disk_names_the_space_and_waits_only_if_it_is_automatic() {
+    let free = "its disk is too full to start pods: free 432Mi on the file system of /data";
+    let unknown = "its disk is too full to start pods: free space on the file system of /data";
+    let ended = "its disk pressure has just ended: wait up to five minutes, or restart stead there";
+    for (report, expected, fails) in [
+        (json!({"disks": [{"probed": true}], "shortfall": {"bytes": 432 << 20}}), free, true),
+        (json!({"disks": [{}]}), unknown, true),
+        (json!({"disks": [{"probed": true}]}), ended, false),
+    ] {
+        let mut cluster = cluster();
+        let conditions =
+            json!([{"type": "Ready", "status": "True"}, {"type": "DiskPressure", "status": "True"}]);
+        let taint = json!({"key": "node.kubernetes.io/disk-pressure", "effect": "NoSchedule"});
+        let annotations = json!({STORAGE: report.to_string(), DATA_DIR: "/data"});
+        let node = json!({"metadata": {"annotations": annotations}, "spec": {"taints": [taint]},
+            "status": {"conditions": conditions}});
+        cluster.put("Node", "b", node);
+        for (name, fails) in [("promote-data-db-0-0", false), ("manual", fails)] {
+            cluster.put("VolumeMove", name, json!({"spec": {"claimName": CLAIM, "promote": true}}));
+            let world = cluster.world();
+            let step = next_step(&world, world.volume_moves.get("ns", name).unwrap(), NOW);
+            assert!(format!("{step:?}").contains(expected), "{step:?}");
+            assert_eq!(matches!(step, Step::Write(_)), fails, "{name}: {step:?}");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! The annotations in which a PV records where its writable copy is, and how certain that is.
 //!
 //! Only this module writes them: as a [`Transition`] that the checker has accepted, as [`moved_annotations`] after a
-//! checked [`super::Repair::PointAt`], or in a state that is being restored or reset.
+//! checked [`super::Repair::PointAt`], as the request to stop the pods, or in a state that is being restored or reset.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -20,6 +20,8 @@ const MOVED_AT: &str = "stead.dev/moved-at";
 const PROMOTION: &str = "stead.dev/promoting";
 /// The PV annotation for [`Location::recovered`].
 const RECOVERED: &str = "stead.dev/recovered";
+/// The PV annotation for [`Location::stop_request`]: the generation, a comma and the time.
+const STOP_REQUEST: &str = "stead.dev/stop-requested";
 /// The PV annotation for [`Location::doubt`].
 const UNVERIFIED: &str = "stead.dev/unverified-location";
 
@@ -39,6 +41,9 @@ pub struct Location {
     pub doubt: Option<Doubt>,
     /// Set if the PV is from a backup.
     pub recovered: Option<Recovered>,
+    /// The time of the request to [stop the pods](crate::failover::stop). One for another generation is void, because
+    /// a leader of an older release leaves it behind when it moves the volume.
+    pub stop_request: Option<Timestamp>,
 }
 
 /// A promotion in progress.
@@ -137,6 +142,8 @@ impl Location {
                 .map(|text| Placement::parse(text).map_or(Promotion::Invalid, Promotion::To)),
             doubt: get(UNVERIFIED).map(Doubt::parse).or(has_invalid_generation.then_some(Doubt::Restored)),
             recovered: get(RECOVERED).and_then(|text| serde_json::from_str(text).ok()),
+            stop_request: get(STOP_REQUEST)
+                .and_then(|text| parse_stop_request(text, generation.unwrap_or(0))),
         }
     }
 
@@ -167,9 +174,18 @@ fn parse_generation(text: Option<&str>) -> Option<u64> {
     text.map_or(Some(0), |text| text.parse().ok())
 }
 
+fn parse_stop_request(text: &str, generation: u64) -> Option<Timestamp> {
+    text.strip_prefix(&format!("{generation},"))?.parse().ok()
+}
+
+/// Returns the patch of the annotations that sets [`Location::stop_request`].
+pub(crate) fn stop_annotations(location: &Location, request: Option<Timestamp>) -> Value {
+    json!({STOP_REQUEST: request.map(|time| format!("{},{time}", location.generation))})
+}
+
 /// Returns the patch of the annotations of a PV that is pointed at the copy of a generation. It ends a promotion.
 pub fn moved_annotations(generation: u64, now: Timestamp) -> Value {
-    json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null})
+    json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null, STOP_REQUEST: null})
 }
 
 /// Returns the annotations of a PV in a stored state, if stead has provisioned it.
@@ -182,6 +198,8 @@ fn stored_annotations(volume: &mut Value) -> Option<&mut serde_json::Map<String,
 /// in progress in `current`, the PV before the restore, which is null if unknown.
 pub fn mark_unverified(volume: &mut Value, current: &Value) {
     let Some(annotations) = stored_annotations(volume) else { return };
+    // The request may have been withdrawn since, so its confirmation in the snapshot proves nothing.
+    annotations.remove(STOP_REQUEST);
     // A promotion in the snapshot may have completed since. Repeating it would return to the replica of that time,
     // and lose the later writes.
     let known = &current["metadata"]["annotations"];
@@ -203,6 +221,7 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
 /// Marks a PV in a state that is being reset, unless it is in doubt already.
 pub fn mark_after_reset(volume: &mut Value) {
     if let Some(annotations) = stored_annotations(volume) {
+        annotations.remove(STOP_REQUEST);
         annotations.entry(UNVERIFIED).or_insert(Doubt::Reset.as_str().into());
     }
 }
@@ -211,6 +230,7 @@ pub fn mark_after_reset(volume: &mut Value) {
 pub(crate) fn clear_unsettled(object: &mut Value) {
     if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.remove(PROMOTION);
+        annotations.remove(STOP_REQUEST);
         annotations.remove(UNVERIFIED);
     }
 }

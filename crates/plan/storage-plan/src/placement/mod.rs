@@ -45,7 +45,7 @@ pub use location::{
     Doubt, Location, Promotion, Transition, mark_after_reset, mark_backup_unusable, mark_unverified,
     moved_annotations,
 };
-pub(crate) use location::{clear_unsettled, mark_recovered};
+pub(crate) use location::{clear_unsettled, mark_recovered, stop_annotations};
 pub use newest::{History, passed_over, preserve_replica};
 pub use recovered::{Newest, Recovered};
 pub use repair::{Obstacle, Repair, commit_interrupted, next_repair};
@@ -170,7 +170,7 @@ pub enum DiskStep {
     Undelete(String),
     /// Replace the lineage of the volume.
     ForkVolume(Lineage),
-    /// Replace the volume's mark for this target node, unless its disk rejects the write.
+    /// Replace the volume's mark for this target node, unless its disk is full. It fails on a failed disk.
     MarkVolume(String, reverts::SyncMark),
     /// Replace the replica's mark.
     MarkReplica(reverts::SyncMark),
@@ -197,6 +197,12 @@ pub enum MountError {
     Unverified(String),
     #[error("volume {0} {NOT_WRITABLE}: its PV has an invalid generation, so it may have moved")]
     InvalidGeneration(String),
+    #[error(
+        "volume {0} {NOT_WRITABLE}: a disk has failed, and its pods stay stopped until the promotion has ended"
+    )]
+    Stopped(String),
+    #[error("volume {volume} {NOT_WRITABLE}: {problem}")]
+    DiskFailed { volume: String, problem: String },
 }
 
 /// Checks that `node`, whose record is `placement`, has the writable copy of a volume whose PV selects that node.
@@ -222,7 +228,7 @@ pub fn check_mount(
         _ if location.is_comparing() => MountError::Comparing(name),
         _ if location.has_invalid_generation => MountError::InvalidGeneration(name),
         _ if location.is_unsettled() => MountError::Unverified(name),
-        _ => return Ok(()),
+        _ => return crate::failover::stop::check_start(volume),
     })
 }
 

@@ -8,7 +8,8 @@ use plan_core::fencing::is_lost;
 use plan_core::nodes::{is_ready, is_silent};
 use plan_core::objects::name;
 use plan_core::state_restore::unconfirmed_nodes;
-use plan_core::storage::provisioner::is_provisioned_by_stead;
+use plan_core::storage::disk_failure;
+use plan_core::storage::provisioner::{disk, is_provisioned_by_stead};
 use plan_core::{Action, World};
 
 use super::newest::{hold_moved, is_covered, is_redundant};
@@ -198,9 +199,17 @@ impl Situation<'_> {
             return self.record_found_replica();
         }
         self.release_found_replica().or_else(|| {
-            self.copies
-                .iter()
+            self.changeable_copies()
                 .find_map(|(node, copy)| Some(Repair::Disk(node.clone(), self.clean_up(node, copy)?)))
+        })
+    }
+
+    /// Returns the copies except those of nodes on which a step would fail, and so hold up all others. The records are
+    /// in the data directory.
+    fn changeable_copies(&self) -> impl Iterator<Item = (&String, &LocalCopy)> {
+        self.copies.iter().filter(|(node, _)| {
+            let Some(node) = self.world.nodes.get("", node) else { return true };
+            [None, disk(self.volume)].into_iter().all(|path| disk_failure::of_disk(node, path).is_none())
         })
     }
 
@@ -223,7 +232,7 @@ impl Situation<'_> {
         if live.is_none() && self.world.nodes.get("", self.home).is_some_and(|node| is_ready(node)) {
             return None;
         }
-        self.copies.iter().find_map(|(node, copy)| {
+        self.changeable_copies().find_map(|(node, copy)| {
             let step = hold_moved(copy, |moved| !self.is_redundant(Some(&moved.lineage), moved.time))?;
             Some(Repair::Disk(node.clone(), vec![step]))
         })

@@ -26,7 +26,7 @@ pub use stead_api::standby::*;
 
 use self::shutdown::Source;
 use crate::backup;
-use crate::failover::{Decision, Group, Refusal, Trigger, decide};
+use crate::failover::{Decision, Group, Refusal, Trigger, decide, stop};
 use crate::placement::{self, home};
 use crate::restore::held_by;
 use crate::volume_move::{Unit, holder, moves_of};
@@ -38,6 +38,9 @@ pub(crate) const STALE_MARGIN: SignedDuration = SignedDuration::from_secs(60);
 /// The annotation of a StandbyCopy that describes a disk's report instead of a sync. It lasts until the volume's node
 /// reports the volume again.
 pub const FOUND: &str = "stead.dev/found-on-disk";
+
+/// The message of a StandbyCopy that is not synced because a disk has failed.
+pub const DISK_FAILED: &str = "a disk of its pod has failed";
 
 /// The `waiting_on` reasons for StandbyCopies.
 pub mod reasons {
@@ -114,12 +117,15 @@ pub struct SyncGroup<'w> {
 }
 
 /// Returns the group that is synced together with `copy`. Returns `None` if another member stands for the group, or if
-/// the volumes are being moved, restored or promoted, or their node is stopping its pods.
+/// the volumes are being moved, restored or promoted, their node is stopping its pods, or one is on a failed disk.
 pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGroup<'w>> {
     let target = &*copy.spec.node_name;
     let unit = Unit::of(world, namespace(&copy.metadata), name(&copy.metadata));
     let source = home(world, unit.volumes.get(name(&copy.metadata))?.1);
     let state = Some(Source::of(world, copy)).filter(|state| *state != Source::StoppingPods)?;
+    if stop::prevents_sync(world, &unit, source) {
+        return None;
+    }
     let mut members = Vec::new();
     for (claim, volume) in unit.volumes.values() {
         // A move that changes the class needs the replica for itself.
@@ -178,7 +184,8 @@ impl Planner for StandbyPlanner {
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
         let needing_copy = |volume: &PersistentVolume| {
             let ns = volume.spec.as_ref()?.claim_ref.as_ref()?.namespace.as_ref()?;
-            (of_volume(world, volume).is_some() || interval(world, volume).is_some())
+            let is_stopped = placement::Location::of(volume).stop_request.is_some();
+            (is_stopped || of_volume(world, volume).is_some() || interval(world, volume).is_some())
                 .then(|| Key::new(ns, ""))
         };
         let with_copies =
@@ -186,6 +193,7 @@ impl Planner for StandbyPlanner {
         let ns = namespace(object.metadata());
         let mut keys: Vec<Key> = match object {
             Object::StandbyCopy(_) => vec![Key::new(ns, "")],
+            Object::VolumeMove(found) if found.spec.promote => vec![Key::new(ns, "")],
             Object::StatefulSet(_)
             | Object::CronJob(_)
             | Object::Deployment(_)
@@ -218,7 +226,11 @@ impl Planner for StandbyPlanner {
         }
         failover::do_plan_promotions(world, &key.namespace, now, &mut plan);
         let copies = world.standby_copies.in_namespace(&key.namespace);
-        let records: Vec<_> = copies.filter_map(|copy| shutdown::record(world, copy)).collect();
+        let records: Vec<_> = copies
+            .filter_map(|copy| {
+                shutdown::record(world, copy).or_else(|| failover::record_failed_disk(world, copy))
+            })
+            .collect();
         // Two guarded writes of one object would conflict.
         if records.is_empty() {
             assignment::do_plan_copies(world, &key.namespace, now, &mut plan);
@@ -260,6 +272,9 @@ impl StandbyCopyExt for StandbyCopy {
         let Some(synced) = self.sync_time() else {
             return Some(StandbyWait::FirstSync { progress: self.status.progress, error });
         };
+        if let Some(problem) = failover::failed_disk_problem(world, self, now) {
+            return Some(problem);
+        }
         let volume = world.volumes.get("", &self.spec.volume_name);
         let source = volume.and_then(|volume| world.nodes.get("", home(world, volume)));
         if shutdown::lacks_final_sync(world, self)

@@ -22,6 +22,8 @@ pub enum MoveError {
         if *.is_lost { "lost" } else { "not Ready" }
     )]
     SourceDown { claim: String, node: String, is_lost: bool },
+    #[error("a disk that pvc/{0} needs has failed: repair it, promote a standby copy, or restore a backup")]
+    SourceDiskFailed(String),
     #[error("{0}")]
     Unsafe(crate::placement::Obstacle),
     #[error("there is no node {0}")]
@@ -66,8 +68,8 @@ pub enum MoveError {
     )]
     StandbyDamaged { namespace: String, claim: String, node: String, file: String, offset: u64 },
     #[error(
-        "the volume of pvc/{0} is not lost: move it instead, which loses no writes, or unmount its disk if that has \
-         failed"
+        "the volume of pvc/{0} is not lost: move it instead, which loses no writes, or unmount its disk if that is \
+         damaged"
     )]
     NotLost(String),
     #[error(

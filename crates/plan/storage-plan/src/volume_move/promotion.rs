@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use plan_core::fencing::{confirm_lost, fence_timeout_of, is_lost};
 use plan_core::identity::object_ref;
@@ -13,12 +14,21 @@ use plan_core::{Plan, World};
 
 use super::{MoveError, MovePhase, MoveWait, MovedVolume, Obstacle, Step, Unit, VolumeMove, enter, fail};
 use crate::copies::{CopyName, Lineage, Relation, Version, compare};
+use crate::failover::stop;
 use crate::placement::{Copies, Location, Placement, Transition, check, home};
 use crate::standby;
 use crate::volume_move::VolumeMoveExt;
 
 /// The copies of each volume, by the name of its PV.
 pub type CopiesByVolume = BTreeMap<String, Copies>;
+
+/// The part of a PVC's name that fits into the name of its promotion.
+const MAX_PREFIX_LEN: usize = 220;
+
+/// Returns the name of the VolumeMove that promotes a PVC automatically.
+pub(crate) fn automatic_name(claim: &str, volume: &PersistentVolume) -> String {
+    format!("promote-{claim:.MAX_PREFIX_LEN$}-{}", Location::of(volume).generation)
+}
 
 /// Returns the volumes and pods of a promotion. The volumes are fixed at its start, because it deletes the pods that
 /// link them.
@@ -49,8 +59,9 @@ pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Res
     let source = home(world, volume);
     let target = target(world, current, unit)?;
     // A source that is merely unreachable may still acknowledge writes, which the promoted copy would lack. For a Ready
-    // one, `try_plan` requires that a volume is missing.
-    let source_node = if is_lost(world, source) { None } else { world.nodes.get("", source) };
+    // one, `try_plan` requires that a volume is missing, or that the pods of its failed disk have stopped.
+    let has_stopped = is_lost(world, source) || stop::is_complete(world, unit, source);
+    let source_node = if has_stopped { None } else { world.nodes.get("", source) };
     match source_node {
         Some(node) if !is_ready(node) && plan_core::nodes::is_rebooting(node) => {
             return Ok(Step::Wait(object_ref(&**node), MoveWait::Rebooting));
@@ -65,8 +76,18 @@ pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Res
     }
     let node = world.nodes.get("", target).ok_or_else(|| MoveError::StandbyRemoved(target.to_owned()))?;
     // No writes are given up for a pod that could not start.
+    let is_automatic = name(&current.metadata) == automatic_name(&current.spec.claim_name, volume);
     Ok(match unit.check_promotion(world, node) {
-        Ok(()) => Step::Promote,
+        Ok(()) => match source_node {
+            Some(failed) if stop::has_failed_disk(world, unit, source) => {
+                Step::Wait(object_ref(&**failed), MoveWait::StoppingPods)
+            }
+            _ => Step::Promote,
+        },
+        // The user who is waiting for the result must free the space.
+        Err(full @ Obstacle::NoSpace { .. }) if !is_automatic => {
+            return Err(MoveError::PodsDoNotFit(target.to_owned(), full));
+        }
         Err(Obstacle::NotReady) => Step::Wait(object_ref(&**node), MoveWait::NodeNotReady),
         Err(problem) => Step::Wait(object_ref(&**node), MoveWait::PodsDoNotFit(problem.to_string())),
     })
@@ -157,6 +178,8 @@ fn try_plan(
         let time = copies.get(target).and_then(|copy| copy.replica_time()).ok_or_else(incomplete)?;
         times.insert(time);
         match copies.get(source) {
+            // The write below fails if the request has been withdrawn.
+            _ if stop::is_complete(world, &unit, source) => is_justified = true,
             // A node that responds justifies the promotion only by lacking the data.
             Some(copy) => is_justified |= !copy.has_volume,
             None if is_lost(world, source) => {

@@ -16,6 +16,7 @@ use super::{
     MoveError, MovePhase, MoveWait, MovedVolume, Selection, Step, StorageError, Unit, VolumeMove, blockers,
     enter, returns,
 };
+use crate::failover::stop;
 use crate::placement::{self, home};
 use crate::restore::is_ephemeral_claim;
 use crate::standby;
@@ -56,6 +57,7 @@ pub(super) fn start(
         let is_lost = is_lost(world, source_node);
         return Err(MoveError::SourceDown { claim: claim.clone(), node: source_node.clone(), is_lost });
     }
+    check_source_disks(world, &volumes)?;
     let node = check_pods(world, unit, target)?;
     target_volumes(world, current, &volumes, node)
         .and_then(|volumes| check_disks(world, &volumes, node))
@@ -67,6 +69,17 @@ pub(super) fn start(
     });
     plan.actions.splice(..0, returns::before_move(world, current, unit));
     Ok(Step::Write(plan))
+}
+
+/// Checks that no volume needs a failed disk, from which nothing is synced, and on which no handoff can be recorded.
+pub(super) fn check_source_disks(world: &World, volumes: &[MovedVolume]) -> Result<(), MoveError> {
+    let has_failed = |moved: &&MovedVolume| {
+        world.volumes.get("", &moved.volume).is_some_and(|volume| stop::needs_failed_disk(world, volume))
+    };
+    volumes
+        .iter()
+        .find(has_failed)
+        .map_or(Ok(()), |moved| Err(MoveError::SourceDiskFailed(moved.claim.clone())))
 }
 
 /// Returns the PVC that the move names, or the reason why it cannot move.

@@ -142,6 +142,9 @@ fn advance(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp)
     if let Some(node) = involved.iter().find(|node| is_lost(world, node)) {
         return Err(MoveError::NodeLost((*node).to_owned()));
     }
+    if !current.spec.promote && !current.is_past_return(world) {
+        start::check_source_disks(world, &status.volumes)?;
+    }
     if status.phase == MovePhase::Copying && !current.is_past_return(world) {
         let mut involved = involved.iter().filter_map(|node| world.nodes.get("", node));
         if let Some(node) = involved.find(|node| !nodes::is_ready(node)) {

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use plan_core::World;
-use plan_core::nodes::is_ready;
-use plan_core::objects::name;
+use plan_core::nodes::{DATA_DIR, condition, is_ready};
+use plan_core::objects::{annotation, name};
+use plan_core::scheduling::pressure::Condition;
+use plan_core::storage::capacity::{Shortfall, StorageReport};
 use plan_core::storage::parameters::{Backing, Parameters};
 use plan_core::storage::{capacity, matching, provisioner};
 
@@ -38,9 +40,36 @@ pub enum Obstacle {
     /// The node is down.
     #[error("it is not Ready")]
     NotReady,
+    /// The disk with a standby copy has failed, as this text describes.
+    #[error("{0}")]
+    DiskFailed(String),
+    /// The node takes no pods until space is freed.
+    #[error("its disk is too full to start pods: free {shortfall} on the file system of {dir}")]
+    NoSpace {
+        /// The amounts to free.
+        shortfall: Shortfall,
+        /// The node's data directory.
+        dir: String,
+    },
+    /// The space has been freed, but the node still reports disk pressure.
+    #[error("its disk pressure has just ended: wait up to five minutes, or restart stead there")]
+    RecentPressure,
 }
 
 impl Obstacle {
+    /// Returns the obstacle of a node that reports disk pressure.
+    pub(super) fn of_disk_pressure(node: &Node) -> Option<Self> {
+        if condition(node, Condition::DiskPressure.name())?.status != "True" {
+            return None;
+        }
+        let report = StorageReport::of(node).unwrap_or_default();
+        if report.shortfall.is_none() && report.disks.iter().any(|disk| disk.probed) {
+            return Some(Self::RecentPressure);
+        }
+        let dir = annotation(&node.metadata, DATA_DIR).unwrap_or("its data directory").to_owned();
+        Some(Self::NoSpace { shortfall: report.shortfall.unwrap_or_default(), dir })
+    }
+
     /// Returns whether a copy to the node cannot even be attempted.
     pub(crate) fn prevents_copy(&self) -> bool {
         matches!(self, Self::Storage(_) | Self::NotReady)
@@ -49,9 +78,13 @@ impl Obstacle {
     fn severity(&self) -> u8 {
         match self {
             Self::Workload(..) => 0,
-            Self::Pods(_) | Self::Pinned(_) | Self::MissingObject(_) => 1,
+            Self::Pods(_)
+            | Self::Pinned(_)
+            | Self::MissingObject(_)
+            | Self::NoSpace { .. }
+            | Self::RecentPressure => 1,
             Self::Rejected(_) => 2,
-            Self::Storage(_) | Self::NotReady => 3,
+            Self::Storage(_) | Self::NotReady | Self::DiskFailed(_) => 3,
         }
     }
 }

@@ -13,8 +13,9 @@ use plan_core::references::missing_object;
 use plan_core::scheduling::affinity::selects;
 use plan_core::scheduling::move_target::check_move_target;
 use plan_core::stateful_sets::{self, ordinal_of_claim};
+use plan_core::storage::disk_failure;
 use plan_core::storage::matching::volume_of;
-use plan_core::storage::provisioner::is_provisioned_by_stead;
+use plan_core::storage::provisioner::{disk, is_provisioned_by_stead};
 use plan_core::workload::{Workload, sets_with_template_for};
 
 use super::templates::Template;
@@ -180,6 +181,11 @@ impl<'w> Unit<'w> {
         check_move_target(world, &[&future], &self.pods, node).map_err(Obstacle::Pods)
     }
 
+    /// Returns the volumes that are on `node`.
+    pub(crate) fn volumes_on(&self, world: &World, node: &str) -> impl Iterator<Item = &'w PersistentVolume> {
+        self.volumes.values().map(|(_, volume)| *volume).filter(move |volume| home(world, volume) == node)
+    }
+
     /// Returns a PVC whose volume is not on `node`, and has no standby copy there.
     pub(crate) fn claim_without_copy_on(&self, world: &World, node: &str) -> Option<&'w str> {
         let is_there = |volume| home(world, volume) == node || standby::node_of(world, volume) == Some(node);
@@ -191,7 +197,14 @@ impl<'w> Unit<'w> {
         if !plan_core::nodes::is_ready(node) {
             return Err(Obstacle::NotReady);
         }
-        self.check_node(world, node)?;
+        let mut volumes = self.volumes.values();
+        if let Some(problem) = volumes
+            .find_map(|(_, volume)| Some(disk_failure::of_disk(node, disk(volume))?.describe(disk(volume))))
+        {
+            return Err(Obstacle::DiskFailed(problem));
+        }
+        self.check_node(world, node)
+            .map_err(|obstacle| Obstacle::of_disk_pressure(node).unwrap_or(obstacle))?;
         self.check_references(world)
     }
 

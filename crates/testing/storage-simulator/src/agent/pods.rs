@@ -88,7 +88,10 @@ impl Agent {
             if let Some(other) = site.node_of(set) {
                 sim.check(Err((Rule::TwoWriters, format!("{set:?} runs on {other} and on {}", self.name))));
             }
-            let available: Vec<&str> = NODES.into_iter().filter(|node| site.agent(node).is_some()).collect();
+            // A promotion may have begun before the disk was repaired.
+            let is_available =
+                |node: &&str| site.agent(node).is_some() && !site.machine(node).has_suspect_disk;
+            let available: Vec<&str> = NODES.into_iter().filter(is_available).collect();
             sim.check(sim.oracle().check_start(set, &texts, &available));
             if !is_intact {
                 let damage = self
@@ -117,7 +120,7 @@ impl Agent {
                 name(&volume.metadata).to_owned()
             };
             if self.link.site.sim.bug != Some(Bug::NodeIgnoresPlacement) {
-                self.storage.check_writable("default", claim_name)?;
+                self.storage.check_mountable("default", claim_name)?;
             }
             Ok(self.volumes.path(&volume_name)?.join(claim_name))
         };

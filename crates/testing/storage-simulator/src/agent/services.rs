@@ -72,6 +72,11 @@ impl Machine for Agent {
         ready(Ok(Vec::from_iter(self.user_of(claim).map(|(_, uid)| uid)))).boxed()
     }
 
+    fn stop_users<'a>(&'a self, claim: &'a Key) -> BoxFuture<'a, Result<(), node_storage::Error>> {
+        self.link.site.machine(self.name).pods.retain(|set, _| !set.claims().contains(&&*claim.name));
+        ready(Ok(())).boxed()
+    }
+
     fn has_containers<'a>(&'a self, pod: &'a str) -> BoxFuture<'a, bool> {
         ready(self.link.site.machine(self.name).pods.values().any(|running| running.uid == pod)).boxed()
     }

@@ -25,6 +25,8 @@ pub(crate) struct Disks {
     /// The blocks that cannot be read until they are written, by inode and offset.
     pub(crate) unreadable: BTreeSet<(u64, u64)>,
     pub(crate) space: BTreeMap<PathBuf, Space>,
+    /// The disks that have failed.
+    pub(crate) read_only: BTreeSet<PathBuf>,
     /// Set while the pods or the simulator write, which a full disk does not affect.
     pub(crate) is_exempt: bool,
 }
@@ -50,6 +52,10 @@ impl Disks {
         !self.is_exempt
             && !self.space.is_empty()
             && path().is_some_and(|path| self.space_of(&path) == Some(Space::Exhausted))
+    }
+
+    pub(super) fn is_read_only(&self, path: &Path) -> bool {
+        !self.is_exempt && self.read_only.iter().any(|dir| path.starts_with(dir))
     }
 
     /// Returns the total and the available bytes, if they differ from the host's.

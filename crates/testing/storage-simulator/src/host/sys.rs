@@ -276,6 +276,33 @@ fn is_full(fd: c_int) -> bool {
     disks().is_some_and(|disks| disks.rejects_writes_to(|| std::fs::read_link(fd_path(fd)).ok()))
 }
 
+/// # Safety
+///
+/// The path must end with a zero.
+unsafe fn is_read_only(path: *const c_char) -> bool {
+    // SAFETY: the caller guarantees the zero.
+    let path = || Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
+    disks().is_some_and(|disks| !disks.read_only.is_empty() && disks.is_read_only(path()))
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
+    // SAFETY: the path ends with a zero.
+    if flags & libc::O_ACCMODE != libc::O_RDONLY && unsafe { is_read_only(path) } {
+        return fail(libc::EROFS);
+    }
+    libc_call!(open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int)
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
+    // SAFETY: the path ends with a zero.
+    if unsafe { is_read_only(to) } {
+        return fail(libc::EROFS);
+    }
+    libc_call!(rename(from: *const c_char, to: *const c_char) -> c_int)
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pread64(fd: c_int, buffer: *mut c_void, length: size_t, offset: off64_t) -> ssize_t {
     let bytes = offset.cast_unsigned()..offset.cast_unsigned() + length as u64;

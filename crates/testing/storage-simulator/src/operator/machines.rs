@@ -56,9 +56,9 @@ impl Operator {
         self.send(Method::PATCH, &format!("/api/v1/nodes/{node}"), json!({"spec": spec})).await.map(drop)
     }
 
-    pub(super) async fn cordon_all(&self) -> Result<()> {
+    pub(super) async fn cordon_all(&self, is_cordoned: bool) -> Result<()> {
         for node in NODES {
-            self.patch_node(node, json!({"unschedulable": true})).await?;
+            self.patch_node(node, json!({"unschedulable": is_cordoned})).await?;
         }
         Ok(())
     }

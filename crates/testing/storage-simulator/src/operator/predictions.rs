@@ -21,24 +21,28 @@ use crate::site::Site;
 const UNATTENDED: Duration = Duration::from_secs(60);
 
 impl Operator {
-    pub(super) async fn predict_and_fail(&mut self, node: &'static str, is_destroyed: bool) -> Result<()> {
+    /// Destroys the machine, unless `fault` is a lesser one.
+    pub(super) async fn predict_and_fail(
+        &mut self,
+        node: &'static str,
+        fault: Option<fn(&Site, &str)>,
+    ) -> Result<()> {
         let predictions = self.predict(node).await?;
         if self.sim.bug == Some(Bug::PredictionMissesCordon) {
-            self.cordon_all().await?;
+            self.cordon_all(true).await?;
         }
         for set in Set::ALL {
             self.sim.oracle().history(set).lost_time = SignedDuration::ZERO;
         }
         let start = Instant::now();
-        if is_destroyed {
-            self.lose(node).await?;
-        } else {
-            self.fail(node, Site::kill);
+        match fault {
+            Some(fault) => self.fail(node, fault),
+            None => self.lose(node).await?,
         }
         let mut down_until = vec![None; predictions.len()];
         while start.elapsed() < UNATTENDED {
             for ((set, ..), until) in predictions.iter().zip(&mut down_until) {
-                *until = self.site.node_of(*set).is_none().then(|| start.elapsed()).or(*until);
+                *until = (!self.site.is_serving(*set)).then(|| start.elapsed()).or(*until);
             }
             self.tick().await;
         }
@@ -91,7 +95,7 @@ impl Operator {
     }
 
     fn compare(&self, set: Set, risk: &Risk, required: Write, down_until: Option<Duration>) -> Result<()> {
-        let (is_running, mut oracle) = (self.site.node_of(set).is_some(), self.sim.oracle());
+        let (is_running, mut oracle) = (self.site.is_serving(set), self.sim.oracle());
         let (mode, promised) = (risk.recovery.mode, risk.recovery.seconds.map(Duration::from_secs));
         ensure!(mode > Mode::Manual || is_running, "it does not run");
         ensure!(mode > Mode::Automatic || down_until <= promised, "it was down for {down_until:?}");

@@ -185,3 +185,17 @@ fn a_shortened_binary_log_is_reported_for_a_day() {
     assert_eq!(cluster.step(1), "+RecoveryWindowShortened statefulset/shop");
     assert_eq!([cluster.step(86_400), cluster.step(86_401)], ["", "-statefulset/shop"]);
 }
+
+#[test]
+fn failed_disk_alerts_until_its_node_reports_the_repair() {
+    let mut cluster = Cluster::new();
+    let report = json!({"disks": [{"path": "/ssd", "failure": {"error": "Io", "since": at(1)}}]});
+    let metadata = json!({"annotations": {plan_core::storage::capacity::STORAGE: report.to_string()}});
+    let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+    cluster.put("Node", "/a", json!({"metadata": metadata, "status": status}));
+    assert_eq!(cluster.step(4), "+DiskFailed node/a");
+    let expected = "disk /ssd has failed: its file system returns I/O errors (for 3s)";
+    assert!(cluster.text.contains(expected), "{}", cluster.text);
+    cluster.node("a", "True");
+    assert_eq!(cluster.step(5), "-node/a");
+}
