@@ -100,20 +100,7 @@ pub(super) async fn run(
     let ((role_tx, mut role_change), (fatal_tx, mut fatal_rx)) = (mpsc::channel(1), mpsc::channel(1));
     let candidacy = {
         let (instance, settings) = (instance.clone(), settings.clone());
-        let step_down = StepDown::default();
-        Candidacy {
-            instance,
-            server,
-            services,
-            names,
-            admin,
-            router,
-            role_tx,
-            fatal_tx,
-            settings,
-            audit,
-            step_down,
-        }
+        Candidacy { instance, server, services, names, admin, router, role_tx, fatal_tx, settings, audit }
     };
     let (router, admin) = (candidacy.router.clone(), Arc::clone(&candidacy.admin));
     candidacy.spawn(Arc::clone(&shared_store), &components.server);
@@ -244,7 +231,6 @@ struct Candidacy {
     fatal_tx: mpsc::Sender<anyhow::Error>,
     settings: Settings,
     audit: Option<AuditLog>,
-    step_down: StepDown,
 }
 
 /// The reason that a leadership term ended.
@@ -270,6 +256,7 @@ impl Candidacy {
         if stop.run_until_cancelled(shared_store.wait_for_peers()).await.is_none() {
             return;
         }
+        let step_down = StepDown::default();
         loop {
             let state = match stop.run_until_cancelled(shared_store.lead()).await {
                 None => return,
@@ -285,7 +272,9 @@ impl Candidacy {
                 biased;
                 lost = state.lost() => TermEnd::Lost(lost),
                 () = stop.cancelled() => TermEnd::Stopped,
-                outcome = self.lead(&state, &components) => outcome.map_or_else(TermEnd::Failed, TermEnd::RoleChanged),
+                outcome = self.lead(&state, &components, &step_down) => {
+                    outcome.map_or_else(TermEnd::Failed, TermEnd::RoleChanged)
+                }
             };
             self.router.stop_serving();
             if let TermEnd::Lost(cause) = outcome {
@@ -320,7 +309,12 @@ impl Candidacy {
     }
 
     /// Starts and runs the leader's components.
-    async fn lead(&self, state: &Arc<State>, components: &Components) -> Result<RoleChange> {
+    async fn lead(
+        &self,
+        state: &Arc<State>,
+        components: &Components,
+        step_down: &StepDown,
+    ) -> Result<RoleChange> {
         let (link, audit) = (NodeLink::default(), self.audit.clone());
         let services = Ranges { v4: self.services, v6: self.instance.service_cidr_v6()? };
         let (api, encrypted) =
@@ -362,7 +356,7 @@ impl Candidacy {
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,
             cause = certificates.wrong_clock() => Err(cause),
-            cause = self.step_down.wait(peers.handover(), &self.server.name) => Err(cause),
+            cause = step_down.wait(peers.handover(), &self.server.name) => Err(cause),
             () = state.reconcile_members(peers.members(), peers.handover()) => {
                 api.retire_server(&self.server.name).await.map_err(status_error)?;
                 Ok(RoleChange::Standalone)
