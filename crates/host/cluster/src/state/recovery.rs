@@ -15,6 +15,7 @@ mod rejoin;
 pub(super) mod reset;
 mod salvage;
 mod snapshots;
+mod space;
 pub(super) mod standing;
 pub mod suspension;
 pub mod takeover;

@@ -9,7 +9,7 @@ use stead_console::outln;
 use super::commands::{confirm, has_quorum, replace, server_record, take_store};
 use super::rebuild::Rebuild;
 use super::snapshots::{self, Trigger};
-use super::{nodes, peers, plan, salvage, standing};
+use super::{nodes, peers, plan, salvage, space, standing};
 use crate::state::flags::Backend;
 use crate::state::record::StoreRecord;
 
@@ -76,6 +76,7 @@ pub(in crate::state) async fn choose(instance: &Instance, node: &str, yes: bool)
 
 /// Resets the state without checking the other servers, and returns their names.
 pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result<Vec<String>> {
+    space::check(instance)?;
     let (exclusive, record) = take_store(instance).await?;
     let mut contents = salvage::read(instance, &record).await.with_context(|| {
         let restore = instance.command("store restore");

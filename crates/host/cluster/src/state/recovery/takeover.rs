@@ -7,14 +7,14 @@ use anyhow::{Result, anyhow, ensure};
 use datadir::Instance;
 use plan_core::takeover::{self, Method, Observation, Presence, Refusal, Takeover};
 
-use super::{commands, nodes, peers, reset};
+use super::{commands, nodes, peers, reset, space};
 use crate::presence::{self, Target};
 
 /// Asks all reachable nodes about the `lost` ones, and returns how this server can take over from them.
 ///
 /// # Errors
 ///
-/// Fails if a lost node responds, or the remaining members have no quorum.
+/// Fails if a lost node responds, the remaining members have no quorum, or a reset lacks disk space.
 pub async fn check(instance: &Instance, lost: &BTreeSet<String>, force: bool) -> Result<Method> {
     let record = commands::server_record(instance).await?;
     let local = instance.node_name()?.unwrap_or_default();
@@ -46,7 +46,12 @@ pub async fn check(instance: &Instance, lost: &BTreeSet<String>, force: bool) ->
     let (has_quorum, observations) = tokio::join!(quorum, observing);
     let request =
         Takeover { lost, force, other_members: &other_members, has_quorum, observations: &observations };
-    takeover::decide(&request).map_err(|refusal| match refusal {
+    let decision = takeover::decide(&request);
+    // A full disk also stops this server's etcd, and so may be the reason why there is no quorum.
+    if matches!(decision, Ok(Method::Reset) | Err(Refusal::NoQuorum)) {
+        space::check(instance)?;
+    }
+    decision.map_err(|refusal| match refusal {
         Refusal::Responds(seen) => anyhow!(explain_veto(&seen, &local, targets[&seen.node])),
         Refusal::NoQuorum => {
             let names = Vec::from_iter(other_members.iter().map(String::as_str));
