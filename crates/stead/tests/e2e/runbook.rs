@@ -2,6 +2,7 @@
 
 mod application;
 mod competing;
+mod disks;
 mod pair;
 mod production;
 mod sequences;

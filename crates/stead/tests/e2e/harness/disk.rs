@@ -1,4 +1,4 @@
-//! A small disk, which a test can fill.
+//! A small disk, which a test can fill or break.
 
 use std::fs::File;
 use std::io::Write;
@@ -6,6 +6,16 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
+
+use super::Host;
+
+const IMAGE: &str = "image";
+
+#[track_caller]
+fn run(command: &mut Command) {
+    let output = command.output().expect("the program is installed");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+}
 
 /// A small file system for one test.
 pub(crate) struct Disk(tempfile::TempDir);
@@ -27,14 +37,28 @@ impl Disk {
     /// An ext4 file system of a size like `512m`, on a loop device. The mount hides its image file.
     pub(crate) fn ext4(size: &str) -> Self {
         let dir = tempfile::tempdir().expect("a folder");
-        let image = dir.path().join("image");
-        let run = |command: &mut Command| {
-            let output = command.output().expect("the program is installed");
-            assert!(output.status.success(), "{command:?}: {output:?}");
-        };
+        let image = dir.path().join(IMAGE);
         run(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).arg(size));
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir.path()));
         Self(dir)
+    }
+
+    /// Makes an ext4 file system reject all writes, as it does after an I/O error. Earlier writes are kept.
+    pub(crate) fn abort(&self) {
+        run(Command::new("sync").arg("--file-system").arg(self.path()));
+        run(Command::new("mount").args(["-o", "remount,abort"]).arg(self.path()));
+    }
+
+    /// Mounts an aborted file system again, here and on `host`, as a restart of that host would.
+    pub(crate) fn repair(&self, host: &Host) {
+        run(host.command("umount").arg("--lazy").arg(self.path()));
+        unmount(self.path(), UnmountFlags::DETACH).expect("a mount");
+        // Other hosts keep the loop device of the old image, which `mount` would reuse.
+        let copy = self.path().join("repaired");
+        run(Command::new("cp").arg(self.path().join(IMAGE)).arg(&copy));
+        for mut mount in [Command::new("mount"), host.command("mount")] {
+            run(mount.args(["-o", "loop"]).arg(&copy).arg(self.path()));
+        }
     }
 
     /// Returns the mount point.
