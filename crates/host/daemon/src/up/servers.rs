@@ -21,6 +21,7 @@ use cluster::kubeconfig::AdminKubeconfig;
 use cluster::listener::ConnectionRouter;
 use cluster::settings::{EffectiveSettings, Publisher, Ranges, Settings, effective_alert_delay};
 use cluster::state::{SharedStore, State};
+use cluster::step_down::StepDown;
 use cluster::store_discovery::StoreDiscovery;
 use cluster::tasks::TaskGroup;
 use cluster::{advertise, catch_up, dual_stack, node_network};
@@ -255,6 +256,7 @@ impl Candidacy {
         if stop.run_until_cancelled(shared_store.wait_for_peers()).await.is_none() {
             return;
         }
+        let step_down = StepDown::default();
         loop {
             let state = match stop.run_until_cancelled(shared_store.lead()).await {
                 None => return,
@@ -270,7 +272,9 @@ impl Candidacy {
                 biased;
                 lost = state.lost() => TermEnd::Lost(lost),
                 () = stop.cancelled() => TermEnd::Stopped,
-                outcome = self.lead(&state, &components) => outcome.map_or_else(TermEnd::Failed, TermEnd::RoleChanged),
+                outcome = self.lead(&state, &components, &step_down) => {
+                    outcome.map_or_else(TermEnd::Failed, TermEnd::RoleChanged)
+                }
             };
             self.router.stop_serving();
             if let TermEnd::Lost(cause) = outcome {
@@ -305,7 +309,12 @@ impl Candidacy {
     }
 
     /// Starts and runs the leader's components.
-    async fn lead(&self, state: &Arc<State>, components: &Components) -> Result<RoleChange> {
+    async fn lead(
+        &self,
+        state: &Arc<State>,
+        components: &Components,
+        step_down: &StepDown,
+    ) -> Result<RoleChange> {
         let (link, audit) = (NodeLink::default(), self.audit.clone());
         let services = Ranges { v4: self.services, v6: self.instance.service_cidr_v6()? };
         let (api, encrypted) =
@@ -347,6 +356,7 @@ impl Candidacy {
         tokio::select! {
             role_change = self.publish_loop(&api, &peers, state) => role_change,
             cause = certificates.wrong_clock() => Err(cause),
+            cause = step_down.wait(peers.handover(), &self.server.name) => Err(cause),
             () = state.reconcile_members(peers.members(), peers.handover()) => {
                 api.retire_server(&self.server.name).await.map_err(status_error)?;
                 Ok(RoleChange::Standalone)

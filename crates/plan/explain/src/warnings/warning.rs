@@ -20,6 +20,8 @@ pub enum AlertName {
     NodeLost,
     /// A node's trial of a sandbox has failed.
     SandboxUnavailable,
+    /// A node's disk rejects all writes.
+    DiskFailed,
     /// The control plane stops if another server fails.
     QuorumAtRisk,
     /// A node's disk is running out of space or inodes.
@@ -116,6 +118,7 @@ impl AlertName {
             Self::CompetingTakeovers => "takeover",
             Self::NodeLost => "node",
             Self::SandboxUnavailable => "sandbox",
+            Self::DiskFailed => "failed-disk",
             Self::QuorumAtRisk => "quorum",
             Self::DiskFilling => "disk",
             Self::VolumeFilling => "volume",
