@@ -181,7 +181,8 @@ fn plan_volume(
     }
     // That node could neither stage the data nor confirm that its pods have stopped writing.
     if world.nodes.get("", node).is_some_and(|node| !plan_core::nodes::is_ready(node)) {
-        return Err(Rejection::NodeNotReady { claim: empty.claim, node: node.to_owned() });
+        let advice = placement::recreation_advice(world, &namespace, claim_name);
+        return Err(Rejection::NodeNotReady { claim: empty.claim, node: node.to_owned(), advice });
     }
     if let Some([node, ..]) = placement::trash_left_behind(world, restore, claim_name).as_deref() {
         placement::check_trash_node(world, claim_name, node)?;

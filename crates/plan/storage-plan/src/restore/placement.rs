@@ -3,6 +3,7 @@
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, name, namespace};
+use plan_core::operator::Kinds;
 use plan_core::scheduling::affinity::{matches_node_affinity, untolerated};
 use plan_core::scheduling::filter_failures::node_of_claim;
 use plan_core::snapshots::{self, work};
@@ -11,6 +12,7 @@ use plan_core::storage::SELECTED_NODE;
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::new_volume::NewVolume;
 use plan_core::storage::provisioner::{is_on_node, node_of};
+use plan_core::workload::Workload;
 use plan_core::{World, csi, nodes};
 
 use super::capacity::SavedVolume;
@@ -79,7 +81,8 @@ pub fn locate<'w>(
     claim: &str,
 ) -> Result<(&'w PersistentVolume, &'w str), Rejection> {
     let volume = world.claims.get(ns, claim).and_then(|claim| volume_of(world, claim));
-    let volume = volume.ok_or_else(|| Rejection::NoVolume(claim.to_owned()))?;
+    let advice = || recreation_advice(world, ns, claim);
+    let volume = volume.ok_or_else(|| Rejection::NoVolume { claim: claim.to_owned(), advice: advice() })?;
     if csi::source(volume).is_some()
         && let Some(bound) = world.claims.get(ns, claim)
     {
@@ -91,7 +94,21 @@ pub fn locate<'w>(
     let mut nodes = world.nodes.iter().filter(|node| is_anywhere || is_on_node(volume, node));
     match (nodes.next(), nodes.next()) {
         (Some(node), None) => Ok((volume, name(&node.metadata))),
-        _ => Err(Rejection::AmbiguousNode(claim.to_owned())),
+        _ => Err(Rejection::AmbiguousNode { claim: claim.to_owned(), advice: advice() }),
+    }
+}
+
+/// Returns the steps that give a PVC a new volume. An operator rejects a scale to 0, or reverts it.
+pub(super) fn recreation_advice(world: &World, ns: &str, claim: &str) -> String {
+    let own = world.claims.get(ns, claim).map(|claim| &claim.metadata);
+    let mut parts = own.into_iter().chain(Workload::of_claim(world, ns, claim).map(Workload::metadata));
+    let kinds = Kinds::of(world);
+    match parts.find_map(|part| kinds.resource_of(part)) {
+        Some(resource) => format!(
+            "delete {} and its PVCs, and restore it from a backup, which discards the later writes",
+            resource.argument()
+        ),
+        None => "scale its workload to 0, delete the PVC and restore again".to_owned(),
     }
 }
 

@@ -1,6 +1,5 @@
 //! The errors of a restore that a retry cannot fix.
 
-const RECREATE: &str = "scale its workload to 0, delete the PVC and restore again, or use --to-namespace";
 const CLONE: &str = "create a PVC with the snapshot as its dataSource";
 
 /// The reason why a restore is impossible.
@@ -99,20 +98,16 @@ pub enum Rejection {
     VolumeMode(String),
     #[error("stead cannot replace the data in the PV of pvc/{0}: use --to-namespace")]
     NotReplaceable(String),
-    #[error(
-        "pvc/{claim} is on node {node}, which is not Ready: start the node, or stop the workload (scale it to 0, or \
-         delete its custom resource), \
-         delete the PVC and restore again"
-    )]
-    NodeNotReady { claim: String, node: String },
+    #[error("pvc/{claim} is on node {node}, which is not Ready: start the node, or {advice}")]
+    NodeNotReady { claim: String, node: String, advice: String },
     #[error("{0}")]
     UnmanagedPod(String),
     #[error("no node is Ready to store pvc/{0}")]
     NoNode(String),
-    #[error("pvc/{0} has no volume: {RECREATE}")]
-    NoVolume(String),
-    #[error("the volume of pvc/{0} does not belong to exactly one node: {RECREATE}")]
-    AmbiguousNode(String),
+    #[error("pvc/{claim} has no volume: {advice}, or use --to-namespace")]
+    NoVolume { claim: String, advice: String },
+    #[error("the volume of pvc/{claim} does not belong to exactly one node: {advice}, or use --to-namespace")]
+    AmbiguousNode { claim: String, advice: String },
     #[error("cannot restore pvc/{claim}: {reason}")]
     Csi { claim: String, reason: String },
     #[error("volumesnapshot/{0} does not exist")]

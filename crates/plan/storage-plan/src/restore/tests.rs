@@ -54,6 +54,29 @@ fn data_is_replaced_only_in_held_and_unused_claims() {
 }
 
 #[test]
+fn database_of_an_operator_is_not_advised_to_scale() {
+    let advice = |claim_labels: Value, set_labels: Value| {
+        let mut world = World::default();
+        let claim = json!({"metadata": {"name": "data-pg-0", "namespace": "ns", "labels": claim_labels}});
+        let set = json!({"metadata": {"name": "pg", "namespace": "ns", "labels": set_labels},
+            "spec": {"volumeClaimTemplates": [{"metadata": {"name": "data"}}]}});
+        world.apply(("v1", "PersistentVolumeClaim"), claim).unwrap();
+        world.apply(("apps/v1", "StatefulSet"), set).unwrap();
+        placement::locate(&world, "ns", "data-pg-0").unwrap_err().to_string()
+    };
+    for (text, expected) in [
+        (advice(json!({}), json!({})), ": scale its workload to 0, "),
+        (advice(json!({"cnpg.io/cluster": "pg"}), json!({})), ": delete cluster.postgresql.cnpg.io/pg and"),
+        (
+            advice(json!({}), json!({"cluster-name": "pg", "application": "spilo"})),
+            ": delete postgresql.acid.zalan.do/pg and",
+        ),
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
 fn a_failed_restore_releases_only_its_own_complete_claims() {
     for (incomplete, holder, released) in [(false, "ns/r", 1), (true, "ns/r", 0), (false, "ns/running", 0)] {
         let restore = serde_json::from_value(restore("r", "Failed", incomplete)).unwrap();
