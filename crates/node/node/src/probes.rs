@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use self::attempt::Outcome;
 use self::probe_type::ProbeType;
 use crate::container_command::ExecInContainer;
 use crate::expansion::{Budget, CONTAINER_LIMIT, TooLarge};
@@ -169,9 +170,12 @@ impl Worker {
         // Startup and liveness failures do not count during the first period.
         let mut counted_at = (self.probe_type != ProbeType::Readiness).then_some(begin);
         loop {
-            let outcome = self.attempt(timeout).await;
+            let Outcome { result, writes } = self.attempt(timeout).await;
+            if self.probe_type == ProbeType::Readiness {
+                self.update_state(|state| state.writes = writes);
+            }
             let was_passing = self.is_passing();
-            match outcome {
+            match result {
                 Ok(warning) => {
                     if let Some(message) = warning.as_ref().filter(|_| warning != warned) {
                         (self.warn)(
@@ -221,14 +225,14 @@ impl Worker {
     }
 
     /// Probes once. A failure while the pod was frozen for a snapshot or backup is discarded, and the probe repeated.
-    async fn attempt(&self, timeout: Duration) -> Result<Option<String>, String> {
+    async fn attempt(&self, timeout: Duration) -> Outcome {
         loop {
             let started_at = Instant::now();
             let outcome = attempt::attempt(&self.probe, &self.ports, &self.target, timeout).await;
-            if outcome.is_ok() {
+            if outcome.result.is_ok() {
                 self.metrics.record_success(self.probe_type, started_at.elapsed());
             }
-            if outcome.is_ok() || !self.target.exec.was_frozen_since(started_at.into_std()).await {
+            if outcome.result.is_ok() || !self.target.exec.was_frozen_since(started_at.into_std()).await {
                 return outcome;
             }
             tokio::time::sleep_until(started_at + timeout).await;

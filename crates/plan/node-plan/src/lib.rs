@@ -14,3 +14,4 @@ pub mod pod_actions;
 mod pod_ips;
 pub mod protocol;
 pub mod service_proxy;
+pub mod write_report;

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Probe;
+use k8s_openapi::api::core::v1::{ExecAction, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use node_plan::write_report::WriteReport;
 use tokio::net::TcpStream;
 
 use super::Target;
@@ -12,37 +13,60 @@ use super::Target;
 /// The number of attempts for a command that fails to start (upstream: `maxProbeRetries`).
 const MAX_TRIES: usize = 3;
 
-/// Runs the probe once. Returns an optional warning on success, or an error message.
+/// The result of one attempt.
+pub(super) struct Outcome {
+    /// An optional warning on success, or an error message.
+    pub(super) result: Result<Option<String>, String>,
+    /// The report in a command's output.
+    pub(super) writes: Option<WriteReport>,
+}
+
+impl From<Result<Option<String>, String>> for Outcome {
+    fn from(result: Result<Option<String>, String>) -> Self {
+        Self { result, writes: None }
+    }
+}
+
+/// Runs the probe once.
 pub(super) async fn attempt(
     probe: &Probe,
     ports: &HashMap<String, u16>,
     target: &Target,
     timeout: Duration,
-) -> Result<Option<String>, String> {
-    let timeout_message = || format!("timed out after {} s", timeout.as_secs());
-    let result = tokio::time::timeout(timeout, try_once(probe, ports, target)).await;
-    result.unwrap_or_else(|_| Err(timeout_message()))
+) -> Outcome {
+    let try_once = async {
+        match &probe.exec {
+            Some(exec) => run_command(exec, target).await,
+            None => send_request(probe, ports, target).await.into(),
+        }
+    };
+    let outcome = tokio::time::timeout(timeout, try_once).await;
+    outcome.unwrap_or_else(|_| Err(format!("timed out after {} s", timeout.as_secs())).into())
 }
 
-async fn try_once(
+async fn run_command(exec: &ExecAction, target: &Target) -> Outcome {
+    let command = exec.command.clone().unwrap_or_default();
+    let mut tries = 1;
+    let mut output = loop {
+        match target.exec.exec(command.clone()).await {
+            Ok(output) => break output,
+            Err(_) if tries < MAX_TRIES => tries += 1,
+            Err(error) => return Err(error).into(),
+        }
+    };
+    let writes = WriteReport::take_from(&mut output.text);
+    let result = match output.exit_code {
+        0 => Ok(None),
+        code => Err(format!("command exited with {code}: {}", output.text.trim())),
+    };
+    Outcome { result, writes }
+}
+
+async fn send_request(
     probe: &Probe,
     ports: &HashMap<String, u16>,
     target: &Target,
 ) -> Result<Option<String>, String> {
-    if let Some(exec) = &probe.exec {
-        let command = exec.command.clone().unwrap_or_default();
-        let mut tries = 1;
-        let output = loop {
-            match target.exec.exec(command.clone()).await {
-                Err(_) if tries < MAX_TRIES => tries += 1,
-                result => break result?,
-            }
-        };
-        return match output.exit_code {
-            0 => Ok(None),
-            code => Err(format!("command exited with {code}: {}", output.text.trim())),
-        };
-    }
     if let Some(http) = &probe.http_get {
         return super::http::check(http, ports, target).await;
     }
@@ -155,7 +179,7 @@ pub(super) mod tests {
         let probe = json!({"httpGet": {"port": port, "path": "/healthz", "scheme": scheme}});
         let probe: Probe = serde_json::from_value(probe).unwrap();
         let target = Target { ip: [127, 0, 0, 1].into(), exec: Arc::new(NoExec) };
-        attempt(&probe, &HashMap::new(), &target, Duration::from_secs(10)).await
+        attempt(&probe, &HashMap::new(), &target, Duration::from_secs(10)).await.result
     }
 
     #[tokio::test]

@@ -113,7 +113,7 @@ mod tests {
         let target = Target { ip: [127, 0, 0, 1].into(), exec: Arc::new(NoExec) };
         let grpc = Some(GRPCAction { port: port.into(), service: Some(service.to_owned()) });
         let probe = Probe { grpc, ..Probe::default() };
-        attempt(&probe, &HashMap::new(), &target, Duration::from_secs(10)).await
+        attempt(&probe, &HashMap::new(), &target, Duration::from_secs(10)).await.result
     }
 
     #[tokio::test]

@@ -7,6 +7,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Container, FileKeySelector, Pod};
 use node_plan::config_changes::fingerprints;
 use node_plan::pod_actions::{ContainerId, ProbeState, Record, RecordState, START_ERROR, target_container};
+use node_plan::write_report::WriteReport;
 use plan_core::EventType;
 use runtime::{ContainerConfig, Mount};
 use tokio::sync::SemaphorePermit;
@@ -303,9 +304,11 @@ fn recovered_probe_state(pod: &Pod, container: &Container, container_id: &str) -
     let status = pod.status.as_ref()?;
     let reported = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
     let reported = reported.into_iter().find(|c| c.container_id.as_deref() == Some(container_id))?;
+    let runs_command = container.readiness_probe.as_ref().is_some_and(|probe| probe.exec.is_some());
     Some(ProbeState {
         started: reported.started.unwrap_or(false) || container.startup_probe.is_none(),
         ready: reported.ready || container.readiness_probe.is_none(),
+        writes: runs_command.then(|| WriteReport::of_pod(pod)).flatten(),
         ..ProbeState::default()
     })
 }

@@ -161,6 +161,8 @@ pub struct ProbeState {
     pub failed: Option<ProbeFailure>,
     /// The latest readiness probe error.
     pub readiness_error: Option<String>,
+    /// The report in the output of the latest readiness probe.
+    pub writes: Option<crate::write_report::WriteReport>,
 }
 
 /// A probe failure that kills the container.

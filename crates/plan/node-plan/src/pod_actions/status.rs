@@ -487,6 +487,8 @@ fn conditions(snapshot: &Snapshot<'_>, status: &PodStatus, now: Timestamp) -> Ve
         let details = (reasons::TERMINATION_BY_KUBELET.to_owned(), Some(eviction.message.clone()));
         reported.set(DISRUPTION_TARGET, true, Some(details));
     }
+    let writes = snapshot.probes.values().find_map(|probes| probes.writes.as_ref());
+    crate::write_report::set_condition(&mut reported.all, writes, now);
     reported.all
 }
 

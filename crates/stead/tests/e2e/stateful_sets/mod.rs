@@ -12,6 +12,7 @@ mod ownership;
 mod storage;
 mod stuck_rollouts;
 mod updates;
+mod writes;
 
 use std::collections::BTreeMap;
 
