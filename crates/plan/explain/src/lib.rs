@@ -70,6 +70,7 @@ mod wait;
 pub mod warnings;
 mod webhook;
 mod workload;
+pub mod writes;
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

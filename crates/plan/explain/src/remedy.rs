@@ -143,7 +143,8 @@ pub enum Remedy {
 impl Remedy {
     /// Returns whether the command can destroy or pass over data, or let two pods run with one identity.
     pub(crate) fn endangers_data(self) -> bool {
-        matches!(self, Self::ChooseCopy | Self::NodeOff | Self::ForceDeletePod) || self.data_loss().is_some()
+        matches!(self, Self::ChooseCopy | Self::NodeOff | Self::ForceDeletePod | Self::StartEmpty)
+            || self.data_loss().is_some()
     }
 
     /// Returns the warning that is printed with a command that destroys data.

@@ -16,6 +16,7 @@ use planner::stateful_set::{StatefulSetPlanner, reasons};
 use serde_json::json;
 
 use super::moving::move_progress;
+use super::writes::Outage;
 use super::{
     CHECK_NAME, Cause, Explainer, Fix, Remedy, container, external_finalizers, namespace_flag, suggested_fix,
 };
@@ -32,12 +33,17 @@ impl Explainer<'_> {
         };
         self.visited.insert(("StatefulSet".to_owned(), namespace.to_owned(), name.to_owned()));
         let plan = StatefulSetPlanner.plan(self.world, &Key::new(namespace, name), self.now);
-        let mut causes: Vec<Cause> =
-            self.next_step("StatefulSet", namespace, name, &plan).into_iter().collect();
+        let outage = Outage::of(world, set, self.now).map(|outage| outage.explain(world, set));
+        let has_rebuild_advice = outage.as_ref().is_some_and(|outage| outage.fix.is_some());
+        let mut causes = Vec::from_iter(outage);
+        causes.extend(self.next_step("StatefulSet", namespace, name, &plan));
         let gc_plan = self.gc_plan("StatefulSet", namespace, name);
         causes.extend(self.blocked_deletion("StatefulSet", namespace, name));
-        causes.extend(self.rebuild_blockers(namespace, name, None));
+        if !has_rebuild_advice {
+            causes.extend(self.rebuild_blockers(namespace, name, None));
+        }
         causes.extend(self.waits_of_set(set, plan.waiting_on));
+        causes.extend(self.rebuildable_members(set));
         causes.extend(self.explain_waits(gc_plan.waiting_on));
         match move_progress(set) {
             Some(progress) => causes.push(progress),

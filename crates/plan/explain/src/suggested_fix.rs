@@ -4,8 +4,10 @@ use k8s_openapi::api::core::v1::Pod;
 use plan_core::objects::{name, namespace};
 use plan_core::pods::spec;
 use plan_core::{ObjectRef, SuggestedFix, Waiting, World};
+use planner::rebuild::LEFT_BEHIND;
+use serde_json::json;
 
-use super::{Fix, Remedy, edit_fix, namespace_flag};
+use super::{Fix, Remedy, edit_fix, namespace_flag, shell_quote};
 
 /// Returns the advice for a wait, if its planner suggests a fix.
 pub(crate) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
@@ -54,7 +56,11 @@ pub(crate) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             "check why it does not respond, or delete its APIService",
             "stead get apiservices",
         ),
-        SuggestedFix::StartEmpty { pod, volumes, claims } => start_empty(pod, volumes, claims, &flag),
+        SuggestedFix::StartEmpty { pod, volumes, claims } => Fix::run(
+            Remedy::StartEmpty,
+            format!("restart that node, or start {pod} with empty volumes and retain the old data"),
+            start_empty_command(world, volumes, claims, &flag),
+        ),
         SuggestedFix::ScaleUp(target) => Fix::run(
             Remedy::Scale,
             "to resume autoscaling, scale it up",
@@ -91,13 +97,22 @@ pub(crate) fn replace_pod(text: &str, pod: &Pod) -> Fix {
     Fix::run(Remedy::ReplacePod, text, command)
 }
 
-fn start_empty(pod: &str, volumes: &[String], claims: &[String], flag: &str) -> Fix {
-    let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
-    let retain = volumes.iter().map(|volume| format!("stead patch pv {volume} -p '{patch}'"));
+/// Returns the commands that do what the rebuild controller does: mark and retain the volumes, then delete the PVCs.
+pub(crate) fn start_empty_command(
+    world: &World,
+    volumes: &[String],
+    claims: &[String],
+    flag: &str,
+) -> String {
+    let retain = volumes.iter().map(|volume| {
+        let spec = world.volumes.get("", volume).and_then(|volume| volume.spec.as_ref());
+        let claim_uid = spec.and_then(|spec| spec.claim_ref.as_ref()?.uid.as_deref());
+        let patch = json!({"metadata": {"annotations": {LEFT_BEHIND: claim_uid}},
+            "spec": {"persistentVolumeReclaimPolicy": "Retain"}});
+        format!("stead patch pv {volume} -p {}", shell_quote(&patch.to_string()))
+    });
     let delete = format!("stead delete pvc {}{flag}", claims.join(" "));
-    let commands: Vec<String> = retain.chain([delete]).collect();
-    let text = format!("restart that node, or start {pod} with empty volumes and retain the old data");
-    Fix::run(Remedy::StartEmpty, text, commands.join(" && "))
+    Vec::from_iter(retain.chain([delete])).join(" && ")
 }
 
 fn skip_snapshot(waiting: &Waiting, snapshot: &str, flag: &str) -> Fix {

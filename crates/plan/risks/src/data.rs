@@ -90,7 +90,9 @@ fn replicated(
     let ready = workload.members.iter().filter(|member| member.node.is_some());
     let (lost, kept): (Vec<&Member<'_>>, Vec<_>) = ready.partition(|member| forecast.loses_data(member));
     let keeps_primary = failover == Failover::Manual && !forecast.loses_data(&workload.members[0]);
-    if keeps_primary || lost.len() < workload.copies(writes) {
+    // During an outage, the Ready members may lack the writes of an absent one.
+    let keeps_copy = lost.len() < workload.copies(writes) && !forecast.has_write_outage(workload);
+    if keeps_primary || keeps_copy {
         DataLoss::none()
     } else if kept.is_empty() {
         DataLoss::new(Extent::Unknown, "unknown: no other member is Ready")

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use explain::writes::Outage;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use plan_core::World;
@@ -22,6 +23,7 @@ use storage_plan::volume_move::{VolumeMoveSpec, moves_of};
 
 use crate::control_plane::{self, ControlPlane};
 use crate::loss::{Loss, is_up, local_path};
+use crate::report::Subject;
 use crate::simulation::Simulation;
 use crate::workload::{Member, Workload, serving_node};
 
@@ -154,6 +156,13 @@ impl<'w> Forecast<'w> {
     /// Returns whether the loss itself stops a member or destroys its data.
     pub(crate) fn hits(&self, member: &Member<'_>) -> bool {
         self.loses_data(member) || member.node.is_some_and(|node| self.loss.nodes.contains(node))
+    }
+
+    /// Returns whether the workload reports, before the loss, that it accepts no writes.
+    pub(crate) fn has_write_outage(&self, workload: &Workload<'_>) -> bool {
+        let Subject { kind, namespace, name } = &workload.subject;
+        let set = self.world.stateful_sets.get(namespace, name);
+        kind == "StatefulSet" && set.is_some_and(|set| Outage::of(self.world, set, self.now).is_some())
     }
 
     fn has_api(&self, stage: Stage) -> bool {

@@ -86,6 +86,14 @@ fn verdict(forecast: &Forecast<'_>, workload: &Workload<'_>, source: Source) -> 
     if is_untouched {
         return Verdict::new(Recovery::new(Mode::Unaffected, "not affected"), None);
     }
+    if source <= Source::StandbyCopy && forecast.has_write_outage(workload) {
+        let subject = &workload.subject;
+        let advice = Advice::run(Remedy::Inspect, "see why", &format!("why {subject}"), &subject.namespace);
+        return Verdict::new(
+            Recovery::new(Mode::Unavailable, "not by itself: it accepts no writes now"),
+            Some(advice),
+        );
+    }
     let outage = forecast.outage(Stage::Unattended, workload);
     if outage == Some(0) {
         return Verdict::new(Recovery::new(Mode::Automatic, "automatically, on the other members"), None);

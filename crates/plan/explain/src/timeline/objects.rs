@@ -3,6 +3,7 @@
 use apimachinery::meta::ObjectExt;
 use apimachinery::value::{items, text};
 use jiff::SignedDuration;
+use node_plan::write_report;
 use planner::conditions;
 use serde_json::Value;
 
@@ -110,6 +111,8 @@ impl StepCollector {
             (plan_core::pods::CONFIG_CHANGED, "True") => {
                 (Rank::Condition, format!("configuration changed{cause}"))
             }
+            (write_report::CONDITION, "True") => (Rank::Condition, "accepts writes".to_owned()),
+            (write_report::CONDITION, _) => (Rank::Condition, format!("accepts no writes{cause}")),
             (kind, "True") => (Rank::Condition, kind.to_owned()),
             (kind, "False") => (Rank::Condition, format!("not {kind}{cause}")),
             (kind, _) => (Rank::Condition, format!("{kind} is not known{cause}")),

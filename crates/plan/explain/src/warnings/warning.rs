@@ -31,6 +31,8 @@ pub enum AlertName {
     CrashLoop,
     /// The replacement of an evicted pod was evicted too.
     RepeatedEvictions,
+    /// The members of a StatefulSet report that it accepts no writes.
+    WritesUnavailable,
     /// A StatefulSet has the condition `Stalled`.
     StatefulSetStalled,
     /// A StatefulSet lacks replicas, and not because they are starting.
@@ -109,6 +111,7 @@ impl AlertName {
             Self::OomKilled
             | Self::CrashLoop
             | Self::RepeatedEvictions
+            | Self::WritesUnavailable
             | Self::StatefulSetStalled
             | Self::StatefulSetDegraded
             | Self::WorkloadDegraded => "workload",

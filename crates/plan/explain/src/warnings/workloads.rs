@@ -1,4 +1,4 @@
-//! Crash loops, OOM kills, and stalled or degraded workloads. A workload has one warning for all of them.
+//! Crash loops, OOM kills, outages of writes, and stalled or degraded workloads. A workload has one warning for all.
 
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -20,7 +20,8 @@ use planner::job::JobPlanner;
 use super::containers::Crash;
 use super::replicas::{cannot_start, disk_error, has_failed, true_reason};
 use super::{AlertName, Evaluation, Inputs, LogRequest, Logs, Subject, Warning, coverage};
-use crate::{Cause, Explainer};
+use crate::writes::Outage;
+use crate::{Cause, Chain, Explainer};
 
 /// The number of pods that a warning explains.
 const MAX_PODS: usize = 3;
@@ -162,25 +163,32 @@ impl Workload<'_> {
         let mut crashes: Vec<Crash<'_>> = pods.clone().filter_map(|pod| Crash::find(inputs, pod)).collect();
         let mut failed: Vec<&Pod> = pods.filter(|pod| self.has_failed(inputs, pod)).collect();
         crashes.sort_by_key(|crash| (!crash.is_looping, !crash.is_oom));
-        let (alert, problem) = self.problem(&crashes, !failed.is_empty())?;
+        // Writes may pause for as long as a member takes for an ordinary start or stop.
+        let outage = self.set.and_then(|set| Outage::of(inputs.world, set, inputs.now));
+        let outage =
+            outage.filter(|outage| outage.is_lasting && (outage.is_fully_ready || !failed.is_empty()));
+        let (alert, problem) = self.problem(&crashes, outage.as_ref(), !failed.is_empty())?;
         failed.extend(crashes.iter().map(|crash| crash.pod));
         // The severity must not change between two crashes, when a pod is briefly Ready.
         let is_down =
             self.ready_count() == crashes.iter().filter(|crash| is_running_and_ready(crash.pod)).count();
-        let is_critical = (is_down || alert == AlertName::OomKilled) && !self.is_job();
+        let is_critical = (is_down || outage.is_some() || alert == AlertName::OomKilled) && !self.is_job();
         let disk = failed.iter().find_map(|pod| disk_error(inputs.world, pod));
         crashes.truncate(MAX_PODS);
         let mut explainer = Explainer { logs: Some(logs), ..inputs.explainer(&self.subject.namespace) };
         explainer.scheduling = Rc::clone(&self.scheduling);
-        let cause = Cause::new(format!("{} {problem}", self.subject)).because(self.explain(
-            &mut explainer,
-            &crashes,
-            &failed,
-        ));
+        let explanation = self.explain(&mut explainer, &crashes, &failed);
+        let summary = format!("{} {problem}", self.subject);
         let severity = if is_critical { Severity::Critical } else { Severity::Warning };
+        // No other alert covers an outage, because a database is expected to survive the loss of a node.
+        if alert == AlertName::WritesUnavailable {
+            let warning = Warning::new(alert, severity, self.subject.clone(), Cause::new(summary));
+            return Some(Warning { chain: Chain { causes: explanation }, ..warning });
+        }
+        let warning =
+            Warning::new(alert, severity, self.subject.clone(), Cause::new(summary).because(explanation));
         // A full volume does not explain an OOM kill.
         let causes = if alert == AlertName::OomKilled { &[] } else { causes };
-        let warning = Warning::new(alert, severity, self.subject.clone(), cause);
         Some(Warning {
             key: self.key(),
             is_immediate: alert == AlertName::OomKilled,
@@ -192,7 +200,12 @@ impl Workload<'_> {
     }
 
     /// Returns the most specific alert that applies, and the predicate of its summary.
-    fn problem(&self, crashes: &[Crash<'_>], has_failed_pods: bool) -> Option<(AlertName, String)> {
+    fn problem(
+        &self,
+        crashes: &[Crash<'_>],
+        outage: Option<&Outage<'_>>,
+        has_failed_pods: bool,
+    ) -> Option<(AlertName, String)> {
         if let Some(first) = crashes.first() {
             let (alert, problem) = match first.is_oom {
                 true => (AlertName::OomKilled, "ran out of memory"),
@@ -201,6 +214,9 @@ impl Workload<'_> {
             let count = crashes.iter().filter(|crash| crash.is_oom == first.is_oom).count();
             let pods = if count == 1 { String::new() } else { format!(" in {count} pods") };
             return Some((alert, format!("{problem}{pods} (container {})", first.status.name)));
+        }
+        if let Some(outage) = outage {
+            return Some((AlertName::WritesUnavailable, outage.predicate()));
         }
         if self.refused.is_some() {
             return Some((AlertName::WorkloadDegraded, "cannot create its pods".to_owned()));

@@ -130,7 +130,7 @@ fn rebuild_without_quorum_needs_user_action() {
     insta::assert_snapshot!(output.join("\n"), @r#"
     statefulset/web: web-2, whose data is on the lost node node-c, will be rebuilt on another node once 2 of 3 replicas are available to copy from; 1 is now
     └ node/node-c: see above
-    → restart that node, or start web-2 with empty volumes and retain the old data: stead patch pv pvc-uid-16 -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}' && stead delete pvc data-web-2
+    → restart that node, or start web-2 with empty volumes and retain the old data: stead patch pv pvc-uid-16 -p '{"metadata":{"annotations":{"stead.dev/left-behind":"uid-16"}},"spec":{"persistentVolumeReclaimPolicy":"Retain"}}' && stead delete pvc data-web-2
     "#);
 
     // The suggested fix works.

@@ -72,6 +72,24 @@ fn unready_member_does_not_count_and_has_its_own_alert() {
 }
 
 #[test]
+fn no_recovery_is_automatic_while_ready_members_accept_no_writes() {
+    let mut cluster = shop(SERVERS, "abc", RAFT);
+    cluster.patch("Pod", "shop-2", &json!({"status": {"conditions": []}}));
+    let mut with_report = |reason| {
+        let conditions = json!([{"type": "Ready", "status": "True"}, {"type": "stead.dev/WritesAccepted", "reason": reason}]);
+        for pod in ["shop-0", "shop-1"] {
+            cluster.patch("Pod", pod, &json!({"status": {"conditions": conditions}}));
+        }
+        cluster.lose("shop", "node/c")
+    };
+    assert_eq!(with_report("Accepted"), "Info | none | automatically, on the other members");
+    assert_snapshot!(with_report("MembersMissing"), @r"
+    Warning | none if c returns, else the latest writes | not by itself: it accepts no writes now
+    → see why: stead why sts/shop
+    ");
+}
+
+#[test]
 fn replication_is_unknown_unless_declared() {
     let mut cluster = Cluster::new(SERVERS);
     cluster.set("plain", "abc", "plain", &json!({}));

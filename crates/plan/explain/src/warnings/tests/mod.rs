@@ -2,6 +2,7 @@ mod evidence;
 mod jobs;
 mod stuck;
 mod workloads;
+mod writes;
 
 use planner::alert::{AlertState, AlertSubject};
 use serde_json::{Value, json};
@@ -102,7 +103,7 @@ impl Cluster {
 #[test]
 fn command_of_a_warning_never_endangers_data() {
     use crate::{Cause, Fix, Remedy};
-    for remedy in [Remedy::NodeOff, Remedy::ForceDeletePod, Remedy::PromoteStandby] {
+    for remedy in [Remedy::NodeOff, Remedy::ForceDeletePod, Remedy::PromoteStandby, Remedy::StartEmpty] {
         let fix =
             Fix::run(remedy, "if you are sure", "risky").then(Fix::run(Remedy::Inspect, "look", "safe"));
         let severity = planner::alert::Severity::Critical;
