@@ -179,7 +179,7 @@ kind: ConfigMap
 metadata:
   name: mariadb-scripts
   labels:
-    stead.dev/checksum: sha-87c8680def24
+    stead.dev/checksum: sha-fb5218134712
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
@@ -356,18 +356,29 @@ data:
   probe.sh: |
     #!/bin/bash
     # Usage: probe.sh live|synced|ready
+    probe=$1
+    writes() { [ "$probe" != ready ] || echo "stead.dev/writes: $*"; }
+
     if [ "$1" = ready ] && [ ! -e /tmp/configured ]; then
-      cat /tmp/status 2> /dev/null || echo 'the server is starting'
+      status=$(cat /tmp/status 2> /dev/null) || status='the server is starting'
+      case $status in  # start.sh writes these, and ranks a volume without a complete copy below -1
+        'waiting: no member is running'*) [[ $(< /tmp/state) == -[23]\ * ]] || writes MembersMissing "${status#*: }" ;;
+        'waiting: the files are damaged'*) writes NoPrimary "${status#*: }" ;;
+      esac
+      echo "$status"
       exit 1
     fi
     source /scripts/session.sh
     # shellcheck disable=SC2034
     [ "$1" = synced ] || session=$1
-    query="SET wsrep_sync_wait = 0; SHOW STATUS LIKE 'wsrep_local_state'"
+    query="SET wsrep_sync_wait = 0; SHOW GLOBAL VARIABLES LIKE 'read_only'; SHOW STATUS LIKE 'wsrep_local_state'"
     status=$(ask local "$query") || { status=$(mariadb -NBe "$query") && open_session local mariadb -NB; }
     case ${status##*$'\t'} in
       2 | 4) ;;  # Donor or synced: a donor keeps serving clients
-      0) echo 'this member is not connected to a majority'; exit 1 ;;
+      0)
+        writes MembersMissing 'this member is not connected to a majority'
+        echo 'this member is not connected to a majority'
+        exit 1 ;;
       *) [ "$1" = live ] || { echo 'this member is not synced'; exit 1; } ;;
     esac
     # Flow control limits the lag of a synced member, but not of a donor or of one that a backup has locked
@@ -376,6 +387,7 @@ data:
       echo 'this member lags by more than 5s: it is sending a copy, or a client holds a global lock or has set wsrep_desync'
       exit 1
     fi
+    if [[ $status == read_only?OFF* ]]; then writes Accepted; else writes Refused 'read_only is set'; fi
   route.sh: |
     #!/bin/bash
     # Usage: route.sh watch|hand-over
@@ -583,14 +595,14 @@ kind: StatefulSet
 metadata:
   name: mariadb
   labels:
-    stead.dev/checksum: sha-5ee57e3dac14
+    stead.dev/checksum: sha-9fd6ea64c3e4
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=majority,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "4"
+    stead.dev/template-revision: "5"
     stead.dev/connect: |
       secret: mariadb-credentials
       tlsSecret: mariadb-tls

@@ -176,7 +176,7 @@ kind: ConfigMap
 metadata:
   name: mongodb-scripts
   labels:
-    stead.dev/checksum: sha-255db88960a2
+    stead.dev/checksum: sha-7f740cd5564c
     app.kubernetes.io/name: mongodb
     app.kubernetes.io/instance: mongodb
     app.kubernetes.io/component: database
@@ -288,10 +288,22 @@ data:
     });
     const states = () => Promise.all(ordinals().map(stateOf));
 
-    async function ready() {
+    // Returns the report on writes, unless this member has no usable data.
+    function writes(members) {
+      if (hello?.isWritablePrimary) return "Accepted";
+      if (hello?.primary) return "Replica";
+      if (!hello?.secondary) return undefined;
+      const absent = members.filter(m => !m.health).map(m => m.name.split(".")[0]);
+      if (absent.length * 2 < members.length) return "NoPrimary the members have not elected one yet";
+      return `MembersMissing an election needs a majority, but these members do not respond: ${absent.join(", ")}`;
+    }
+
+    async function ready(output) {
       if (!ordinals().includes(ordinal)) throw new Error("not a member: scale with `stead new --replicas`");
       if (fs.existsSync(waitingFile)) throw new Error("the volume is empty: waiting for a primary, or for all members");
       const {members} = await run({replSetGetStatus: 1});
+      const report = writes(members);
+      if (report) output.push(`stead.dev/writes: ${report}`);
       const self = members.find(m => m.self), primary = members.find(m => m.stateStr === "PRIMARY");
       if (self.stateStr === "STARTUP2") throw new Error("this member is copying the data");
       if (self !== primary && self.stateStr !== "SECONDARY") throw new Error(`this member's state is ${self.stateStr}`);
@@ -449,8 +461,11 @@ data:
 
     module.exports = connect => {
       const handlers = {"/ready": ready, "/stop": stop, "/primary": findPrimary};
-      http.createServer((request, response) => (handlers[request.url] ?? state)()
-        .then(text => response.end(text), error => response.writeHead(503).end(error.message))).listen(8080);
+      http.createServer((request, response) => {
+        const output = [];
+        const respond = (status, text) => response.writeHead(status).end([...output, text].join("\n"));
+        (handlers[request.url] ?? state)(output).then(text => respond(200, text), error => respond(503, error.message));
+      }).listen(8080);
       // Each task repeats independently, and logs an error once.
       const tasks =
         [watchMember, startEmptyMember, restartStaleMember, configureSet, resizeOplog, applyUsers, loadCertificate];
@@ -552,14 +567,14 @@ kind: StatefulSet
 metadata:
   name: mongodb
   labels:
-    stead.dev/checksum: sha-5b5b8752258d
+    stead.dev/checksum: sha-d491a83c0b86
     app.kubernetes.io/name: mongodb
     app.kubernetes.io/instance: mongodb
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=majority,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "4"
+    stead.dev/template-revision: "5"
     stead.dev/connect: |
       secret: mongodb-credentials
       tlsSecret: mongodb-tls
@@ -585,6 +600,8 @@ spec:
         app.kubernetes.io/name: mongodb
         app.kubernetes.io/instance: mongodb
         app.kubernetes.io/component: database
+      annotations:
+        mongodb/scripts: "5"  # The agent loads a fix only when its pod restarts
     spec:
       serviceAccountName: mongodb
       terminationGracePeriodSeconds: 180

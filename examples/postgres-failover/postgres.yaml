@@ -1069,7 +1069,7 @@ kind: ConfigMap
 metadata:
   name: postgres-scripts
   labels:
-    stead.dev/checksum: sha-1073a0199831
+    stead.dev/checksum: sha-c23e58b40569
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -1204,14 +1204,19 @@ data:
     [ "${answer:-ok}" = ok ] || { echo "$answer"; exit 1; }
   ready.sh: |
     #!/bin/bash
-    # The file exists on the primary, and on a replica that has caught up. probes.py then checks the server
+    # probes.py checks the server, and adds its report on writes
+    answer=''
+    if { exec 3<> /dev/tcp/127.0.0.1/8009; } 2> /dev/null; then
+      echo ready >&3
+      read -r answer <&3
+      ! read -r report <&3 || echo "stead.dev/writes: $report"
+    fi
+    # The file exists on the primary, and on a replica that has caught up
     if [ ! -e /tmp/joined ]; then
       cat /tmp/unready
       exit 1
     fi
-    { exec 3<> /dev/tcp/127.0.0.1/8009; } 2> /dev/null || exec pg_isready
-    echo ready >&3
-    read -r answer <&3
+    [ -n "$answer" ] || exec pg_isready
     [ "$answer" = ok ] || { echo "$answer"; exit 1; }
   connect.sh: |
     #!/bin/sh
@@ -1544,10 +1549,16 @@ data:
 
     import psycopg2
 
-    from cluster import FAILURES
+    from cluster import FAILURES, POD
     from versions import DATA
 
     PORT = 8009
+    OPTIONS = "-c statement_timeout=1000 -c log_statement=none -c pg_stat_statements.track=none"
+    REPLICATION = """select pg_is_in_recovery(),
+        exists(select from pg_stat_get_wal_receiver() where status = 'streaming' and sender_host is not null),
+        current_setting('synchronous_standby_names') != ''
+            and current_setting('synchronous_commit') not in ('off', 'local'),
+        exists(select from pg_stat_get_wal_senders() where sync_state in ('sync', 'quorum'))"""
     LOOPBACK_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     LOOPBACK_TLS.check_hostname, LOOPBACK_TLS.verify_mode = False, ssl.CERT_NONE
 
@@ -1561,12 +1572,27 @@ data:
         return 0, {}
 
 
+    def writes(cursor: Any) -> str:
+        """Returns the report on writes."""
+        cursor.execute(REPLICATION)
+        is_replica, is_streaming, needs_replica, has_replica = cursor.fetchone()
+        if is_replica and is_streaming:
+            return "Replica"
+        if is_replica:
+            return ("NoPrimary the election waits for the servers that may have newer commits; to give those commits up, "
+                    f"run in this pod: patronictl failover --force --candidate {POD}")
+        return "MembersMissing commits wait for a replica" if needs_replica and not has_replica else "Accepted"
+
+
     def ready() -> str:
+        """Returns `ok` or the error, and on a second line the report on writes, if there is one."""
         try:
-            psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=3).close()
+            server = psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=3, options=OPTIONS)
         except psycopg2.Error as error:
-            if "too many clients" not in str(error):
-                return " ".join(str(error).split())
+            return "ok" if "too many clients" in str(error) else " ".join(str(error).split())
+        with closing(server), suppress(psycopg2.Error):
+            server.autocommit = True
+            return f"ok\n{writes(server.cursor())}"
         return "ok"
 
 
@@ -2381,14 +2407,14 @@ kind: StatefulSet
 metadata:
   name: postgres
   labels:
-    stead.dev/checksum: sha-87f1b6a9d3c7
+    stead.dev/checksum: sha-4438e6d7b8a3
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=two,failover=api
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "8"
+    stead.dev/template-revision: "9"
     stead.dev/archive: lag=2m,statefulset=postgres-archive,storage=volumes
     stead.dev/connect: |
       secret: postgres-credentials
@@ -2413,7 +2439,9 @@ spec:
         app.kubernetes.io/name: postgres
         app.kubernetes.io/instance: postgres
         app.kubernetes.io/component: database
-      annotations:  # settings.py applies these. A change restarts the pods one by one
+      annotations:  # A change restarts the pods one by one
+        postgresql/scripts: "9"  # Running scripts load a fix only then
+        # settings.py applies these
         postgresql/defaults: |
           shared_buffers=64MB
           effective_cache_size=192MB

@@ -178,7 +178,7 @@ kind: ConfigMap
 metadata:
   name: redis-scripts
   labels:
-    stead.dev/checksum: sha-681c4554ca42
+    stead.dev/checksum: sha-005e519e0835
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
@@ -477,14 +477,43 @@ data:
     set -eu
     . /scripts/common.sh
     fail() { echo "$*"; exit 1; }
+    writes() { echo "stead.dev/writes: $*"; }
     load() {
-      info=$(timeout 5 redis-cli -e --user "${member:?}" -s /run/redis/redis.sock info persistence replication 2>&1) ||
-        fail "the server does not respond${info:+: $info}"
+      info=$(timeout 5 redis-cli -e --user "${member:?}" -s /run/redis/redis.sock \
+        info persistence replication memory 2>&1) || fail "the server does not respond${info:+: $info}"
+    }
+    # Empty servers start once a replica with data has taken over
+    report_absent_primary() {
+      [ -e /data/empty ] || writes MembersMissing "this replica cannot reach the primary $primary"
+    }
+    # The field exists only if writes need replicas
+    lacks_replicas() {
+      local replicas needed
+      replicas=$(field min_slaves_good_slaves "$info") && ((replicas < SERVERS - 1)) &&
+        needed=$(server config get min-replicas-to-write) && ((replicas < ${needed##*$'\n'}))
+    }
+    is_full() {
+      [[ $info =~ used_memory:([0-9]+).*maxmemory:([1-9][0-9]*).*policy:noeviction.*not_counted_for_evict:([0-9]+) ]] &&
+        ((BASH_REMATCH[1] - BASH_REMATCH[3] >= BASH_REMATCH[2]))
+    }
+    report_primary() {
+      if [[ $info == *aof_last_write_status:err* ]]; then
+        writes Refused 'the primary cannot write to its volume'
+      elif is_full; then
+        writes Refused 'the data has reached maxmemory: delete keys, or raise --memory'
+      elif [ -e /run/redis/stopping ]; then
+        writes NoPrimary 'the primary is stopping'
+      elif lacks_replicas; then
+        writes MembersMissing 'the primary has fewer current replicas than min-replicas-to-write'
+      else
+        writes Accepted
+      fi
     }
     # A replica must reach the primary's current offset within three seconds
     check_lag() {
       local target behind
       if ! target=$(field master_repl_offset "$(limit=3 remote "$primary" info replication)"); then
+        report_absent_primary
         [[ ! -e /data/empty && ! -e /data/lagging && $(field master_last_io_seconds_ago "$info") -le 10 ]] ||
           fail "the primary $primary does not respond, so this replica may be outdated"
         return
@@ -506,9 +535,14 @@ data:
     if primary=$(field master_host "$info"); then
       primary=${primary%%.*}
       [[ $info == *master_sync_in_progress:0* ]] || fail "this replica is copying the data of the primary $primary"
-      [[ $info == *master_link_status:up* ]] ||
+      if [[ $info != *master_link_status:up* ]]; then
+        report_absent_primary
         fail "this replica is waiting for the primary $primary; if that pod's node is lost, run: stead node off NODE"
+      fi
+      writes Replica
       check_lag
+    else
+      report_primary
     fi
     [ ! -e /data/lagging ] || { rm -f /data/lagging; sync /data; }
     if [ -e /data/empty ]; then  # To take over after an outage, it needs its copy on disk and a Sentinel that knows it
@@ -690,14 +724,14 @@ kind: StatefulSet
 metadata:
   name: redis
   labels:
-    stead.dev/checksum: sha-bcc3bcd9d6fc
+    stead.dev/checksum: sha-7aa02442ef28
     app.kubernetes.io/name: redis
     app.kubernetes.io/instance: redis
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=one,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "5"
+    stead.dev/template-revision: "6"
     stead.dev/connect: |
       secret: redis-credentials
       tlsSecret: redis-tls

@@ -33,3 +33,4 @@ fixes:
 - scaling down removes the members from the quorum
 - a member with a damaged data directory rejoins with a new copy
 - the Raft log in memory follows --memory
+- the members report whether they accept writes, so an outage raises an alert

@@ -31,3 +31,4 @@ fixes:
 - a stalled member leaves the Services
 - a member with damaged files copies the data again
 - probes and the administrator get in while the application holds all its connections
+- the members report whether they accept writes, so an outage raises an alert

@@ -49,10 +49,22 @@ const stateOf = n => new Promise(resolve => {
 });
 const states = () => Promise.all(ordinals().map(stateOf));
 
-async function ready() {
+// Returns the report on writes, unless this member has no usable data.
+function writes(members) {
+  if (hello?.isWritablePrimary) return "Accepted";
+  if (hello?.primary) return "Replica";
+  if (!hello?.secondary) return undefined;
+  const absent = members.filter(m => !m.health).map(m => m.name.split(".")[0]);
+  if (absent.length * 2 < members.length) return "NoPrimary the members have not elected one yet";
+  return `MembersMissing an election needs a majority, but these members do not respond: ${absent.join(", ")}`;
+}
+
+async function ready(output) {
   if (!ordinals().includes(ordinal)) throw new Error("not a member: scale with `stead new --replicas`");
   if (fs.existsSync(waitingFile)) throw new Error("the volume is empty: waiting for a primary, or for all members");
   const {members} = await run({replSetGetStatus: 1});
+  const report = writes(members);
+  if (report) output.push(`stead.dev/writes: ${report}`);
   const self = members.find(m => m.self), primary = members.find(m => m.stateStr === "PRIMARY");
   if (self.stateStr === "STARTUP2") throw new Error("this member is copying the data");
   if (self !== primary && self.stateStr !== "SECONDARY") throw new Error(`this member's state is ${self.stateStr}`);
@@ -210,8 +222,11 @@ async function watchMember(connect) {
 
 module.exports = connect => {
   const handlers = {"/ready": ready, "/stop": stop, "/primary": findPrimary};
-  http.createServer((request, response) => (handlers[request.url] ?? state)()
-    .then(text => response.end(text), error => response.writeHead(503).end(error.message))).listen(8080);
+  http.createServer((request, response) => {
+    const output = [];
+    const respond = (status, text) => response.writeHead(status).end([...output, text].join("\n"));
+    (handlers[request.url] ?? state)(output).then(text => respond(200, text), error => respond(503, error.message));
+  }).listen(8080);
   // Each task repeats independently, and logs an error once.
   const tasks =
     [watchMember, startEmptyMember, restartStaleMember, configureSet, resizeOplog, applyUsers, loadCertificate];

@@ -29,3 +29,4 @@ fixes:
 - a stalled secondary leaves the Services
 - a member that is too stale or has damaged files copies the data again
 - replication batches and index builds follow --memory
+- the members report whether they accept writes, so an outage raises an alert

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Succeeds if the server is configured and, unless it is the primary, keeps up with it.
+# Succeeds if the server is configured and, unless it is the primary, keeps up with it. Also reports on writes.
 set -euo pipefail
 declare name
 source /scripts/lib.sh
@@ -9,6 +9,17 @@ IFS=. read -r now _ < /proc/uptime
 fail() { echo "$1"; exit 1; }
 fall_behind() { echo "$1" | tee /tmp/behind; exit 1; }
 succeed() { [[ ! -e catching-up && ! -e /tmp/behind ]] || rm -f catching-up /tmp/behind; exit 0; }
+writes() { echo "stead.dev/writes: $*"; }
+
+# For a server that is offline or has no primary. group.sh writes these statuses.
+report_status() {
+  local status
+  status=$(< /tmp/status)
+  case $status in
+    'no group is running'* | 'waiting for a second member'*) writes MembersMissing "$status" ;;
+    *) writes NoPrimary "$status" ;;
+  esac
+}
 
 # While there is no primary, a server that was keeping up serves reads
 without_primary() {
@@ -27,15 +38,25 @@ check_threads() {
 
 [ -e /tmp/status ] || fail 'the server is starting'
 [ -d data ] || fail "$(< /tmp/status)"
-row=$(session=probe sql "SELECT @@offline_mode, AVG(member_state = 'UNREACHABLE') >= 0.5,
+row=$(session=probe sql "SELECT @@offline_mode, @@read_only, AVG(member_state = 'UNREACHABLE') >= 0.5,
   MAX(IF(member_role = 'PRIMARY', SUBSTRING_INDEX(member_host, '.', 1), NULL)), REPLACE(@@gtid_executed, '\n', '')
   FROM performance_schema.replication_group_members")
-read -r offline is_minority primary gtids <<< "$row"
-[ "$offline" = 0 ] || fail "$(< /tmp/status)"
-[ "$is_minority" != 1 ] || fail 'this member cannot reach a majority of the group'
+read -r offline read_only is_minority primary gtids <<< "$row"
+if [ "$offline" != 0 ]; then
+  report_status
+  fail "$(< /tmp/status)"
+elif [ "$is_minority" = 1 ]; then
+  writes MembersMissing 'this member cannot reach a majority of the group'
+  fail 'this member cannot reach a majority of the group'
+fi
 has_joined_group || primary=$name-0
-[ "$primary" != "$HOSTNAME" ] || succeed
-[ "$primary" != NULL ] || without_primary
+if [ "$primary" = "$HOSTNAME" ]; then
+  if [ "$read_only" = 0 ]; then writes Accepted; else writes Refused 'read_only is set on the primary'; fi
+  succeed
+elif [ "$primary" = NULL ]; then
+  report_status
+  without_primary
+fi
 
 if ! row=$(session=primary time_limit=5 remote "${primary##*-}" \
   "SELECT GTID_SUBSET('$gtids', @@gtid_executed), REPLACE(@@gtid_executed, '\n', '')" 2> /tmp/probe-error); then
@@ -47,8 +68,12 @@ if ! row=$(session=primary time_limit=5 remote "${primary##*-}" \
   elif ((now - $(< /tmp/unreachable) > 60)); then
     echo "this replica cannot reach $primary: $(< /tmp/probe-error)" > /tmp/behind
   fi
+  # A group elects another primary. A fixed one copies a replica if it returns empty.
+  if has_joined_group; then state=NoPrimary; else state=MembersMissing; fi
+  writes $state "this replica cannot reach the primary $primary"
   without_primary
 fi
+writes Replica
 [ ! -e /tmp/unreachable ] || rm /tmp/unreachable
 read -r is_subset latest <<< "$row"
 

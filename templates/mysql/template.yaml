@@ -61,3 +61,4 @@ fixes:
 - the binary log uses at most half of the volume
 - an idle server needs less CPU time
 - a group starts without a deadlock when its second member joins
+- the members report whether they accept writes, so an outage raises an alert

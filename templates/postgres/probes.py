@@ -8,10 +8,16 @@ from typing import Any
 
 import psycopg2
 
-from cluster import FAILURES
+from cluster import FAILURES, POD
 from versions import DATA
 
 PORT = 8009
+OPTIONS = "-c statement_timeout=1000 -c log_statement=none -c pg_stat_statements.track=none"
+REPLICATION = """select pg_is_in_recovery(),
+    exists(select from pg_stat_get_wal_receiver() where status = 'streaming' and sender_host is not null),
+    current_setting('synchronous_standby_names') != ''
+        and current_setting('synchronous_commit') not in ('off', 'local'),
+    exists(select from pg_stat_get_wal_senders() where sync_state in ('sync', 'quorum'))"""
 LOOPBACK_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 LOOPBACK_TLS.check_hostname, LOOPBACK_TLS.verify_mode = False, ssl.CERT_NONE
 
@@ -25,12 +31,27 @@ def patroni(path: str) -> tuple[int, Any]:
     return 0, {}
 
 
+def writes(cursor: Any) -> str:
+    """Returns the report on writes."""
+    cursor.execute(REPLICATION)
+    is_replica, is_streaming, needs_replica, has_replica = cursor.fetchone()
+    if is_replica and is_streaming:
+        return "Replica"
+    if is_replica:
+        return ("NoPrimary the election waits for the servers that may have newer commits; to give those commits up, "
+                f"run in this pod: patronictl failover --force --candidate {POD}")
+    return "MembersMissing commits wait for a replica" if needs_replica and not has_replica else "Accepted"
+
+
 def ready() -> str:
+    """Returns `ok` or the error, and on a second line the report on writes, if there is one."""
     try:
-        psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=3).close()
+        server = psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=3, options=OPTIONS)
     except psycopg2.Error as error:
-        if "too many clients" not in str(error):
-            return " ".join(str(error).split())
+        return "ok" if "too many clients" in str(error) else " ".join(str(error).split())
+    with closing(server), suppress(psycopg2.Error):
+        server.autocommit = True
+        return f"ok\n{writes(server.cursor())}"
     return "ok"
 
 

@@ -13,6 +13,7 @@ fixes:
 - replicas and the administrator get in while the application holds all its connections
 - a session pool admits as many clients as the server
 - an idle server needs less CPU time
+- the members report whether they accept writes, so an outage raises an alert
 reserved:
   archive_(mode|command|library)|restore_command: use --set archive and --set archive-url
   listen_addresses|port|unix_socket_.*|cluster_name: the Services and scripts depend on it, so leave it unset

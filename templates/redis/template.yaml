@@ -44,3 +44,4 @@ fixes:
 - a replica takes over after a full outage if the primary's node is off
 - a server with a damaged append-only file copies the primary's data
 - probes, replicas and the administrator get in while the application holds all connections
+- the members report whether they accept writes, so an outage raises an alert

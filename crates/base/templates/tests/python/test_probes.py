@@ -14,6 +14,21 @@ def test_a_full_server_is_ready(monkeypatch, error, is_ready):
     assert (probes.ready() == "ok") == is_ready
 
 
+@pytest.mark.parametrize("row, state", [
+    ((False, False, True, True), "Accepted"), ((False, False, False, False), "Accepted"),
+    ((False, False, True, False), "MembersMissing"), ((True, True, True, False), "Replica"),
+    ((True, False, False, False), "NoPrimary"),
+])
+def test_report_on_writes_leaves_the_server_ready(database, row, state):
+    database.results = {"pg_is_in_recovery": [row]}
+    assert probes.ready().split()[:2] == ["ok", state]
+
+
+def test_failed_report_leaves_the_server_ready(database):
+    database.execute = Mock(side_effect=psycopg2.OperationalError("statement timeout"))
+    assert probes.ready() == "ok"
+
+
 @pytest.mark.parametrize("liveness, settings, members, is_live", [
     (503, "primary_conninfo", LEADER, False), (0, "primary_conninfo", LEADER, True),
     (200, "", LEADER, False), (200, "", {}, True),

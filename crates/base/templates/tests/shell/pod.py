@@ -49,6 +49,10 @@ class Pod:
     def has(self, path):
         return (self.root / path).exists()
 
+    def writes(self):
+        """Returns the state in the output's last report on writes, or None."""
+        return [None, *re.findall(r"^stead\.dev/writes: (\w+)", self.output, re.MULTILINE)][-1]
+
     def keep_functions(self, script, first_command):
         """Removes a script's main part, so that a test can call its functions."""
         functions, found, _ = self.read(f"scripts/{script}").partition(f"\n{first_command}")

@@ -185,3 +185,25 @@ def test_ready_member_of_the_majority_replaces_a_failed_writer(pod, cluster, exp
 ])
 def test_stopping_writer_hands_over_to_the_highest_ready_ordinal(pod, writer, ready, expected):
     assert new_writer(pod, "hand_over", writer, ready) == expected
+
+
+@pytest.mark.parametrize(("has_data", "state"), [(True, "MembersMissing"), (False, None)])
+def test_only_a_member_with_data_reports_that_it_waits_for_others(pod, has_data, state):
+    if has_data:
+        write_data(pod, 5)
+    start(pod, {1: 4, 2: ABSENT})
+    pod.stubs += "set -- ready"
+    pod.run("probe.sh")
+    assert (pod.status, pod.writes()) == (1, state)
+
+
+@pytest.mark.parametrize(("probe", "read_only", "local_state", "expected"), [
+    ("ready", "OFF", 4, (0, "Accepted")), ("ready", "ON", 4, (0, "Refused")), ("ready", "OFF", 1, (1, None)),
+    ("ready", "OFF", 0, (1, "MembersMissing")), ("live", "OFF", 4, (0, None)), ("live", "OFF", 0, (1, None)),
+])
+def test_probe_reports_on_writes(pod, probe, read_only, local_state, expected):
+    pod.write("tmp/configured")
+    pod.write("scripts/session.sh", rf"ask() {{ printf 'read_only\t{read_only}\nwsrep_local_state\t{local_state}'; }}")
+    pod.stubs += f"set -- {probe}"
+    pod.run("probe.sh")
+    assert (pod.status, pod.writes()) == expected

@@ -189,3 +189,42 @@ def test_primary_keeps_accepting_writes_until_a_conversion_is_possible(pod, tabl
     assert find_group(pod, servers) == "wait"
     assert "SET GLOBAL read_only = OFF" in pod.effects
     assert is_serving(pod)
+
+
+def probe(pod, row, primary_row=None, ordinal=0):
+    """Returns whether the server is Ready, and its report. `row` has offline_mode, read_only, minority and primary."""
+    pod.write("var/lib/mysql/data/ibdata1")
+    stubs = f"""
+        sql() {{ case $1 in *offline_mode*) echo '{row} group:1' ;; *) echo 1 ;; esac; }}
+        remote() {{ {f"echo '{primary_row}'" if primary_row else "false"}; }}
+        resolves() {{ false; }}"""
+    pod.write("scripts/lib.sh", pod.read("scripts/lib.sh") + stubs)
+    pod.run("ready.sh", ordinal=ordinal)
+    return pod.status == 0, pod.writes()
+
+
+@pytest.mark.parametrize(("others", "offline", "expected"), [
+    ([server(), ABSENT], 0, (True, "MembersMissing")),
+    ([ABSENT, ABSENT], 1, (False, "MembersMissing")),
+    ([server("other:1"), server()], 1, (False, "NoPrimary")),
+])
+def test_probe_reports_why_no_group_starts(pod, others, offline, expected):
+    find_group(pod, [NEWEST, *others])
+    assert probe(pod, f"{offline} 1 NULL NULL") == expected
+
+
+@pytest.mark.parametrize(("is_group", "ordinal", "row", "primary_row", "expected"), [
+    (False, 0, "0 0 NULL NULL", None, (True, "Accepted")),
+    (False, 0, "0 1 NULL NULL", None, (True, "Refused")),
+    (False, 1, "0 1 NULL NULL", "1 group:1", (True, "Replica")),
+    (False, 1, "0 1 NULL NULL", None, (True, "MembersMissing")),
+    (True, 1, "0 0 0 db-1", None, (True, "Accepted")),
+    (True, 1, "0 0 1 db-1", None, (False, "MembersMissing")),
+    (True, 0, "0 1 0 db-1", "1 group:1", (True, "Replica")),
+    (True, 0, "0 1 0 db-1", None, (True, "NoPrimary")),
+])
+def test_probe_reports_on_writes(pod, is_group, ordinal, row, primary_row, expected):
+    pod.write("tmp/status", "this member is online")
+    if is_group:
+        pod.write("var/lib/mysql/group-member")
+    assert probe(pod, row, primary_row, ordinal) == expected

@@ -187,3 +187,37 @@ def test_only_a_later_election_changes_the_service(pod, selected, election, is_r
     patch = {"metadata": {"resourceVersion": "7", "annotations": {"redis-election": str(election)}},
              "spec": {"selector": {"statefulset.kubernetes.io/pod-name": "db-2"}}}
     assert (pod.status, list(map(json.loads, pod.effects))) == (0, [patch] if is_routed else [])
+
+
+def probe(pod, fields, used_memory=10, policy="noeviction"):
+    """Returns whether db-0 is Ready, and its report. The other servers do not respond."""
+    memory = f"used_memory:{used_memory} maxmemory:100 maxmemory_policy:{policy} mem_not_counted_for_evict:5"
+    replies = {"info persistence replication memory": "\r\n".join(f"# {memory} loading:0 {fields} ".split(" ")),
+               "config get min-replicas-to-write": "min-replicas-to-write\n1\n"}
+    run(pod, "ready.sh", [replies, ABSENT, ABSENT])
+    return pod.status == 0, pod.writes()
+
+
+@pytest.mark.parametrize(("fields", "state"), [
+    ("role:master", "Accepted"), ("role:master min_slaves_good_slaves:1", "Accepted"),
+    ("role:master min_slaves_good_slaves:0", "MembersMissing"), ("aof_last_write_status:err role:master", "Refused"),
+])
+def test_primary_is_ready_whatever_it_reports(pod, fields, state):
+    assert probe(pod, fields) == (True, state)
+
+
+@pytest.mark.parametrize(("used_memory", "policy", "state"), [
+    (110, "noeviction", "Refused"), (104, "noeviction", "Accepted"), (110, "allkeys-lru", "Accepted"),
+])
+def test_full_primary_refuses_writes_unless_it_evicts(pod, used_memory, policy, state):
+    assert probe(pod, "role:master", used_memory, policy) == (True, state)
+
+
+@pytest.mark.parametrize(("link", "is_empty", "expected"), [
+    ("down", False, (False, "MembersMissing")), ("down", True, (False, None)), ("up", False, (True, "MembersMissing")),
+])
+def test_only_a_replica_with_data_reports_the_absent_primary(pod, link, is_empty, expected):
+    if is_empty:
+        pod.write("data/empty")
+    fields = f"master_host:db-1.db-pods master_link_status:{link} master_last_io_seconds_ago:1"
+    assert probe(pod, f"{fields} master_sync_in_progress:0") == expected
