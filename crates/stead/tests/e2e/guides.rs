@@ -8,6 +8,7 @@ mod mariadb;
 mod mongodb;
 mod mysql;
 mod mysql_lifecycle;
+mod mysql_outage;
 mod postgres;
 mod postgres_import;
 mod postgres_lifecycle;

@@ -7,6 +7,7 @@
 mod cluster;
 mod entry;
 mod inject;
+mod majority;
 mod restore;
 mod slow_copy;
 mod upgrade;
@@ -121,6 +122,8 @@ fn run_case(cluster: &mut Cluster<'_>, index: usize, case: &Case) {
     let member = cluster.find(&case.member);
     if case.fault == Fault::SlowCopy {
         slow_copy::replace_volume(cluster, &workload, case, &member);
+    } else if case.fault == Fault::LoseMajority {
+        majority::lose(cluster, case, &member);
     } else {
         inject::inject(cluster, case.fault, &member);
     }
@@ -140,6 +143,7 @@ fn run_case(cluster: &mut Cluster<'_>, index: usize, case: &Case) {
     cluster.promised.extend(&acknowledged[at_risk..]);
     cluster.wait_for_promised_writes();
     cluster.wait_for_equal_data();
+    cluster.wait_for_reports();
 }
 
 #[test]

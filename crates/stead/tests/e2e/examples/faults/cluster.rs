@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use node_plan::write_report::{WriteReport, WriteState};
 use regex::Regex;
 use serde_json::{Value, json};
 
@@ -265,6 +266,23 @@ impl<'a> Cluster<'a> {
                 panic!("{member} lacks {} of {} writes: {missing:?}", missing.len(), self.promised.len());
             }
         }
+    }
+
+    /// Waits until each member of a generated database accepts writes or follows one that does.
+    pub(super) fn wait_for_reports(&self) {
+        let set = format!("sts/{}", self.entry.set);
+        if self.stead.field(&set, r".metadata.annotations.stead\.dev/template-revision").is_empty() {
+            return;
+        }
+        self.eventually(|| {
+            let state = |member: &String| Some(WriteReport::of_pod(&self.pod(member)?)?.state);
+            let states = Vec::from_iter(self.members.iter().map(state));
+            let is_healthy = states.contains(&Some(WriteState::Accepted))
+                && states
+                    .iter()
+                    .all(|state| matches!(state, Some(WriteState::Accepted | WriteState::Replica)));
+            is_healthy.then_some(()).ok_or(format!("the members report {states:?}"))
+        });
     }
 
     pub(super) fn wait_for_equal_data(&self) {

@@ -86,6 +86,8 @@ pub(super) struct Case {
     pub(super) keeps: Keeps,
     /// The member stays unready, and its log or `stead why` matches this pattern.
     pub(super) stops: Option<String>,
+    /// For `lose-majority`: the state that the member reports.
+    pub(super) reports: Option<String>,
     /// The commands that recover `$member` after the fault.
     pub(super) recover: Option<String>,
     /// Set on cases that have found a bug. They have their own test.
@@ -126,6 +128,8 @@ pub(super) enum Fault {
     LoseVolumeStopped,
     /// The member and one other lose their PVCs while the set is scaled to 0.
     LoseTwoVolumes,
+    /// The other members crash, and stay down until the member reports an outage of writes.
+    LoseMajority,
     /// The set is backed up under load, and later restored in place.
     Restore,
 }

@@ -30,5 +30,6 @@ cases:
 - {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
+- {fault: lose-majority, member: primary, reports: NoQuorum}
 # A message that repeats shows that the wait is not transient.
 - {fault: lose-two-volumes, stops: '(?s)(waiting: no cluster has a leader.*){8}'}

@@ -24,7 +24,7 @@ pub(super) fn processes(uid: &str, container: Option<&str>) -> Vec<i32> {
 }
 
 /// Signals the processes of one container of a pod, or of all its containers. Returns false if there are none.
-fn signal(uid: &str, container: Option<&str>, signal: Signal) -> bool {
+pub(super) fn signal(uid: &str, container: Option<&str>, signal: Signal) -> bool {
     let pids = processes(uid, container);
     let send = |signal| pids.iter().filter(|pid| kill(Pid::from_raw(**pid), signal).is_ok()).count();
     if signal == Signal::SIGKILL {
@@ -91,8 +91,8 @@ pub(super) fn inject(cluster: &Cluster<'_>, fault: Fault, member: &str) {
     let stead = &cluster.stead;
     let claims = stead.field(&format!("pod/{member}"), ".spec.volumes[*].persistentVolumeClaim.claimName");
     match fault {
-        // Injected by `Cluster::deploy`, `restore::run_case` and `slow_copy::replace_volume`.
-        Fault::FirstStart | Fault::Restore | Fault::SlowCopy => {}
+        // Injected by `Cluster::deploy`, `majority::lose`, `restore::run_case` and `slow_copy::replace_volume`.
+        Fault::FirstStart | Fault::LoseMajority | Fault::Restore | Fault::SlowCopy => {}
         Fault::Kill => kill_databases(cluster, &[member.to_owned()]),
         Fault::KillAll => kill_databases(cluster, &cluster.members),
         Fault::StopAll => while_stopped(cluster, || {}),

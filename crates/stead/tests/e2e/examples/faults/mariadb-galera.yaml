@@ -21,6 +21,7 @@ cases:
 - {fault: stop-all}
 - {fault: kill-all}
 - {fault: lose-volume}
+- {fault: lose-majority, member: replica, reports: MembersMissing, keeps: replicated}
 # The last member to stop acknowledges writes on its own.
 - {fault: lose-volume-stopped, keeps: replicated}
 # The joiner has a partial copy.

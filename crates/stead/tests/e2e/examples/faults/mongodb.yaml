@@ -55,3 +55,4 @@ cases:
 - {fault: kill-all}
 - {fault: lose-volume, ci: true}
 - {fault: lose-volume-stopped}
+- {fault: lose-majority, member: replica, reports: MembersMissing, keeps: replicated}

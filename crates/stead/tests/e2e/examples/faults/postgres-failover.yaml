@@ -17,3 +17,5 @@ cases:
 - {fault: kill-all}
 - {fault: lose-volume}
 - {fault: lose-volume-stopped}
+- {fault: lose-majority, member: primary, reports: MembersMissing}
+- {fault: lose-majority, member: replica, reports: NoPrimary}

@@ -26,5 +26,7 @@ cases:
 - {fault: restore}
 - {fault: stop-all}
 - {fault: kill-all}
+- {fault: lose-majority, member: primary, reports: MembersMissing, keeps: replicated}
+- {fault: lose-majority, member: replica, reports: MembersMissing, keeps: replicated}
 - {fault: lose-volume-stopped, member: replica, ci: true}
 - {fault: lose-two-volumes, keeps: replicated}
