@@ -56,11 +56,7 @@ pub(crate) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
             "check why it does not respond, or delete its APIService",
             "stead get apiservices",
         ),
-        SuggestedFix::StartEmpty { pod, volumes, claims } => Fix::run(
-            Remedy::StartEmpty,
-            format!("restart that node, or start {pod} with empty volumes and retain the old data"),
-            start_empty_command(world, volumes, claims, &flag),
-        ),
+        SuggestedFix::StartEmpty { pod, volumes, claims } => start_empty(world, pod, volumes, claims, &flag),
         SuggestedFix::ScaleUp(target) => Fix::run(
             Remedy::Scale,
             "to resume autoscaling, scale it up",
@@ -95,6 +91,11 @@ pub(crate) fn replace_pod(text: &str, pod: &Pod) -> Fix {
     let command =
         format!("stead delete pod {}{}", name(&pod.metadata), namespace_flag(namespace(&pod.metadata)));
     Fix::run(Remedy::ReplacePod, text, command)
+}
+
+fn start_empty(world: &World, pod: &str, volumes: &[String], claims: &[String], flag: &str) -> Fix {
+    let text = format!("restart that node, or start {pod} with empty volumes and retain the old data");
+    Fix::run(Remedy::StartEmpty, text, start_empty_command(world, volumes, claims, flag))
 }
 
 /// Returns the commands that do what the rebuild controller does: mark and retain the volumes, then delete the PVCs.
