@@ -15,3 +15,4 @@ mod pod_ips;
 pub mod protocol;
 pub mod sandbox_trial;
 pub mod service_proxy;
+pub mod write_report;
