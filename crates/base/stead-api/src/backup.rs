@@ -74,7 +74,7 @@ pub struct BackupStatus {
     pub repository: String,
     /// The ID of the backup in the repository.
     pub id: String,
-    /// The bytes in all its files.
+    /// The bytes in all its files, without holes.
     pub size: u64,
     /// The bytes in each stored PVC, by `NAMESPACE/NAME`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

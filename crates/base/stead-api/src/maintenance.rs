@@ -155,7 +155,7 @@ pub struct ListedBackup {
     /// The namespace to which it is limited.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
-    /// The bytes in all its files.
+    /// The bytes in all its files, without holes.
     pub size: u64,
     /// The bytes that it added to the repository.
     pub added: u64,
