@@ -155,11 +155,9 @@ pub async fn client(kubeconfig: &Path) -> anyhow::Result<kube::Client> {
 /// # Errors
 ///
 /// Fails if the server is unreachable or the node is running.
-pub async fn declare_off(node: &str, kubeconfig: &Path) -> anyhow::Result<()> {
-    let connection = Connection::from_kubeconfig(kubeconfig);
-    let session = connection.open(Out::stdout(), Out::stderr()).await?;
+pub async fn declare_off(session: &Session, node: &str) -> anyhow::Result<()> {
     let off = verbs::node::off::Off { name: node.to_owned() };
-    Ok(off.run(&session).await?)
+    Ok(off.run(session).await?)
 }
 
 /// Applies manifests (files, directories or `-` for stdin) like `apply -f`, printing each result to stderr.

@@ -1,5 +1,9 @@
 //! `stead takeover`: resets the state if no other server is left, declares the lost nodes off, and promotes the standby
 //! copies of their volumes. Each step is skipped once it is done, so an interrupted command can be repeated.
+//!
+//! All steps but those of [`Survivor`] need only the API, so the storage simulator runs the same sequence.
+
+mod survivor;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,7 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use apimachinery::time::human_age;
 use cli::data::volume::{PromoteArgs, find_standby, promote};
-use cluster::state::recovery::{confirm, takeover};
+use cluster::state::recovery::confirm;
+use cluster::state::recovery::takeover::skip_unconnected;
 use datadir::Instance;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -21,6 +26,7 @@ use storage_plan::failover::{Decision, Group, Refusal, Trigger, decide};
 use tokio::time::{Instant, sleep};
 
 use crate::volume::ClusterView;
+pub use survivor::Survivor;
 
 /// The kinds that the decision about promotions reads, besides those of volumes.
 const KINDS: [&str; 6] = ["ConfigMap", "CronJob", "Deployment", "Lease", "ReplicaSet", "Secret"];
@@ -53,18 +59,12 @@ pub fn run(args: &Takeover, data_dir: &Path) -> Result<()> {
     stead_console::runtime()?.block_on(args.run(&instance))
 }
 
-async fn load(instance: &Instance) -> Result<ClusterView> {
-    ClusterView::load_with(instance, &KINDS)
-        .await?
-        .context("stead has stopped: start it, and run this command again")
+async fn load(survivor: &dyn Survivor) -> Result<ClusterView> {
+    ClusterView::list(survivor.client().await?, &KINDS).await
 }
 
-fn session(instance: &Instance, view: &ClusterView, namespace: &str) -> cli::Session {
-    cli::Session::local(
-        view.client.clone(),
-        namespace,
-        stead_console::advice::command_line("up", &instance.dir),
-    )
+fn session(survivor: &dyn Survivor, client: &kube::Client, namespace: &str) -> cli::Session {
+    cli::Session::local(client.clone(), namespace, survivor.command("up"))
 }
 
 impl Takeover {
@@ -72,14 +72,19 @@ impl Takeover {
         self.nodes.iter().cloned().collect()
     }
 
-    async fn run(&self, instance: &Instance) -> Result<()> {
+    /// Runs the command's steps.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the takeover is refused, or a standby copy cannot be promoted.
+    pub async fn run(&self, survivor: &dyn Survivor) -> Result<()> {
         let lost = self.nodes.join(" and ");
-        let mut method = self.check(instance).await?;
+        let mut method = self.check(survivor).await?;
         outln!(
             "This server takes over from {lost}, which must be powered off: on a machine that is only disconnected, \
              pods keep running, and would then run twice. Volumes lose the writes since their last standby sync."
         );
-        if takeover::may_be_outdated(instance) {
+        if survivor.may_be_outdated() {
             outln!(
                 "warning: this server has not reached {lost} since it started, so it lacks everything that was written \
                  there while it was down"
@@ -88,35 +93,37 @@ impl Takeover {
         confirm("Take over?", self.yes)?;
         if !self.yes {
             // A node may have started during the prompt.
-            method = self.check(instance).await?;
+            method = self.check(survivor).await?;
         }
-        takeover::execute(instance, method).await?;
+        if method == Method::Reset {
+            survivor.reset().await?;
+        }
+        // Without a reset, an earlier attempt may have been interrupted after its own.
+        skip_unconnected(survivor.client().await?).await?;
         // Without the API, the check may not have known all nodes.
-        if method == Method::Reset
-            && !self.lost().is_subset(&instance.node_addresses()?.into_keys().collect())
-        {
-            self.check(instance).await?;
+        if method == Method::Reset && !self.lost().is_subset(&survivor.known_nodes()?) {
+            self.check(survivor).await?;
         }
         for node in &self.nodes {
-            cli::declare_off(node, &instance.kubeconfig()).await?;
+            cli::declare_off(&session(survivor, &survivor.client().await?, "default"), node).await?;
         }
         // After a reset, every decision waits for the nodes' reports anyway.
         if method == Method::KeepState {
-            self.wait_for_found_copies(instance).await?;
+            self.wait_for_found_copies(survivor).await?;
         }
-        self.promote(instance).await?;
+        self.promote(survivor).await?;
         outln!(
             "the takeover from {lost} is complete; a lost node rejoins when it starts and reaches this server"
         );
         Ok(())
     }
 
-    async fn check(&self, instance: &Instance) -> Result<Method> {
-        let method = takeover::check(instance, &self.lost(), self.force).await?;
+    async fn check(&self, survivor: &dyn Survivor) -> Result<Method> {
+        let method = survivor.check(&self.lost(), self.force).await?;
         if method == Method::KeepState {
-            let world = load(instance).await?.world;
+            let world = load(survivor).await?.world;
             for lost in &self.nodes {
-                let list = instance.command("get nodes");
+                let list = survivor.command("get nodes");
                 ensure!(
                     world.nodes.get("", lost).is_some(),
                     "there is no node {lost:?}: `{list}` lists them"
@@ -127,11 +134,11 @@ impl Takeover {
     }
 
     /// Waits until the leader has recorded the copies that only the nodes' disks have.
-    async fn wait_for_found_copies(&self, instance: &Instance) -> Result<()> {
-        let view = load(instance).await?;
+    async fn wait_for_found_copies(&self, survivor: &dyn Survivor) -> Result<()> {
+        let view = load(survivor).await?;
         let groups = Group::all_on(&view.world, &self.lost());
         let lookups = groups.iter().map(async |group| {
-            let session = session(instance, &view, group.namespace);
+            let session = session(survivor, &view.client, group.namespace);
             for claim in group.unit.volumes.keys() {
                 find_standby(&session, claim).await?;
             }
@@ -141,11 +148,11 @@ impl Takeover {
     }
 
     /// Returns the objects once the nodes that respond have reported their copies.
-    async fn wait_for_survey(&self, instance: &Instance) -> Result<ClusterView> {
+    async fn wait_for_survey(&self, survivor: &dyn Survivor) -> Result<ClusterView> {
         let started = Instant::now();
         let mut surveyed_at = None;
         loop {
-            let view = load(instance).await?;
+            let view = load(survivor).await?;
             let groups = Group::all_on(&view.world, &self.lost());
             let decisions: Vec<Decision<'_>> = groups
                 .iter()
@@ -155,7 +162,7 @@ impl Takeover {
                 ensure!(
                     started.elapsed() < SURVEY_TIMEOUT,
                     "the nodes have not confirmed where the newest copies are: see `{}`, and run this command again",
-                    instance.command("why")
+                    survivor.command("why")
                 );
             } else {
                 let is_blocked = |decision| matches!(decision, &Decision::Promote { obstacle: Some(_), .. });
@@ -223,8 +230,8 @@ impl Takeover {
     }
 
     /// Promotes all copies at once, because one pod may need another to become Ready.
-    async fn promote(&self, instance: &Instance) -> Result<()> {
-        let view = self.wait_for_survey(instance).await?;
+    async fn promote(&self, survivor: &dyn Survivor) -> Result<()> {
+        let view = self.wait_for_survey(survivor).await?;
         let mut failures = Vec::new();
         let selected = self.select(&view.world, &mut failures);
         let confirmed = confirm("Promote these copies?", self.yes || selected.is_empty());
@@ -232,10 +239,10 @@ impl Takeover {
         let promotions = selected.iter().map(async |group| {
             let args =
                 PromoteArgs { accept_damage: self.accept_damage, claim: group.claim.to_owned(), yes: true };
-            promote(&session(instance, &view, group.namespace), &args).await
+            promote(&session(survivor, &view.client, group.namespace), &args).await
         });
         let results = join_all(promotions).await;
-        let world = load(instance).await?.world;
+        let world = load(survivor).await?.world;
         for (Group { namespace, claim, source, .. }, result) in selected.iter().zip(results) {
             // An automatic promotion, or that of an interrupted command, may have come first.
             let is_stranded =

@@ -136,7 +136,7 @@ impl Agent {
                 (format_seconds(Timestamp::now()), json!({"cpu": "8", "memory": "8Gi", "pods": "9"}));
             let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": now, "lastTransitionTime": now});
             let status = json!({"capacity": resources, "allocatable": resources, "conditions": [ready],
-                "nodeInfo": {"kubeletVersion": "simulated"}});
+                "nodeInfo": {"kubeletVersion": "simulated", "containerRuntimeVersion": "stead://simulated"}});
             self.patch_node("/status", json!({"status": status})).await?;
         }
         self.is_registered.store(true, Ordering::Relaxed);

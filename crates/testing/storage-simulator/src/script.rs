@@ -191,6 +191,8 @@ pub(crate) enum Event {
     Boot(NodeOrSet),
     /// Powers the leader off, and runs `stead takeover` on the other server, with the state that it last received.
     TakeOver,
+    /// The same, but stead dies on this node after the reset has found it running.
+    TakeOverWithout(NodeOrSet),
     /// Destroys the server, and runs `stead backup restore --keep-nodes` on its replacement.
     LoseServer,
     /// Restores a second cluster from the repository, which then writes and makes a backup.

@@ -43,15 +43,15 @@ pub(crate) struct ClusterView {
 impl ClusterView {
     /// Lists the objects of the instance. Returns `None` if it is not running.
     pub(crate) async fn load(instance: &Instance) -> Result<Option<Self>> {
-        Self::load_with(instance, &[]).await
-    }
-
-    /// Like [`Self::load`], with the objects of further kinds.
-    pub(crate) async fn load_with(instance: &Instance, others: &[&str]) -> Result<Option<Self>> {
         if instance.lock_holder().is_none() {
             return Ok(None);
         }
-        let client = crate::client(instance).await?;
+        let view = Self::list(crate::client(instance).await?, &[]).await?;
+        Ok(Some(Self { is_worker: instance.role().is_agent(), ..view }))
+    }
+
+    /// Lists the objects with a server's client, together with those of further kinds.
+    pub(crate) async fn list(client: Client, others: &[&str]) -> Result<Self> {
         let mut world = World::default();
         for kind in World::KINDS.iter().filter(|(_, kind)| KINDS.contains(kind) || others.contains(kind)) {
             let registered = registry::by_gvk(kind.0, kind.1).context("unknown kind")?;
@@ -73,8 +73,7 @@ impl ClusterView {
             // Objects that fail to parse are irrelevant to volumes.
             let _ = world.replace(*kind, objects, 0);
         }
-        let is_worker = instance.role().is_agent();
-        Ok(Some(Self { client, world, is_worker }))
+        Ok(Self { client, world, is_worker: false })
     }
 
     /// Creates the volume's PV.

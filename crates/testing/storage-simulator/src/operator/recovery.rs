@@ -25,25 +25,23 @@ struct BackupCommand {
     backup: cli::data::backup::Backup,
 }
 
-impl Operator {
-    /// Starts the server with a new store. The connected agents restart, because its revisions begin again.
-    pub(super) async fn replace_state(&self, values: Vec<(String, Bytes)>) -> Result<()> {
-        let store = Memory::new();
-        for (key, value) in values {
-            let key = key.into();
-            let value = Some(value);
-            store.write(Write { key, value, expect: Expect::Absent, durability: Durability::Sync }).await?;
-        }
-        self.site.server().store = Arc::new(store);
-        for node in
-            NODES.into_iter().filter(|node| *node == self.site.leader() || self.site.agent(node).is_some())
-        {
-            self.site.kill(node);
-            self.site.boot(node);
-        }
-        Ok(())
+/// Starts the server with a new store. The connected agents restart, because its revisions begin again.
+pub(super) async fn replace_state(site: &Arc<Site>, values: Vec<(String, Bytes)>) -> Result<()> {
+    let store = Memory::new();
+    for (key, value) in values {
+        let key = key.into();
+        let value = Some(value);
+        store.write(Write { key, value, expect: Expect::Absent, durability: Durability::Sync }).await?;
     }
+    site.server().store = Arc::new(store);
+    for node in NODES.into_iter().filter(|node| *node == site.leader() || site.agent(node).is_some()) {
+        site.kill(node);
+        site.boot(node);
+    }
+    Ok(())
+}
 
+impl Operator {
     pub(super) async fn restore_state(&mut self) -> Result<()> {
         let Some(snapshot) = self.state.clone() else { return Ok(()) };
         self.site.kill(SERVER);
@@ -58,7 +56,7 @@ impl Operator {
                     .into();
             }
         }
-        self.replace_state(values).await
+        replace_state(&self.site, values).await
     }
 
     /// Returns the newest complete backup of this cluster.
@@ -98,7 +96,7 @@ impl Operator {
         database.close().await?;
         self.site.install(SERVER)?;
         let values = items.into_iter().map(|item| (item.key.to_string(), item.value)).collect();
-        self.replace_state(values).await
+        replace_state(&self.site, values).await
     }
 
     pub(super) async fn lose_server(&mut self) -> Result<()> {

@@ -1,92 +1,156 @@
-//! Runs the steps of `stead takeover` on the server that does not lead.
+//! Runs `stead takeover` on the server that does not lead.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use clap::Parser;
+use cli_local::takeover::{Survivor, Takeover};
+use futures::future::LocalBoxFuture;
 use jiff::Timestamp;
-use plan_core::World;
-use plan_core::nodes::is_ready;
-use plan_core::objects::name;
-use serde_json::json;
+use plan_core::takeover::Method;
 use storage_plan::failover::{Decision, Group, Trigger, decide};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
-use super::{Operator, SETTLE_TIMEOUT};
-use crate::script::{Bug, NODES, Set};
+use super::Operator;
+use super::recovery::replace_state;
+use crate::clock;
+use crate::network::Link;
+use crate::script::{Bug, NODES};
 use crate::site::Site;
 
+/// The time after which the user interrupts the command. It exceeds the sum of the command's own timeouts.
+const PATIENCE: Duration = Duration::from_mins(8);
+/// A fault may interrupt the first attempt.
+const ATTEMPTS: usize = 2;
+
+#[derive(Parser)]
+struct TakeoverCommand {
+    #[command(flatten)]
+    takeover: Takeover,
+}
+
+/// The machine on which the command runs.
+#[derive(Clone)]
+struct Server {
+    site: Arc<Site>,
+    name: &'static str,
+    /// A node on which stead dies during the reset.
+    dying: Option<&'static str>,
+}
+
 impl Operator {
-    pub(super) async fn take_over(&mut self) -> Result<()> {
+    pub(super) async fn take_over(&mut self, dying: Option<&'static str>) -> Result<()> {
         let former = self.site.leader();
-        let survivor = self.site.follower();
-        let is_lost = |node: &&str| *node == former || (*node != survivor && self.site.agent(node).is_none());
+        let server = Server { site: Arc::clone(&self.site), name: self.site.follower(), dying };
+        let is_lost = |node: &&str| *node == former || (*node != server.name && self.site.agent(node).is_none());
         let lost: BTreeSet<String> = NODES.into_iter().filter(is_lost).map(str::to_owned).collect();
         lost.iter().for_each(|node| self.fail(node, Site::power_off));
-        self.reset(survivor, &lost).await?;
+        // The state may lack these operations.
+        self.pending.clear();
+        for _ in 0..ATTEMPTS {
+            let result = self.run_takeover(server.clone(), &lost).await?;
+            self.sim.report().trace(&format!("  the takeover has ended: {result:?}"));
+            if result.is_ok() {
+                return self.check_takeover(&lost, true).await;
+            }
+            self.cache().await;
+        }
+        self.check_takeover(&lost, false).await
+    }
 
-        let has_noticed = |world: &World| {
-            world.nodes.iter().all(|node| is_ready(node) != lost.contains(name(&node.metadata)))
-        };
-        self.wait_for_world(has_noticed).await;
-        self.declare_off().await?;
-        let is_surveyed = |world: &World| {
-            let mut decisions = decisions(world, &lost).into_iter();
-            !decisions.any(|(_, decision)| matches!(decision, Decision::Keep | Decision::AwaitNodes))
-        };
-        // A move from a lost node ends first.
-        self.wait_for_world(is_surveyed).await;
-        let world = World::clone(&self.cache().await.world());
-        for (set, decision) in decisions(&world, &lost) {
-            self.sim.report().trace(&format!("  {set:?}: {decision:?}"));
-            ensure!(decision != Decision::AwaitNodes || self.has_lost_node(&lost), "the survey does not end");
-            if matches!(decision, Decision::Promote { obstacle: None, .. }) {
-                self.start_move(set, json!({"promote": true})).await?;
+    /// Returns the command's outcome. Its future is not `Send`, so it has a thread of its own.
+    async fn run_takeover(&mut self, server: Server, lost: &BTreeSet<String>) -> Result<Result<(), String>> {
+        let line = ["takeover", "--yes"].into_iter().chain(lost.iter().map(String::as_str));
+        let command = TakeoverCommand::try_parse_from(line)?;
+        let interrupt = CancellationToken::new();
+        let interrupted = interrupt.clone();
+        let interrupt = interrupt.drop_guard();
+        let thread = tokio::task::spawn_blocking(move || {
+            Handle::current().block_on(interrupted.run_until_cancelled(command.takeover.run(&server)))
+        });
+        self.wait(PATIENCE, |_| thread.is_finished()).await;
+        drop(interrupt);
+        Ok(match thread.await? {
+            Some(result) => result.map_err(|error| format!("{error:#}")),
+            None => Err("it was interrupted".to_owned()),
+        })
+    }
+
+    /// Checks that a success has left no copy to promote, and that only a further fault causes a failure.
+    async fn check_takeover(&self, lost: &BTreeSet<String>, has_succeeded: bool) -> Result<()> {
+        let has_lost_node = NODES.into_iter().any(|node| !lost.contains(node) && self.site.agent(node).is_none());
+        let cache = self.cache().await;
+        let world = cache.world();
+        for group in Group::all_on(&world, lost) {
+            let claim = group.claim;
+            match decide(&world, &group, Trigger::Takeover, Timestamp::now()) {
+                Decision::AwaitNodes => ensure!(has_lost_node, "the survey of pvc/{claim} does not end"),
+                Decision::Promote { .. } => ensure!(!has_succeeded, "pvc/{claim} was not promoted"),
+                Decision::Keep | Decision::Refuse(_) => {}
             }
         }
         Ok(())
     }
-
-    /// Returns whether a fault has stopped another node since the takeover began.
-    fn has_lost_node(&self, lost: &BTreeSet<String>) -> bool {
-        NODES.into_iter().any(|node| !lost.contains(node) && self.site.agent(node).is_none())
-    }
-
-    async fn reset(&mut self, survivor: &str, lost: &BTreeSet<String>) -> Result<()> {
-        let copy = {
-            let mut server = self.site.server();
-            let current = server.read_state();
-            server.leader = 1 - server.leader;
-            // The former leader keeps its state until it rejoins.
-            server.outdated.replace(current.clone()).unwrap_or(current)
-        };
-        // The state may lack these operations.
-        self.pending.clear();
-        let running = NODES.into_iter().filter(|node| !lost.contains(*node)).map(str::to_owned).collect();
-        let mut values = cluster::state::recovery::taken_over(copy, survivor, &running, Timestamp::now());
-        if self.sim.bug == Some(Bug::TakeoverTrustsItsState) {
-            for (_, value) in &mut values {
-                *value = String::from_utf8_lossy(value)
-                    .replace("stead.dev/unverified-location", "example.com/ignored")
-                    .into();
-            }
-        }
-        self.replace_state(values).await
-    }
-
-    async fn wait_for_world(&mut self, is_done: impl Fn(&World) -> bool) {
-        let has_world = |this: &Self| {
-            let cache = this.site.server().cache.clone();
-            cache.is_some_and(|cache| is_done(&cache.world()))
-        };
-        self.wait(SETTLE_TIMEOUT, has_world).await;
-    }
 }
 
-/// Returns the decision for each set whose volumes are on a lost node.
-fn decisions<'w>(world: &'w World, lost: &BTreeSet<String>) -> Vec<(Set, Decision<'w>)> {
-    let decide = |set: Set| {
-        let group =
-            Group::of(world, "default", set.claims()[0]).filter(|group| lost.contains(group.source))?;
-        Some((set, decide(world, &group, Trigger::Takeover, Timestamp::now())))
-    };
-    Set::ALL.into_iter().filter_map(decide).collect()
+impl Survivor for Server {
+    fn check<'a>(&'a self, lost: &'a BTreeSet<String>, _: bool) -> LocalBoxFuture<'a, Result<Method>> {
+        Box::pin(async move {
+            ensure!(lost.iter().all(|node| !self.site.machine(node).has_power), "a lost node responds");
+            Ok(if self.site.leader() == self.name { Method::KeepState } else { Method::Reset })
+        })
+    }
+
+    fn may_be_outdated(&self) -> bool {
+        self.site.server().outdated.is_some()
+    }
+
+    fn known_nodes(&self) -> Result<BTreeSet<String>> {
+        Ok(NODES.map(str::to_owned).into())
+    }
+
+    fn reset(&self) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(async move {
+            let site = &self.site;
+            let copy = {
+                let mut server = site.server();
+                let current = server.read_state();
+                server.leader = 1 - server.leader;
+                // The former leader keeps its state until it rejoins.
+                server.outdated.replace(current.clone()).unwrap_or(current)
+            };
+            let running = NODES.into_iter().filter(|node| site.agent(node).is_some()).map(str::to_owned).collect();
+            let mut values = cluster::state::recovery::taken_over(copy, self.name, &running, Timestamp::now());
+            if site.sim.bug == Some(Bug::TakeoverTrustsItsState) {
+                for (_, value) in &mut values {
+                    *value = String::from_utf8_lossy(value)
+                        .replace("stead.dev/unverified-location", "example.com/ignored")
+                        .into();
+                }
+            }
+            if let Some(node) = self.dying {
+                site.kill(node);
+            }
+            replace_state(site, values).await?;
+            while site.server().api.is_none() {
+                sleep(clock::TICK).await;
+            }
+            Ok(())
+        })
+    }
+
+    fn client(&self) -> LocalBoxFuture<'_, Result<kube::Client>> {
+        Box::pin(async move {
+            // The command outlives a restart of stead.
+            Ok(Link { site: Arc::clone(&self.site), process: CancellationToken::new() }.admin())
+        })
+    }
+
+    fn command(&self, arguments: &str) -> String {
+        format!("stead {arguments}")
+    }
 }

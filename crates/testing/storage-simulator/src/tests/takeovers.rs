@@ -20,6 +20,11 @@ fn survivor_promotes_its_copy_and_the_former_leader_keeps_the_last_writes() {
 }
 
 #[test]
+fn node_that_does_not_connect_after_the_reset_does_not_block_the_takeover() {
+    check_ends("b", 0, &[MakeWitness("c"), Deploy(Db, "a"), Write(5), TakeOverWithout("c")]);
+}
+
+#[test]
 fn volume_that_moved_while_the_survivor_was_off_is_not_rolled_back() {
     for set in [Db, Queue] {
         let events = vec![Deploy(set, "a"), PowerOff("b"), Move(set, "c"), Settle, Write(5), TakeOver];

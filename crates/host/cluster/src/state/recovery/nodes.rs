@@ -54,8 +54,11 @@ pub(super) async fn find_running(nodes: &[Node]) -> BTreeSet<String> {
 }
 
 /// Waits until the nodes that a reset has marked have connected, and removes the marks of those that do not.
-pub(super) async fn skip_unconnected(instance: &Instance) -> Result<()> {
-    let client = cli::client(&instance.kubeconfig()).await?;
+///
+/// # Errors
+///
+/// Fails if the API stays unavailable.
+pub async fn skip_unconnected(client: kube::Client) -> Result<()> {
     let nodes = Api::<Node>::all(client.clone());
     let leases = Api::<Lease>::namespaced(client, LEASE_NAMESPACE);
     let deadline = Instant::now() + CONNECT_TIMEOUT;

@@ -45,7 +45,9 @@ pub(in crate::state) async fn reset(instance: &Instance, yes: bool) -> Result<()
         // Another server may have started during the prompt.
         check_reset(instance, &record).await?;
     }
-    for name in reset_store(instance, Purpose::LostServers).await? {
+    let former = reset_store(instance, Purpose::LostServers).await?;
+    wait_for_nodes(instance).await?;
+    for name in former {
         let off = instance.command(&format!("node off {name}"));
         outln!(
             "{name} rejoins when it reaches this server; if it is powered off, release its pods with `{off}`"
@@ -70,6 +72,7 @@ pub(in crate::state) async fn choose(instance: &Instance, node: &str, yes: bool)
     );
     confirm(&format!("Choose {local}?"), yes)?;
     reset_store(instance, Purpose::Choice).await?;
+    wait_for_nodes(instance).await?;
     outln!("the state of {local} is chosen; the other side rejoins when it reaches this server");
     Ok(())
 }
@@ -111,10 +114,15 @@ pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result
     let former =
         replace(instance, exclusive, Rebuild { config, contents, is_previous_damaged: false }).await?;
     outln!("the state is reset, and this is the only server");
-    if instance.lock_holder().is_some() {
-        nodes::skip_unconnected(instance).await?;
-    }
     Ok(former)
+}
+
+/// Waits for the nodes that the reset has marked, unless stead is stopped.
+async fn wait_for_nodes(instance: &Instance) -> Result<()> {
+    if instance.lock_holder().is_none() {
+        return Ok(());
+    }
+    nodes::skip_unconnected(cli::client(&instance.kubeconfig()).await?).await
 }
 
 /// Rejects a reset that would split a working cluster.

@@ -7,6 +7,7 @@ use anyhow::{Result, anyhow, ensure};
 use datadir::Instance;
 use plan_core::takeover::{self, Method, Observation, Presence, Refusal, Takeover};
 
+pub use super::nodes::skip_unconnected;
 use super::{commands, nodes, peers, reset};
 use crate::presence::{self, Target};
 
@@ -83,15 +84,11 @@ pub fn may_be_outdated(instance: &Instance) -> bool {
     peers::awaited(instance).is_some()
 }
 
-/// Carries out the result of [`check`], and waits for the nodes that must report their copies.
+/// Carries out [`Method::Reset`]. [`skip_unconnected`] must follow.
 ///
 /// # Errors
 ///
 /// Fails if this server's copy of the state is unreadable.
-pub async fn execute(instance: &Instance, method: Method) -> Result<()> {
-    match method {
-        Method::Reset => reset::reset_store(instance, reset::Purpose::LostServers).await.map(drop),
-        // An earlier attempt may have been interrupted after its reset.
-        Method::KeepState => nodes::skip_unconnected(instance).await,
-    }
+pub async fn reset_state(instance: &Instance) -> Result<()> {
+    reset::reset_store(instance, reset::Purpose::LostServers).await.map(drop)
 }
