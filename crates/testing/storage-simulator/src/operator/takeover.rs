@@ -90,7 +90,7 @@ impl Operator {
             match decide(&world, &group, Trigger::Takeover, Timestamp::now()) {
                 Decision::AwaitNodes => ensure!(has_lost_node, "the survey of pvc/{claim} does not end"),
                 Decision::Promote { .. } => ensure!(!has_succeeded, "pvc/{claim} was not promoted"),
-                Decision::Keep | Decision::Refuse(_) => {}
+                Decision::Keep | Decision::StopPods { .. } | Decision::Refuse(_) => {}
             }
         }
         Ok(())
