@@ -67,7 +67,7 @@ pub(crate) fn new_owner(volume: &str, owner: &Placement, copies: &Copies) {
         node = owner.node,
         generation = owner.generation,
         copies = describe_copies(copies),
-        "pointed a PV at the node that has recorded itself as the latest owner"
+        "pointed a PV at the node that is recorded as the latest owner"
     );
 }
 

@@ -145,6 +145,7 @@ impl Operator {
             Event::MakeWitness(node) => self.make_witness(node).await?,
             Event::Boot(node) => self.site.boot(node),
             Event::TakeOver => self.take_over(None).await?,
+            Event::TakeOverFromSavedState => self.take_over_from_saved_state().await?,
             Event::TakeOverWithout(node) => self.take_over(Some(node)).await?,
             Event::CordonAll => self.cordon_all(true).await?,
             Event::UncordonAll => self.cordon_all(false).await?,

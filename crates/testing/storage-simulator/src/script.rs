@@ -200,6 +200,8 @@ pub(crate) enum Event {
     TakeOver,
     /// The same, but stead dies on this node after the reset has found it running.
     TakeOverWithout(NodeOrSet),
+    /// Like `TakeOver`, but the survivor's etcd has received nothing since the last `SaveState`.
+    TakeOverFromSavedState,
     /// Destroys the server, and runs `stead backup restore --keep-nodes` on its replacement.
     LoseServer,
     /// Restores a second cluster from the repository, which then writes and makes a backup.

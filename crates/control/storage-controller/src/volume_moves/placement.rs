@@ -14,7 +14,7 @@ use storage_plan::placement::check::{self, CheckedSteps};
 use storage_plan::placement::protocol::{Command, Request};
 use storage_plan::placement::{
     Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, Transition, commit_interrupted,
-    home, next_repair, point_at, preserve_replica,
+    home, next_repair, point_at, point_at_lost, preserve_replica,
 };
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -179,9 +179,13 @@ impl<'a> Session<'a> {
                 world.volumes.get("", &self.volume).cloned().zip(world.nodes.get("", &owner.node).cloned());
             found.context("the PV or its new node was deleted")?
         };
-        let capacity_bytes = VolumeSpec::from_volume(&volume).capacity_bytes;
-        let copy = self.call(&owner.node, Command::Describe { capacity_bytes }).await?;
-        let action = point_at(&volume, (&node, &copy), owner.generation, self.cx.now());
+        let action = if self.copies.contains_key(&owner.node) {
+            let capacity_bytes = VolumeSpec::from_volume(&volume).capacity_bytes;
+            let copy = self.call(&owner.node, Command::Describe { capacity_bytes }).await?;
+            point_at(&volume, (&node, &copy), owner.generation, self.cx.now())
+        } else {
+            point_at_lost(&volume, &node, owner.generation, self.cx.now())
+        };
         self.cx.moves.executor.execute_action(&action).await?;
         decisions::new_owner(&self.volume, owner, &self.copies);
         Ok(())

@@ -1,8 +1,9 @@
 //! The invariant checker for every step that gives up a copy of a volume, or lets pods mount one.
 //!
 //! A PV points only at data whose node has recorded itself as the owner, and only once the previous node can no longer
-//! mount its copy. Only complete replicas are activated, and never over a volume. A copy is discarded or begins to
-//! expire only if another has all its writes, and the copy that a PV points at is never removed.
+//! mount its copy. After a reset, another node's record stands for that of a lost owner. Only complete replicas are
+//! activated, and never over a volume. A copy is discarded or begins to expire only if another has all its writes, and
+//! the copy that a PV points at is never removed.
 //!
 //! A node's command carries only [`CheckedSteps`], and only [`write`] turns a [`Transition`] into a write.
 

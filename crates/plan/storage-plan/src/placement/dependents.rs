@@ -3,14 +3,16 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use plan_core::identity::object_ref;
-use plan_core::objects::{annotation, controller_of, delete, guarded_patch, is_terminating, namespace};
+use plan_core::objects::{
+    annotation, controller_of, delete, guarded_patch, is_terminating, label, name, namespace,
+};
 use plan_core::phases::volume_phase;
 use plan_core::pods::{claim_names, node_name};
 use plan_core::storage::SELECTED_NODE;
 use plan_core::storage::adoption::OrphanedVolume;
 use plan_core::storage::inventory::pods_using_claim;
 use plan_core::storage::matching::{class_name, volume_of};
-use plan_core::storage::provisioner::{BACKING, DISK, ENFORCE_SIZE, is_provisioned_by_stead};
+use plan_core::storage::provisioner::{BACKING, DISK, ENFORCE_SIZE, HOSTNAME_LABEL, is_provisioned_by_stead};
 use plan_core::{Action, Key, Object, Plan, Planner, World};
 use serde_json::json;
 
@@ -42,6 +44,17 @@ pub fn point_at(
         "storageClassName": new.storage_class_name,
     });
     guarded_patch(volume, json!({"metadata": {"annotations": annotations}, "spec": spec}))
+}
+
+/// Returns the write that points a PV at a lost node. That cannot describe its copy, so the rest of the PV stays.
+pub fn point_at_lost(volume: &PersistentVolume, node: &Node, generation: u64, now: Timestamp) -> Action {
+    let hostname = label(&node.metadata, HOSTNAME_LABEL).unwrap_or(name(&node.metadata));
+    let host = json!({"key": HOSTNAME_LABEL, "operator": "In", "values": [hostname]});
+    let spec = json!({"nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}});
+    guarded_patch(
+        volume,
+        json!({"metadata": {"annotations": moved_annotations(generation, now)}, "spec": spec}),
+    )
 }
 
 /// Returns the write that gives a PVC the node and the StorageClass of its volume, if that has moved.

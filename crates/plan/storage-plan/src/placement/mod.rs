@@ -40,7 +40,9 @@ use serde::{Deserialize, Serialize};
 pub use stead_api::volume_move::USER;
 
 use crate::copies::Lineage;
-pub use dependents::{LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, update_claim};
+pub use dependents::{
+    LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, point_at_lost, update_claim,
+};
 pub use location::{
     Doubt, Location, Promotion, Transition, mark_after_reset, mark_backup_unusable, mark_unverified,
     moved_annotations,

@@ -25,7 +25,7 @@ use crate::{standby, volume_move};
 pub enum Repair {
     /// Execute these steps on this node, in order.
     Disk(String, Vec<DiskStep>),
-    /// Point the PV at this owner's copy ([`super::point_at`]).
+    /// Point the PV at this owner's copy: [`super::point_at`], or [`super::point_at_lost`] if it has not responded.
     PointAt(Placement),
     /// Change the PV's record of its location.
     Locate(Transition),
@@ -298,6 +298,7 @@ impl Situation<'_> {
         };
         match later {
             Some(later) => self.follow(later),
+            None if self.is_lost_owner(placement) => Repair::PointAt(placement.clone()),
             None => self.complete(placement).unwrap_or_else(|| self.take_back(placement)),
         }
     }

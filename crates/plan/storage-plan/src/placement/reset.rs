@@ -7,11 +7,24 @@ use jiff::{SignedDuration, Timestamp};
 use plan_core::fencing::is_lost;
 
 use super::repair::Situation;
-use super::{LocalCopy, Recovered, Repair, Transition};
+use super::{Doubt, LocalCopy, Placement, Recovered, Repair, Transition};
 use crate::copies::by_recency;
 
 impl Situation<'_> {
-    /// Returns the next step for a PV with [`super::Doubt::Reset`], once no node has a newer record.
+    /// Returns whether a record names a lost node as the owner, after a move that the surviving server has missed.
+    ///
+    /// A node records another owner only once the PV has pointed at that. Until this PV does too, a takeover could not
+    /// promote the standby copy, and would wait for the lost node.
+    pub(super) fn is_lost_owner(&self, record: &Placement) -> bool {
+        self.location.doubt == Some(Doubt::Reset)
+            && record.replica.is_none()
+            && record.generation > self.location.generation
+            && !self.copies.contains_key(&record.node)
+            && self.world.nodes.get("", &record.node).is_some()
+            && is_lost(self.world, &record.node)
+    }
+
+    /// Returns the next step for a PV with [`Doubt::Reset`], once no node has a newer record.
     pub(super) fn after_reset(&self) -> Option<Repair> {
         match self.copies.get(self.home) {
             Some(at_home) => self.compare_with_replica(at_home),

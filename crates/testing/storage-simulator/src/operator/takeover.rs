@@ -46,7 +46,8 @@ impl Operator {
     pub(super) async fn take_over(&mut self, dying: Option<&'static str>) -> Result<()> {
         let former = self.site.leader();
         let server = Server { site: Arc::clone(&self.site), name: self.site.follower(), dying };
-        let is_lost = |node: &&str| *node == former || (*node != server.name && self.site.agent(node).is_none());
+        let is_lost =
+            |node: &&str| *node == former || (*node != server.name && self.site.agent(node).is_none());
         let lost: BTreeSet<String> = NODES.into_iter().filter(is_lost).map(str::to_owned).collect();
         lost.iter().for_each(|node| self.fail(node, Site::power_off));
         // The state may lack these operations.
@@ -60,6 +61,11 @@ impl Operator {
             self.cache().await;
         }
         self.check_takeover(&lost, false).await
+    }
+
+    pub(super) async fn take_over_from_saved_state(&mut self) -> Result<()> {
+        self.site.server().outdated.clone_from(&self.state);
+        self.take_over(None).await
     }
 
     /// Returns the command's outcome. Its future is not `Send`, so it has a thread of its own.
@@ -82,7 +88,8 @@ impl Operator {
 
     /// Checks that a success has left no copy to promote, and that only a further fault causes a failure.
     async fn check_takeover(&self, lost: &BTreeSet<String>, has_succeeded: bool) -> Result<()> {
-        let has_lost_node = NODES.into_iter().any(|node| !lost.contains(node) && self.site.agent(node).is_none());
+        let has_lost_node =
+            NODES.into_iter().any(|node| !lost.contains(node) && self.site.agent(node).is_none());
         let cache = self.cache().await;
         let world = cache.world();
         for group in Group::all_on(&world, lost) {
@@ -123,8 +130,10 @@ impl Survivor for Server {
                 // The former leader keeps its state until it rejoins.
                 server.outdated.replace(current.clone()).unwrap_or(current)
             };
-            let running = NODES.into_iter().filter(|node| site.agent(node).is_some()).map(str::to_owned).collect();
-            let mut values = cluster::state::recovery::taken_over(copy, self.name, &running, Timestamp::now());
+            let running =
+                NODES.into_iter().filter(|node| site.agent(node).is_some()).map(str::to_owned).collect();
+            let mut values =
+                cluster::state::recovery::taken_over(copy, self.name, &running, Timestamp::now());
             if site.sim.bug == Some(Bug::TakeoverTrustsItsState) {
                 for (_, value) in &mut values {
                     *value = String::from_utf8_lossy(value)

@@ -25,6 +25,12 @@ fn node_that_does_not_connect_after_the_reset_does_not_block_the_takeover() {
 }
 
 #[test]
+fn survivor_that_missed_the_move_to_the_lost_server_promotes_its_copy() {
+    let moved = [MakeWitness("c"), Deploy(Db, "b"), SaveState, Move(Db, "a"), Settle, Write(5)];
+    check_ends("b", 2, &[&moved[..], &[TakeOverFromSavedState, Settle, Return, Write(40)]].concat());
+}
+
+#[test]
 fn volume_that_moved_while_the_survivor_was_off_is_not_rolled_back() {
     for set in [Db, Queue] {
         let events = vec![Deploy(set, "a"), PowerOff("b"), Move(set, "c"), Settle, Write(5), TakeOver];

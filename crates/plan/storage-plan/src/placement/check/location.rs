@@ -11,7 +11,18 @@ use crate::placement::{Doubt, LocalCopy, Newest, Placement, Promotion, Transitio
 pub(super) fn point_at_violations(bound: &Bound<'_>, owner: &Placement) -> Vec<String> {
     let mut problems = Vec::new();
     let copy = bound.copies.get(&owner.node);
-    if !copy.is_some_and(|copy| copy.has_volume && copy.placement.as_ref() == Some(owner)) {
+    let has_record = |copy: &LocalCopy| copy.placement.as_ref() == Some(owner);
+    let is_owner = match copy {
+        Some(copy) => copy.has_volume && has_record(copy),
+        // A lost node mounts nothing before it has returned, and then only if its own record agrees.
+        None => {
+            bound.location.doubt == Some(Doubt::Reset)
+                && is_lost(bound.world, &owner.node)
+                && owner.replica.is_none()
+                && bound.copies.values().any(has_record)
+        }
+    };
+    if !is_owner {
         problems.push(format!("points at node {}, which does not own the volume", owner.node));
     }
     if bound.is_writable() && owner.node != bound.home {
