@@ -44,6 +44,12 @@ pub fn unit<'w>(world: &'w World, current: &'w VolumeMove) -> Unit<'w> {
     unit
 }
 
+/// Returns whether a reset deletes a move. The other servers may have given an unfinished promotion up, and run the
+/// pods on the source since. It would then lose all those writes without asking, and pass over newer copies.
+pub fn ends_with_reset(current: &VolumeMove) -> bool {
+    current.spec.promote && current.status.phase < MovePhase::Starting
+}
+
 /// Returns the first step of a promotion.
 pub(super) fn start(world: &World, current: &VolumeMove, unit: &Unit<'_>) -> Result<Step, MoveError> {
     let (_, volume) = crate::volume_move::start::named_volume(world, current, unit)?;

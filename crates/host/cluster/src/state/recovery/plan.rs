@@ -19,6 +19,7 @@ use plan_core::storage::provisioner::HOSTNAME_LABEL;
 use plan_core::takeover::COMPETING_EPOCHS;
 use serde_json::Value;
 use storage_plan::restore::HOLD;
+use storage_plan::volume_move::promotion::ends_with_reset;
 use store::Revision;
 
 use super::snapshots::Contents;
@@ -28,16 +29,13 @@ const PODS: &str = "/core/pods/";
 const VOLUMES: &str = "/core/persistentvolumes/";
 /// An old Lease may declare a fencing timeout that its node no longer enforces. Nodes create new ones.
 const NODE_LEASES: &str = "/coordination.k8s.io/leases/kube-node-lease/";
+const MOVES: &str = "/stead.dev/volumemoves/";
 const CLAIMS: &str = "/core/persistentvolumeclaims/";
 /// It identifies the cluster, and records its floating addresses and certificate rotations.
 const SYSTEM_NAMESPACE: &str = "/core/namespaces/kube-system";
 /// Resuming an operation that has since completed would overwrite or prune newer data.
-const OPERATIONS: [&str; 4] = [
-    "/stead.dev/restores/",
-    "/stead.dev/backupmaintenances/",
-    "/stead.dev/backups/",
-    "/stead.dev/volumemoves/",
-];
+const OPERATIONS: [&str; 4] =
+    ["/stead.dev/restores/", "/stead.dev/backupmaintenances/", "/stead.dev/backups/", MOVES];
 /// They describe replicas on disk, which do not go back.
 const STANDBY_COPIES: &str = "/stead.dev/standbycopies/";
 /// They record notifications that have been sent, which must not be repeated.
@@ -115,9 +113,13 @@ pub(super) fn involve_nodes(
     });
 }
 
-/// Keeps pods from each local volume until its location has been compared with the nodes' disks.
+/// Keeps pods from each local volume until its location has been compared with the nodes' disks. Only then is a
+/// promotion decided again.
 pub(super) fn doubt_volumes(contents: &mut Contents) {
     edit(contents, VOLUMES, storage_plan::placement::mark_after_reset);
+    contents.values.retain(|key, value| {
+        !key.starts_with(MOVES) || !serde_json::from_slice(value).is_ok_and(|found| ends_with_reset(&found))
+    });
 }
 
 /// Removes the reports of competing states.
@@ -320,6 +322,25 @@ mod tests {
         make_only_server(&mut contents, "b");
         let lease = object(&contents, &format!("{NODE_LEASES}a"));
         assert_eq!((lease.name(), lease.annotation(FENCE_AFTER)), ("a", None));
+    }
+
+    #[test]
+    fn reset_ends_only_the_promotions_that_have_not_switched() {
+        let volume_move = |name, promote, phase| {
+            (
+                MOVES,
+                json!({"metadata": {"name": name}, "spec": {"promote": promote}, "status": {"phase": phase}}),
+            )
+        };
+        let mut contents = state(&[
+            volume_move("completed", true, "Completed"),
+            volume_move("move", false, "Switching"),
+            volume_move("pending", true, "Pending"),
+            volume_move("switching", true, "Switching"),
+        ]);
+        doubt_volumes(&mut contents);
+        let kept: Vec<_> = contents.values.keys().filter_map(|key| key.strip_prefix(MOVES)).collect();
+        assert_eq!(kept, ["completed", "move"]);
     }
 
     #[test]
