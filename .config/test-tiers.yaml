@@ -177,8 +177,7 @@ seconds:
   nightly_storage_stacks: 400
   promised_writes_survive: 150
   simulator::seeds: 200
-  storage-plan::failover: 200
-  storage-plan::failover nightly_four_events_with: 600
+  storage-plan::failover: 150
   storage-simulator tests::nightly_random_scripts: 600
   storage-simulator tests::year::nightly: 1000
   storage-simulator tests: 300

@@ -1,171 +1,224 @@
-//! The rules. They read the writes that the disks really have, and no lineage, record or object.
+//! The rules. They read the writes that the disks really have and the pods that really run, and no lineage.
+//!
+//! `cargo xtask mutate failover` shows for each rule a bug in the real code that violates it.
 
+use crate::clock::INTERVAL;
 use crate::disk::Data;
-use crate::site::{INTERVAL, Kind, Site, Status};
+use crate::ids::{Ids, MAX_MACHINES};
+use crate::promises::Promise;
+use crate::site::Site;
 
-/// The longest loss of an automatic promotion: the default age limit, and the time until the source has fenced itself.
+/// The number of steps within which the cluster must come to rest.
+const MAX_STEPS: usize = 150;
+/// The longest loss that the manual allows an automatic promotion: two intervals and a minute until the source was last
+/// seen, and then the fence timeout.
 const MAX_AUTOMATIC_LOSS: i64 = 2 * INTERVAL + 60 + 30;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
-    /// Two pods run only after a takeover from a machine that no other reached, and only until the first contact.
+    /// Two pods run only after a takeover, and only until their sides are in contact.
     OneWriter,
-    /// No write is destroyed, and no pod starts on a copy that a connected node could extend.
+    /// A takeover is refused while a node reaches a machine on which the pod runs.
+    Veto,
+    /// Some disk has every acknowledged write.
+    KeepsWrites,
+    /// No copy is promoted or mounted while a connected node that could run the pod has a newer one.
     NewestCopy,
-    /// A server gives up a state that it has served alone only if the user has chosen another.
+    /// Some server has every object that the user created, unless the user has chosen another state.
     KeepsState,
-    /// A pod that runs on a node which the survivor reaches also runs there after a takeover.
+    /// A pod on a node that the survivor reaches runs after a takeover, with all its writes.
     KeepsRunning,
-    /// An automatic promotion loses no more than its limit allows.
-    PredictedLoss,
+    /// An automatic promotion loses no more than the age limit allows.
+    AgeLimit,
+    /// An automatic promotion loses nothing after a shutdown that the leader knew of, unless the disk has failed.
+    FinalSync,
     /// With a leader, a running pod is on a node that is connected to it, or that cannot fence itself.
     OneSideServes,
-    /// The pod runs again after a repair, and any server can take over from all other machines.
-    WayOut,
+    /// In a healthy cluster that fences, `risks` promises an automatic failover.
+    Promised,
+    /// The pod runs without a user wherever `risks` has promised that, and as soon.
+    PredictedRecovery,
+    /// An automatic promotion loses no more than `risks` has predicted.
+    PredictedLoss,
+    /// Without further events, the cluster stops taking steps.
+    ComesToRest,
+    /// After all machines and links are repaired, the pod runs and has a current standby copy.
+    Recovers,
+    /// After the loss of all other machines, a takeover runs the pod on any server that has a copy.
+    TakesOver,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Violation {
     pub(crate) rule: Rule,
-    message: String,
+    pub(crate) message: String,
 }
 
-fn require(condition: bool, rule: Rule, message: impl FnOnce() -> String) -> Result<(), Violation> {
+pub(crate) fn require(
+    condition: bool,
+    rule: Rule,
+    message: impl FnOnce() -> String,
+) -> Result<(), Violation> {
     if condition { Ok(()) } else { Err(Violation { rule, message: message() }) }
 }
 
+/// What has happened, as only the checks know it.
+#[derive(Clone, Default)]
+pub(crate) struct Facts {
+    pub(crate) acknowledged: Data,
+    /// The bits of [`crate::site::Store::user_objects`] that must not be lost.
+    pub(crate) user_objects: u64,
+    created_objects: u32,
+    has_taken_over: bool,
+    /// The epoch that the last takeover has created.
+    pub(crate) latest_epoch: u64,
+    /// For each node, the epoch of the state that knows of its shutdown.
+    pub(crate) announced_shutdowns: [Option<u64>; MAX_MACHINES],
+    /// The prediction for the last event.
+    pub(crate) promise: Option<Promise>,
+    /// The data of a pod that the last event, a takeover, must not disturb.
+    pub(crate) undisturbed: Option<Data>,
+}
+
+impl Facts {
+    pub(crate) fn create_user_object(&mut self) -> u64 {
+        let object = 1 << self.created_objects;
+        self.created_objects += 1;
+        self.user_objects |= object;
+        object
+    }
+}
+
 impl Site {
-    pub(crate) fn check_round(&self) -> Result<(), Violation> {
+    pub(crate) fn check_step(&self) -> Result<(), Violation> {
+        require(self.steps < MAX_STEPS, Rule::ComesToRest, || "the steps do not end".to_owned())?;
         let writers = self.writers();
-        for (index, &one) in writers.iter().enumerate() {
-            for &other in &writers[index + 1..] {
-                let leaders = [one, other].map(|id| self.leader_of(id));
-                let are_in_contact = match leaders {
-                    [Some(x), Some(y)] => x == y || (self.connects(x, y) && self.connects(y, x)),
-                    _ => false,
-                };
-                require(self.takeovers > 0 && !are_in_contact, Rule::OneWriter, || {
-                    format!("pods run on {writers:?}")
-                })?;
-            }
-            let witnesses = &self.machines[one].witnesses;
-            let can_withhold = |leader: &usize| {
-                self.store(*leader).objects.nodes[one].witnesses == *witnesses
-                    && self.quorum(*leader).is_some_and(|voters| voters.len() > 1)
+        require(writers.len() <= 1 || self.facts.has_taken_over, Rule::OneWriter, || {
+            format!("pods run on {writers:?}")
+        })?;
+        for run in &self.facts.acknowledged.runs {
+            let mut copies =
+                self.machines.iter().flat_map(|machine| machine.disk.usable().chain(&machine.disk.set_aside));
+            require(copies.any(|data| data.end_of(*run) == run.until), Rule::KeepsWrites, || {
+                format!("no disk has the last writes on {} any more", run.node)
+            })?;
+        }
+        let stored = self.servers().into_iter().fold(0, |all, server| all | self.store(server).user_objects);
+        require(self.facts.user_objects & !stored == 0, Rule::KeepsState, || {
+            "no server has the objects that were created after a takeover".to_owned()
+        })
+    }
+
+    pub(crate) fn check_rest(&mut self) -> Result<(), Violation> {
+        let writers = self.writers();
+        for one in writers {
+            let is_in_contact = |other: usize| match [one, other].map(|id| self.leader_of(id)) {
+                [Some(x), Some(y)] => x == y || (self.connects(x, y) && self.connects(y, x)),
+                _ => false,
             };
-            let is_left_out = self.leader_of(one).is_none()
-                && !witnesses.is_empty()
-                && self.leaders().iter().any(can_withhold);
+            require(!writers.without(Ids::one(one)).any(is_in_contact), Rule::OneWriter, || {
+                format!("pods still run on {writers:?}")
+            })?;
+            let witnesses = self.machines[one].process.witnesses;
+            let can_withhold = |leader: usize| self.objects(leader).leases[one].witnesses == witnesses;
+            let is_left_out =
+                self.leader_of(one).is_none() && !witnesses.is_empty() && self.leaders().any(can_withhold);
             require(!is_left_out, Rule::OneSideServes, || {
                 format!("the pod on {one} is in no Service, and is not replaced")
             })?;
         }
-        let disks = self.machines.iter().map(|machine| &machine.disk);
-        let copies: Vec<&Data> = disks.flat_map(|disk| disk.usable().chain(&disk.set_aside)).collect();
-        let missing = self.writes.iter().find(|write| copies.iter().all(|data| !data.writes.contains(write)));
-        require(missing.is_none(), Rule::NewestCopy, || format!("no disk has {missing:?} any more"))
+        if let Some(data) = self.facts.undisturbed.take() {
+            let continues = |node: usize| data.missing_from(self.volume_on(node)).is_none();
+            require(writers.any(continues), Rule::KeepsRunning, || {
+                format!("the takeover has stopped the pod or lost its writes; it runs on {writers:?}")
+            })?;
+        }
+        self.facts.promise.take().map_or(Ok(()), |promise| self.check_promise(&promise))
+    }
+
+    fn volume_on(&self, node: usize) -> &Data {
+        self.machines[node].disk.volume.as_ref().expect("a volume")
     }
 
     /// Returns whether a leader could know of every takeover. Otherwise, and after the user has chosen its state, it
     /// may pass over the writes of another side, which must only be kept.
     fn has_latest_state(&self, leader: usize) -> bool {
-        self.store(leader).ancestry.epoch == self.latest_epoch
+        self.epoch(leader) == self.facts.latest_epoch
+    }
+
+    fn replica_on(&self, node: usize) -> &Data {
+        &self.machines[node].disk.replica.as_ref().expect("a replica").data
     }
 
     /// Checks a pod that is about to start.
     pub(crate) fn check_start(&self, leader: usize, node: usize) -> Result<(), Violation> {
-        let own = &self.machines[node].disk.volume.as_ref().expect("a volume").writes;
-        let is_newer = |data: &Data| data.writes.len() > own.len() && data.writes.starts_with(own);
-        let newer =
-            self.connected(leader).into_iter().find(|id| self.machines[*id].disk.usable().any(is_newer));
-        require(newer.is_none() || !self.has_latest_state(leader), Rule::NewestCopy, || {
-            format!("the pod starts on {node}, but {newer:?} has a newer copy")
+        self.check_is_newest(leader, node, self.volume_on(node))
+    }
+
+    /// Checks the copy that a promotion has chosen.
+    pub(crate) fn check_choice(&self, leader: usize, target: usize) -> Result<(), Violation> {
+        self.check_is_newest(leader, target, self.replica_on(target))
+    }
+
+    fn check_is_newest(&self, leader: usize, node: usize, own: &Data) -> Result<(), Violation> {
+        let is_newer = |data: &Data| own.missing_from(data).is_none() && data.missing_from(own).is_some();
+        let newer = self.connected(leader).filter(|id| {
+            let disk = &self.machines[id].disk;
+            let other = self.objects(leader).nodes[id];
+            // The source of a move is on its way to the trash, and only a user takes it from there.
+            let has_handed_over = disk.record.as_ref().is_some_and(|record| record.replica.is_some());
+            let is_available = !other.is_cordoned && other.disk_failure.is_none() && !disk.has_failed;
+            is_available && !has_handed_over && disk.usable().any(is_newer)
+        });
+        require(newer.is_empty() || !self.has_latest_state(leader), Rule::NewestCopy, || {
+            format!("the volume continues on {node}, but {newer:?} has a newer copy")
         })
     }
 
-    pub(crate) fn check_automatic_loss(
-        &self,
+    /// Checks the writes that a promotion is about to give up.
+    pub(crate) fn check_automatic_promotion(
+        &mut self,
         leader: usize,
-        source: usize,
         target: usize,
     ) -> Result<(), Violation> {
-        let (replica, synced) = self.machines[target].disk.replica.as_ref().expect("a replica");
-        let written = self.machines[source].disk.volume.iter().flat_map(|data| &data.writes);
-        let last_lost = written.filter(|write| !replica.writes.contains(write)).map(|write| write.time).max();
-        let loss = last_lost.map_or(0, |time| time - synced);
+        let objects = self.objects(leader);
+        let source = objects.home;
+        let replica = self.replica_on(target);
+        let volume = self.machines[source].disk.volume.as_ref();
+        let Some(lost) = volume.and_then(|volume| volume.missing_from(replica)) else { return Ok(()) };
+        let message = || format!("a promotion on {target} loses {} s", lost.seconds());
+        let has_failed_disk = objects.nodes[source].disk_failure.is_some();
+        let has_shut_down = self.facts.announced_shutdowns[source] == Some(self.epoch(leader));
+        require(!has_shut_down || has_failed_disk, Rule::FinalSync, message)?;
         // A node that does not fence itself writes unseen until the user powers it off.
-        let node = &self.store(leader).objects.nodes[source];
-        let is_bounded =
-            self.has_latest_state(leader) && (node.is_fenced || node.last_contact > Some(node.renewed));
-        require(loss <= MAX_AUTOMATIC_LOSS || !is_bounded, Rule::PredictedLoss, || {
-            format!("a promotion on {target} loses {loss} s")
-        })
-    }
-
-    /// Checks a takeover that was accepted.
-    pub(crate) fn check_takeover(&self, server: usize, lost: &[usize]) -> Result<(), Violation> {
-        let mut observers = self.observers(server);
-        observers.retain(|observer| !lost.contains(observer));
-        let is_known = |node: &usize| observers.iter().any(|observer| self.reaches_host(*observer, *node));
-        let known = self.writers().into_iter().filter(|node| lost.contains(node)).find(is_known);
-        require(known.is_none(), Rule::OneWriter, || format!("a takeover is accepted while {known:?} writes"))
-    }
-
-    /// Runs a takeover until the end of the round, and checks the pod if it ran on one reachable node.
-    pub(crate) fn take_over_beside_writers(&mut self, server: usize) -> Result<(), Violation> {
-        let before = self.writers();
-        let is_reached = |node: usize| self.connects(server, node) && self.connects(node, server);
-        let is_healthy = matches!(before[..], [node] if is_reached(node));
-        let is_accepted = self.take_over(server)?;
-        self.finish_round()?;
-        let is_kept = before.iter().all(|node| self.writers().contains(node));
-        require(is_kept || !is_healthy || !is_accepted, Rule::KeepsRunning, || {
-            format!("the pod ran on {before:?}, and runs on {:?}", self.writers())
-        })
-    }
-
-    /// Checks a server that is about to discard its state for that of `leader`.
-    pub(crate) fn check_discard(&self, server: usize, leader: usize) -> Result<(), Violation> {
-        let own = &self.store(server).ancestry;
-        let was_replaced = self.store(leader).ancestry.ancestors.contains(&own.epoch);
-        require(was_replaced, Rule::KeepsState, || {
-            format!("server {server} discards a state that {leader} never had")
-        })
-    }
-
-    pub(crate) fn check_ways_out(&self) -> Result<(), Violation> {
-        let mut repaired = self.clone();
-        repaired.cuts.clear();
-        self.ids().for_each(|id| repaired.boot(id));
-        repaired.finish_round()?;
-        let has_competitors = repaired.servers().iter().any(|id| repaired.store(*id).competitor.is_some());
-        for chosen in repaired.servers().into_iter().take(if has_competitors { usize::MAX } else { 1 }) {
-            repaired.clone().check_recovers(chosen)?;
-        }
-        // Every other machine is lost, and the takeover is the only way out.
-        for server in self.servers().into_iter().filter(|id| self.store(*id).competitor.is_none()) {
-            let mut alone = self.clone();
-            self.ids().filter(|id| *id != server).for_each(|id| alone.power_off(id));
-            alone.boot(server);
-            require(alone.take_over(server)?, Rule::WayOut, || format!("server {server} cannot take over"))?;
+        let lease = objects.leases[source];
+        let is_bounded = self.has_latest_state(leader)
+            && (lease.is_fenced || lease.has_later_contact() || has_failed_disk);
+        require(lost.seconds() <= MAX_AUTOMATIC_LOSS || !is_bounded, Rule::AgeLimit, message)?;
+        if let Some(promise) = &mut self.facts.promise {
+            promise.lost = Some(lost);
         }
         Ok(())
     }
 
-    fn check_recovers(mut self, chosen: usize) -> Result<(), Violation> {
-        self.choose(chosen)?;
-        self.finish_round()?;
-        for leader in self.leaders() {
-            self.objects(leader).nodes.iter_mut().for_each(|node| node.is_cordoned = false);
+    /// Checks a takeover that was accepted.
+    pub(crate) fn check_takeover(&mut self, server: usize, lost: Ids) -> Result<(), Violation> {
+        self.facts.has_taken_over = true;
+        let observers = self.observers(server).without(lost);
+        let writers = self.writers();
+        let seen = writers
+            .filter(|node| lost.contains(node) && observers.any(|other| self.reaches_host(other, node)));
+        require(seen.is_empty(), Rule::Veto, || format!("a takeover is accepted while {seen:?} writes"))?;
+        let Some(node) = writers.first() else { return Ok(()) };
+        let is_reached = self.connects(server, node) && self.connects(node, server);
+        let is_leaving = self.objects(server).nodes.iter().any(|node| node.is_cordoned)
+            || self
+                .machines
+                .iter()
+                .any(|machine| machine.process.shutdown.is_some() || machine.disk.has_failed);
+        if writers.len() == 1 && is_reached && !is_leaving {
+            self.facts.undisturbed = Some(self.volume_on(node).clone());
         }
-        self.finish_round()?;
-        let leaders = self.leaders();
-        let has_rejoined = |id: usize| {
-            self.machines[id].status >= Status::Running
-                && (self.machines[id].kind == Kind::Worker
-                    || self.store(id).ancestry == self.store(leaders[0]).ancestry)
-        };
-        let is_healthy = leaders.len() == 1 && self.ids().all(has_rejoined) && self.writers().len() == 1;
-        require(is_healthy, Rule::WayOut, || format!("after a repair and a choice of {chosen}: {self:?}"))
+        Ok(())
     }
 }

@@ -1,14 +1,13 @@
 //! The accidents of the machines, and the commands of the user.
 
-use std::collections::BTreeSet;
-
-use plan_core::takeover::{self, Method, Observation, Presence, Takeover};
-use storage_plan::failover::Trigger;
+use storage_plan::volume_move::VolumeMoveSpec;
 
 use crate::checks::Violation;
-use crate::objects::Condition;
-use crate::site::{Bug, Kind, NAMES, Site, Status};
+use crate::ids::{Ids, NAMES};
+use crate::objects::Shutdown;
+use crate::site::{Kind, Process, Site, Status};
 
+/// Each takes a second, in which the pods write and the cluster takes no step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
     PowerOff(usize),
@@ -16,181 +15,149 @@ pub(crate) enum Event {
     Boot(usize),
     /// Kills stead. The pod keeps running.
     Kill(usize),
+    /// Runs `stead down`.
+    Down(usize),
     Cut(usize, usize),
     /// Keeps the first machine from connecting to the second.
     CutOneWay(usize, usize),
+    /// Repairs one link, in both directions.
+    Heal(usize, usize),
+    /// Makes the disk of the volumes read-only.
+    FailDisk(usize),
+    RepairDisk(usize),
     Drain(usize),
     Move(usize),
-    /// Runs `stead takeover --yes` on a server, with the names of all machines that it cannot reach.
+    /// Starts the next periodic sync, so that other events can interrupt it.
+    Sync,
+    /// Runs `stead takeover --yes` on a server, with the names of all machines that it cannot reach. It adds `--force`
+    /// if all of them are off or were shut down.
     TakeOver(usize),
-    /// Repairs all links. No search has this event.
-    Reconnect,
 }
 
 impl Site {
     /// Returns the events that can have an effect.
     pub(crate) fn possible_events(&self) -> Vec<Event> {
         let mut events = Vec::new();
-        let leader = self.leaders().first().copied();
         for id in self.ids() {
             let machine = &self.machines[id];
             events.extend((machine.status != Status::Off).then_some(Event::PowerOff(id)));
-            events.push(if self.runs(id) { Event::Kill(id) } else { Event::Boot(id) });
-            for other in self.ids().filter(|other| *other != id && !self.cuts.contains(&(id, *other))) {
-                events.push(Event::CutOneWay(id, other));
-                events.extend(
-                    (id < other && !self.cuts.contains(&(other, id))).then_some(Event::Cut(id, other)),
-                );
+            if self.runs(id) {
+                events.push(Event::Kill(id));
+            } else if self.has_data_dir(id) {
+                events.push(Event::Boot(id));
             }
-            if let Some(leader) = leader.filter(|leader| self.connected(*leader).contains(&id)) {
-                let objects = &self.store(leader).objects;
-                if !objects.nodes[id].is_cordoned {
-                    events.push(Event::Drain(id));
-                    events.extend((objects.home != id).then_some(Event::Move(id)));
+            if machine.disk.has_failed {
+                events.push(Event::RepairDisk(id));
+            } else if self.runs(id) && (machine.kind != Kind::Witness || self.layout.disk.is_none()) {
+                events.push(Event::FailDisk(id));
+            }
+            if self.runs(id) && machine.process.shutdown.is_none() {
+                events.push(Event::Down(id));
+            }
+            for other in self.ids().without(Ids::one(id)) {
+                let is_cut = self.cuts[id].contains(other);
+                events.extend((!is_cut).then_some(Event::CutOneWay(id, other)));
+                if id < other {
+                    let is_broken = is_cut || self.cuts[other].contains(id);
+                    events.push(if is_broken { Event::Heal(id, other) } else { Event::Cut(id, other) });
                 }
             }
-            if machine.kind == Kind::Server && self.runs(id) && !self.unreachable_from(id).is_empty() {
+            let can_take_over = machine.kind == Kind::Server && self.runs(id) && self.has_data_dir(id);
+            if can_take_over && self.command.is_none() && !self.unreachable_from(id).is_empty() {
                 events.push(Event::TakeOver(id));
             }
+        }
+        if let Some(leader) = self.leaders().first() {
+            let objects = self.objects(leader);
+            for id in self.connected(leader).filter(|id| !objects.nodes[id].is_cordoned) {
+                events.push(Event::Drain(id));
+                events.extend((objects.home != id).then_some(Event::Move(id)));
+            }
+            events.extend(self.machines[leader].process.term.periodic.is_some().then_some(Event::Sync));
         }
         events
     }
 
     pub(crate) fn apply(&mut self, event: Event) -> Result<(), Violation> {
+        self.facts.promise = self.promise_before(event);
+        self.facts.undisturbed = None;
         match event {
-            Event::PowerOff(id) => self.power_off(id),
+            Event::PowerOff(id) => self.stop(id, Status::Off),
             Event::Boot(id) => self.boot(id),
-            Event::Kill(id) => self.machines[id].status = Status::Killed,
-            Event::Cut(one, other) => self.cuts.extend([(one, other), (other, one)]),
-            Event::CutOneWay(from, to) => self.cuts.extend([(from, to)]),
-            Event::Reconnect => self.cuts.clear(),
-            Event::Drain(_) | Event::Move(_) | Event::TakeOver(_) => {}
+            Event::Kill(id) => self.stop(id, Status::Killed),
+            Event::Down(id) => self.machines[id].process.shutdown = Some(Shutdown::StoppingPods),
+            Event::Cut(one, other) => {
+                self.cuts[one].insert(other);
+                self.cuts[other].insert(one);
+            }
+            Event::CutOneWay(from, to) => self.cuts[from].insert(to),
+            Event::Heal(one, other) => {
+                self.cuts[one].remove(other);
+                self.cuts[other].remove(one);
+            }
+            Event::FailDisk(id) => self.set_disk_failed(id, true),
+            Event::RepairDisk(id) => self.set_disk_failed(id, false),
+            Event::Drain(id) => self.drain(id),
+            Event::Move(id) => {
+                self.request_move(VolumeMoveSpec {
+                    to_node: Some(NAMES[id].to_owned()),
+                    ..VolumeMoveSpec::default()
+                });
+            }
+            Event::Sync => self.term(self.first_leader()).periodic = None,
+            Event::TakeOver(id) => {
+                self.take_over(id)?;
+            }
         }
-        // The pods write before any timeout expires.
-        self.write(self.now + 1);
-        match (event, self.leaders().first().copied()) {
-            (Event::Drain(id), Some(leader)) => self.drain(leader, id),
-            (Event::Move(id), Some(leader)) => self.move_volume(leader, id),
-            (Event::TakeOver(id), _) => return self.take_over_beside_writers(id),
-            _ => {}
-        }
-        self.finish_round()
-    }
-
-    pub(crate) fn power_off(&mut self, id: usize) {
-        let machine = &mut self.machines[id];
-        machine.status = Status::Off;
-        machine.pod = None;
-        machine.witnesses.clear();
-    }
-
-    pub(crate) fn boot(&mut self, id: usize) {
-        let machine = &mut self.machines[id];
-        machine.status = machine.status.max(Status::Starting);
-        if self.bug == Some(Bug::WitnessForgetsContacts) {
-            machine.contacts = [None; 4];
-        }
-    }
-
-    fn drain(&mut self, leader: usize, id: usize) {
-        let objects = &self.store(leader).objects;
-        let target = self
-            .connected(leader)
-            .into_iter()
-            .find(|other| *other != id && !objects.nodes[*other].is_cordoned);
-        if let Some(target) = target.filter(|_| objects.home == id) {
-            self.move_volume(leader, target);
-        }
-        // The command uncordons a node whose volume cannot leave.
-        let objects = self.objects(leader);
-        objects.nodes[id].is_cordoned = objects.home != id;
-    }
-
-    fn unreachable_from(&self, id: usize) -> Vec<usize> {
-        self.ids().filter(|other| !self.connects(id, *other)).collect()
-    }
-
-    /// Returns the machines whose observations a server can obtain. Authorizing its request takes an API.
-    pub(crate) fn observers(&self, id: usize) -> Vec<usize> {
-        let responds = |other: usize| {
-            let leader = self.leader_of(other);
-            leader.is_some() && (self.connects(id, other) || leader == self.leader_of(id))
-        };
-        self.ids().filter(|other| *other == id || responds(*other)).collect()
-    }
-
-    fn observe(&self, observer: usize, node: usize) -> Observation {
-        let presence = match (self.reaches_host(observer, node), self.runs(node)) {
-            (false, _) => Presence::Silent,
-            (true, false) => Presence::HostOnly,
-            (true, true) => Presence::Running,
-        };
-        Observation { observer: NAMES[observer].to_owned(), node: NAMES[node].to_owned(), presence }
-    }
-
-    /// Runs `stead takeover`, and returns whether it was accepted.
-    pub(crate) fn take_over(&mut self, id: usize) -> Result<bool, Violation> {
-        let lost = self.unreachable_from(id);
-        let names = |ids: &[usize]| ids.iter().map(|id| NAMES[*id].to_owned()).collect::<BTreeSet<_>>();
-        let mut observers = self.observers(id);
-        observers.retain(|other| {
-            *other == id || (!lost.contains(other) && self.bug != Some(Bug::TakeoverAsksNoOtherNode))
-        });
-        let pairs = observers.iter().flat_map(|observer| lost.iter().map(move |node| (*observer, *node)));
-        let observations: Vec<Observation> =
-            pairs.map(|(observer, node)| self.observe(observer, node)).collect();
-        let other_members: Vec<usize> =
-            self.store(id).members.iter().copied().filter(|other| *other != id).collect();
-        let decision = takeover::decide(&Takeover {
-            lost: &names(&lost),
-            force: false,
-            other_members: &names(&other_members),
-            has_quorum: self.quorum(id).is_some(),
-            observations: &observations,
-        });
-        let Some(method) = decision.ok().filter(|_| self.store(id).competitor.is_none()) else {
-            return Ok(false);
-        };
-        self.check_takeover(id, &lost)?;
-        self.takeovers += 1;
-        if method == Method::Reset {
-            self.reset(id, &[]);
-            self.latest_epoch = self.store(id).ancestry.epoch;
-        }
-        self.settle()?;
-        let Some(leader) = self.leader_of(id) else { return Ok(true) };
-        self.skip_unconnected(leader);
-        for node in &lost {
-            let node = &mut self.objects(leader).nodes[*node];
-            node.is_off = node.condition != Condition::Ready;
-        }
-        self.settle()?;
-        if self.leaders().contains(&leader) {
-            self.promote(leader, Trigger::Takeover)?;
-        }
-        Ok(true)
-    }
-
-    /// Runs `stead store choose` on a server, if there are competing states.
-    pub(crate) fn choose(&mut self, id: usize) -> Result<(), Violation> {
-        let own = self.store(id).competitor.iter().flat_map(takeover::Ancestry::epochs);
-        let suspended = self
-            .servers()
-            .into_iter()
-            .filter(|other| *other != id && self.store(*other).competitor.is_some());
-        let reported = suspended
-            .filter(|_| self.store(id).competitor.is_none())
-            .flat_map(|other| self.store(other).ancestry.epochs());
-        let discarded: Vec<u64> = own.chain(reported).collect();
-        if !discarded.is_empty() {
-            self.reset(id, &discarded);
-            self.settle()?;
-            self.skip_unconnected(id);
-        }
+        self.end_event();
         Ok(())
     }
 
-    fn skip_unconnected(&mut self, leader: usize) {
-        self.objects(leader).nodes.iter_mut().for_each(|node| node.is_unconfirmed = false);
+    pub(crate) fn end_event(&mut self) {
+        self.update_links();
+        self.pass_second();
+        self.clock.record_activity();
+        self.steps = 0;
+    }
+
+    /// Ends stead's process, and a command on the same machine.
+    pub(crate) fn stop(&mut self, id: usize, status: Status) {
+        let machine = &mut self.machines[id];
+        machine.status = status;
+        machine.process = Process::default();
+        if status == Status::Off {
+            machine.pod = None;
+            machine.deadline = None;
+        }
+        self.command.take_if(|command| command.server == id);
+    }
+
+    pub(crate) fn boot(&mut self, id: usize) {
+        if !self.runs(id) {
+            let machine = &mut self.machines[id];
+            machine.status = if machine.kind == Kind::Server { Status::Starting } else { Status::Running };
+            machine.process = Process { started: self.clock.now, ..Process::default() };
+        }
+    }
+
+    fn first_leader(&self) -> usize {
+        self.leaders().first().expect("a leader")
+    }
+
+    fn request_move(&mut self, spec: VolumeMoveSpec) {
+        let now = self.clock.now;
+        self.objects_mut(self.first_leader()).request_move(spec, now);
+    }
+
+    /// The node stays cordoned even if its volume cannot leave, as after an interrupted command.
+    fn drain(&mut self, id: usize) {
+        let objects = self.objects_mut(self.first_leader());
+        objects.nodes[id].is_cordoned = true;
+        if objects.home == id {
+            self.request_move(VolumeMoveSpec {
+                from_node: Some(NAMES[id].to_owned()),
+                ..VolumeMoveSpec::default()
+            });
+        }
     }
 }

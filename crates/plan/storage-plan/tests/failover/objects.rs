@@ -1,223 +1,303 @@
-//! The API objects of one state, in a small form that converts to a [`World`] for the real decisions.
+//! The API objects of one state, which convert to a [`World`] for the real decisions.
+//!
+//! The objects that the model writes have a small form. Those that the real decisions write are JSON.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
-use apimachinery::annotations::MAX_STANDBY_AGE;
-use apimachinery::time::format_micros;
-use plan_core::fencing::witnesses::FencePolicy;
-use plan_core::fencing::{
-    AUTO_FAILOVER, AUTO_FENCE_TIMEOUT, FENCE_AFTER, FENCED_ANNOTATION, LAST_CONTACT, LEASE_NAMESPACE,
-};
-use plan_core::nodes::{OUT_OF_SERVICE, SILENT, VOTER, WITNESS};
-use plan_core::state_restore::UNCONFIRMED;
-use plan_core::storage::BIND_COMPLETED;
-use plan_core::storage::provisioner::{HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
-use plan_core::{Action, World};
+use apimachinery::patch::merge;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
+use plan_core::{Action, Object, World};
 use serde_json::{Value, json};
-use storage_plan::standby::FOUND;
+use storage_plan::placement::{Placement, mark_after_reset, point_at_lost};
+use storage_plan::standby::StandbyCopy;
+use storage_plan::volume_move::promotion::ends_with_reset;
+use storage_plan::volume_move::{VolumeMove, VolumeMoveSpec};
 
-use crate::site::{A, INTERVAL, Kind, NAMES, id_of, timestamp};
+use crate::clock::timestamp;
+use crate::ids::{A, Ids, id_of};
+use crate::manifests::{self, NAMESPACE, VOLUME};
+use crate::memo::{fingerprint, memoize};
+use crate::site::{Kind, Layout};
 
-pub(crate) const NAMESPACE: &str = "ns";
-/// The name of the PVC and of its PV.
-pub(crate) const VOLUME: &str = "data-db-0";
-/// The number of worlds after which the cache starts again.
-const MAX_CACHED: usize = 5000;
-
-/// The time at which a pod was created, its node, and the epoch of its state.
-pub(crate) type PodId = (i64, usize, u64);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Condition {
     Ready,
-    NotReady,
-    /// It is not Ready, and its host does not respond either.
-    Silent,
+    /// The node has reported the end of `stead down`.
+    Down,
+    #[default]
+    Unknown,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent marks on a Node and its lease")]
-pub(crate) struct NodeState {
+/// The progress of `stead down`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Shutdown {
+    StoppingPods,
+    /// The pods have stopped at this time.
+    PodsStopped(i64),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Node {
     pub(crate) kind: Kind,
+    pub(crate) is_member: bool,
+    pub(crate) is_voter: bool,
+    pub(crate) is_leader: bool,
     pub(crate) condition: Condition,
+    pub(crate) shutdown: Option<Shutdown>,
+    pub(crate) is_silent: bool,
     pub(crate) is_off: bool,
-    pub(crate) is_fenced: bool,
     pub(crate) is_unconfirmed: bool,
     pub(crate) is_cordoned: bool,
-    /// The witnesses that its lease declares.
-    pub(crate) witnesses: BTreeSet<usize>,
+    /// The time since which its report has the disk of the volumes as failed.
+    pub(crate) disk_failure: Option<i64>,
+    pub(crate) stop: Option<Stop>,
+}
+
+/// A node's confirmation that it has stopped the pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Stop {
+    pub(crate) request: Timestamp,
+    pub(crate) time: i64,
+}
+
+impl Node {
+    pub(crate) fn is_up(&self) -> bool {
+        self.condition == Condition::Ready && !self.is_silent
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Lease {
+    /// The witnesses that it declares. The node does not fence itself if there are none.
+    pub(crate) witnesses: Ids,
+    pub(crate) is_fenced: bool,
+    /// The last renewal before the node disconnected, or the first since it connected. No decision needs the others.
     pub(crate) renewed: i64,
     pub(crate) last_contact: Option<i64>,
 }
 
-impl NodeState {
-    pub(crate) fn new(kind: Kind) -> Self {
-        Self {
-            kind,
-            condition: Condition::NotReady,
-            is_off: false,
-            is_fenced: false,
-            is_unconfirmed: false,
-            is_cordoned: false,
-            witnesses: BTreeSet::new(),
-            renewed: 0,
-            last_contact: None,
-        }
+impl Lease {
+    pub(crate) fn has_later_contact(&self) -> bool {
+        self.last_contact > Some(self.renewed)
     }
 
-    fn node(&self, name: &str) -> Value {
-        let mut annotations = json!({});
-        let marks = [(UNCONFIRMED, self.is_unconfirmed), (SILENT, self.condition == Condition::Silent)];
-        let roles = [WITNESS, VOTER, AUTO_FAILOVER].map(|key| (key, self.kind == Kind::Witness));
-        for (key, _) in marks.into_iter().chain(roles).filter(|(_, is_set)| *is_set) {
-            annotations[key] = "true".into();
-        }
-        let is_ready = self.condition == Condition::Ready;
-        let taints = [(OUT_OF_SERVICE, self.is_off), ("node.kubernetes.io/unreachable", !is_ready)];
-        let taints = taints.into_iter().filter(|(_, is_set)| *is_set);
-        let taints: Vec<Value> = taints.map(|(key, _)| json!({"key": key, "effect": "NoExecute"})).collect();
-        let ready = json!({"type": "Ready", "status": if is_ready { "True" } else { "Unknown" }});
-        json!({"metadata": {"name": name, "labels": {HOSTNAME_LABEL: name}, "annotations": annotations},
-            "spec": {"taints": taints, "unschedulable": self.is_cordoned},
-            "status": {"allocatable": {"pods": "9"}, "conditions": [ready]}})
-    }
-
-    fn lease(&self, name: &str) -> Value {
-        let entries = [
-            (FENCE_AFTER, (!self.witnesses.is_empty()).then(|| policy(&self.witnesses).to_string())),
-            (FENCED_ANNOTATION, self.is_fenced.then(String::new)),
-            (LAST_CONTACT, self.last_contact.map(|second| format_micros(timestamp(second)))),
-        ];
-        let annotations: BTreeMap<_, _> =
-            entries.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-        json!({"metadata": {"name": name, "namespace": LEASE_NAMESPACE, "annotations": annotations},
-            "spec": {"renewTime": format_micros(timestamp(self.renewed))}})
+    pub(crate) fn object(&self, id: usize) -> Object {
+        memoize(&("Lease", id, self), || decode(manifests::lease(id, self)))
     }
 }
 
-pub(crate) fn policy(witnesses: &BTreeSet<usize>) -> FencePolicy {
-    FencePolicy {
-        timeout: AUTO_FENCE_TIMEOUT,
-        witnesses: witnesses.iter().map(|id| NAMES[*id].to_owned()).collect(),
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct PodId {
+    pub(crate) created: i64,
+    pub(crate) node: usize,
+    /// The epoch of the state that created it.
+    pub(crate) epoch: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum PodPhase {
+    Pending,
+    Ready,
+    /// It has run, and its containers have stopped.
+    Unready,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Pod {
+    pub(crate) id: PodId,
+    pub(crate) phase: PodPhase,
+    pub(crate) is_terminating: bool,
+}
+
+fn decode(mut json: Value) -> Object {
+    json["metadata"]["uid"] = json["metadata"]["name"].clone();
+    let kind = World::KINDS.iter().find(|known| json["kind"] == known.1).expect("a kind");
+    Object::read(*kind, json).expect("a valid object")
+}
+
+/// An object that the real decisions write.
+struct Stored {
+    fingerprint: u64,
+    json: Value,
+    object: Object,
+}
+
+impl Stored {
+    fn new(json: Value) -> Rc<Self> {
+        Rc::new(Self { fingerprint: fingerprint(&json.to_string()), object: decode(json.clone()), json })
+    }
+
+    fn patched(&self, patch: &Value) -> Rc<Self> {
+        let mut json = self.json.clone();
+        merge::apply(&mut json, patch);
+        if let Some(metadata) = json["metadata"].as_object_mut() {
+            metadata.remove("uid");
+        }
+        Self::new(json)
+    }
+
+    fn is_named(&self, name: &str) -> bool {
+        self.json["metadata"]["name"] == name
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+impl Hash for Stored {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.fingerprint.hash(state);
+    }
+}
+
+impl PartialEq for Stored {
+    fn eq(&self, other: &Self) -> bool {
+        self.fingerprint == other.fingerprint
+    }
+}
+
+#[derive(Clone, PartialEq, Hash)]
 pub(crate) struct Objects {
-    pub(crate) nodes: Vec<NodeState>,
-    /// The node of the PV, and its annotations.
+    pub(crate) layout: Layout,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) leases: Vec<Lease>,
+    pub(crate) pod: Option<Pod>,
+    /// The node of the PV.
     pub(crate) home: usize,
-    pub(crate) annotations: BTreeMap<String, String>,
-    /// The node of the StandbyCopy, and the time of its last sync.
-    pub(crate) standby: Option<(usize, Option<i64>)>,
-    /// Whether the StandbyCopy has the annotation [`FOUND`].
-    pub(crate) is_found: bool,
-    pub(crate) pod: Option<PodId>,
-    is_age_unlimited: bool,
+    volume: Rc<Stored>,
+    standby: Option<Rc<Stored>>,
+    moves: Vec<Rc<Stored>>,
 }
 
 impl Objects {
-    pub(crate) fn new(nodes: Vec<NodeState>, is_age_unlimited: bool) -> Self {
-        let annotations = [(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())].into();
-        Self { nodes, home: A, annotations, standby: None, is_found: false, pod: None, is_age_unlimited }
-    }
-
-    pub(crate) fn volume(&self) -> Value {
-        let host = json!({"key": HOSTNAME_LABEL, "operator": "In", "values": [NAMES[self.home]]});
-        json!({"metadata": {"name": VOLUME, "annotations": self.annotations},
-            "spec": {"claimRef": {"namespace": NAMESPACE, "name": VOLUME, "uid": VOLUME}, "storageClassName": "standby",
-                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}}})
-    }
-
-    /// Applies a merge patch to the annotations of the PV.
-    pub(crate) fn annotate(&mut self, patch: &Value) {
-        for (key, value) in patch["metadata"]["annotations"].as_object().into_iter().flatten() {
-            match value.as_str() {
-                Some(value) => self.annotations.insert(key.clone(), value.to_owned()),
-                None => self.annotations.remove(key),
-            };
+    pub(crate) fn new(layout: Layout) -> Self {
+        Self {
+            layout,
+            nodes: layout.kinds().map(|kind| Node { kind, ..Node::default() }).collect(),
+            leases: vec![Lease::default(); layout.machines.len()],
+            pod: None,
+            home: A,
+            volume: Stored::new(manifests::volume(layout, A)),
+            standby: None,
+            moves: Vec::new(),
         }
     }
 
-    /// Applies a write to the PV or the StandbyCopy. Others only check or report something.
-    pub(crate) fn execute(&mut self, action: &Action) {
-        if let Action::Create(copy) = action
-            && copy["kind"] == "StandbyCopy"
-        {
-            self.standby = copy["spec"]["nodeName"].as_str().map(|node| (id_of(node), None));
-            self.is_found = copy["metadata"]["annotations"][FOUND].is_string();
-        }
-        let (Action::Patch { target, patch } | Action::PatchStatus { target, patch }) = action else {
-            return;
-        };
-        match (&*target.kind, &mut self.standby) {
-            ("PersistentVolume", _) => self.annotate(patch),
-            ("StandbyCopy", Some((node, synced))) => {
-                *node = patch["spec"]["nodeName"].as_str().map_or(*node, id_of);
-                let time = patch["status"]["syncTime"].as_str().and_then(apimachinery::time::parse);
-                *synced = time.map(jiff::Timestamp::as_second).or(*synced);
-                self.is_found =
-                    patch["metadata"]["annotations"].get(FOUND).map_or(self.is_found, Value::is_string);
+    pub(crate) fn volume(&self) -> &PersistentVolume {
+        let Object::PersistentVolume(volume) = &self.volume.object else { unreachable!() };
+        volume
+    }
+
+    pub(crate) fn standby(&self) -> Option<&StandbyCopy> {
+        let Object::StandbyCopy(copy) = &self.standby.as_ref()?.object else { unreachable!() };
+        Some(copy)
+    }
+
+    pub(crate) fn moves(&self) -> impl Iterator<Item = &VolumeMove> {
+        self.moves.iter().map(|stored| {
+            let Object::VolumeMove(current) = &stored.object else { unreachable!() };
+            &**current
+        })
+    }
+
+    pub(crate) fn running_moves(&self) -> impl Iterator<Item = &VolumeMove> {
+        self.moves().filter(|current| current.is_running())
+    }
+
+    /// Returns the pod, unless its node must stop it.
+    pub(crate) fn wanted_pod(&self) -> Option<PodId> {
+        self.pod.filter(|pod| !pod.is_terminating).map(|pod| pod.id)
+    }
+
+    pub(crate) fn world(&self) -> World {
+        let mut world = memoize(&self.layout, || {
+            let mut world = World::default();
+            for json in manifests::constant(self.layout) {
+                world.apply_object(decode(json));
             }
+            world
+        });
+        for (id, node) in self.nodes.iter().enumerate() {
+            world.apply_object(memoize(&(self.layout, id, node), || {
+                decode(manifests::node(self.layout, id, node))
+            }));
+            world.apply_object(self.leases[id].object(id));
+        }
+        if let Some(pod) = &self.pod {
+            let workload = self.layout.workload;
+            let is_ready =
+                pod.phase == PodPhase::Ready && self.nodes[pod.id.node].condition == Condition::Ready;
+            let input = ("Pod", workload, pod, is_ready);
+            world.apply_object(memoize(&input, || decode(manifests::pod(workload, pod, is_ready))));
+        }
+        for stored in [&self.volume].into_iter().chain(&self.standby).chain(&self.moves) {
+            world.apply_object(stored.object.clone());
+        }
+        world
+    }
+
+    /// Applies a write. Its preconditions hold, because no cache is stale. The writes that it ignores only check or
+    /// report something.
+    pub(crate) fn execute(&mut self, action: &Action, now: i64) {
+        match action {
+            Action::Create(json) => self.create(json.clone(), now),
+            Action::Patch { target, patch } | Action::PatchStatus { target, patch } => {
+                let stored = match &*target.kind {
+                    "PersistentVolume" => Some(&mut self.volume),
+                    "StandbyCopy" => self.standby.as_mut(),
+                    "VolumeMove" => self.moves.iter_mut().find(|stored| stored.is_named(&target.name)),
+                    _ => None,
+                };
+                if let Some(stored) = stored {
+                    *stored = stored.patched(patch);
+                }
+            }
+            Action::Delete { target, .. } => match &*target.kind {
+                "StandbyCopy" => self.standby = None,
+                "VolumeMove" => self.moves.retain(|stored| !stored.is_named(&target.name)),
+                "Pod" => self.pod = self.pod.map(|pod| Pod { is_terminating: true, ..pod }),
+                other => panic!("unexpected deletion of a {other}"),
+            },
             _ => {}
         }
     }
 
-    pub(crate) fn world(&self) -> Rc<World> {
-        thread_local!(static CACHE: RefCell<HashMap<Objects, Rc<World>>> = RefCell::default());
-        let key = Self { pod: None, ..self.clone() };
-        CACHE.with_borrow_mut(|cache| {
-            if cache.len() == MAX_CACHED {
-                cache.clear();
-            }
-            Rc::clone(cache.entry(key).or_insert_with(|| Rc::new(self.build_world())))
-        })
+    fn create(&mut self, mut json: Value, now: i64) {
+        if json["kind"] == "StandbyCopy" {
+            self.standby = Some(Stored::new(json));
+        } else {
+            json["metadata"]["creationTimestamp"] = json!(timestamp(now));
+            self.moves.push(Stored::new(json));
+        }
     }
 
-    fn build_world(&self) -> World {
-        let mut world = World::default();
-        let mut put = |kind: &str, mut object: Value| {
-            object["metadata"]["uid"] = object["metadata"]["name"].clone();
-            let kind = World::KINDS.iter().find(|known| known.1 == kind).expect("a kind");
-            world.apply(*kind, object).expect("a valid object");
-        };
-        for (node, name) in self.nodes.iter().zip(NAMES) {
-            put("Node", node.node(name));
-            put("Lease", node.lease(name));
-        }
-        let parameters = json!({"standbyCopies": "1", "standbyInterval": format!("{INTERVAL}s")});
-        put(
-            "StorageClass",
-            json!({"metadata": {"name": "standby"}, "provisioner": PROVISIONER, "parameters": parameters}),
-        );
-        put("PersistentVolume", self.volume());
-        let metadata =
-            json!({"name": VOLUME, "namespace": NAMESPACE, "annotations": {BIND_COMPLETED: "yes"}});
-        put(
-            "PersistentVolumeClaim",
-            json!({"metadata": metadata, "spec": {"volumeName": VOLUME}, "status": {"phase": "Bound"}}),
-        );
-        let mut set = json!({"metadata": {"name": "db", "namespace": NAMESPACE},
-            "spec": {"replicas": 1, "volumeClaimTemplates": [{"metadata": {"name": "data"}}]}});
-        // Three servers have no witness that would turn promotions on.
-        if self.nodes.iter().all(|node| node.kind == Kind::Server) {
-            set["metadata"]["annotations"]["stead.dev/when-node-lost"] = "promote".into();
-        }
-        if self.is_age_unlimited {
-            set["metadata"]["annotations"][MAX_STANDBY_AGE] = "1000h".into();
-        }
-        put("StatefulSet", set);
-        if let Some((node, synced)) = self.standby {
-            let spec = json!({"volumeName": VOLUME, "nodeName": NAMES[node], "intervalSeconds": INTERVAL});
-            let status = json!({"syncTime": synced.map(|second| format_micros(timestamp(second)))});
-            let mut metadata = json!({"name": VOLUME, "namespace": NAMESPACE});
-            if self.is_found {
-                metadata["annotations"][FOUND] = "true".into();
-            }
-            put("StandbyCopy", json!({"metadata": metadata, "spec": spec, "status": status}));
-        }
-        world
+    /// Creates a move of the volume, as a command does.
+    pub(crate) fn request_move(&mut self, spec: VolumeMoveSpec, now: i64) {
+        let mut json = VolumeMoveSpec { claim_name: VOLUME.to_owned(), ..spec }.manifest(NAMESPACE);
+        json["metadata"]["name"] = format!("request-{now}-{}", self.moves.len()).into();
+        self.create(json, now);
+    }
+
+    /// The model's copies have no path or backing to describe, so the write for a lost owner suits all.
+    pub(crate) fn point_at(&mut self, world: &World, owner: &Placement, now: i64) {
+        let node = world.nodes.get("", &owner.node).expect("a node");
+        self.execute(&point_at_lost(self.volume(), node, owner.generation, timestamp(now)), now);
+        self.home = id_of(&owner.node);
+    }
+
+    pub(crate) fn doubt_volume(&mut self) {
+        let mut json = self.volume.json.clone();
+        mark_after_reset(&mut json);
+        self.volume = Stored::new(json);
+        self.moves
+            .retain(|stored| !matches!(&stored.object, Object::VolumeMove(found) if ends_with_reset(found)));
+    }
+
+    /// Records a sync, which is the final one of `shutdown`.
+    pub(crate) fn record_sync(&mut self, time: i64, shutdown: Option<&str>) {
+        let Some(copy) = &mut self.standby else { return };
+        *copy = memoize(&(&copy, time, shutdown), || {
+            let time = apimachinery::time::format_micros(timestamp(time));
+            copy.patched(&json!({"status": {"syncTime": time, "finalSync": shutdown, "imagesFetched": true}}))
+        });
     }
 }

@@ -1,94 +1,149 @@
-//! The control plane: the comparison of states, elections, replication, resets and fencing.
+//! The control plane: the comparison of states, elections, votes and replication.
 
-use std::collections::BTreeSet;
+use std::rc::Rc;
 
-use jiff::SignedDuration;
-use plan_core::fencing::contacts::{Contacts, should_withhold};
-use plan_core::fencing::failover_timeout;
-use plan_core::fencing::witnesses::{FenceDeadline, WitnessReport};
-use plan_core::takeover::{self, Ancestry, Step, next_step};
-use storage_plan::placement::mark_after_reset;
+use plan_core::takeover::{self, Ancestry, next_step};
 
-use crate::checks::Violation;
-use crate::objects::policy;
-use crate::site::{Bug, Kind, NAMES, Site, Status, Store};
+use crate::ids::{Ids, MAX_MACHINES};
+use crate::leader::Term;
+use crate::site::{Kind, Site, Status, Step};
+
+/// The time until a server leads, with the default election timeout.
+const ELECTION_TIME: i64 = 3;
+
+/// The connections that follow from the machines' statuses, their states and the cut links.
+#[derive(Clone, Default)]
+pub(crate) struct Links {
+    leaders: Ids,
+    /// The leader to which each node agent is connected.
+    leader_of: [Option<usize>; MAX_MACHINES],
+    /// The members that receive each leader's writes.
+    followers: [Ids; MAX_MACHINES],
+    /// Whether no server has anything to do until the links change.
+    is_stable: bool,
+}
 
 impl Site {
-    pub(crate) fn servers(&self) -> Vec<usize> {
-        self.ids().filter(|id| self.machines[*id].kind == Kind::Server).collect()
+    pub(crate) fn servers(&self) -> Ids {
+        self.ids().filter(|id| self.machines[id].kind == Kind::Server)
     }
 
-    pub(crate) fn leaders(&self) -> Vec<usize> {
-        self.ids().filter(|id| self.machines[*id].status == Status::Leading).collect()
+    pub(crate) fn leaders(&self) -> Ids {
+        self.links.leaders
     }
 
-    fn epoch(&self, id: usize) -> u64 {
+    pub(crate) fn leader_of(&self, id: usize) -> Option<usize> {
+        self.links.leader_of[id]
+    }
+
+    /// Returns the nodes with volumes that are connected to a leader.
+    pub(crate) fn connected(&self, leader: usize) -> Ids {
+        self.ids().filter(|id| self.leader_of(id) == Some(leader) && self.machines[id].kind != Kind::Witness)
+    }
+
+    pub(crate) fn epoch(&self, id: usize) -> u64 {
         self.store(id).ancestry.epoch
+    }
+
+    /// Deposes the leaders that lack a quorum, and finds the connections again.
+    pub(crate) fn update_links(&mut self) {
+        self.links = Links::default();
+        for id in self.ids().filter(|id| self.machines[id].status == Status::Leading) {
+            let Some(voters) = self.quorum(id) else {
+                self.machines[id].status = Status::Running;
+                continue;
+            };
+            self.links.leaders.insert(id);
+            self.links.followers[id] =
+                voters.into_iter().map(|voter| self.etcd_peers(voter)).fold(Ids::NONE, Ids::union);
+        }
+        for id in self.ids() {
+            self.links.leader_of[id] = match self.machines[id].kind {
+                Kind::Server => self.leader_behind(id),
+                _ => self.reachable_leaders(id).next(),
+            };
+        }
     }
 
     /// Returns whether the machine's etcd runs. A suspended server has stopped it.
     fn has_etcd(&self, id: usize) -> bool {
-        let Some(store) = &self.machines[id].store else { return false };
-        self.machines[id].status > Status::Starting && store.competitor.is_none()
+        let machine = &self.machines[id];
+        machine.status > Status::Starting
+            && machine.store.as_ref().is_some_and(|store| store.competitor.is_none())
+    }
+
+    fn shares_state(&self, one: usize, other: usize) -> bool {
+        self.has_etcd(one) && self.has_etcd(other) && self.epoch(one) == self.epoch(other)
     }
 
     /// Returns the members, including the machine itself, with whose etcd its own can communicate.
-    fn etcd_peers(&self, id: usize) -> Vec<usize> {
-        let is_peer = |other: &usize| {
-            self.has_etcd(*other)
-                && self.epoch(*other) == self.epoch(id)
-                && self.connects(id, *other)
-                && self.connects(*other, id)
-        };
-        self.ids().filter(|_| self.has_etcd(id)).filter(is_peer).collect()
+    fn etcd_peers(&self, id: usize) -> Ids {
+        self.ids().filter(|other| {
+            let is_linked = self.connects(id, other) && self.connects(other, id);
+            is_linked && self.shares_state(id, other) && self.has_data_dir(id) && self.has_data_dir(other)
+        })
+    }
+
+    fn newest(&self, members: Ids) -> Option<usize> {
+        members.into_iter().max_by_key(|member| self.store(*member).revision)
     }
 
     /// Returns the voters that a server reaches, if they are a quorum.
-    pub(crate) fn quorum(&self, id: usize) -> Option<Vec<usize>> {
+    pub(crate) fn quorum(&self, id: usize) -> Option<Ids> {
         let peers = self.etcd_peers(id);
-        let newest = self.store(peers.iter().copied().max_by_key(|peer| self.store(*peer).revision)?);
-        let voters: Vec<usize> = peers.into_iter().filter(|peer| newest.voters.contains(peer)).collect();
-        (voters.len() * 2 > newest.voters.len()).then_some(voters)
+        let all = self.store(self.newest(peers)?).voters;
+        let voters = peers.filter(|peer| all.contains(peer));
+        (voters.len() * 2 > all.len()).then_some(voters)
     }
 
     /// Returns the leader that serves the requests sent to a server, which relays them through others if necessary.
-    pub(crate) fn leader_behind(&self, server: usize) -> Option<usize> {
-        let shares_state = |other: &usize| self.has_etcd(*other) && self.epoch(*other) == self.epoch(server);
-        let leader = self.leaders().into_iter().filter(|_| self.has_etcd(server)).find(shares_state)?;
-        let mut relays = self.servers().into_iter().filter(shares_state);
-        relays.any(|relay| self.connects(server, relay) && self.connects(relay, leader)).then_some(leader)
+    fn leader_behind(&self, server: usize) -> Option<usize> {
+        let leader = self.leaders().filter(|leader| self.shares_state(server, leader)).first()?;
+        let relays = |relay| {
+            self.connects(server, relay) && self.connects(relay, leader) && self.shares_state(server, relay)
+        };
+        (self.connects(server, leader) || self.servers().any(relays)).then_some(leader)
     }
 
-    /// Returns the leader to which a machine's node agent is connected.
-    pub(crate) fn leader_of(&self, id: usize) -> Option<usize> {
-        if self.machines[id].kind == Kind::Server {
-            return self.leader_behind(id);
-        }
-        let reachable = self.servers().into_iter().filter(|server| self.connects(id, *server));
-        reachable.into_iter().find_map(|server| self.leader_behind(server))
+    fn reachable_leaders(&self, id: usize) -> impl Iterator<Item = usize> {
+        let servers = self.servers().filter(|server| self.connects(id, server));
+        servers.into_iter().filter_map(|server| self.leader_behind(server))
     }
 
-    /// Lets each server compare its state with those that are served, and the witness follow its leader.
-    pub(crate) fn compare_states(&mut self) -> Result<(), Violation> {
-        for id in self.ids().filter(|id| self.runs(*id)).collect::<Vec<_>>() {
-            if self.machines[id].kind == Kind::Server {
-                self.compare_state(id)?;
-            } else {
-                self.machines[id].status = Status::Running;
-                let leader = self.leader_of(id).filter(|_| self.machines[id].kind == Kind::Witness);
-                if let Some(leader) = leader.filter(|leader| self.epoch(*leader) > self.epoch(id)) {
-                    self.rejoin(id, leader);
-                }
+    pub(crate) fn replicate(&mut self) {
+        for leader in self.leaders() {
+            self.store_mut(leader).revision += 1;
+            for member in self.links.followers[leader].without(Ids::one(leader)) {
+                self.machines[member].store = Some(self.store(leader).clone());
             }
         }
-        Ok(())
     }
 
-    fn compare_state(&mut self, id: usize) -> Result<(), Violation> {
-        let reachable = self.servers().into_iter().filter(|server| self.connects(id, *server));
-        let leaders: Vec<usize> = reachable.filter_map(|server| self.leader_behind(server)).collect();
+    pub(crate) fn update_servers(&mut self) -> Option<Step> {
+        if self.links.is_stable {
+            return None;
+        }
+        let starting = self.ids().filter(|id| self.machines[id].status == Status::Starting);
+        let step = self.ids().into_iter().find_map(|id| match self.machines[id].kind {
+            Kind::Server if self.machines[id].status > Status::Starting && !self.has_data_dir(id) => None,
+            Kind::Server if self.runs(id) => self.compare_state(id),
+            Kind::Witness if self.has_data_dir(id) => self.follow_leader(id),
+            _ => None,
+        });
+        let step = step.or_else(|| self.elect());
+        if step.is_some() || !starting.is_empty() {
+            self.update_links();
+            return step.or_else(|| self.update_servers());
+        }
+        self.links.is_stable = self.machines.iter().all(|machine| machine.process.candidate_since.is_none());
+        None
+    }
+
+    /// Lets a server compare its state with those that are served.
+    fn compare_state(&mut self, id: usize) -> Option<Step> {
+        let leaders: Vec<usize> = self.reachable_leaders(id).collect();
         let served: Vec<Ancestry> =
-            leaders.iter().map(|leader| self.store(*leader).ancestry.clone()).collect();
+            leaders.iter().map(|leader| Ancestry::clone(&self.store(*leader).ancestry)).collect();
         let store = self.store(id);
         let status = match self.machines[id].status {
             _ if store.competitor.is_some() => takeover::Status::Suspended,
@@ -96,188 +151,87 @@ impl Site {
             _ => takeover::Status::Starting,
         };
         match next_step(&store.ancestry, status, &served) {
-            Step::Continue => {}
-            Step::Suspend(index) if self.bug != Some(Bug::CompetitorYields) => {
-                self.store_mut(id).competitor = Some(served[index].clone());
+            takeover::Step::Suspend(index) if store.competitor.as_deref() != Some(&served[index]) => {
+                self.store_mut(id).competitor = Some(Rc::clone(&self.store(leaders[index]).ancestry));
                 self.machines[id].pod = None;
                 self.machines[id].status = Status::AwaitingPeers;
+                Some(Step::Suspend(id))
             }
-            Step::Rejoin(index) | Step::Suspend(index) => {
-                self.check_discard(id, leaders[index])?;
-                if self.store(leaders[index]).objects.nodes[id].is_off {
+            takeover::Step::Continue | takeover::Step::Suspend(_) => {
+                self.machines[id].status = self.machines[id].status.max(Status::AwaitingPeers);
+                None
+            }
+            takeover::Step::Rejoin(index) => {
+                if self.objects(leaders[index]).nodes[id].is_off {
                     self.machines[id].pod = None;
                 }
-                self.rejoin(id, leaders[index]);
+                Some(self.rejoin(id, leaders[index]))
             }
         }
-        self.machines[id].status = self.machines[id].status.max(Status::AwaitingPeers);
-        Ok(())
     }
 
-    fn rejoin(&mut self, id: usize, leader: usize) {
-        let store = self.store_mut(leader);
-        store.members.insert(id);
-        if store.members.len() == 3 {
-            store.voters.clone_from(&store.members);
-        }
-        self.machines[id].store = Some(store.clone());
+    fn follow_leader(&mut self, witness: usize) -> Option<Step> {
+        let leader = self.leader_of(witness)?;
+        (self.epoch(leader) > self.epoch(witness)).then(|| self.rejoin(witness, leader))
+    }
+
+    fn rejoin(&mut self, id: usize, leader: usize) -> Step {
+        self.store_mut(leader).members.insert(id);
+        self.machines[id].store = Some(self.store(leader).clone());
         self.machines[id].status = Status::Running;
+        Step::Rejoin(id)
     }
 
-    /// Keeps each leader that has a quorum, and elects one for each state that has none.
-    pub(crate) fn elect(&mut self) {
-        for id in self.leaders().into_iter().filter(|id| self.quorum(*id).is_none()).collect::<Vec<_>>() {
-            self.machines[id].status = Status::Running;
-        }
-        for id in self.servers().into_iter().filter(|id| self.has_etcd(*id)).collect::<Vec<_>>() {
-            let has_most_members = self.etcd_peers(id).len() * 2 > self.store(id).members.len();
-            if has_most_members || self.leader_behind(id).is_some() {
+    /// Elects a leader for a state that has none.
+    fn elect(&mut self) -> Option<Step> {
+        for id in self.servers() {
+            let waited_since = self.machines[id].process.candidate_since.take();
+            if !self.has_etcd(id) {
+                continue;
+            }
+            if self.etcd_peers(id).len() * 2 > self.store(id).members.len()
+                || self.leader_behind(id).is_some()
+            {
                 self.machines[id].status = self.machines[id].status.max(Status::Running);
             }
-            let has_leader = self.leaders().into_iter().any(|leader| self.epoch(leader) == self.epoch(id));
-            if let Some(voters) =
-                self.quorum(id).filter(|_| self.machines[id].status == Status::Running && !has_leader)
+            if self.machines[id].status != Status::Running
+                || self.leaders().any(|leader| self.shares_state(id, leader))
             {
-                let newest =
-                    voters.into_iter().max_by_key(|voter| self.store(*voter).revision).expect("a voter");
+                continue;
+            }
+            let Some(newest) = self.quorum(id).and_then(|voters| self.newest(voters)) else { continue };
+            let since = waited_since.unwrap_or(self.clock.now);
+            if self.clock.is_due(since + ELECTION_TIME) {
                 self.machines[id].store = Some(self.store(newest).clone());
                 self.machines[id].status = Status::Leading;
+                self.machines[id].process.term = Term::new(self.clock.now);
+                return Some(Step::Elect(id));
             }
+            self.machines[id].process.candidate_since = Some(since);
         }
+        None
     }
 
-    pub(crate) fn replicate(&mut self, leader: usize) {
-        self.store_mut(leader).revision = self.now;
-        let Some(voters) = self.quorum(leader) else { return };
-        for member in voters.into_iter().flat_map(|voter| self.etcd_peers(voter)).collect::<BTreeSet<_>>() {
-            self.machines[member].store = Some(self.store(leader).clone());
+    /// Gives three members a vote each. Of two, it moves the only vote away from a drained server.
+    pub(crate) fn change_voters(&mut self, leader: usize) -> Option<Step> {
+        let store = self.store(leader);
+        let nodes = &store.objects.nodes;
+        let learners = store.members.without(store.voters);
+        if learners.is_empty() || !store.members.without(self.links.followers[leader]).is_empty() {
+            return None;
         }
-    }
-
-    /// Makes a server the only one. A choice `discarded` the epochs of competing states.
-    pub(crate) fn reset(&mut self, id: usize, discarded: &[u64]) {
-        let is_careful = self.bug != Some(Bug::ResetTrustsItsState);
-        // A server without an API has not opened its kubelet port.
-        let is_running =
-            |other: usize| self.connects(id, other) && self.machines[other].status >= Status::Running;
-        let running: Vec<bool> = self.ids().map(is_running).collect();
-        let now = self.now;
-        let Store { ancestry, mut objects, .. } = self.store(id).clone();
-        let ancestry = ancestry.successor(
-            format!("{id}-{now}"),
-            ancestry.epoch,
-            discarded,
-            (id as u64) << 20 | now.unsigned_abs(),
-        );
-        for (other, node) in objects.nodes.iter_mut().enumerate() {
-            node.witnesses.clear();
-            if other != id && is_careful {
-                node.last_contact = Some(now);
-                node.is_unconfirmed |= running[other];
-                node.is_off &= !running[other];
-            }
-        }
-        if discarded.is_empty() && is_careful {
-            let mut volume = objects.volume();
-            mark_after_reset(&mut volume);
-            objects.annotate(&volume);
-        }
-        let members = BTreeSet::from([id]);
-        let store =
-            Store { ancestry, voters: members.clone(), members, objects, revision: now, competitor: None };
-        self.machines[id].store = Some(store);
-        self.machines[id].status = Status::Starting;
-    }
-
-    /// Runs the fencing protocol for each node that cannot renew its lease.
-    pub(crate) fn fence(&mut self) {
-        for node in self.ids() {
-            let withheld: BTreeSet<usize> =
-                self.leaders().into_iter().flat_map(|leader| self.withholding(leader, node)).collect();
-            let backers = self.contact_witnesses(node, &withheld);
-            for leader in self
-                .leaders()
-                .into_iter()
-                .filter(|leader| self.leader_of(node) != Some(*leader))
-                .collect::<Vec<_>>()
-            {
-                self.mark_if_confirmed(leader, node, &backers);
-            }
-        }
-    }
-
-    /// Returns the witnesses that a leader keeps from backing a node.
-    fn withholding(&self, leader: usize, node: usize) -> Vec<usize> {
-        let objects = &self.store(leader).objects;
-        let is_due = self.leader_of(node) != Some(leader)
-            && self.bug != Some(Bug::WitnessBacksBothSides)
-            && !objects.nodes[node].witnesses.is_empty()
-            && should_withhold(&objects.world(), NAMES[node]);
-        objects.nodes[node]
-            .witnesses
-            .iter()
-            .copied()
-            .filter(|witness| is_due && self.connects(leader, *witness))
-            .collect()
-    }
-
-    /// Returns the witnesses that acknowledge the node's contacts, and kills its pod unless they extend its deadline.
-    fn contact_witnesses(&mut self, node: usize, withheld: &BTreeSet<usize>) -> BTreeSet<usize> {
-        let witnesses = self.machines[node].witnesses.clone();
-        if witnesses.is_empty() || self.leader_of(node).is_some() {
-            return BTreeSet::new();
-        }
-        let policy = policy(&witnesses);
-        let acknowledges = |witness: &usize| {
-            let mut contacts = Contacts::default();
-            if withheld.contains(witness) {
-                contacts.withhold(NAMES[node], SignedDuration::ZERO);
-            }
-            self.connects(node, *witness) && contacts.record(NAMES[node], SignedDuration::ZERO)
+        let can_succeed =
+            |id: usize| nodes[id].kind == Kind::Server && !nodes[id].is_cordoned && nodes[id].is_up();
+        let voters = if store.members.len() == 3 {
+            store.members
+        } else if store.voters.all(|voter| nodes[voter].is_cordoned) && learners.all(can_succeed) {
+            learners
+        } else {
+            return None;
         };
-        let backers: BTreeSet<usize> = witnesses.iter().copied().filter(acknowledges).collect();
-        let mut deadline = FenceDeadline::default();
-        deadline.on_renewed(policy.timeout, Some(policy));
-        let names = backers.iter().map(|id| NAMES[*id].to_owned()).collect();
-        if deadline.on_witnessed(SignedDuration::ZERO, SignedDuration::ZERO, &names) {
-            return backers;
-        }
-        // A node stops its contacts when its deadline has passed.
-        self.machines[node].pod = None;
-        self.machines[node].witnesses.clear();
-        BTreeSet::new()
-    }
-
-    /// Records the contacts of the nodes that the witnesses have backed for a whole round.
-    pub(crate) fn record_contacts(&mut self) {
-        for node in self.ids() {
-            for witness in self.contact_witnesses(node, &BTreeSet::new()) {
-                self.machines[witness].contacts[node] = Some(self.end_of_round());
-            }
-        }
-    }
-
-    fn mark_if_confirmed(&mut self, leader: usize, node: usize, backers: &BTreeSet<usize>) {
-        let state = &self.store(leader).objects.nodes[node];
-        let policy = policy(&state.witnesses);
-        let reachable: Vec<usize> =
-            state.witnesses.iter().copied().filter(|witness| self.connects(leader, *witness)).collect();
-        let report = |witness: &usize| WitnessReport {
-            witness: NAMES[*witness].to_owned(),
-            silence: if backers.contains(witness) {
-                SignedDuration::ZERO
-            } else {
-                failover_timeout(policy.timeout)
-            },
-            contact_age: None,
-            latency: SignedDuration::ZERO,
-        };
-        let reports: Vec<WitnessReport> = reachable.iter().map(report).collect();
-        if !state.witnesses.is_empty() && !state.is_fenced && policy.is_confirmed(&reports) {
-            let contact = reachable.iter().filter_map(|witness| self.machines[*witness].contacts[node]).max();
-            let state = &mut self.objects(leader).nodes[node];
-            state.is_fenced = true;
-            state.last_contact = contact.or(state.last_contact);
-        }
+        self.store_mut(leader).voters = voters;
+        self.replicate();
+        self.update_links();
+        Some(Step::ChangeVoters)
     }
 }

@@ -1,72 +1,140 @@
-//! The machines, their links, and the passing of time.
+//! The machines and their links, and the order in which they take their steps.
 
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::rc::Rc;
 
-use jiff::Timestamp;
+use plan_core::fencing::contacts::Contacts;
+use plan_core::fencing::witnesses::FenceDeadline;
 use plan_core::takeover::Ancestry;
+use storage_plan::placement::DiskStep;
+use storage_plan::volume_move::MovePhase;
 
-use crate::checks::Violation;
-use crate::disk::{Data, Disk, Write};
-use crate::objects::{NodeState, Objects, PodId};
+use crate::checks::{Facts, Violation};
+use crate::clock::Clock;
+use crate::disk::{Data, Disk};
+use crate::ids::{A, Ids, MAX_MACHINES};
+use crate::leader::Term;
+use crate::objects::{Objects, PodId, Shutdown};
+use crate::servers::Links;
+use crate::takeover::Command;
 
-pub(crate) const A: usize = 0;
-pub(crate) const B: usize = 1;
-pub(crate) const C: usize = 2;
-pub(crate) const NAMES: [&str; 4] = ["a", "b", "c", "d"];
-
-/// The seconds between two events, which exceed every timeout and the age limit.
-const ROUND: i64 = 1000;
-/// The sync interval. The last sync and the last renewals of a round precede the next event by this time.
-pub(crate) const INTERVAL: i64 = 3;
-/// The number of passes within which the cluster must settle.
-const MAX_PASSES: usize = 12;
-
-pub(crate) fn id_of(name: &str) -> usize {
-    NAMES.iter().position(|known| *known == name).expect("a node")
-}
-
-pub(crate) fn timestamp(second: i64) -> Timestamp {
-    Timestamp::from_second(second).expect("a time")
-}
-
-/// A deliberate bug, which the checks must detect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Bug {
-    ResetTrustsItsState,
-    CompetitorYields,
-    AgeIsUnlimited,
-    WitnessForgetsContacts,
-    TakeoverAsksNoOtherNode,
-    WitnessBacksBothSides,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
+    #[default]
     Server,
     Witness,
     Worker,
 }
 
-/// A member's copy of the state.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Store {
-    pub(crate) ancestry: Ancestry,
-    pub(crate) members: BTreeSet<usize>,
-    pub(crate) voters: BTreeSet<usize>,
-    pub(crate) objects: Objects,
-    /// The round of the last write, which orders the copies of one epoch.
-    pub(crate) revision: i64,
-    /// The state for which this one is suspended.
-    pub(crate) competitor: Option<Ancestry>,
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Workload {
+    StatefulSet,
+    Deployment,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// A cluster with one pod, whose volume starts on the first machine and has a standby copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Layout {
+    /// `s` is a server, `v` a witness with `--auto-failover`, and `w` a worker. Nodes fence themselves while etcd has
+    /// three voters.
+    pub(crate) machines: &'static str,
+    pub(crate) workload: Workload,
+    /// The `--volume-path` of the volume. Without one, etcd and the nodes' records fail together with its disk.
+    pub(crate) disk: Option<&'static str>,
+}
+
+impl Layout {
+    pub(crate) const fn set(machines: &'static str) -> Self {
+        Self { machines, workload: Workload::StatefulSet, disk: None }
+    }
+
+    pub(crate) const fn deployment(machines: &'static str) -> Self {
+        Self { machines, workload: Workload::Deployment, disk: None }
+    }
+
+    pub(crate) const fn with_own_disk(self) -> Self {
+        Self { disk: Some("/disk"), ..self }
+    }
+
+    pub(crate) fn kinds(self) -> impl Iterator<Item = Kind> {
+        self.machines.chars().map(|letter| match letter {
+            's' => Kind::Server,
+            'v' => Kind::Witness,
+            _ => Kind::Worker,
+        })
+    }
+}
+
+/// An atomic change that the cluster makes by itself. An event can follow any of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Elect(usize),
+    Rejoin(usize),
+    Suspend(usize),
+    ChangeVoters,
+    /// A node reports its status, and declares its fencing.
+    Register(usize),
+    /// A node reports the state of its disk, and confirms a stop.
+    ReportDisk(usize),
+    MarkSilent(usize),
+    MarkUnknown(usize),
+    Withhold(usize),
+    MarkFenced(usize),
+    /// A node kills its pod at its deadline.
+    Fence,
+    CreatePod,
+    StartPod(usize),
+    StopPod(usize),
+    ReportPod,
+    DeletePod,
+    ChangeDisk(usize),
+    ChangeLocation,
+    PointAt(usize),
+    /// A write of the standby planner, or of a survey to the StandbyCopy.
+    PlanStandby,
+    Capture(usize),
+    Commit(usize),
+    RecordSync,
+    /// A move or promotion writes its status, and is then in this phase.
+    UpdateMove(MovePhase),
+    /// A move copies the volume to this node.
+    Transfer(usize),
+    /// A promotion chooses the copy on this node.
+    ChooseCopy(usize),
+    PromoteAutomatically(usize),
+    PromoteOnRequest(usize),
+    EndShutdown(usize),
+    Reset,
+    SkipUnconnected,
+    DeclareOff(usize),
+    RequestPromotion,
+}
+
+/// A member's copy of the state.
+#[derive(Clone)]
+pub(crate) struct Store {
+    pub(crate) ancestry: Rc<Ancestry>,
+    pub(crate) members: Ids,
+    pub(crate) voters: Ids,
+    pub(crate) objects: Rc<Objects>,
+    /// The time of each node's last renewal.
+    pub(crate) renewals: [i64; MAX_MACHINES],
+    /// It orders the copies of one epoch.
+    pub(crate) revision: u64,
+    /// The state for which this one is suspended.
+    pub(crate) competitor: Option<Rc<Ancestry>>,
+    /// One bit for each object that the user has created, which happens after every reset.
+    pub(crate) user_objects: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Status {
+    #[default]
     Off,
-    /// The machine has power, but stead does not run.
+    /// The machine has power, and `stead down` has ended.
+    Down,
+    /// The machine has power, and stead has died.
     Killed,
-    /// stead has not compared its state with those of the other servers yet.
+    /// A server has not compared its state with those of the others yet.
     Starting,
     /// A server waits for most members or a leader.
     AwaitingPeers,
@@ -74,80 +142,95 @@ pub(crate) enum Status {
     Leading,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+/// The state that ends with stead's process.
+#[derive(Clone, Default)]
+pub(crate) struct Process {
+    pub(crate) started: i64,
+    /// The witnesses in its last lease, until its deadline passes.
+    pub(crate) witnesses: Ids,
+    /// The contacts with it as a witness.
+    pub(crate) contacts: Contacts,
+    /// The rest of the leader's last command.
+    pub(crate) disk_steps: Vec<DiskStep>,
+    pub(crate) shutdown: Option<Shutdown>,
+    /// The time since which a server could lead.
+    pub(crate) candidate_since: Option<i64>,
+    pub(crate) term: Term,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RunningPod {
+    pub(crate) id: PodId,
+    pub(crate) started: i64,
+}
+
+#[derive(Clone, Default)]
 pub(crate) struct Machine {
     pub(crate) kind: Kind,
     pub(crate) status: Status,
-    pub(crate) pod: Option<PodId>,
+    pub(crate) process: Process,
+    pub(crate) pod: Option<RunningPod>,
+    /// The pod's shim enforces it, also without stead.
+    pub(crate) deadline: Option<FenceDeadline>,
     pub(crate) disk: Disk,
     pub(crate) store: Option<Store>,
-    /// The witnesses in its last lease. It does not fence itself if there are none.
-    pub(crate) witnesses: BTreeSet<usize>,
-    /// As a witness, the time of each node's last contact.
-    pub(crate) contacts: [Option<i64>; 4],
+    /// As a witness, the file with the time of each node's last contact.
+    pub(crate) last_contacts: [Option<i64>; MAX_MACHINES],
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone)]
 pub(crate) struct Site {
+    pub(crate) layout: Layout,
     pub(crate) machines: Vec<Machine>,
-    /// The first machine of each pair cannot connect to the second.
-    pub(crate) cuts: BTreeSet<(usize, usize)>,
-    /// The time of the last event.
-    pub(crate) now: i64,
-    /// Every acknowledged write.
-    pub(crate) writes: Vec<Write>,
-    pub(crate) takeovers: usize,
-    /// The epoch that the last takeover has created.
-    pub(crate) latest_epoch: u64,
-    pub(crate) bug: Option<Bug>,
+    /// For each machine, those to which it cannot connect.
+    pub(crate) cuts: [Ids; MAX_MACHINES],
+    pub(crate) links: Links,
+    pub(crate) clock: Clock,
+    /// The user's running `stead takeover` or `stead store choose`.
+    pub(crate) command: Option<Command>,
+    pub(crate) facts: Facts,
+    /// The number of steps since the last event.
+    pub(crate) steps: usize,
 }
 
 impl Site {
-    pub(crate) fn new(kinds: &str, bug: Option<Bug>) -> Self {
-        let kind = |letter| match letter {
-            's' => Kind::Server,
-            'v' => Kind::Witness,
-            _ => Kind::Worker,
-        };
-        let kinds: Vec<Kind> = kinds.chars().map(kind).collect();
-        let members: BTreeSet<usize> = (0..kinds.len()).filter(|id| kinds[*id] != Kind::Worker).collect();
-        let voters = if members.len() == 2 { BTreeSet::from([A]) } else { members.clone() };
-        let nodes = kinds.iter().map(|kind| NodeState::new(*kind)).collect();
-        let objects = Objects::new(nodes, bug == Some(Bug::AgeIsUnlimited));
-        let store =
-            Store { ancestry: Ancestry::default(), members, voters, objects, revision: 0, competitor: None };
-        let machine = |kind: &Kind| Machine {
-            kind: *kind,
-            status: Status::Starting,
-            pod: None,
-            disk: Disk::default(),
-            store: (*kind != Kind::Worker).then(|| store.clone()),
-            witnesses: BTreeSet::new(),
-            contacts: [None; 4],
-        };
-        let machines = kinds.iter().map(machine).collect();
+    /// Returns a healthy cluster at rest.
+    pub(crate) fn new(layout: Layout) -> Result<Self, Violation> {
         let mut site = Self {
-            machines,
-            cuts: BTreeSet::new(),
-            now: ROUND,
-            writes: Vec::new(),
-            takeovers: 0,
-            latest_epoch: 0,
-            bug,
+            layout,
+            machines: layout.kinds().map(|kind| Machine { kind, ..Machine::default() }).collect(),
+            cuts: Default::default(),
+            links: Links::default(),
+            clock: Clock::new(),
+            command: None,
+            facts: Facts::default(),
+            steps: 0,
         };
+        let members = site.ids().filter(|id| site.machines[id].kind != Kind::Worker);
+        let store = Store {
+            ancestry: Rc::default(),
+            members,
+            voters: if members.len() == 2 { Ids::one(A) } else { members },
+            objects: Rc::new(Objects::new(layout)),
+            renewals: Default::default(),
+            revision: 0,
+            competitor: None,
+            user_objects: 0,
+        };
+        for id in members {
+            site.machines[id].store = Some(store.clone());
+        }
         site.machines[A].disk.volume = Some(Data::default());
-        site.finish_round().expect("a healthy cluster");
-        site
+        for id in site.ids() {
+            site.boot(id);
+        }
+        site.update_links();
+        site.settle()?;
+        Ok(site)
     }
 
-    pub(crate) fn fingerprint(&self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        self.hash(&mut hasher);
-        hasher.finish()
-    }
-
-    pub(crate) fn ids(&self) -> std::ops::Range<usize> {
-        0..self.machines.len()
+    pub(crate) fn ids(&self) -> Ids {
+        Ids::below(self.machines.len())
     }
 
     pub(crate) fn runs(&self, id: usize) -> bool {
@@ -156,11 +239,11 @@ impl Site {
 
     /// Returns whether a connection from the one machine reaches the kernel of the other.
     pub(crate) fn reaches_host(&self, from: usize, to: usize) -> bool {
-        self.machines[to].status != Status::Off && !self.cuts.contains(&(from, to))
+        self.machines[to].status != Status::Off && !self.cuts[from].contains(to)
     }
 
     pub(crate) fn connects(&self, from: usize, to: usize) -> bool {
-        self.runs(from) && self.runs(to) && self.reaches_host(from, to)
+        !self.cuts[from].contains(to) && self.runs(from) && self.runs(to)
     }
 
     pub(crate) fn store(&self, id: usize) -> &Store {
@@ -171,63 +254,55 @@ impl Site {
         self.machines[id].store.as_mut().expect("a member")
     }
 
-    pub(crate) fn objects(&mut self, leader: usize) -> &mut Objects {
-        &mut self.store_mut(leader).objects
+    pub(crate) fn objects(&self, id: usize) -> &Objects {
+        &self.store(id).objects
     }
 
-    /// Returns the machines on which the pod runs.
-    pub(crate) fn writers(&self) -> Vec<usize> {
-        self.ids().filter(|id| self.machines[*id].pod.is_some()).collect()
+    pub(crate) fn objects_mut(&mut self, leader: usize) -> &mut Objects {
+        Rc::make_mut(&mut self.store_mut(leader).objects)
     }
 
-    /// Returns the time of the round's last writes, renewals and syncs.
-    pub(crate) fn end_of_round(&self) -> i64 {
-        self.now + ROUND - INTERVAL
+    /// Returns the machines on which a pod runs.
+    pub(crate) fn writers(&self) -> Ids {
+        self.ids().filter(|id| self.machines[id].pod.is_some())
     }
 
-    pub(crate) fn write(&mut self, time: i64) {
-        for node in self.writers() {
-            let write = Write { time, node };
-            self.machines[node]
-                .disk
-                .volume
-                .as_mut()
-                .expect("a running pod has its volume")
-                .writes
-                .push(write);
-            self.writes.push(write);
+    /// Lets time pass until the cluster takes a step. Returns `None` once it is at rest.
+    pub(crate) fn next_step(&mut self) -> Result<Option<Step>, Violation> {
+        loop {
+            self.clock.clear_timers();
+            let step = self.take_step()?;
+            self.replicate();
+            if step.is_some() {
+                self.steps += 1;
+                self.clock.record_activity();
+                self.check_step()?;
+                return Ok(step);
+            }
+            if self.clock.is_at_rest() {
+                self.check_rest()?;
+                return Ok(None);
+            }
+            self.wait_for_timer();
         }
     }
 
-    /// Lets every timeout expire, and the cluster act until nothing changes.
     pub(crate) fn settle(&mut self) -> Result<(), Violation> {
-        for _ in 0..MAX_PASSES {
-            let before = self.machines.clone();
-            self.compare_states()?;
-            self.elect();
-            self.fence();
-            for leader in self.leaders() {
-                self.lead(leader)?;
-                self.replicate(leader);
-            }
-            if self.machines == before {
-                return Ok(());
-            }
-        }
-        panic!("the cluster does not settle: {self:#?}");
+        while self.next_step()?.is_some() {}
+        Ok(())
     }
 
-    /// Settles, lets the pods write for a long time, and syncs the standby copy.
-    pub(crate) fn finish_round(&mut self) -> Result<(), Violation> {
-        self.settle()?;
-        self.write(self.end_of_round());
-        self.record_contacts();
-        for leader in self.leaders() {
-            self.sync_standby(leader);
-            self.replicate(leader);
+    fn take_step(&mut self) -> Result<Option<Step>, Violation> {
+        let local =
+            self.enforce_deadlines().or_else(|| self.change_disks()).or_else(|| self.update_servers());
+        if local.is_some() {
+            return Ok(local);
         }
-        self.check_round()?;
-        self.now += ROUND;
-        Ok(())
+        for leader in self.leaders() {
+            if let Some(step) = self.lead(leader)? {
+                return Ok(Some(step));
+            }
+        }
+        Ok(self.continue_shutdowns().or_else(|| self.continue_command()))
     }
 }
