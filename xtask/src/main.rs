@@ -118,7 +118,7 @@ enum Command {
     Tidy,
     /// Build the manual with mdBook, and check or regenerate its CLI reference
     Docs(docs::Args),
-    /// Inject bugs into the StatefulSet planner, and show which check detects each
+    /// Inject bugs into the planners and the failover decisions, and show which check detects each
     #[command(alias = "sabotage")]
     Mutate(mutate::Args),
     /// Regenerate the field metadata table from public packages, and compare it

@@ -1,7 +1,8 @@
-//! `cargo xtask mutate`: mutation tests for the StatefulSet and Job planners. It applies one breakage at a time to a
-//! copy of the tree, prints which suites detect it, and fails if none does.
+//! `cargo xtask mutate`: mutation tests for the StatefulSet and Job planners, and for the failover search. It applies
+//! one breakage at a time to a copy of the tree, prints which suites detect it, and fails if none does.
 
 mod breakages;
+mod failover;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,26 +54,53 @@ const VERSION_SUFFIX: &str = "-sabotage";
 /// The command line of `cargo xtask mutate`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Only these suites: scenarios, exhaustive, model, simulator
-    #[arg(value_name = "SUITE", value_parser = SUITES.map(|suite| suite.name))]
+    /// Only these suites
+    #[arg(value_name = "SUITE", value_parser = suite_names())]
     suites: Vec<String>,
+    /// Only the breakages whose description, or rule of the failover search, contains this text
+    #[arg(long, value_name = "TEXT")]
+    only: Option<String>,
 }
 
-/// Tries every breakage.
+fn suite_names() -> Vec<&'static str> {
+    SUITES.iter().chain([&failover::SUITE]).map(|suite| suite.name).collect()
+}
+
+/// Tries the selected breakages.
 ///
 /// # Errors
 ///
 /// Fails if an edit no longer applies or compiles, a suite fails on unchanged code, or a breakage goes undetected.
 pub(crate) fn run(args: &Args) -> Result<()> {
     let is_selected =
-        |suite: &&Suite| args.suites.is_empty() || args.suites.iter().any(|name| name == suite.name);
-    let suites: Vec<&Suite> = SUITES.iter().filter(is_selected).collect();
+        |suite: &Suite| args.suites.is_empty() || args.suites.iter().any(|name| name == suite.name);
+    let text = args.only.as_deref().unwrap_or_default();
+    let suites: Vec<&Suite> = SUITES.iter().filter(|suite| is_selected(suite)).collect();
+    let of_planners: Vec<&Breakage> = BREAKAGES
+        .iter()
+        .filter(|breakage| !suites.is_empty() && breakage.description.contains(text))
+        .collect();
+    let of_failover = if is_selected(&failover::SUITE) { failover::select(text) } else { Vec::new() };
+    ensure!(
+        !of_planners.is_empty() || !of_failover.is_empty(),
+        "no breakage of these suites contains {text:?}"
+    );
     let tree = Tree::copy(&root(), &target_dir().join("sabotage"))?;
-    for breakage in BREAKAGES {
+    if !of_planners.is_empty() {
+        break_planners(&tree, &of_planners, &suites)?;
+    }
+    if !of_failover.is_empty() {
+        failover::run(&tree, &of_failover)?;
+    }
+    Ok(())
+}
+
+fn break_planners(tree: &Tree, breakages: &[&Breakage], suites: &[&Suite]) -> Result<()> {
+    for breakage in breakages {
         breakage.edits.iter().chain(&NO_CHECKER).try_for_each(|edit| tree.changed(edit).map(drop))?;
     }
     println!("copied the tree to {}; first without a breakage", tree.root.display());
-    for (suite, program) in suites.iter().zip(tree.compile(&suites)?) {
+    for (suite, program) in suites.iter().zip(tree.compile(suites)?) {
         let output = tree.test(suite, &program)?;
         ensure!(
             output.status.success(),
@@ -82,13 +110,13 @@ pub(crate) fn run(args: &Args) -> Result<()> {
         );
     }
     let mut rows = Vec::new();
-    for breakage in BREAKAGES {
+    for &breakage in breakages {
         let start = Instant::now();
-        let caught = tree.sabotage(breakage, &suites)?;
+        let caught = tree.sabotage(breakage, suites)?;
         println!("{} ({} s)", row(breakage, &caught), start.elapsed().as_secs());
         rows.push((breakage, caught));
     }
-    print!("{}", table(&suites, &rows));
+    print!("{}", table(suites, &rows));
     let missed: Vec<&str> = rows
         .iter()
         .filter(|(_, caught)| !caught.by_any())
@@ -138,6 +166,11 @@ impl Tree {
 
     /// Returns the file's text with the edit applied.
     fn changed(&self, edit: &Edit) -> Result<String> {
+        self.replaced(edit, edit.replacement)
+    }
+
+    /// Returns the file's text with another replacement than the edit's own.
+    fn replaced(&self, edit: &Edit, replacement: &str) -> Result<String> {
         let path = self.path(edit);
         let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
         let occurrences = text.matches(edit.find).count();
@@ -147,7 +180,7 @@ impl Tree {
             edit.file,
             edit.find
         );
-        Ok(text.replace(edit.find, edit.replacement))
+        Ok(text.replace(edit.find, replacement))
     }
 
     /// Applies the edits, runs `work` and reverts the edits.
@@ -198,6 +231,8 @@ impl Tree {
         // Every injected bug recompiles the planner.
         cargo.env("CARGO_INCREMENTAL", "1");
         cargo.args(["test", "--no-run", "--quiet", "--offline", "--message-format=json-render-diagnostics"]);
+        // Selecting `stead` gives the dependencies the features with which they are already built.
+        cargo.arg("--package=stead");
         for suite in suites {
             cargo.args(["-p", suite.package, "--test", suite.test]);
         }
