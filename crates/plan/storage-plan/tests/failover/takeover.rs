@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: i64 = 25;
 /// The time for an obstacle to end.
 const OBSTACLE_TIMEOUT: i64 = 10;
 /// The time after which the user gives up on a command that waits.
-const PATIENCE: i64 = 150;
+const COMMAND_TIMEOUT: i64 = 150;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -104,7 +104,7 @@ impl Site {
     pub(crate) fn continue_command(&mut self) -> Option<Step> {
         let command = self.command.take()?;
         let server = command.server;
-        if self.clock.is_due(command.started + PATIENCE) {
+        if self.clock.is_due(command.started + COMMAND_TIMEOUT) {
             return None;
         }
         if command.stage == Stage::Reset {

@@ -22,9 +22,9 @@ use crate::network::Link;
 use crate::script::{Bug, NODES};
 use crate::site::Site;
 
-/// The time after which the user interrupts the command. It exceeds the sum of the command's own timeouts.
-const PATIENCE: Duration = Duration::from_mins(8);
-/// A fault may interrupt the first attempt.
+/// The time after which the user gives up. The command waits for its promotions without a limit.
+const COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
+/// A fault may make the first attempt fail.
 const ATTEMPTS: usize = 2;
 
 #[derive(Parser)]
@@ -55,8 +55,10 @@ impl Operator {
         for _ in 0..ATTEMPTS {
             let result = self.run_takeover(server.clone(), &lost).await?;
             self.sim.report().trace(&format!("  the takeover has ended: {result:?}"));
-            if result.is_ok() {
-                return self.check_takeover(&lost, true).await;
+            match result {
+                Some(Ok(())) => return self.check_takeover(&lost, true).await,
+                Some(Err(_)) => {}
+                None => break,
             }
             self.cache().await;
         }
@@ -68,8 +70,12 @@ impl Operator {
         self.take_over(None).await
     }
 
-    /// Returns the command's outcome. Its future is not `Send`, so it has a thread of its own.
-    async fn run_takeover(&mut self, server: Server, lost: &BTreeSet<String>) -> Result<Result<(), String>> {
+    /// Returns the command's outcome, unless the user has given up. Its future is not `Send`, so it has its own thread.
+    async fn run_takeover(
+        &mut self,
+        server: Server,
+        lost: &BTreeSet<String>,
+    ) -> Result<Option<Result<(), String>>> {
         let line = ["takeover", "--yes"].into_iter().chain(lost.iter().map(String::as_str));
         let command = TakeoverCommand::try_parse_from(line)?;
         let interrupt = CancellationToken::new();
@@ -78,12 +84,9 @@ impl Operator {
         let thread = tokio::task::spawn_blocking(move || {
             Handle::current().block_on(interrupted.run_until_cancelled(command.takeover.run(&server)))
         });
-        self.wait(PATIENCE, |_| thread.is_finished()).await;
+        self.wait(COMMAND_TIMEOUT, |_| thread.is_finished()).await;
         drop(interrupt);
-        Ok(match thread.await? {
-            Some(result) => result.map_err(|error| format!("{error:#}")),
-            None => Err("it was interrupted".to_owned()),
-        })
+        Ok(thread.await?.map(|result| result.map_err(|error| format!("{error:#}"))))
     }
 
     /// Checks that a success has left no copy to promote, and that only a further fault causes a failure.
