@@ -27,9 +27,7 @@ jobs:
         fetch-depth: 0  # The upgrade test builds an older commit
     - uses: ./.github/actions/prepare
     # The arm64 test needs Debian's packages
-    - run: >-
-        .github/in-debian 12 sh -c 'apt-get install -qq --no-install-recommends default-jdk-headless maven &&
-        cargo xtask test --nightly --shard ${{ matrix.shard }}/${{ strategy.job-total }}'
+    - run: .github/in-debian 12 cargo xtask test --nightly --shard ${{ matrix.shard }}/${{ strategy.job-total }}
     - uses: actions/upload-artifact@v6
       if: ${{ !cancelled() }}
       with:

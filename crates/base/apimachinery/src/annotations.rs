@@ -69,6 +69,8 @@ pub const GROW_UP_TO: &str = "stead.dev/grow-up-to";
 
 /// On a StatefulSet: how its members replicate their data and fail over.
 pub const REPLICATION: &str = "stead.dev/replication";
+/// On a StatefulSet: how its members divide their data, and which of them vote.
+pub const PARTITIONS: &str = "stead.dev/partitions";
 /// On a StatefulSet: the continuous archive that its application writes.
 pub const ARCHIVE: &str = "stead.dev/archive";
 
@@ -77,11 +79,15 @@ pub const ARCHIVE: &str = "stead.dev/archive";
 pub const MEMBERS: &str = "stead.dev/members";
 /// On a generated StatefulSet: the number of its template's fixes that it has.
 pub const TEMPLATE_REVISION: &str = "stead.dev/template-revision";
+/// On a generated StatefulSet: the change of its members for which the data has not finished moving.
+pub const SCALING: &str = "stead.dev/scaling";
+/// On a StatefulSet with [`PARTITIONS`]: the generation in which its [`MEMBERS`] may be lowered.
+pub const EMPTIED: &str = "stead.dev/emptied";
 /// The annotations that `stead new` writes to a StatefulSet. Only the revision proves that it did.
-pub const STATEFUL_SET_GENERATED: [&str; 2] = [MEMBERS, TEMPLATE_REVISION];
+pub const STATEFUL_SET_GENERATED: [&str; 3] = [MEMBERS, TEMPLATE_REVISION, SCALING];
 
 /// All annotations that users can set on a StatefulSet.
-pub const STATEFUL_SET_ANNOTATIONS: [&str; 10] = [
+pub const STATEFUL_SET_ANNOTATIONS: [&str; 11] = [
     RESERVE_ORDINALS,
     PAUSED,
     WHEN_NODE_LOST,
@@ -91,6 +97,7 @@ pub const STATEFUL_SET_ANNOTATIONS: [&str; 10] = [
     SNAPSHOT_BEFORE_UPDATE,
     CONNECT,
     REPLICATION,
+    PARTITIONS,
     ARCHIVE,
 ];
 
@@ -101,7 +108,7 @@ pub const MOVE: &str = "stead.dev/move";
 pub const LAST_BACKUP: &str = "stead.dev/last-backup";
 
 /// The annotations that stead itself writes to a StatefulSet.
-pub const STATEFUL_SET_STATE: [&str; 3] = [MOVE, LAST_BACKUP, SKIP_SNAPSHOT];
+pub const STATEFUL_SET_STATE: [&str; 4] = [MOVE, LAST_BACKUP, SKIP_SNAPSHOT, EMPTIED];
 
 /// The template and options with which `stead new` generated a database.
 pub const TEMPLATE: &str = "stead.dev/template";

@@ -41,6 +41,7 @@ pub mod labels;
 pub mod meta;
 pub mod names;
 pub mod ordinals;
+pub mod partitions;
 pub mod patch;
 pub mod patterns;
 pub mod protobuf;

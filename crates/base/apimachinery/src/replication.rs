@@ -100,7 +100,7 @@ impl<'a> Archive<'a> {
 }
 
 /// Returns the value of each key in `KEY=VALUE,…`, or `None` if a key is unknown or repeated.
-fn fields<'a, const N: usize>(text: &'a str, keys: [&str; N]) -> Option<[Option<&'a str>; N]> {
+pub(crate) fn fields<'a, const N: usize>(text: &'a str, keys: [&str; N]) -> Option<[Option<&'a str>; N]> {
     let mut values = [None; N];
     for field in text.split(',') {
         let (key, value) = field.trim().split_once('=')?;

@@ -54,7 +54,9 @@ pub(crate) fn remaining(forecast: &Forecast<'_>, workload: &Workload<'_>) -> (So
         if workload.is_undeclared() {
             return unknown("unknown".to_owned());
         }
-        if let Some(replication) = workload.replicates() {
+        if let Some(replication) = workload.replicates()
+            && !workload.has_whole_partition_on(&lost)
+        {
             return (Source::Volumes, replicated(forecast, workload, replication));
         }
     }
@@ -64,7 +66,8 @@ pub(crate) fn remaining(forecast: &Forecast<'_>, workload: &Workload<'_>) -> (So
     });
     let mut copies = Vec::from_iter(copies);
     // One replica's copy suffices, so the others may be new or excluded from backups.
-    if workload.replicates().is_some() && copies.iter().any(|(source, _)| *source == Source::Backup) {
+    let has_full_copies = workload.replicates().is_some() && workload.partitions.is_none();
+    if has_full_copies && copies.iter().any(|(source, _)| *source == Source::Backup) {
         copies.retain(|(source, _)| *source != Source::Nowhere);
     }
     let worst = copies.into_iter().reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)));
@@ -90,7 +93,7 @@ fn replicated(
     let ready = workload.members.iter().filter(|member| member.node.is_some());
     let (lost, kept): (Vec<&Member<'_>>, Vec<_>) = ready.partition(|member| forecast.loses_data(member));
     let keeps_primary = failover == Failover::Manual && !forecast.loses_data(&workload.members[0]);
-    if keeps_primary || lost.len() < workload.copies(writes) {
+    if keeps_primary || workload.copies_on(&lost) < workload.copies(writes) {
         DataLoss::none()
     } else if kept.is_empty() {
         DataLoss::new(Extent::Unknown, "unknown: no other member is Ready")

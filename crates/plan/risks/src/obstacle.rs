@@ -86,9 +86,13 @@ pub(crate) fn find(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Obstacle
 /// Explains that too many members of a replicating application are lost together.
 fn placement(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Obstacle {
     let Forecast { world, loss, now, .. } = *forecast;
-    let hit = Vec::from_iter(workload.members.iter().filter(|member| forecast.hits(member)));
+    let voters = workload.voters();
+    let loses_majority = voters.iter().filter(|voter| forecast.hits(voter)).count() * 2 >= voters.len();
+    let members = if loses_majority { voters } else { &workload.members };
+    let noun = if members.len() < workload.members.len() { "voters" } else { "members" };
+    let hit = Vec::from_iter(members.iter().filter(|member| forecast.hits(member)));
     let verb = if hit.len() == 1 { "runs" } else { "run" };
-    let reason = format!("{} of {} members {verb} there", hit.len(), workload.members.len());
+    let reason = format!("{} of {} {noun} {verb} there", hit.len(), members.len());
     let mut nodes = Vec::from_iter(world.nodes.iter().filter(|node| !is_witness(node)));
     if matches!(workload.replicates(), Some((_, Failover::Majority)))
         && nodes.len().min(workload.members.len()) < 3
@@ -96,7 +100,7 @@ fn placement(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Obstacle {
         let advice = "it needs its own majority: run three members on three nodes, not counting a witness";
         return Obstacle::with_advice(reason, Advice::new(advice), false);
     }
-    let count = |node: &str| workload.members.iter().filter(|member| member.node == Some(node)).count();
+    let count = |node: &str| members.iter().filter(|member| member.node == Some(node)).count();
     let crowded =
         hit.iter().filter_map(|member| Some((count(member.node?), *member))).max_by_key(|(count, _)| *count);
     let Some((most, member)) = crowded else { return Obstacle::new(reason) };

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::annotations::{PROMOTE, REPLICATION, WHEN_NODE_LOST};
+use apimachinery::annotations::{PARTITIONS, PROMOTE, REPLICATION, WHEN_NODE_LOST};
+use apimachinery::partitions::Partitions;
 use apimachinery::replication::{Failover, Replication, Writes};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
@@ -46,6 +47,8 @@ pub(crate) struct Workload<'w> {
     /// Whether an operator replaces its pods, which no planner predicts.
     pub(crate) has_operator: bool,
     replication: Option<Replication>,
+    /// How the members divide the data, unless each has all of it.
+    pub(crate) partitions: Option<Partitions>,
 }
 
 impl<'w> Workload<'w> {
@@ -119,6 +122,7 @@ impl<'w> Workload<'w> {
         Self {
             promotes: object.is_some_and(|object| storage_plan::failover::promotes(world, object)),
             requests_promotion: object.is_some() && annotation(&metadata, WHEN_NODE_LOST) == Some(PROMOTE),
+            partitions: annotation(&metadata, PARTITIONS).and_then(Partitions::parse),
             subject,
             metadata,
             members: Vec::new(),
@@ -193,6 +197,30 @@ impl<'w> Workload<'w> {
         declared.min(self.members.iter().filter(|member| member.node.is_some()).count())
     }
 
+    /// Returns the members of which a majority must run.
+    pub(crate) fn voters(&self) -> &[Member<'w>] {
+        let count = self.partitions.and_then(|partitions| self.members.get(..partitions.voters));
+        count.unwrap_or(&self.members)
+    }
+
+    /// Returns the largest number of copies of one write that these members can have.
+    pub(crate) fn copies_on(&self, members: &[&Member<'_>]) -> usize {
+        let Some(partitions) = self.partitions else { return members.len() };
+        let all_nodes = BTreeSet::from_iter(self.members.iter().filter_map(|member| member.node));
+        let nodes = BTreeSet::from_iter(members.iter().filter_map(|member| member.node));
+        let unready = members.iter().filter(|member| member.node.is_none()).count();
+        // A node has several copies of a partition only if there are too few nodes.
+        let surplus = partitions.copies.saturating_sub(all_nodes.len());
+        let is_voter = |member: &&&Member<'_>| self.voters().iter().any(|voter| voter.pod == member.pod);
+        let voters = members.iter().filter(is_voter).count();
+        members.len().min(nodes.len() + unready + surplus).max(voters)
+    }
+
+    /// Returns whether these members can have all copies of a partition.
+    pub(crate) fn has_whole_partition_on(&self, members: &[&Member<'_>]) -> bool {
+        self.partitions.is_some_and(|partitions| self.copies_on(members) >= partitions.copies)
+    }
+
     /// Returns whether the application accepts writes with the members that are `up`.
     pub(crate) fn is_in_service(&self, up: &[bool], has_api: bool) -> bool {
         if !has_api && matches!(self.replication, Some(Replication::Full(_, Failover::Api))) {
@@ -200,11 +228,22 @@ impl<'w> Workload<'w> {
         }
         let Some((writes, failover)) = self.replicates() else { return !up.contains(&false) };
         let running = up.iter().filter(|is_up| **is_up).count();
-        if (writes == Writes::Majority || failover == Failover::Majority) && running * 2 <= up.len() {
+        let voters = self.voters().len();
+        let votes = up.iter().take(voters).filter(|is_up| **is_up).count();
+        if (writes == Writes::Majority || failover == Failover::Majority) && votes * 2 <= voters {
             return false;
         }
-        let failed =
-            self.members.iter().zip(up).filter(|(member, is_up)| member.node.is_some() && !**is_up).count();
+        let down = self.members.iter().zip(up).filter(|(_, is_up)| !**is_up);
+        let mut down = Vec::from_iter(down.map(|(member, _)| member));
+        // Other members do not stand in for those that have a partition.
+        if self
+            .partitions
+            .is_some_and(|partitions| self.copies_on(&down) + self.copies(writes) > partitions.copies)
+        {
+            return false;
+        }
+        down.retain(|member| member.node.is_some());
+        let failed = self.copies_on(&down);
         // A synchronous application elects no member that may lack writes, and Services follow only through the API.
         let can_fail_over = has_api && (writes == Writes::One || failed < self.copies(writes));
         if failover == Failover::Manual { up[0] } else { running > 0 && (failed == 0 || can_fail_over) }

@@ -3,6 +3,7 @@
 mod expansion;
 mod immutable;
 mod members;
+mod partitions;
 
 use apimachinery::annotations::{
     self, ARCHIVE, MAX_STANDBY_AGE, PAUSED, PROMOTE, REBUILD, REPLICATION, RESERVE_ORDINALS,
@@ -142,6 +143,7 @@ impl Strategy for Rules {
         validate_template(&mut errors, &path.child("template"), spec);
         validate_stead_annotations(&mut errors, set);
         errors.extend(members::validate_annotation(set));
+        errors.extend(partitions::validate_annotation(set));
         persistent_volume_claim::validate_growth_limit(&mut errors, &Path::new("metadata"), set);
         for (i, template) in items(&spec["volumeClaimTemplates"]).iter().enumerate() {
             let metadata = path.child("volumeClaimTemplates").index(i).child("metadata");
@@ -176,7 +178,8 @@ impl Strategy for Rules {
     }
 
     fn validate_update(&self, new: &Value, old: &Value) -> Vec<FieldError> {
-        immutable::validate(new, old).into_iter().chain(members::validate_scaling(new, old)).collect()
+        let scaling = members::validate_scaling(new, old).or_else(|| partitions::validate_removal(new, old));
+        immutable::validate(new, old).into_iter().chain(scaling).collect()
     }
 
     fn update_warnings(&self, new: &Value, old: &Value) -> Vec<String> {

@@ -88,6 +88,8 @@ changed:
   then: ["spec.replicas: Invalid value: 2: the application is configured for a replica count of at least 3: scale to 3, more or 0, or remove members from it and then lower the annotation stead.dev/members"]
 - when: {metadata: {annotations: {stead.dev/restart-on-change: "yes"}}}
   then: ["metadata.annotations[stead.dev/restart-on-change]: Invalid value: \"yes\": must be \"true\" to restart the pods when their configuration changes, or \"false\""]
+- when: {metadata: {annotations: {stead.dev/partitions: voters=3}}}
+  then: ["metadata.annotations[stead.dev/partitions]: Invalid value: \"voters=3\": must be \"voters=V,copies=C\" with two positive numbers"]
 - when: {metadata: {annotations: {stead.dev/when-node-lost: rebuild}}}
   then: []
 - when: {metadata: {annotations: {stead.dev/when-node-lost: Rebuild}}}
@@ -166,7 +168,7 @@ reported:
   then: ["status.collisionCount: Invalid value: 1: cannot be decremented"]
 warned:
 - when: {metadata: {annotations: {stead.dev/pause: "true", stead.dev/paused: "true", stead.dev/move: "{}", stead.dev/last-backup: "{}", example.com/paused: "true"}}}
-  then: ["metadata.annotations[stead.dev/pause]: unknown annotation; StatefulSets support only stead.dev/reserve-ordinals, stead.dev/paused, stead.dev/when-node-lost, stead.dev/max-standby-age, stead.dev/grow-up-to, stead.dev/restart-on-change, stead.dev/snapshot-before-update, stead.dev/connect, stead.dev/replication, stead.dev/archive"]
+  then: ["metadata.annotations[stead.dev/pause]: unknown annotation; StatefulSets support only stead.dev/reserve-ordinals, stead.dev/paused, stead.dev/when-node-lost, stead.dev/max-standby-age, stead.dev/grow-up-to, stead.dev/restart-on-change, stead.dev/snapshot-before-update, stead.dev/connect, stead.dev/replication, stead.dev/partitions, stead.dev/archive"]
 - when: {spec: {revisionHistoryLimit: -1}}
   then: ["spec.revisionHistoryLimit: a negative value retains all historical revisions; a value >= 0 is recommended"]
 - when: {spec: {template: {spec: {terminationGracePeriodSeconds: -1}}}}

@@ -1,5 +1,6 @@
 mod backups;
 mod coverage;
+mod partitions;
 mod replicas;
 mod standby;
 

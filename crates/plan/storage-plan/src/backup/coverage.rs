@@ -14,7 +14,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::annotations::REPLICATION;
+use apimachinery::annotations::{PARTITIONS, REPLICATION};
 use apimachinery::replication::Replication;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -165,7 +165,9 @@ impl<'w> Catalog<'w> {
         let mut needed = members.remove(&None).unwrap_or_default();
         let members: Vec<_> = members.into_values().map(oldest).collect();
         let declared = annotation(owner, REPLICATION).and_then(Replication::parse);
-        if matches!(declared, Some(Replication::Full(..))) && members.iter().any(Result::is_ok) {
+        let has_full_copies =
+            matches!(declared, Some(Replication::Full(..))) && annotation(owner, PARTITIONS).is_none();
+        if has_full_copies && members.iter().any(Result::is_ok) {
             // The other members are rebuilt from any one.
             needed.extend(members.into_iter().filter(Result::is_ok));
         } else {

@@ -128,6 +128,31 @@ fn handwritten_set_gets_members_that_allow_the_replicas_of_the_backup() {
 }
 
 #[test]
+fn partitioned_database_gets_the_members_and_the_unfinished_scaling_of_the_backup() {
+    use apimachinery::partitions::is_declared_emptied;
+    let brokers = |count: u32, scaling: Option<&str>| {
+        let mut set = set("db", "a");
+        set["metadata"]["generation"] = 7.into();
+        set["metadata"]["annotations"] = json!({"stead.dev/members": count.to_string(),
+            "stead.dev/template-revision": "0", "stead.dev/partitions": "voters=3,copies=3"});
+        if let Some(scaling) = scaling {
+            set["metadata"]["annotations"]["stead.dev/scaling"] = scaling.into();
+        }
+        set["spec"]["replicas"] = count.into();
+        set
+    };
+    let settled = brokers(3, None);
+    let moving = brokers(5, Some("from=5,to=3"));
+    assert_eq!(Reverter::default().revert(&settled, &moving).reverted, Some(moving.clone()));
+    for saved in [crate::update::record::with_template(&moving, &settled), settled] {
+        let reverted = Reverter::default().revert(&moving, &saved).reverted.unwrap();
+        assert_eq!(reverted["spec"]["replicas"], 3);
+        assert_eq!(reverted["metadata"]["annotations"]["stead.dev/scaling"], Value::Null);
+        assert!(is_declared_emptied(&reverted, &moving));
+    }
+}
+
+#[test]
 fn a_custom_resource_is_selected_with_the_objects_that_its_operator_cannot_recreate() {
     let mut cluster =
         object("Cluster", "pg", &json!({"database": "app", "roles": [{"passwordSecret": {"name": "ann"}}]}));

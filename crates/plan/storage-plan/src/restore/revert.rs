@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{MEMBERS, REPLICATION, TEMPLATE_REVISION};
+use apimachinery::annotations::{MEMBERS, REPLICATION, SCALING, TEMPLATE_REVISION};
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
 use plan_core::objects::controller_of;
@@ -103,6 +103,8 @@ impl Reverter {
             "StatefulSet" | "Deployment" if live["spec"]["selector"] == saved["spec"]["selector"] => {
                 reverted["spec"]["template"] = saved["spec"]["template"].clone();
                 revert_descriptions(&mut reverted, saved);
+                // The restored members have all the data.
+                apimachinery::partitions::declare_emptied(&mut reverted, live);
                 let deletes_claims = live["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"]
                     == "Delete"
                     && saved["spec"]["replicas"].as_i64() < live["spec"]["replicas"].as_i64();
@@ -185,7 +187,7 @@ fn scaling_warning(live: &Value, reverted: &Value) -> Option<String> {
 /// members, the API would reject the saved replica count.
 fn revert_descriptions(set: &mut Value, saved: &Value) {
     let keys: &[&str] = if set.annotation(TEMPLATE_REVISION).is_some() {
-        &[MEMBERS, REPLICATION, TEMPLATE_REVISION]
+        &[MEMBERS, REPLICATION, SCALING, TEMPLATE_REVISION]
     } else if saved.annotation(MEMBERS).is_some() || saved["spec"]["replicas"] != set["spec"]["replicas"] {
         &[MEMBERS]
     } else {

@@ -6,7 +6,7 @@
 //!
 //! **Invariant: a record exists for as long as a snapshot names it.**
 
-use apimachinery::annotations::{MEMBERS, REPLICATION, RESTARTED_AT, TEMPLATE_REVISION};
+use apimachinery::annotations::{MEMBERS, REPLICATION, RESTARTED_AT, SCALING, TEMPLATE_REVISION};
 use apimachinery::meta::ObjectExt;
 use codec::Codec;
 use jiff::Timestamp;
@@ -30,7 +30,7 @@ const KEY: &str = "revision";
 /// The annotation of a record with the workload whose snapshots use it, such as `sts/db`.
 const WORKLOAD: &str = "stead.dev/revision-of";
 /// The annotations of a workload that describe its template.
-const DESCRIPTIONS: [&str; 3] = [MEMBERS, REPLICATION, TEMPLATE_REVISION];
+const DESCRIPTIONS: [&str; 4] = [MEMBERS, REPLICATION, SCALING, TEMPLATE_REVISION];
 /// The part of a workload's name that fits into the names of its records.
 const MAX_PREFIX_LEN: usize = 30;
 /// The bytes of each of the two digests in a name.
@@ -143,6 +143,9 @@ pub fn with_template(workload: &Value, recorded: &Value) -> Value {
         result["spec"]["replicas"] = replicas.into();
     }
     if recorded.annotation(TEMPLATE_REVISION).is_some() {
+        if let Some(Value::Object(annotations)) = result["metadata"].get_mut("annotations") {
+            annotations.remove(SCALING);
+        }
         for key in DESCRIPTIONS {
             if let Some(value) = recorded.annotation(key) {
                 result["metadata"]["annotations"][key] = value.into();

@@ -66,7 +66,7 @@ pub(super) fn validate_scaling(new: &Value, old: &Value) -> Option<FieldError> {
 }
 
 /// Returns the command that scales a database of `stead new`. Other sets, such as those of charts, have its labels too.
-fn scaling_command(set: &Value, replicas: i64) -> Option<String> {
+pub(super) fn scaling_command(set: &Value, replicas: i64) -> Option<String> {
     set.annotation(TEMPLATE_REVISION)?;
     let label = |key: &str| set["metadata"]["labels"][key].as_str();
     let app = label("app.kubernetes.io/name")?;
