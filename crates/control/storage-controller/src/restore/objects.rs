@@ -187,8 +187,10 @@ impl Job {
                 continue;
             };
             let Some(mut live) = self.get(object).await? else { continue };
-            live["metadata"] =
-                json!({"name": object.name(), "managedFields": live["metadata"]["managedFields"]});
+            // The annotations of a StatefulSet describe its members, which are reverted too.
+            let annotations = (kind(object) == "StatefulSet").then(|| live["metadata"]["annotations"].take());
+            live["metadata"] = json!({"name": object.name(), "annotations": annotations,
+                "managedFields": live["metadata"]["managedFields"]});
             let mut secret = undo_secret(&restore, index);
             secret["data"] = json!({"object": ByteString(live.to_string().into_bytes())});
             self.create(&secret)
@@ -213,7 +215,7 @@ impl Job {
                 Error::Rejected(format!("the saved {expected} was deleted: add --keep-objects"))
             })?;
             saved["metadata"] = json!({"name": saved.name(), "namespace": self.namespace,
-                "managedFields": saved["metadata"]["managedFields"]});
+                "annotations": saved["metadata"]["annotations"], "managedFields": saved["metadata"]["managedFields"]});
             // An undo only reverts objects.
             if self.get(&saved).await?.is_some() {
                 objects.push(saved);
