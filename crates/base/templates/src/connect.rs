@@ -26,10 +26,14 @@ pub struct ConnectInfo {
     pub read_service: Option<String>,
     /// The client, which takes a role, a host and the user's arguments.
     pub command: Vec<String>,
+    /// The program that moves data between members. It takes a phase and the number of members.
+    pub scale_command: Option<Vec<String>>,
     /// The connection string, with `$(VARIABLE)` references.
     pub url: String,
     /// Replaces `url` outside the cluster.
     pub external_url: Option<String>,
+    /// The name of the Service's port for clients outside the cluster, if that is not the first one.
+    pub external_port: Option<String>,
     /// Replaces `url` for reads.
     pub read_url: Option<String>,
 }

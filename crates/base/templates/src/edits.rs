@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{LAST_APPLIED, MEMBERS};
+use apimachinery::annotations::{EMPTIED, LAST_APPLIED, MEMBERS};
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -36,6 +36,12 @@ pub fn original(live: &Value, regenerated: Option<&Value>) -> Original {
             for field in ADOPTED_FIELDS {
                 object["spec"][field] = live["spec"][field].clone();
             }
+            // A restore changes both counts.
+            if let Some(members) = live.annotation(MEMBERS)
+                && object.annotation(MEMBERS).is_some()
+            {
+                object["metadata"]["annotations"][MEMBERS] = members.into();
+            }
         }
         object
     };
@@ -57,9 +63,10 @@ pub fn is_edited(object: &Value) -> bool {
 /// Returns an object without its status and bookkeeping.
 pub fn content(object: &Value) -> Value {
     let mut metadata = json!({"name": object.name()});
-    for (field, bookkeeping) in [("labels", CHECKSUM_LABEL), ("annotations", LAST_APPLIED)] {
+    for (field, bookkeeping) in [("labels", &[CHECKSUM_LABEL][..]), ("annotations", &[LAST_APPLIED, EMPTIED])]
+    {
         let mut entries = object.meta_map(field).cloned().unwrap_or_default();
-        entries.remove(bookkeeping);
+        entries.retain(|key, _| !bookkeeping.contains(&key.as_str()));
         if !entries.is_empty() {
             metadata[field] = entries.into();
         }

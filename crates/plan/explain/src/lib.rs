@@ -51,6 +51,7 @@ pub mod rehearsal;
 mod remedy;
 mod restore;
 mod rules;
+mod scaling;
 mod service;
 mod serving_cert;
 mod sizes;

@@ -60,7 +60,7 @@ pub enum Remedy {
     DeleteForeignPod,
     /// Labels a pod so that the StatefulSet adopts it.
     AdoptPod,
-    /// Raises the replica count.
+    /// Changes the replica count.
     Scale,
     /// Brings back a reserved ordinal.
     RestoreOrdinal,

@@ -39,6 +39,7 @@ impl Explainer<'_> {
         causes.extend(self.rebuild_blockers(namespace, name, None));
         causes.extend(self.waits_of_set(set, plan.waiting_on));
         causes.extend(self.explain_waits(gc_plan.waiting_on));
+        causes.extend(crate::scaling::unfinished_scaling(set));
         match move_progress(set) {
             Some(progress) => causes.push(progress),
             None if causes.is_empty() => causes.push(healthy_summary(set)),

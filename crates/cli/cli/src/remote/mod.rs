@@ -130,6 +130,31 @@ pub(crate) async fn pipe(
     }
 }
 
+/// The result of a command that has run to its end.
+pub(crate) struct Finished {
+    pub(crate) exit_code: u8,
+    pub(crate) stdout: String,
+}
+
+/// Runs a command without stdin, and collects its stdout. It leaves the handling of signals unchanged.
+pub(crate) async fn capture(
+    session: &Session,
+    pod: &Value,
+    container: &str,
+    command: &[String],
+) -> Result<Finished, Error> {
+    let url = command_url(session, pod, container, command, Streams { stdin: false, tty: false }).await?;
+    let stream = connect(session, &url).await?.into_stream();
+    let mut stdout = Vec::new();
+    let exit_code =
+        match receive(session, stream, async |data| io::Write::write_all(&mut stdout, data)).await? {
+            Outcome::Success => 0,
+            Outcome::ExitCode(code) => code,
+            Outcome::Failed(status) => return Err(Error::from_status(500, &status)),
+        };
+    Ok(Finished { exit_code, stdout: String::from_utf8_lossy(&stdout).into_owned() })
+}
+
 async fn relay_streams(
     session: &Session,
     connection: Connection,

@@ -82,14 +82,17 @@ impl Connect {
     ) -> Result<String, Error> {
         let service = session.api.get(&session.url("services", service).await?).await?;
         let port = &service["spec"]["ports"][0];
+        let mut ports = service["spec"]["ports"].as_array().into_iter().flatten();
+        let external = info.external_port.as_ref().and_then(|name| ports.find(|port| port["name"] == *name));
+        let external = external.unwrap_or(port);
         let (host, port, pattern) = match service["spec"]["type"].as_str().filter(|_| !self.internal) {
             Some("LoadBalancer") => {
-                (load_balancer_host(&service)?, &port["port"], info.external_url.as_ref())
+                (load_balancer_host(&service)?, &external["port"], info.external_url.as_ref())
             }
             Some("NodePort") => {
                 // Namespace users cannot read Nodes.
                 let host = host_address(&running_pod(session, set).await?["status"]);
-                (host, &port["nodePort"], info.external_url.as_ref())
+                (host, &external["nodePort"], info.external_url.as_ref())
             }
             _ => (
                 dns_name(session, service.name()),

@@ -5,6 +5,7 @@ mod cluster;
 mod delete;
 mod files;
 mod members;
+mod scaling;
 mod storage_class;
 mod wait;
 
@@ -18,8 +19,10 @@ use templates::{Catalog, Existing, Options, Request};
 
 use crate::duration;
 use crate::error::Error;
+use crate::manifests::ResolvedObject;
 use crate::session::Session;
 use changes::Changes;
+use scaling::Scaler;
 
 const PASSWORD_LENGTH: usize = 32;
 
@@ -134,7 +137,13 @@ impl New {
                 if let Some(path) = &self.from {
                     files::warn_about_edits(path, &request)?;
                 }
-                catalog.render(&request, existing.as_ref(), new_password)?
+                let manifest = catalog.render(&request, existing.as_ref(), new_password)?;
+                if let Some(scaler) = Scaler::of(&request, existing.as_ref(), &manifest, self.timeout)
+                    && let Some(warning) = scaler.check_printing()?
+                {
+                    eprintln!("{warning}");
+                }
+                manifest
             }
             // No cluster is configured. One that is configured but unreachable is an error.
             Err(Error::NotRunning { cause, .. } | Error::NoKubeconfig(cause))
@@ -176,6 +185,14 @@ impl New {
         let existing = cluster::find_existing(session, request).await?;
         let manifest = catalog.render(request, existing.as_ref(), new_password)?;
         cluster::check_conflicts(session, request, &manifest, existing.is_none()).await?;
+        let scaler = Scaler::of(request, existing.as_ref(), &manifest, self.timeout);
+        let prints = !self.apply && !self.diff;
+        if prints
+            && let Some(scaler) = &scaler
+            && let Some(warning) = scaler.check_printing()?
+        {
+            session.eprintln(warning)?;
+        }
         let mut problem = members::unsafe_scale_down(session, request, existing.as_ref()).await?;
         if let Some(class) = self.storage_class.as_ref().filter(|class| !class.is_empty()) {
             problem = problem.or(storage_class::problem(session, class).await?);
@@ -189,10 +206,13 @@ impl New {
         let previous =
             existing.as_ref().map(|existing| regenerate(catalog, request, existing)).unwrap_or_default();
         let preview = async || {
-            let objects = cluster::resolve(session, request, &manifest).await?;
+            let mut objects = cluster::resolve(session, request, &manifest).await?;
+            if let Some(scaler) = &scaler {
+                scaler.permit(session, &mut objects).await?;
+            }
             Ok::<_, Error>((Changes::preview(session, &objects, &previous).await?, objects))
         };
-        if !self.apply && !self.diff {
+        if prints {
             // Printing needs neither the permission to write, nor the kinds of the manifest.
             if existing.is_some()
                 && let Ok((changes, _)) = preview().await
@@ -201,7 +221,7 @@ impl New {
             }
             return session.print(&manifest.text);
         }
-        let (changes, objects) = preview().await?;
+        let (changes, mut objects) = preview().await?;
         if self.diff {
             session.print_escaped(changes.diff())?;
             return changes.warn_about_edits(session);
@@ -209,13 +229,33 @@ impl New {
         if !self.discard_edits {
             changes.check_edits(session)?;
         }
+        if let Some(scaler) = &scaler {
+            scaler.before_apply(session, self.wait).await?;
+            scaler.permit(session, &mut objects).await?;
+        }
         cluster::apply(session, &objects, existing.is_none()).await?;
         cluster::report_leftovers(session, &previous, &manifest).await?;
+        self.finish(session, catalog, request, &objects, scaler).await
+    }
+
+    /// Waits until the applied objects are ready, and the data has moved.
+    async fn finish(
+        &self,
+        session: &Session,
+        catalog: &Catalog,
+        request: &Request<'_>,
+        objects: &[ResolvedObject],
+        scaler: Option<Scaler<'_>>,
+    ) -> Result<(), Error> {
         if !self.wait {
-            return Ok(());
+            let note = scaler.and_then(|scaler| scaler.remaining_work(session));
+            return note.map_or(Ok(()), |note| session.println(note));
         }
         let is_addon = catalog.addon_name(request.app)?.is_some();
-        wait::until_ready(session, request, &objects, is_addon, self.timeout).await?;
+        wait::until_ready(session, request, objects, is_addon, self.timeout).await?;
+        if let Some(scaler) = scaler {
+            scaler.after_rollout(session).await?;
+        }
         if is_addon {
             return session.println(format!("{} is ready", request.name));
         }
