@@ -10,7 +10,7 @@ use templates::{
     CONNECT_ANNOTATION, Catalog, ConnectInfo, Error, Existing, Manifest, Request, secret_values,
 };
 
-const DATABASES: [&str; 6] = ["etcd", "mariadb", "mongodb", "mysql", "postgres", "redis"];
+const DATABASES: [&str; 7] = ["etcd", "kafka", "mariadb", "mongodb", "mysql", "postgres", "redis"];
 
 fn render(app: &str, name: &str, options: Value, existing: Option<&Existing>) -> Result<Manifest, Error> {
     let request = Request {
@@ -156,6 +156,35 @@ fn mongodb_rejects_changes_that_its_members_cannot_make() {
     change(&set, json!({"replicas": 1})).unwrap();
     set["status"] = json!({"currentRevision": "a", "updateRevision": "b"});
     assert!(change(&set, json!({"replicas": 1})).unwrap_err().contains("its pods are outdated"));
+}
+
+#[test]
+fn kafka_keeps_its_voters_and_its_pods_when_it_scales() {
+    let scale = |from: u32, options| {
+        let first =
+            render("kafka", "shop", json!({"replicas": from, "serviceType": "NodePort"}), None).unwrap();
+        let existing = Existing::read(&first.objects[0], None).unwrap();
+        let second = render("kafka", "shop", options, Some(&existing)).map_err(|error| error.to_string())?;
+        Ok::<_, String>([first.objects, second.objects])
+    };
+    let [three, five] = scale(3, json!({"replicas": 5})).unwrap();
+    // A change of either would restart the brokers.
+    for (kind, name, field) in
+        [("StatefulSet", "shop", "/spec/template"), ("ConfigMap", "shop-scripts", "/data")]
+    {
+        assert_eq!(find(&three, kind, name).pointer(field), find(&five, kind, name).pointer(field));
+    }
+    find(&five, "Service", "shop-broker-4");
+    for (from, options, expected) in [
+        (3, json!({"replicas": 2}), "two voters tolerate no failure"),
+        (3, json!({"replicas": 1}), "cannot be scaled from 3 to --replicas 1"),
+        (1, json!({"replicas": 3}), "cannot be scaled from 1 to --replicas 3"),
+        (3, json!({"parameters": {"advertised-host": "a.example"}}), "add --host a.example"),
+        (3, json!({"settings": {"log.dirs": "/tmp"}}), "the template lays out the volume"),
+    ] {
+        let error = scale(from, options).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
 }
 
 #[test]

@@ -348,3 +348,26 @@ fn restore_of_a_generated_database_selects_all_of_its_objects() {
         assert_eq!(restored, expected, "{app}");
     }
 }
+
+#[tokio::test]
+async fn members_with_partitions_are_removed_only_after_their_data_has_moved() {
+    let stead = Stead::start().await;
+    let new = "new kafka shop";
+    stead.ok(&format!("{new} {APPLY}")).await;
+    let three = stead.manifest("three.yaml", &stead.ok(new).await);
+    assert!(
+        stead.ok(&format!("{new} {APPLY} --replicas 5")).await.contains("To move data to the new members")
+    );
+    let why = stead.ok("why sts/shop").await;
+    assert!(why.contains("has not finished moving its data from 3 to 5 members"), "{why}");
+    assert!(why.contains("kafka shop --replicas 5 --apply") && why.contains("--replicas 3 --apply"), "{why}");
+
+    let five = stead.manifest("five.yaml", &stead.ok(new).await);
+    for flags in [String::new(), format!(" --from {}", five.display())] {
+        assert_fails(&stead, &format!("{new} --replicas 3{flags}"), "would remove members that have data")
+            .await;
+    }
+    assert_fails(&stead, &format!("apply -f {}", three.display()), "which moves their data first").await;
+    assert!(stead.ok(&format!("{new} --replicas 3 --diff")).await.contains("+  replicas: 3"));
+    assert_eq!(stead.ok("get sts shop -o jsonpath={.spec.replicas}").await, "5");
+}
