@@ -170,6 +170,7 @@ seconds:
   e2e examples::readmes: 500
   e2e gitops::argo_cd: 300
   e2e guides: 150
+  e2e guides::kafka: 400
   e2e virtual_machine: 400
   e2e volumes::moves::power: 500
   e2e volumes::moves::releases: 120

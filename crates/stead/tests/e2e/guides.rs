@@ -2,6 +2,7 @@
 
 mod compose;
 mod drivers;
+mod kafka;
 mod key_value;
 mod limits;
 mod mariadb;

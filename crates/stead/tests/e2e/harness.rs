@@ -24,7 +24,7 @@ pub(crate) use faults::{CpuLimit, PacketLoss, Suspended};
 pub(crate) use hosts::{Host, Hosts};
 pub(crate) use pebble::Pebble;
 pub(crate) use poll::{poll, poll_for, throttle, until, within};
-pub(crate) use power::{kill_daemon_and_pods, sandbox_records};
+pub(crate) use power::{Instance, kill_daemon_and_pods, sandbox_records};
 pub(crate) use processes::{children_of, etcd_of, find_process, shim_of};
 pub(crate) use stead::{Client, Stead, example, root, split_args};
 pub(crate) use streaming_command::StreamingCommand;

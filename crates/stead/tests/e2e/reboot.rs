@@ -6,11 +6,16 @@ use std::path::{Path, PathBuf};
 use network::Network;
 use nix::mount::{MntFlags, umount2};
 
-use crate::harness::{Stead, kill_daemon_and_pods, sandbox_records};
+use crate::harness::{Instance, Stead, kill_daemon_and_pods, sandbox_records};
 
 /// Kills stead and removes everything that a reboot would remove.
 pub(crate) fn simulate_power_loss(stead: &mut Stead) {
     let instance = kill_daemon_and_pods(stead).expect("it has pods");
+    discard_runtime_state(stead, &instance);
+}
+
+/// Removes everything that a reboot would remove, after the processes have been killed.
+pub(crate) fn discard_runtime_state(stead: &Stead, instance: &Instance) {
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
     let mount_points = mounts
         .lines()

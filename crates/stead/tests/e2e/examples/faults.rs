@@ -64,6 +64,7 @@ matrix! {
     redis: "needs root",
     redis_sentinel: "needs root";
     kafka: "needs root, image kafka",
+    kafka_template: "needs root, image kafka",
     mysql_group: "needs root, image mysql",
     nats: "needs root",
     rabbitmq: "needs root, image rabbitmq",

@@ -15,7 +15,7 @@ use crate::harness::{Stead, poll, throttle};
 const SPECIAL_PASSWORD: &str = r#"a "b" 'c' $d \e:#"#;
 
 /// Retries a command until its output contains `expected`, whatever its exit code.
-fn wait_for_output(stead: &Stead, command: &str, expected: &str) {
+pub(super) fn wait_for_output(stead: &Stead, command: &str, expected: &str) {
     poll(|| {
         let output = stead.try_run(command);
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

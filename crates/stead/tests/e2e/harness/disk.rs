@@ -37,6 +37,22 @@ impl Disk {
         Self(dir)
     }
 
+    /// Discards what an ext4 file system has not synced, as a power cut does. No process may use it.
+    pub(crate) fn discard_cache(&self) {
+        let run = |command: &mut Command| {
+            let output = super::command::run(command);
+            assert!(output.status.success(), "{command:?}: {output:?}");
+            output.stdout
+        };
+        run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(self.path()));
+        unmount(self.path(), UnmountFlags::DETACH).expect("a mount");
+        let image = self.path().join("image");
+        super::until("the loop device is free", || {
+            run(Command::new("losetup").arg("-j").arg(&image)).is_empty()
+        });
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(self.path()));
+    }
+
     /// Returns the mount point.
     pub(crate) fn path(&self) -> &Path {
         self.0.path()
