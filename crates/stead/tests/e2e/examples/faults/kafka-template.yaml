@@ -55,5 +55,6 @@ cases:
         stead connect my-events --admin -- leader-election --election-type unclean --all-topic-partitions || sleep 1
     done
 - {fault: slow-copy, member: replica}
+- {fault: lose-majority, member: primary, reports: NoQuorum}
 # A message that repeats shows that the wait is not transient.
 - {fault: lose-two-volumes, stops: '(?s)the other voters are neither all new nor all running.*(still waiting.*){3}'}
