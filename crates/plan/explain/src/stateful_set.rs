@@ -45,6 +45,7 @@ impl Explainer<'_> {
         causes.extend(self.waits_of_set(set, plan.waiting_on));
         causes.extend(self.rebuildable_members(set));
         causes.extend(self.explain_waits(gc_plan.waiting_on));
+        causes.extend(crate::scaling::unfinished_scaling(set));
         match move_progress(set) {
             Some(progress) => causes.push(progress),
             None if causes.is_empty() => causes.push(healthy_summary(set)),

@@ -12,9 +12,10 @@ use super::Host;
 const IMAGE: &str = "image";
 
 #[track_caller]
-fn run(command: &mut Command) {
-    let output = command.output().expect("the program is installed");
+fn run(command: &mut Command) -> Vec<u8> {
+    let output = super::command::run(command);
     assert!(output.status.success(), "{command:?}: {output:?}");
+    output.stdout
 }
 
 /// A small file system for one test.
@@ -59,6 +60,17 @@ impl Disk {
         for mut mount in [Command::new("mount"), host.command("mount")] {
             run(mount.args(["-o", "loop"]).arg(&copy).arg(self.path()));
         }
+    }
+
+    /// Discards what an ext4 file system has not synced, as a power cut does. No process may use it.
+    pub(crate) fn discard_cache(&self) {
+        run(Command::new("xfs_io").args(["-x", "-c", "shutdown"]).arg(self.path()));
+        unmount(self.path(), UnmountFlags::DETACH).expect("a mount");
+        let image = self.path().join(IMAGE);
+        super::until("the loop device is free", || {
+            run(Command::new("losetup").arg("-j").arg(&image)).is_empty()
+        });
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(self.path()));
     }
 
     /// Returns the mount point.
