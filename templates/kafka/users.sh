@@ -16,9 +16,9 @@ is_valid_password() {
   [ ! -e "$1" ] || IFS='' read -rd '' password < "$1"
   [[ $password =~ ^[\ -~]+$ ]]
 }
-# Usage: set_password USER KEY. An argument would show the password in the node's process list.
+# Usage: set_password USER FILE. An argument would show the password in the node's process list.
 set_password() {
-  { printf SCRAM-SHA-512=password=; sed 's/\\/\\\\/g' "$secret/$2"; } > "$run/password" || exit
+  { printf SCRAM-SHA-512=password=; sed 's/\\/\\\\/g' "$2"; } > "$run/password" || exit
   change configs --alter --entity-type users --entity-name "$1" --add-config-file "$run/password"
 }
 
@@ -40,15 +40,16 @@ change acls --list --transactional-id "$marker"
 known=$(sed -n 's/.*principal=User:\([^,]*\),.*/\1/p' <<< "$output")
 # An existing user keeps the permissions that the administrator has set
 grep -qxF "$username" <<< "$known" || change acls --add --allow-principal "User:$username" "${permissions[@]}"
-set_password "$username" password
-set_password admin admin-password
+set_password "$username" "$secret/password"
+set_password admin "$secret/admin-password"
+# A former user gets a random password. After a deletion, Kafka 4.3 can lose all users at its next start: see how
+# ScramDelta.apply drops a map that is briefly empty
 for user in $known; do
   [[ $user != "$username" && $user != "$previous" ]] || continue
-  if ! admin configs --alter --entity-type users --entity-name "$user" --delete-config SCRAM-SHA-512; then
-    [[ $output == *'does not exist'* ]] || { explain "$output"; exit 1; }
-  fi
+  openssl rand -hex 32 > "$run/random" || exit
+  set_password "$user" "$run/random"
   change acls --remove --force --allow-principal "User:$user" "${permissions[@]}"
 done
 echo "$checksum" > "$volume/users" || exit
-rm -f "$run/users" "$run/password"
+rm -f "$run/users" "$run/password" "$run/random"
 echo 'applied the Secret to the users'

@@ -101,7 +101,7 @@ fn nightly_passwords_and_settings_change() {
     until("the new user can log in", || log_in("app2", "my-new-password").contains("orders"));
     until("the old user can log in", || log_in("app", &old).contains("orders"));
     guide.run(stead, "Revoke the old password");
-    until("the old user is deleted", || log_in("app", &old).contains("Authentication failed"));
+    until("the old password is revoked", || log_in("app", &old).contains("Authentication failed"));
 
     let special = r#" a "b" 'c' $d \e:#,[f]= "#;
     let patch = json!({"stringData": {"password": special, "admin-password": special}});
