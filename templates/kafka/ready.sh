@@ -19,7 +19,8 @@ if read -r checked 2> /dev/null < "$run/checked" && ((checked <= EPOCHSECONDS &&
   exit 0
 fi
 
-if ! state=$(ask 127.0.0.1 brokers moves partitions); then
+# A former controller still lists the moves, but only the active one describes the voters
+if ! state=$(ask 127.0.0.1 brokers voters moves partitions); then
   [ -n "$state" ] || fail 'the broker does not respond'
   no_quorum
   fail 'this broker reaches no active controller'

@@ -26,7 +26,7 @@ start_moves() {
 # Sets `state` to the lines of decode.awk. Those about disks end with the broker's ID. The partitions come last, because
 # a broker learns of a finished move after the controller
 survey() {
-  state=$(ask 127.0.0.1 brokers moves) || again "waiting: $HOSTNAME or the active controller does not respond"
+  state=$(ask 127.0.0.1 brokers voters moves) || again "waiting: $HOSTNAME or the active controller does not respond"
   for broker in $(query '$1 == "broker" && !$4 { print $2 }'); do
     lines=$(ask "$(host_of "$broker")" disk) || again "waiting: $NAME-$broker does not respond"
     state+=$'\n'${lines//$'\n'/ $broker$'\n'}" $broker"
