@@ -129,3 +129,9 @@ fn nightly_mongodb_stops_together_and_returns() {
 fn nightly_postgres_stops_together_and_returns() {
     members_stop_together_and_return("postgres shop", &["timescaledb-ha"]);
 }
+
+#[test]
+#[ignore = "needs root, image kafka"]
+fn nightly_kafka_stops_together_and_returns() {
+    members_stop_together_and_return("kafka shop --memory 768Mi", &["kafka"]);
+}
