@@ -143,6 +143,13 @@ fn partitioned_database_gets_the_members_and_the_unfinished_scaling_of_the_backu
     };
     let settled = brokers(3, None);
     let moving = brokers(5, Some("from=5,to=3"));
+    let mut world = plan_core::World::default();
+    world.apply(("apps/v1", "StatefulSet"), settled.clone()).unwrap();
+    for (recorded, expected) in
+        [(&settled, false), (&brokers(4, None), true), (&brokers(3, Some("from=3,to=4")), true)]
+    {
+        assert_eq!(crate::update::record::has_changed(&world, "ns", recorded), expected, "{recorded}");
+    }
     assert_eq!(Reverter::default().revert(&settled, &moving).reverted, Some(moving.clone()));
     for saved in [crate::update::record::with_template(&moving, &settled), settled] {
         let reverted = Reverter::default().revert(&moving, &saved).reverted.unwrap();

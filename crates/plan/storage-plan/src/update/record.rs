@@ -6,7 +6,7 @@
 //!
 //! **Invariant: a record exists for as long as a snapshot names it.**
 
-use apimachinery::annotations::{MEMBERS, REPLICATION, RESTARTED_AT, SCALING, TEMPLATE_REVISION};
+use apimachinery::annotations::{MEMBERS, PARTITIONS, REPLICATION, RESTARTED_AT, SCALING, TEMPLATE_REVISION};
 use apimachinery::meta::ObjectExt;
 use codec::Codec;
 use jiff::Timestamp;
@@ -167,11 +167,19 @@ pub fn find_live(world: &World, namespace: &str, recorded: &Value) -> Option<Val
     }
 }
 
-/// Returns whether a recorded object is missing, or has another template or other data now.
+/// Returns whether a set with partitions has other members than in its record. Its template does not list them, but its
+/// data does: the partitions of a missing member would have no leader.
+fn has_other_members(live: &Value, recorded: &Value) -> bool {
+    live.annotation(PARTITIONS).is_some()
+        && [MEMBERS, SCALING].iter().any(|key| live.annotation(key) != recorded.annotation(key))
+}
+
+/// Returns whether a recorded object is missing, or has another template, other members or other data now.
 pub fn has_changed(world: &World, namespace: &str, recorded: &Value) -> bool {
     find_live(world, namespace, recorded).is_none_or(|live| {
         if is_workload(recorded) {
             !is_same_version(&live["spec"]["template"], &recorded["spec"]["template"])
+                || has_other_members(&live, recorded)
         } else {
             ["/data", "/binaryData", "/spec/jobTemplate"]
                 .iter()

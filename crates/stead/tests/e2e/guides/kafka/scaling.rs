@@ -1,7 +1,9 @@
 //! Changes the number of brokers while clients write.
 
 use super::load::Load;
-use super::{assert_contains, create_exposed, new, partitions, replicas_per_broker};
+use super::{
+    FEW_INTERNAL_PARTITIONS, SMALL, assert_contains, create_exposed, new, partitions, replicas_per_broker,
+};
 use crate::harness::{Stead, root, until};
 
 /// With this, the ballast takes over a minute to move.
@@ -80,6 +82,23 @@ fn nightly_partitions_follow_three_five_three_and_four_brokers() {
         load.check(stead);
     }
     assert_eq!(voters(), before, "scaling has restarted a voter");
+}
+
+#[test]
+#[ignore = "needs root, image kafka"]
+fn nightly_snapshot_from_before_a_shrink_brings_its_broker_back() {
+    let stead = &Stead::start("kafka-snapshot", &["kafka"]);
+    new(stead, &format!("{SMALL} {FEW_INTERNAL_PARTITIONS} --replicas 4"));
+    stead.run("connect events -- topics --create --topic orders --partitions 8");
+    stead.run("volume snapshot sts/events --name four");
+    new(stead, "--replicas 3");
+    stead.run("delete pvc data-events-3");
+
+    stead.run("restore events --from four --yes");
+    assert_eq!(stead.field("sts/events", ".spec.replicas"), "4");
+    super::wait_for_brokers(stead, 4);
+    assert_eq!(replicas_per_broker(stead).len(), 4);
+    assert_eq!(stead.run("connect events -- topics --describe --unavailable-partitions").trim(), "");
 }
 
 #[test]
