@@ -194,7 +194,8 @@ impl Tracker {
     /// Returns whether an alert is about to fire or to resolve.
     pub(crate) fn is_in_transition(&self) -> bool {
         let is_starting = |entry: &Entry| entry.is(AlertState::Pending) && !entry.is_covered();
-        self.entries.iter().any(|entry| is_starting(entry) || entry.alert.status.recovering)
+        let is_ending = |entry: &Entry| entry.alert.status.recovering && entry.absent_since.is_some();
+        self.entries.iter().any(|entry| is_starting(entry) || is_ending(entry))
     }
 
     /// Applies an evaluation, in which the state of the `unknown` problems could not be determined. Returns the
@@ -235,8 +236,8 @@ impl Tracker {
             }
             entry.critical_since = None;
             if unknown.contains(&key) {
+                // A problem that was last seen to be absent does not return, but its absence must be observed anew.
                 entry.absent_since = None;
-                entry.alert.status.recovering = false;
                 return true;
             }
             entry.alert.status.recovering = true;

@@ -106,6 +106,17 @@ fn flapping_problem_settles_in_one_alert() {
 }
 
 #[test]
+fn recovering_alert_neither_returns_nor_resolves_while_its_state_is_unknown() {
+    let mut f = Fixture::new();
+    let db = [problem("db")];
+    f.run(65, &db).run(5, &[]).unknown.insert(db[0].key());
+    assert_eq!(f.run(600, &[]).deliver(), ["Firing db"]);
+    assert!(f.tracker.entries[0].alert.status.recovering && !f.tracker.is_in_transition());
+    f.unknown.clear();
+    assert_eq!(f.run(35, &[]).deliver(), ["Resolved db"]);
+}
+
+#[test]
 fn unknown_state_and_clock_steps_change_nothing() {
     let mut f = Fixture::new();
     let db = [problem("db")];
