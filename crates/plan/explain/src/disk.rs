@@ -1,8 +1,9 @@
 //! Explains failed disks, and volumes that wait for a disk or for the node of their data source.
 
+use apimachinery::time::format_seconds;
 use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use plan_core::objects::{name, namespace};
-use plan_core::pods::claim_names;
+use plan_core::pods::{claim_names, node_name};
 use plan_core::storage::capacity::Unfit;
 use plan_core::storage::disk_failure;
 use plan_core::storage::matching::volume_of;
@@ -21,8 +22,11 @@ impl Explainer<'_> {
     pub(crate) fn failed_disks(&self, node: &Node) -> Vec<Cause> {
         let causes = disk_failure::failed_disks(node).into_iter().filter_map(|disk| {
             let failure = disk.failure?;
-            let text =
-                format!("{} (for {})", failure.describe(disk.path.as_deref()), self.age(failure.since));
+            let text = format!(
+                "{} (since {})",
+                failure.describe(disk.path.as_deref()),
+                format_seconds(failure.since)
+            );
             Some(Cause::new(text).fix(REPAIR))
         });
         causes.collect()
@@ -43,6 +47,20 @@ impl Explainer<'_> {
                 name(&node.metadata)
             );
             Some(Cause::new(text).fix(REPAIR))
+        });
+        causes.collect()
+    }
+
+    /// Explains the nodes of an object's pods whose data directory, which has the containers' files and logs, has
+    /// failed.
+    pub(crate) fn unwritable_nodes(&self, kind: &str, ns: &str, object: &str) -> Vec<Cause> {
+        let causes = self.world.nodes.iter().filter_map(|node| {
+            let problem = disk_failure::of_disk(node, None)?.describe(None);
+            let node = name(&node.metadata);
+            let mut pods = self.world.pods.in_namespace(ns);
+            pods.any(|pod| node_name(pod) == Some(node) && self.includes_pod(kind, object, pod)).then(|| {
+                Cause::new(format!("it runs on node/{node}, which reports that {problem}")).fix(REPAIR)
+            })
         });
         causes.collect()
     }

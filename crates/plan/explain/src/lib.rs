@@ -129,8 +129,7 @@ pub fn explain(
                 pod.metadata.namespace.as_deref() == Some(namespace)
                     && explainer.includes_pod(kind, name, pod)
             }));
-            let warnings = explainer.warnings_about(kind, namespace, name, &chain);
-            chain.causes.extend(warnings);
+            explainer.add_warnings(kind, namespace, name, &mut chain);
             if let Some(workload) =
                 WorkloadRef::new(kind, name).and_then(|one| Workload::find(world, namespace, one))
             {

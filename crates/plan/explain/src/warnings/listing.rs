@@ -142,8 +142,28 @@ impl Explainer<'_> {
         stored(self.world).find(|warning| warning.subject == subject)?.chain.causes.pop()
     }
 
+    /// Adds the warnings about an object. If they show that its Ready pods do not serve, it is not called healthy.
+    pub(crate) fn add_warnings(&self, kind: &str, ns: &str, name: &str, chain: &mut Chain) {
+        let mut warnings = self.warnings_about(kind, ns, name, chain);
+        if ["StatefulSet", "Deployment", "DaemonSet"].contains(&kind)
+            && let Some(heading) = chain.causes.first_mut().filter(|heading| heading.is_healthy())
+        {
+            let outages = warnings.extract_if(.., |warning| {
+                matches!(warning.name, AlertName::PortNotListening | AlertName::PodNetworkBlocked)
+                    && !warning.is_advisory
+            });
+            let mut causes = Vec::from_iter(outages.flat_map(|warning| warning.chain.causes));
+            causes.extend(self.unwritable_nodes(kind, ns, name));
+            if !causes.is_empty() {
+                let text = format!("{}/{name} has Ready pods, but they may not work", kind.to_lowercase());
+                *heading = Cause::new(text).because(causes);
+            }
+        }
+        chain.causes.extend(warnings.into_iter().flat_map(|warning| warning.chain.causes));
+    }
+
     /// Returns the stored warnings and the evictions of an object and its PVCs that `chain` does not report already.
-    pub(crate) fn warnings_about(&self, kind: &str, ns: &str, name: &str, chain: &Chain) -> Vec<Cause> {
+    fn warnings_about(&self, kind: &str, ns: &str, name: &str, chain: &Chain) -> Vec<Warning> {
         let world = self.world;
         let set = if kind == "StatefulSet" { world.stateful_sets.get(ns, name) } else { None };
         let uses = |claim: &str| {
@@ -165,8 +185,12 @@ impl Explainer<'_> {
                         && pods().any(|pod| pod.metadata.name.as_ref() == Some(&subject.name))))
         };
         let cuts_off_pods = |warning: &Warning| {
+            // The subject is the receiver, and the key also has the sender.
+            let is_end = |node: &str| {
+                warning.subject.name == node || warning.subject.key(warning.name, node) == warning.key
+            };
             warning.name == AlertName::PodNetworkBlocked
-                && pods().any(|pod| node_name(pod) == Some(&warning.subject.name))
+                && (pods().filter_map(|pod| node_name(pod)).any(is_end) || (kind == "Node" && is_end(name)))
         };
         let is_reported = |warning: &Warning| match warning.name.is_measured() {
             true => warning.command().is_some_and(|command| {
@@ -193,6 +217,6 @@ impl Explainer<'_> {
         });
         warnings.sort_by_key(|warning| (warning.severity, warning.name));
         warnings.dedup_by(|a, b| a.key == b.key);
-        warnings.into_iter().flat_map(|warning| warning.chain.causes).collect()
+        warnings
     }
 }

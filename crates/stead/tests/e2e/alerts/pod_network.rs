@@ -56,6 +56,7 @@ fn dropped_pod_traffic_is_reported_until_it_is_repaired() {
     assert!(receiver.expect("firing PodNetworkBlocked b").contains(too_large));
     expect(&server, "why pod/isolated", blocked);
     expect(&server, "why node/b", too_large);
+    expect(&server, "why node/a", too_large);
     let broken = findings(&server, "-A").join("\n");
     assert_contains(&broken, &format!("broken node/a: {blocked}"));
     assert_contains(&broken, "broken node/b: pods on node/a cannot send full-size packets");

@@ -45,6 +45,7 @@ fn listeners_and_throttling_are_observed() {
     publish(&stead, "local", 8080);
     publish(&stead, "other", 80);
     expect(&stead, "why deploy/local", "which listens only on 127.0.0.1:8080");
+    expect(&stead, "why deploy/local", "deployment/local has Ready pods, but they may not work");
     expect(&stead, "why service/other", "which listens only on port 8080");
     expect_findings(&stead, "-n default", &["broken service/local", "broken service/other"]);
     expect(&stead, "why deploy/busy", "it reaches its CPU limit of 10m");

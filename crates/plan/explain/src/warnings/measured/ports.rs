@@ -27,7 +27,10 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
     for pod in inputs.world.pods.iter() {
         let Some(measured) = inputs.measurements.of_pod(pod) else { continue };
         let is_undecided = measured.listeners.is_empty() && measured.listeners_age < START_TIME;
-        if is_undecided || !is_running_and_ready(pod) || is_terminating(&pod.metadata) {
+        // The last sample may be from its start, when it had opened only some of its ports.
+        let ready_for = pods::ready_since(pod).map(|since| inputs.now.duration_since(since));
+        let is_newly_ready = ready_for.is_some_and(|time| time.abs() < inputs.delay / 2);
+        if is_undecided || is_newly_ready || !is_running_and_ready(pod) || is_terminating(&pod.metadata) {
             continue;
         }
         for key in services_of(inputs.world, pod) {

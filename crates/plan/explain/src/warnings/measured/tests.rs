@@ -326,6 +326,34 @@ fn forecast_is_advice_until_it_is_imminent() {
 }
 
 #[test]
+fn ports_from_before_a_pod_was_ready_prove_nothing() {
+    let mut cluster = Cluster::new(None);
+    let spec = json!({"clusterIP": "10.43.0.9", "selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 80}]});
+    cluster.add(("v1", "Service"), json!({"metadata": {"name": "web", "namespace": "shop"}, "spec": spec}));
+    let listeners = ["0.0.0.0:9090"].iter().map(|text| text.parse().unwrap()).collect();
+    cluster.node("a").pods.insert("2".into(), PodMeasurement { listeners, ..PodMeasurement::default() });
+    for (seconds, expected) in [(29, 0), (30, 1)] {
+        let since = (NOW - SignedDuration::from_secs(seconds)).to_string();
+        let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": since});
+        let metadata = json!({"name": "web", "namespace": "shop", "uid": "2", "labels": {"app": "web"}});
+        let spec = json!({"nodeName": "a", "containers": [{"name": "main"}]});
+        let status = json!({"phase": "Running", "conditions": [ready]});
+        cluster.add(("v1", "Pod"), json!({"metadata": metadata, "spec": spec, "status": status}));
+        let inputs = Inputs {
+            world: &cluster.world,
+            events: &[],
+            measurements: &cluster.measured,
+            firing: &[],
+            delay: SignedDuration::from_mins(1),
+            now: NOW,
+        };
+        let mut found = Evaluation::default();
+        evaluate(&inputs, &mut found);
+        assert_eq!(found.warnings.len(), expected, "{seconds}");
+    }
+}
+
+#[test]
 fn only_a_server_that_listens_elsewhere_is_a_fault() {
     let mut cluster = Cluster::new(None);
     let status = json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]});

@@ -195,7 +195,7 @@ fn failed_disk_alerts_until_its_node_reports_the_repair() {
     let status = json!({"conditions": [{"type": "Ready", "status": "True"}]});
     cluster.put("Node", "/a", json!({"metadata": metadata, "status": status}));
     assert_eq!(cluster.step(4), "+DiskFailed node/a");
-    let expected = "disk /ssd has failed: its file system returns I/O errors (for 3s)";
+    let expected = "disk /ssd has failed: its file system returns I/O errors (since ";
     assert!(cluster.text.contains(expected), "{}", cluster.text);
     cluster.node("a", "True");
     assert_eq!(cluster.step(5), "-node/a");
