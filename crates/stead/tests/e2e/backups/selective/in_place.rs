@@ -22,6 +22,7 @@ fn a_set_is_restored_in_place_and_the_restore_is_undone() {
     stead.run(&offsite.backup_command("create", "--init"));
     stead.run(r#"patch secret db -p '{"stringData":{"PASSWORD":"new"}}'"#);
     stead.run("scale sts/db --replicas=3");
+    stead.run("annotate sts/db stead.dev/members=3+");
     for pod in ["db-0", "db-1", "db-2"] {
         in_pod(&stead, pod, "echo new > /data/row");
     }
@@ -39,6 +40,8 @@ fn a_set_is_restored_in_place_and_the_restore_is_undone() {
     assert_eq!(fs::read_dir(stead.dir().join("volumes/.trash")).expect("the trash").count(), 3);
     let output = stead.run(&undo);
     assert_eq!(["db-0", "db-1", "db-2"].map(state), ["new new"; 3]);
+    assert_fails(&stead, "scale sts/db --replicas=1", "a replica count of at least 3");
+    stead.run("annotate sts/db stead.dev/members-");
     let undone =
         output.strip_prefix("undoing restore/").and_then(|rest| rest.split(':').next()).expect("a name");
     assert_fails(&stead, &format!("backup restore --undo {undone} --yes"), "has already been undone");
