@@ -1,6 +1,7 @@
 //! `stead down`: stops the pods, then stead. With `--purge` it also deletes all data.
 
 use std::ffi::OsString;
+use std::io;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +59,14 @@ pub fn run(down: &Down, data_dir: &Path) -> Result<()> {
         eprintln!("warning: {error:#}: stopping the remaining pods without DNS and the API");
     }
     stop::terminate(&instance)?;
-    let _lock = instance.lock()?;
+    let _lock = match instance.lock() {
+        Err(error) if is_read_only(&error) => bail!(
+            "stead has stopped, but {} is read-only, so pods and their mounts may remain: restart the machine, and \
+             repair the disk",
+            instance.dir.display()
+        ),
+        lock => lock?,
+    };
     state::stop_orphaned_etcd(&instance);
     runtime.block_on(stop_pods(&instance, if is_graceful { Order::Graceful } else { Order::Concurrent }))?;
     if is_member && let Err(error) = runtime.block_on(notify_server(&instance, down.purge)) {
@@ -81,6 +89,10 @@ pub fn run(down: &Down, data_dir: &Path) -> Result<()> {
         outln!("stead is down. {}", describe_leftovers(&instance.dir, &others));
     }
     Ok(())
+}
+
+fn is_read_only(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
 }
 
 /// Returns whether this is a server or witness that was removed, and waits for a removal in progress. Fails if another
