@@ -108,7 +108,10 @@ impl<'a> Inventory<'a> {
         }
         let mut list = CopyList::new(bound.as_deref(), join_all(reads).await, self.cx.now());
         let world = self.cx.informers.world();
-        list.items.iter_mut().for_each(|item| item.date_if_released(&world));
+        for item in &mut list.items {
+            item.date_if_released(&world);
+            item.check_disk(&world);
+        }
         list.items.extend(self.backups.iter().filter(|item| item.copy.claim == claim).cloned());
         list.unreadable.extend(self.unreadable.iter().cloned());
         list.ordered(bound.as_deref(), self.cx.now())

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use jiff::Timestamp;
 use plan_core::World;
-use plan_core::storage::claim_record;
+use plan_core::storage::{claim_record, disk_failure, provisioner};
 use serde::{Deserialize, Serialize};
 
 use super::{Relation, Role, StoredCopy, compare};
@@ -37,6 +37,9 @@ pub struct ListedCopy {
     /// Whether it is a retained volume with the time of its release, instead of the current time.
     #[serde(default, rename = "isReleased", skip_serializing_if = "std::ops::Not::not")]
     pub is_released: bool,
+    /// Whether its disk rejects all writes.
+    #[serde(default, rename = "isOnFailedDisk", skip_serializing_if = "std::ops::Not::not")]
+    pub is_on_failed_disk: bool,
 }
 
 impl ListedCopy {
@@ -49,6 +52,7 @@ impl ListedCopy {
             is_group_partial: false,
             cluster: None,
             is_released: false,
+            is_on_failed_disk: false,
         }
     }
 
@@ -64,6 +68,14 @@ impl ListedCopy {
             self.copy.version.time = time;
             self.is_released = true;
         }
+    }
+
+    /// Records whether its node reports the disk of its PV as failed.
+    pub fn check_disk(&mut self, world: &World) {
+        let node = self.location.strip_prefix("node/").and_then(|node| world.nodes.get("", node));
+        let path = world.volumes.get("", &self.copy.volume).map(|volume| provisioner::disk(volume));
+        self.is_on_failed_disk =
+            node.zip(path).is_some_and(|(node, path)| disk_failure::of_disk(node, path).is_some());
     }
 }
 

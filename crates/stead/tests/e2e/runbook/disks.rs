@@ -81,6 +81,30 @@ fn nightly_standby_copy_fails_over_when_the_disk_of_the_leader_fails() {
 
 #[test]
 #[ignore = "needs root"]
+fn nightly_restore_promotes_the_standby_copy_of_a_failed_disk() {
+    let (disk, hosts) = (Disk::ext4("1g"), Hosts::new(3));
+    hosts[0].store_data_on(&disk);
+    let [a, b] = start_pair_with(&hosts, &["busybox"], &[FENCING]);
+    let _witness = join_witness(&hosts, &a, &[]);
+    a.protect_db();
+    a.run("annotate sts db stead.dev/when-node-lost=wait");
+    a.start_set("stateless", "a", false);
+    a.run("volume snapshot sts/db --name unusable");
+    a.wait_for_standby("b");
+
+    disk.abort();
+    b.wait_for_output("store show", "b (leader)");
+    b.wait_for_output("why sts/stateless", &format!("it runs on node/a, which reports that {FAILED}"));
+    b.expect_refusal("restore db --from unusable --yes", "its data is on a failed disk of node/a");
+    assert!(b.run("restore db --yes").contains("now uses the copy on node b"));
+    b.expect_starts("db", 3);
+
+    a.expect_refusal("down", "is read-only, so pods and their mounts may remain");
+    disk.repair(&hosts[0]);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn nightly_takeover_and_promotion_name_the_space_to_free() {
     let (disk, hosts) = (Disk::new("1g"), Hosts::new(2));
     hosts[1].store_data_on(&disk);

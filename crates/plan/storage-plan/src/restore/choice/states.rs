@@ -21,6 +21,14 @@ pub(super) fn list(subject: &Subject, request: &Request<'_>) -> Vec<State> {
     states.extend(volumes::list(subject));
     states.extend(subject.snapshots.iter().map(|found| snapshot(subject, found, request.at)));
     states.extend(backups(subject));
+    // Such a copy can still be read, but a restore stages it on the same disk.
+    if request.purpose == Purpose::InPlace {
+        for state in &mut states {
+            if let Some(item) = state.copies.values().find(|item| item.is_on_failed_disk) {
+                state.obstacle = Some(format!("its data is on a failed disk of {}", item.location));
+            }
+        }
+    }
     states.sort_by_cached_key(|state| Reverse(state.order()));
     states
 }

@@ -98,9 +98,9 @@ impl Claim {
         self.own_copies().find(|item| item.copy.role == Role::Live && self.is_current(item))
     }
 
-    /// Returns whether no node that responded has the PVC's volume.
+    /// Returns whether no node that responded has the PVC's volume on a working disk.
     pub fn is_gone(&self) -> bool {
-        !self.is_external && self.live().is_none()
+        !self.is_external && self.live().is_none_or(|live| live.is_on_failed_disk)
     }
 
     /// Returns the time of the last [dated](ListedCopy::is_dated) copy of a volume.
