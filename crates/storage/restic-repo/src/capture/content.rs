@@ -129,14 +129,10 @@ impl Content {
     pub(super) fn avoidable_bytes(&self, written: Option<&Ranges>, is_tracked: bool) -> u64 {
         let is_avoidable = |chunk: &&Chunk| match written {
             Some(_) => chunk.is_in(written) && chunk.id != NO_ID,
-            None => is_tracked || chunk.fingerprint == UNKNOWN,
+            // A hole is skipped unless it has been written, which only tracking can tell.
+            None => !chunk.has_only_zeros() && (is_tracked || chunk.fingerprint == UNKNOWN),
         };
-        self.chunks
-            .iter()
-            .filter(|chunk| !chunk.has_only_zeros())
-            .filter(is_avoidable)
-            .map(Chunk::length)
-            .sum()
+        self.chunks.iter().filter(is_avoidable).map(Chunk::length).sum()
     }
 
     /// Reads the chunks that were `written` or are `due` for a scrub. Returns those that differed without a write.

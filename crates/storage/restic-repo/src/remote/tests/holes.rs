@@ -66,3 +66,14 @@ fn large_holes_take_few_chunks() {
     assert_eq!(chunks.len(), (16 << 10) + 4);
     assert_eq!(fs::metadata(fixture.restore(&backup).unwrap().join("sparse")).unwrap().len(), 16 << 30);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn filling_a_large_hole_postpones_the_freeze() {
+    let fixture = Fixture::new("ext4").tracked();
+    let table = fixture.create("table", b"");
+    table.set_len(40 << 20).unwrap();
+    let mut run = fixture.begin();
+    table.write_all_at(&vec![1; 40 << 20], 0).unwrap();
+    assert!(!run.session.copy_frozen(true).unwrap());
+}
