@@ -236,7 +236,7 @@ impl Tracker {
             }
             entry.critical_since = None;
             if unknown.contains(&key) {
-                // A problem that was last seen to be absent does not return, but its absence must be observed anew.
+                // A recovering alert stays recovering, but the delay before it resolves starts again.
                 entry.absent_since = None;
                 return true;
             }
