@@ -19,8 +19,8 @@ const TESTS: [&str; 5] = [
     "upgrades::machines::machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on",
     "volumes::moves::releases::",
 ];
-/// The commit of release 0.3.0.
-const PREVIOUS_RELEASE: &str = "36b7aa2b8ad86304e4ca8e222d384b1ad5165837";
+/// The commit of release 0.4.0.
+const PREVIOUS_RELEASE: &str = "9459365eebbe5120dce3c71f780153bb5a329d76";
 /// The environment variable with the older binary's path.
 const OLDER: &str = "STEAD_TEST_OLDER";
 
