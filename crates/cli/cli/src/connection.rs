@@ -137,6 +137,14 @@ impl Connection {
     ///
     /// Fails if the kubeconfig is missing or unusable.
     pub(crate) async fn open(&self, out: Out, err: Out) -> Result<Session, Error> {
+        if let (Some(dir), Some(ignored)) = (&self.data_dir, &self.kubeconfig)
+            && *ignored != dir.join("kubeconfig")
+        {
+            let (ignored, dir) = (ignored.display(), dir.display());
+            err.line(&format!(
+                "Warning: --kubeconfig {ignored} is ignored: omit --data-dir {dir} to use it"
+            ))?;
+        }
         let source = self.source()?;
         let start_command = command_line("up", &self.data_dir_of(&source));
         let flags = self.command_flags(&source);

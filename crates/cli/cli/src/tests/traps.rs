@@ -51,6 +51,25 @@ async fn restart_warns_about_a_shared_volume_and_why_finds_a_bare_name() {
 }
 
 #[tokio::test]
+async fn why_finds_a_workload_that_is_named_like_a_kind_without_explanations() {
+    let stead = Stead::start().await;
+    assert!(stead.fails("why events").await.contains("cannot explain objects of kind Event"));
+    let manifest = stead.manifest("events.yaml", &DEPLOYMENT.replace("db", "events"));
+    stead.run(&["apply", "-f", manifest.to_str().unwrap()]).await;
+    let explained = stead.run(&["why", "events"]).await;
+    assert!(explained.out.starts_with("deployment/events"), "{explained:?}");
+}
+
+#[tokio::test]
+async fn ignored_kubeconfig_is_reported() {
+    let stead = Stead::start().await;
+    let output = stead.run(&["get", "namespaces", "--kubeconfig", "/elsewhere"]).await;
+    assert!(output.code == 0 && output.err.contains("--kubeconfig /elsewhere is ignored"), "{output:?}");
+    let own = stead.dir().join("kubeconfig");
+    assert_eq!(stead.run(&["get", "namespaces", "--kubeconfig", own.to_str().unwrap()]).await.err, "");
+}
+
+#[tokio::test]
 async fn env_file_keeps_quotes_and_comments_with_a_warning() {
     let stead = Stead::start().await;
     let file = stead.manifest("env", "A=\"x\"\nB=y # note\nC=a#b\n");

@@ -153,7 +153,7 @@ impl<'a> Scaler<'a> {
         }
         tokio::time::timeout(duration::effective_timeout(self.timeout), steps).await.map_err(|_| {
             Error::plain(format!(
-                "the data is still moving: to continue, run {}",
+                "timed out before the scaling finished: to continue, run {}",
                 session.suggest(&self.arguments())
             ))
         })?

@@ -76,7 +76,8 @@ impl Period {
         let headings: &[&str] = match &selection.name {
             Some(name) if rows.is_empty() => {
                 return Err(Error::plain(format!(
-                    "{kind}/{name} has no recorded usage in that period: check the name, the namespace and the times"
+                    "{kind}/{name} has no recorded usage in that period: wait a few minutes if it has just started, or \
+                     check the name, the namespace and the times"
                 )));
             }
             None if rows.is_empty() => {

@@ -47,14 +47,12 @@ impl Why {
         match self.words.as_slice() {
             [] => self.explain_all(session, None).await,
             [word] if !word.contains('/') => {
-                let resource = match session.resource(word).await {
-                    Ok(resource) => resource,
+                match session.resource(word).await.and_then(require_explained_kind) {
+                    Ok(resource) => self.explain_all(session, Some(&resource)).await,
                     Err(error) => {
-                        return self.explain(session, &find_by_name(session, word).await.ok_or(error)?).await;
+                        self.explain(session, &find_by_name(session, word).await.ok_or(error)?).await
                     }
-                };
-                check_kind(&resource)?;
-                self.explain_all(session, Some(&resource)).await
+                }
             }
             _ if self.all_namespaces => {
                 Err(Error::plain("an object is in one namespace: leave its name or --all-namespaces out"))
@@ -277,9 +275,9 @@ fn heading(namespace: &str) -> String {
     if namespace.is_empty() { String::new() } else { format!("namespace {namespace}:\n") }
 }
 
-fn check_kind(resource: &Resource) -> Result<(), Error> {
+fn require_explained_kind(resource: Resource) -> Result<Resource, Error> {
     let is_known = World::KINDS.iter().any(|known| *known == (&*resource.api_version(), &*resource.kind));
-    if is_known { Ok(()) } else { Err(unsupported_kind(resource)) }
+    if is_known { Ok(resource) } else { Err(unsupported_kind(&resource)) }
 }
 
 fn unsupported_kind(resource: &Resource) -> Error {
