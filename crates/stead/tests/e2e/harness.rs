@@ -34,6 +34,7 @@ pub(crate) use transcript::output_matches;
 pub(crate) use vm::VirtualMachine;
 pub(crate) use wall_clock::WallClock;
 
+use std::path::PathBuf;
 use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -48,6 +49,11 @@ pub(crate) const IDLE_SCRIPT: &str = "trap 'exit 0' TERM; sleep 1000000 & wait";
 pub(crate) fn stead_binary() -> &'static str {
     static PROGRAM: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("STEAD_TEST_PROGRAM").ok());
     PROGRAM.as_deref().unwrap_or(env!("CARGO_BIN_EXE_stead"))
+}
+
+/// Returns the binary of the previous release under `cargo xtask upgrade`, and otherwise the one under test.
+pub(crate) fn older_binary() -> PathBuf {
+    std::env::var_os("STEAD_TEST_OLDER").map_or_else(|| stead_binary().into(), PathBuf::from)
 }
 
 /// A condition of a pod.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::sharing::build;
 use crate::backups::OffsiteStorage;
 use crate::harness::images::archive;
-use crate::harness::{Disk, Host, Hosts, Stead, command, poll, stead_binary, until};
+use crate::harness::{Disk, Host, Hosts, Stead, command, older_binary, poll, stead_binary, until};
 use crate::servers::{healthy_leader, start_three};
 
 /// A user's shell. Its Docker has no images, and its Podman has busybox as `built:1`.
@@ -201,9 +201,7 @@ fn nightly_server_that_missed_an_import_runs_the_new_image() {
 #[ignore = "needs root"]
 fn nightly_worker_of_the_previous_release_copies_an_import() {
     let hosts = Hosts::new(2);
-    if let Some(older) = std::env::var_os("STEAD_TEST_OLDER") {
-        hosts[1].install(older.as_ref());
-    }
+    hosts[1].install(&older_binary());
     let a = hosts.up(0, &[], &["--links=vxlan"]);
     let _b = hosts.join(1, &a.run("node token"), &[], &[]);
     Laptop::new(hosts.share(1), &a.run("user add root --role cluster-admin -A")).import("shared");

@@ -1,13 +1,12 @@
 //! Adding IPv6 to an existing cluster, and keeping its ranges.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Stdio;
 
 use super::hosts::{start_pod, wait_for_https, wait_for_output};
 use super::pods::start_server;
 use crate::addresses::shell;
-use crate::harness::{Client, Hosts, Stead, until};
+use crate::harness::{Client, Hosts, Stead, older_binary, until};
 
 const IPV4: &str = "10.43.0.0/16";
 const DUAL: &str = "10.43.0.0/16,fd00:43::/112";
@@ -193,17 +192,16 @@ fn nightly_advice_spares_the_bridge_of_another_instance() {
     assert_advice(&a, "of interface stead-other");
 }
 
-/// Without `STEAD_TEST_OLDER`, the server only restarts.
+/// Outside `cargo xtask upgrade`, the server only restarts.
 #[test]
 #[ignore = "needs root"]
 fn nightly_ranges_survive_a_downgrade() {
     let hosts = Hosts::dual_stack(1);
     let newer = hosts[0].binary();
-    let older = std::env::var_os("STEAD_TEST_OLDER").map_or_else(|| newer.clone(), PathBuf::from);
     let mut a = hosts.start(0, "stead up", &["curl"]);
     let expected = service_cidrs(&a);
     start_pod(&a, "first", "a");
-    for (binary, pod) in [(older, "second"), (newer, "third")] {
+    for (binary, pod) in [(older_binary(), "second"), (newer, "third")] {
         a.down();
         hosts[0].install(&binary);
         a.up();
@@ -213,15 +211,13 @@ fn nightly_ranges_survive_a_downgrade() {
     assert_new_pod_has_ipv6(&a, "last", "a", "fd");
 }
 
-/// Without `STEAD_TEST_OLDER`, all nodes run this release.
+/// Outside `cargo xtask upgrade`, all nodes run this release.
 #[test]
 #[ignore = "needs root"]
 fn nightly_older_nodes_join_a_dual_stack_cluster() {
     let hosts = Hosts::dual_stack(3);
-    if let Some(older) = std::env::var_os("STEAD_TEST_OLDER") {
-        hosts[1].install(older.as_ref());
-        hosts[2].install(older.as_ref());
-    }
+    hosts[1].install(&older_binary());
+    hosts[2].install(&older_binary());
     let a = hosts.start(0, "stead up --listen=10.0.0.1:6443 --store=etcd --links=vxlan", &["curl"]);
     let token = a.run("node token");
     let _b = hosts.start(1, &format!("{token} --control-plane"), &["curl"]);

@@ -21,10 +21,10 @@ use kube::api::PostParams;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 
-use crate::harness::{Hosts, IDLE_SCRIPT, Stead, client_of, command, root, stead_binary, within};
+use crate::harness::{
+    Hosts, IDLE_SCRIPT, Stead, client_of, command, older_binary, root, stead_binary, within,
+};
 
-/// The environment variable that names the binary all nodes start with.
-const OLD_BINARY_ENV: &str = "STEAD_TEST_OLDER";
 /// A StatefulSet with one replica per node.
 const SET: &str = r#"
 apiVersion: apps/v1
@@ -236,7 +236,7 @@ impl UpgradeScenario {
 #[ignore = "needs root"]
 fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
     let newer = PathBuf::from(stead_binary());
-    let older = std::env::var_os(OLD_BINARY_ENV).map_or_else(|| newer.clone(), PathBuf::from);
+    let older = older_binary();
     let hosts = Hosts::new(4);
     (0..4).for_each(|node| hosts[node].install(&older));
     let images = ["busybox"];

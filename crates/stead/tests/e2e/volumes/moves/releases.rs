@@ -2,23 +2,50 @@
 //!
 //! `cargo xtask upgrade` runs this with an older release. Otherwise the nodes only restart.
 
+mod protected;
 mod servers;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+
+use k8s_openapi::api::core::v1::Pod;
+use serde_json::Value;
 
 use super::ledger::Ledger;
 use super::standby::{STANDBY, wait_for_sync};
 use super::{Cluster, cordon, create_class};
-use crate::harness::{Hosts, stead_binary};
+use crate::harness::{Hosts, Stead, older_binary, stead_binary};
 
 /// Overwrites a block of a large file, and prints the file's checksum.
 const CHANGE: &str = "dd if=/dev/urandom of=/data/large bs=8k seek=$((RANDOM % 500)) count=1 conv=notrunc && md5sum /data/large";
 
 /// Returns the binaries to upgrade from and to.
 fn older_and_newer() -> (PathBuf, PathBuf) {
-    let newer = PathBuf::from(stead_binary());
-    let older = std::env::var_os("STEAD_TEST_OLDER").map_or_else(|| newer.clone(), PathBuf::from);
-    (older, newer)
+    (older_binary(), stead_binary().into())
+}
+
+fn items(stead: &Stead, resource: &str) -> Value {
+    let mut list: Value = serde_json::from_str(&stead.run(&format!("get {resource} -o json"))).expect("JSON");
+    list["items"].take()
+}
+
+/// Returns the pod's UID, the restart count and the start time of each container, including sidecars.
+fn container_runs(stead: &Stead) -> BTreeMap<String, String> {
+    let pods: Vec<Pod> = serde_json::from_value(items(stead, "pods -A")).expect("pods");
+    let mut runs = BTreeMap::new();
+    for pod in pods {
+        let (name, uid) = (pod.metadata.name.expect("a name"), pod.metadata.uid.expect("a UID"));
+        let status = pod.status.expect("a status");
+        for container in status.init_container_statuses.into_iter().chain(status.container_statuses).flatten()
+        {
+            let start = container.state.and_then(|state| state.running?.started_at);
+            runs.insert(
+                format!("{name}/{}", container.name),
+                format!("{uid} {} {start:?}", container.restart_count),
+            );
+        }
+    }
+    runs
 }
 
 fn upgrade_in_order(order: [&str; 3]) {

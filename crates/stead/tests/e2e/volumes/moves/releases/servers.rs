@@ -1,13 +1,9 @@
 //! Upgrades three servers under load, with a generated database, a site, snapshots, a standby copy and backups.
 
-use std::collections::BTreeMap;
-
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Pod;
-use serde_json::Value;
 use storage_plan::backup::{Backup, Phase};
 
-use super::older_and_newer;
+use super::{container_runs, items, older_and_newer};
 use crate::backups::OffsiteStorage;
 use crate::examples::{Writer, assert_no_lost_writes, missing};
 use crate::guides::Guide;
@@ -50,30 +46,6 @@ fn wait_for_progress(stead: &Stead, ledger: &Ledger) -> u64 {
     ledger.assert_complete(stead, 0, WRITER_NODE);
     let writer = Writer::existing(stead, WRITER_POD);
     writer.wait_for_ack_after(writer.wait_for_ack_after(0))
-}
-
-fn items(stead: &Stead, resource: &str) -> Value {
-    let mut list: Value = serde_json::from_str(&stead.run(&format!("get {resource} -o json"))).expect("JSON");
-    list["items"].take()
-}
-
-/// Returns the pod's UID, the restart count and the start time of each container, including sidecars.
-fn container_runs(stead: &Stead) -> BTreeMap<String, String> {
-    let pods: Vec<Pod> = serde_json::from_value(items(stead, "pods -A")).expect("pods");
-    let mut runs = BTreeMap::new();
-    for pod in pods {
-        let (name, uid) = (pod.metadata.name.expect("a name"), pod.metadata.uid.expect("a UID"));
-        let status = pod.status.expect("a status");
-        for container in status.init_container_statuses.into_iter().chain(status.container_statuses).flatten()
-        {
-            let start = container.state.and_then(|state| state.running?.started_at);
-            runs.insert(
-                format!("{name}/{}", container.name),
-                format!("{uid} {} {start:?}", container.restart_count),
-            );
-        }
-    }
-    runs
 }
 
 /// Waits for a complete backup that the schedule created after `time`, and returns its ID.
