@@ -375,9 +375,7 @@ impl Etcd {
         };
         let txn = txn.or_read(&key).or_read(&keys.owner_key).message();
         let mut response = self.commit(&txn).await;
-        if response.as_ref().is_err_and(is_full)
-            && self.compactor.reclaim_space(self.mapping.to_etcd_revision(start_revision)).await
-        {
+        if response.as_ref().is_err_and(is_full) && self.compactor.reclaim_space().await {
             response = self.client.call(&txn).await;
             // The write that exceeds the quota is rejected but still applied (`quotaApplierV3` in etcd).
             response = response.map(|response| Response { was_retried: true, ..response });

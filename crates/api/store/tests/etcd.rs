@@ -209,8 +209,11 @@ async fn full_database_is_compacted_then_error_suggests_fix() {
         assert!(stored.len() < 40, "it takes more than its quota");
     };
     assert!(rejection.contains("delete unneeded objects, or start it with a larger --quota-backend-bytes"));
-    let (key, revision) = stored.pop().unwrap();
-    store.write(deletion(&key, revision)).await.unwrap();
+    for (key, revision) in stored {
+        store.write(deletion(&key, revision)).await.unwrap();
+    }
+    // This store has seen none of the revisions that it must compact.
+    quiet.write(put("/a", "3", Some(next))).await.unwrap();
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::client::Client;
 use super::grpc::RpcError;
 use super::messages;
-use super::proto::DefragmentRequest;
+use super::proto::{DefragmentRequest, StatusRequest};
 
 /// The history retention, as in kube-apiserver. Other clients may read the same etcd.
 const COMPACTION_INTERVAL: Duration = Duration::from_mins(5);
@@ -60,7 +60,7 @@ impl Compactor {
     }
 
     /// Reclaims space in a full database by dropping all history. Returns whether the write should be retried.
-    pub(super) async fn reclaim_space(&self, newest: i64) -> bool {
+    pub(super) async fn reclaim_space(&self) -> bool {
         let requested_at = Instant::now();
         let mut last = self.last.lock().await;
         if last.succeeded_at.is_some_and(|at| at > requested_at) {
@@ -70,7 +70,7 @@ impl Compactor {
             return false;
         }
         tracing::warn!("etcd is full: compacting and defragmenting it");
-        if let Err(failure) = self.compact_and_defragment(newest).await {
+        if let Err(failure) = self.compact_and_defragment().await {
             tracing::error!("etcd is full, and reclaiming space failed: {failure}");
             last.failed_at = Some(Instant::now());
             return false;
@@ -84,7 +84,10 @@ impl Compactor {
         self.last.lock().await.failed_at = Some(Instant::now());
     }
 
-    async fn compact_and_defragment(&self, newest: i64) -> Result<(), RpcError> {
+    async fn compact_and_defragment(&self) -> Result<(), RpcError> {
+        // The store's own revision lacks the writes of etcd's other clients.
+        let status = self.client.call(&StatusRequest {}).await?.message;
+        let newest = status.header.unwrap_or_default().revision;
         match self.client.call(&messages::compact(newest)).await {
             Err(failure) if !is_compacted(&failure) => return Err(failure),
             _ => {}
