@@ -82,10 +82,15 @@ public class Client {
     }
 
     public static void main(String[] arguments) throws InterruptedException {
-        if (arguments[0].equals("write")) {
-            write(Long.parseLong(arguments[1]));
-        } else {
-            read(arguments[1]);
+        try {
+            if (arguments[0].equals("write")) {
+                write(Long.parseLong(arguments[1]));
+            } else {
+                read(arguments[1]);
+            }
+        } catch (RuntimeException error) {
+            // Java's source launcher replaces an exception from another thread with an error of its own.
+            throw new IllegalStateException(error);
         }
     }
 }
