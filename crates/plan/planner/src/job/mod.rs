@@ -128,7 +128,7 @@ impl Planner for JobPlanner {
             return plan;
         }
         let status = job.status.clone().unwrap_or_default();
-        let view = JobView { job, spec, status, pods: owned.owned, is_deleting, now };
+        let view = JobView { world, job, spec, status, pods: owned.owned, is_deleting, now };
         plan_job(&view, &mut plan);
         debug_assert_eq!(check::jobs::violations(world, key, &plan), Vec::<String>::new());
         plan
@@ -148,6 +148,7 @@ impl Planner for JobPlanner {
 
 /// A Job and its pods.
 struct JobView<'w> {
+    world: &'w World,
     job: &'w Job,
     spec: JobSpec,
     /// The stored status.

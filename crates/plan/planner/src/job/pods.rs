@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::cause::JobWait;
 use plan_core::identity::object_ref;
 use plan_core::jobs::COMPLETION_INDEX;
-use plan_core::objects::{controller_ref, delete, name, remove_finalizer, uid};
+use plan_core::objects::{controller_ref, delete, name, namespace, remove_finalizer, uid};
 use plan_core::world::to_value;
 use plan_core::{Action, Plan, numbers};
 
@@ -150,6 +150,10 @@ fn create_pods(view: &JobView<'_>, indexes: &[Option<i32>], plan: &mut Plan) {
             let next = next_number(view, &names, *index);
             (names, next)
         });
+        // A pod that the Job has released keeps its name.
+        while view.world.pods.get(namespace(&view.job.metadata), &names.name(*next)).is_some() {
+            *next += 1;
+        }
         let pod = new_pod(view, names, *next, *index);
         *next += 1;
         let name = name(&pod.metadata).to_owned();

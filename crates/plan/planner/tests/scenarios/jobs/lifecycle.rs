@@ -378,6 +378,15 @@ fn deleted_job_releases_its_pods() {
 }
 
 #[test]
+fn pod_that_no_longer_matches_is_replaced_under_another_name() {
+    for job in ["job", "job indexed"] {
+        let transcript = run_script(&format!("{job}\n unlabel 1\n unlabel 2\n succeed 3"));
+        assert_eq!(transcript.matches("create pod/").count(), 3, "{transcript}");
+        assert!(transcript.ends_with("Complete\n"), "{transcript}");
+    }
+}
+
+#[test]
 fn a_job_of_another_controller_is_left_to_it() {
     insta::assert_snapshot!(run_script("job managedBy=example.com/queue"), @r"
     > job managedBy=example.com/queue

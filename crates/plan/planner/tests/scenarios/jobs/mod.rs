@@ -63,6 +63,9 @@ fn run_line(sim: &mut Sim, pod_names: &[String], line: &str) {
             exit_pod(sim, &pod_names[pod - 1], args[2].parse().expect("an exit code"));
         }
         "delete" => pods().iter().for_each(|pod| sim.remove("Pod", pod, &[])),
+        "unlabel" => {
+            pods().iter().for_each(|pod| sim.edit("Pod", pod, |pod| pod["metadata"]["labels"] = json!({})));
+        }
         "suspend" => sim.edit("Job", "import", |job| job["spec"]["suspend"] = true.into()),
         "resume" => sim.edit("Job", "import", |job| job["spec"]["suspend"] = false.into()),
         "parallelism" => sim.edit("Job", "import", |job| {
