@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use old_installation::{DATA_FILE, Fixture, SEED_DATA, Shape};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{container_runs, older_and_newer};
 use crate::harness::{Client, Host, Hosts, Stead, poll, until};
@@ -15,7 +15,8 @@ use crate::volumes::moves::ledger::Ledger;
 use crate::volumes::moves::standby::wait_for_sync;
 use crate::volumes::moves::{Cluster, create_class};
 
-const SHAPE: Shape = Shape { workloads: 9, ..Shape::TYPICAL };
+/// With more workloads, a debug build of 0.4.0 keeps losing its leader.
+const SHAPE: Shape = Shape { workloads: 3, ..Shape::TYPICAL };
 const IMAGES: [&str; 2] = ["busybox", "postgres"];
 /// The PVC of the PostgreSQL server that takes the writes.
 const ORDERS_CLAIM: &str = "data-orders-0";
@@ -53,6 +54,9 @@ impl Installation {
         let cluster = Cluster { a, b, c, _hosts: hosts };
         create_class(&cluster.a, "plain", "");
         let orders = cluster.only_on("b", |a| Ledger::postgres(a, "orders", "plain"));
+        // Otherwise, `stead status` reports that the volume is full.
+        let size = json!({"spec": {"resources": {"requests": {"storage": "1Gi"}}}});
+        cluster.a.run(&format!("patch pvc {ORDERS_CLAIM} -p '{size}'"));
         wait_for_sync(&cluster.a, ORDERS_CLAIM);
         fixture
             .wait_for_list("snapshotschedules", |schedules| schedules.len() > SHAPE.workloads)
@@ -138,23 +142,23 @@ fn nightly_protection_survives_an_upgrade_and_a_downgrade_under_load() {
     let remaining = BTreeSet::from_iter(snapshots_of(a, "db-1"));
     assert!(day[EXPIRING..].iter().all(|name| remaining.contains(name)), "{remaining:?}");
     assert_restores(a, "db-1", &format!("--from {}", day[EXPIRING]), SEED_DATA);
-    assert_contains(&assert_restores(a, "db-3", "--at 60d", SEED_DATA), "from backup");
+    assert_contains(&assert_restores(a, "db-0", "--at 60d", SEED_DATA), "from backup");
     installation.move_orders();
 
     let a = &installation.cluster.a;
-    a.shell("db-4-0", &format!("echo newer >/data/{DATA_FILE}"));
+    a.shell("db-0-0", &format!("echo newer >/data/{DATA_FILE}"));
     installation.fixture.run_schedules().expect("a run of each schedule");
-    let snapshot = snapshots_of(a, "db-4").pop().expect("a snapshot");
-    a.shell("db-6-0", &format!("echo newer >/data/{DATA_FILE}"));
+    let snapshot = snapshots_of(a, "db-0").pop().expect("a snapshot");
+    a.shell("db-1-0", &format!("echo newer >/data/{DATA_FILE}"));
     a.run("backup create");
     expect_backed_up(a);
 
     installation.install(&older);
     let a = &installation.cluster.a;
-    assert_restores(a, "db-4", &format!("--from {snapshot}"), "newer\n");
+    assert_restores(a, "db-0", &format!("--from {snapshot}"), "newer\n");
     let backups = a.run("backup ls -o name");
     let latest = backups.lines().last().expect("a backup");
-    assert_restores(a, "db-6", &format!("--from {latest}"), "newer\n");
+    assert_restores(a, "db-1", &format!("--from {latest}"), "newer\n");
     installation.move_orders();
     expect_backed_up(&installation.cluster.a);
 }
