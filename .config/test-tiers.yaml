@@ -174,6 +174,7 @@ seconds:
   e2e virtual_machine: 400
   e2e volumes::moves::power: 500
   e2e volumes::moves::releases: 120
+  e2e volumes::moves::releases::protected: 400
   e2e volumes::nfs: 300
   nightly_storage_stacks: 400
   promised_writes_survive: 150
