@@ -1,7 +1,10 @@
 note: etcd as Debian packages it (3.4), whatever the tag says.
 repository: quay.io/coreos/etcd
 root:
-  from: nats
+  debian:
+    # The image mirrored-coreos-etcd shares this layer.
+    packages: [etcd-server, etcd-client]
+    after: rm -rf "$1"/var/lib/etcd/*
 # The official image has no shell and no utilities.
 remove: [/usr/bin/sh, /usr/bin/dash, /usr/bin/bash, /usr/bin/cat, /usr/bin/cp, /usr/bin/env, /usr/bin/grep,
   /usr/bin/hostname, /usr/bin/ls, /usr/bin/rm, /usr/bin/sed, /usr/bin/sleep, /usr/bin/tar, /usr/bin/test,

@@ -1,7 +1,7 @@
 note: etcd as Debian packages it (3.4), whatever the tag says.
 repository: rancher/mirrored-coreos-etcd
 root:
-  from: nats
+  from: etcd
 # The official image has no shell and no utilities. Tests that need them use the tag with-shell; examples must not.
 remove: &tools [/usr/bin/sh, /usr/bin/dash, /usr/bin/bash, /usr/bin/cat, /usr/bin/cp, /usr/bin/env, /usr/bin/grep,
   /usr/bin/hostname, /usr/bin/ls, /usr/bin/rm, /usr/bin/sed, /usr/bin/sleep, /usr/bin/tar, /usr/bin/test,

@@ -67,7 +67,7 @@ matrix! {
     kafka: "needs root, image kafka",
     kafka_template: "needs root, image kafka",
     mysql_group: "needs root, image mysql",
-    nats: "needs root",
+    nats: "needs root, image nats",
     rabbitmq: "needs root, image rabbitmq",
     zookeeper: "needs root"
 }

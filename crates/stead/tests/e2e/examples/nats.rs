@@ -59,7 +59,7 @@ fn leader(info: impl Fn() -> String) -> String {
 }
 
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, image nats"]
 fn stream_survives_leader_loss_and_old_leader_catches_up() {
     let example = Example::start("nats");
     example.wait_for_rollout("nats");
