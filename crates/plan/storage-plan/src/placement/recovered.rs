@@ -140,15 +140,36 @@ impl Situation<'_> {
             add(version(copy.lineage(), assumed, written_until), location, None);
         }
         found.retain(|candidate| by_recency(&candidate.version, &recovered.backup).is_gt());
+        // A node that returns may have newer copies, but the pod's other volumes can no longer change to them.
+        if let Some(followed) = self.followed_by_sibling(recovered)
+            && found.iter().any(|candidate| candidate.location == followed)
+        {
+            found.retain(|candidate| candidate.location == followed);
+        }
         found
             .into_iter()
             .max_by(|a, b| by_recency(&a.version, &b.version).then(a.generation.cmp(&b.generation)))
     }
 
+    /// Returns the volumes of the pods that use this one.
+    fn unit(&self) -> Option<Unit<'_>> {
+        let claim = self.volume.spec.as_ref()?.claim_ref.as_ref()?;
+        Some(Unit::for_failover(self.world, claim.namespace.as_ref()?, claim.name.as_ref()?))
+    }
+
+    /// Returns the copy with which another volume of the pods has begun to continue in the same recovery.
+    fn followed_by_sibling(&self, recovered: &Recovered) -> Option<Newest> {
+        self.unit()?.volumes.values().find_map(|(_, volume)| {
+            let Location { recovered: other, promotion, generation, .. } = Location::of(volume);
+            let other = other.filter(|other| other.at == recovered.at)?;
+            let has_begun = promotion.is_some() || generation > other.generation;
+            has_begun.then_some(other.newest?)
+        })
+    }
+
     /// Returns `None` if the newest copies of all volumes of the pods are from one instant.
     fn agree(&self, newest: &Newest) -> Option<Repair> {
-        let claim = self.volume.spec.as_ref()?.claim_ref.as_ref()?;
-        let unit = Unit::for_failover(self.world, claim.namespace.as_ref()?, claim.name.as_ref()?);
+        let unit = self.unit()?;
         let mut obstacle = None;
         for (sibling, (_, volume)) in &unit.volumes {
             if Location::of(volume).doubt == Some(Doubt::Reset) {
