@@ -14,6 +14,7 @@ use plan_core::{Key, World};
 
 use super::EXCLUDE_ANNOTATION;
 use super::gaps::{Gap, GapKind};
+use crate::placement::{Location, home};
 
 /// A volume or a snapshot to back up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -70,11 +71,13 @@ impl Source {
         if claim.is_some_and(|claim| crate::restore::held_by(claim).is_some()) {
             return Err(self.gap(GapKind::Missing, "it is being restored"));
         }
-        let moved = world
-            .volumes
-            .get("", &self.volume)
-            .filter(|volume| crate::placement::Location::of(volume).generation > 0);
-        if moved.is_some_and(|volume| crate::placement::home(world, volume) != self.node) {
+        let volume = world.volumes.get("", &self.volume);
+        // An outdated copy would become the newest backup.
+        if volume.is_some_and(|volume| Location::of(volume).is_unsettled()) {
+            return Err(self.gap(GapKind::Missing, "it has no writable copy yet"));
+        }
+        let moved = volume.filter(|volume| Location::of(volume).generation > 0);
+        if moved.is_some_and(|volume| home(world, volume) != self.node) {
             return Err(self.gap(GapKind::Missing, "it moved to another node during the backup"));
         }
         let Err(reason) = outcome else { return Ok(()) };

@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use super::{GroupSnapshot, SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION, SNAPSHOT_LABEL, reasons};
 use crate::backup::{API_VERSION, Phase, USER};
 use crate::copies::Version;
+use crate::placement::Location;
 
 /// The annotation of a GroupSnapshot with the [`Version`] of each VolumeSnapshot, as JSON.
 const VERSIONS_ANNOTATION: &str = "stead.dev/versions";
@@ -87,6 +88,12 @@ fn locate(
         if !provisioner::is_provisioned_by_stead(volume) {
             return Err(format!(
                 "pvc/{claim_name} does not support snapshots, because stead did not provision its volume: use a backup"
+            ));
+        }
+        // The PV may point at an older copy than the pod's other volumes do.
+        if Location::of(volume).is_unsettled() {
+            return Err(format!(
+                "pvc/{claim_name} has no writable copy yet: wait until `stead why` no longer lists it"
             ));
         }
         let node = plan_core::scheduling::filter_failures::node_of_volume(volume).unwrap_or_default();

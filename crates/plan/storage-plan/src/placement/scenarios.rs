@@ -5,12 +5,15 @@ use plan_core::Action;
 use plan_core::objects::annotation;
 use plan_core::storage::BIND_COMPLETED;
 use plan_core::storage::adoption::OrphanedVolume;
+use plan_core::workload::WorkloadRef;
 use plan_core::world::to_value;
 use serde_json::{Value, json};
 
 use super::reverts::{SyncMark, SyncMarks};
 use super::*;
+use crate::backup::selection::Source;
 use crate::copies::{Role, StoredCopy, from_nanoseconds};
+use crate::group::snapshot;
 use crate::volume_move::tests::Cluster;
 
 const UNVERIFIED: &str = "stead.dev/unverified-location";
@@ -187,6 +190,42 @@ fn volumes_of_a_pod_continue_from_one_instant_unless_the_user_chooses() {
         [Some(&interrupted), Some(&newer)],
         "CommitReplica",
     );
+}
+
+#[test]
+fn volume_follows_a_sibling_that_has_begun_although_a_newer_copy_has_returned() {
+    let copies = [("a", live(recovered().lineage())), ("b", standby(200)), ("c", live(Lineage::default()))];
+    let copies = Copies::from(copies.map(|(node, copy)| (node.to_owned(), copy)));
+    let standby = Newest::Standby("b".to_owned(), 200 * SECOND);
+    for (promotion, expected) in
+        [(None, Newest::Volume("c".to_owned())), (Some("300,200,b"), standby.clone())]
+    {
+        let mut world = world(Some(Doubt::Comparing.as_str()));
+        let mut sibling = to_value(&**world.volumes.get("", VOLUMES[1]).unwrap());
+        mark_recovered(&mut sibling, Recovered { newest: Some(standby.clone()), ..recovered() }, true);
+        promotion
+            .inspect(|handoff| sibling["metadata"]["annotations"]["stead.dev/promoting"] = json!(handoff));
+        put(&mut world, sibling);
+        let chosen = Transition::RecordNewest(Recovered { newest: Some(expected), ..recovered() });
+        assert_eq!(next_repair(&world, VOLUMES[0], &copies), Some(Repair::Locate(chosen)));
+    }
+}
+
+#[test]
+fn volume_in_doubt_gets_neither_a_snapshot_nor_a_backup() {
+    let source = Source { volume: VOLUMES[0].to_owned(), node: "a".to_owned(), ..Source::default() };
+    for doubt in [None, Some(Doubt::Comparing), Some(Doubt::Restored), Some(Doubt::Reset)] {
+        let world = world(doubt.map(Doubt::as_str));
+        let snapshot = snapshot::sources(&world, "x", WorkloadRef::StatefulSet("db")).err();
+        let backup = source.check(&world, Ok(())).err().map(|gap| gap.reason);
+        for refusal in [snapshot, backup] {
+            assert_eq!(
+                refusal.map(|text| text.contains("no writable copy")),
+                doubt.map(|_| true),
+                "{doubt:?}"
+            );
+        }
+    }
 }
 
 #[test]
