@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use apimachinery::value::{items, text};
-use explain::Cause;
+use explain::{Cause, Chain};
 use http::Method;
 use k8s_openapi::api::core::v1::Event;
 use plan_core::identity::object_ref;
@@ -21,6 +21,9 @@ use crate::clock;
 use crate::disk::{Role, Write};
 use crate::report::Rule;
 use crate::script::{Bug, NODES, Set};
+
+/// The number of ticks that one attempt of a move can take.
+const ATTEMPT_TICKS: usize = 10;
 
 impl Operator {
     /// Waits for a tick, and checks the operations that had ended before it. The oracle has then seen their effects.
@@ -223,15 +226,19 @@ impl Operator {
         if is_settled(self) {
             return Ok(());
         }
-        let mut events = self.send(Method::GET, "/api/v1/events", Value::Null).await?;
-        let events: Vec<Event> = serde_json::from_value(events["items"].take())?;
+        // An operation that keeps retrying shows its error only between two attempts.
+        for _ in 0..ATTEMPT_TICKS {
+            if self.explain_unfinished().await?.iter().all(|(_, why)| why.causes.iter().any(has_fix)) {
+                break;
+            }
+            self.tick().await;
+        }
+        let explained = self.explain_unfinished().await?;
         let cache = self.cache().await;
         let world = cache.world();
-        let now = jiff::Timestamp::now();
         let is_down = |node: &&str| world.nodes.get("", node).is_some() && self.site.agent(node).is_none();
         let may_wait = self.has_lost_disk || self.sim.oracle().has_damage || NODES.iter().any(is_down);
-        for ObjectRef { kind, namespace, name, .. } in self.unfinished(&world) {
-            let why = explain::explain(&world, &events, &Value::Null, &kind, &namespace, &name, now);
+        for (ObjectRef { kind, name, .. }, why) in explained {
             self.sim.report().trace(&format!("  {}", why.to_string().trim_end()));
             if !may_wait || !why.causes.iter().any(has_fix) {
                 let problem =
@@ -240,6 +247,21 @@ impl Operator {
             }
         }
         Ok(())
+    }
+
+    /// Returns what `stead why` prints for each unfinished object.
+    async fn explain_unfinished(&self) -> Result<Vec<(ObjectRef, Chain)>> {
+        let mut events = self.send(Method::GET, "/api/v1/events", Value::Null).await?;
+        let events: Vec<Event> = serde_json::from_value(events["items"].take())?;
+        let cache = self.cache().await;
+        let world = cache.world();
+        let now = jiff::Timestamp::now();
+        let explain = |object: ObjectRef| {
+            let ObjectRef { kind, namespace, name, .. } = &object;
+            let why = explain::explain(&world, &events, &Value::Null, kind, namespace, name, now);
+            (object, why)
+        };
+        Ok(self.unfinished(&world).into_iter().map(explain).collect())
     }
 }
 
