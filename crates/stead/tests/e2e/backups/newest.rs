@@ -96,6 +96,8 @@ fn drill_and_clone_do_not_affect_the_backups_of_the_original() {
     stead.stop();
     stead.run(&format!("store restore {state} --yes"));
     stead.up();
+    let is_in_doubt = || stead.run("get pv -o yaml").contains("stead.dev/unverified-location");
+    crate::harness::until("the volume's location is confirmed", || !is_in_doubt());
     assert_default_backup(&stead, &production);
     assert_contains(&stead.run(&format!("{PRUNE} --dry-run")), "would remove 2 backups");
 
