@@ -37,6 +37,26 @@ pub(crate) fn discard_runtime_state(stead: &Stead, instance: &Instance) {
 
 #[test]
 #[ignore = "needs root"]
+fn pod_resolves_names_although_its_unsynced_files_are_empty() {
+    let mut stead = Stead::start("reboot-empty-files", &["busybox"]);
+    stead.run("run idle --image=busybox -- sleep 1000000");
+    stead.wait_for_pod_ready("idle");
+    let etc = stead.dir().join("pods").join(stead.field("pod/idle", ".metadata.uid")).join("etc");
+    simulate_power_loss(&mut stead);
+    let etc_files = ["hosts", "hostname", "resolv.conf"].map(|name| etc.join(name));
+    for file in sandbox_records(&stead).into_iter().chain(etc_files) {
+        fs::write(file, "").expect("an empty file");
+    }
+    stead.up();
+    stead.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/idle");
+    stead.wait_for_pod_ready("idle");
+    assert_eq!(stead.shell("idle", "hostname -i").trim(), stead.field("pod/idle", ".status.podIP"));
+    stead.shell("idle", "nslookup -type=a kubernetes.default.svc.cluster.local");
+    stead.run("delete pod idle --grace-period=1");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn stateful_set_keeps_identity_and_data_after_reboot_during_writes() {
     let mut stead = Stead::start("reboot", &["busybox"]);
     // Writes to a directory volume, an image volume and a tmpfs, resuming after the last row.

@@ -183,6 +183,9 @@ impl Worker {
             .map(|(name, value)| (name.to_owned(), value))
             .into(),
         };
+        // The /etc files of an earlier sandbox contain its address, and may be empty after a power failure.
+        let removed = pod_files::remove_etc_files(&self.host, &self.handle.uid).await;
+        removed.map_err(|e| format!("cannot remove the pod's /etc files: {e}"))?;
         let status = security::user_namespace::run_sandbox(&self.host, &pod, config).await?;
         let pid = status.pid.ok_or("the sandbox process exited immediately")?;
         self.complete_sandbox(pid).await
@@ -232,9 +235,6 @@ impl Worker {
     }
 
     async fn discard_sandbox(&self) -> Result<(), String> {
-        // The /etc files contain an address that the pod no longer has.
-        let removed = pod_files::remove_etc_files(&self.host, &self.handle.uid).await;
-        removed.map_err(|e| format!("cannot remove the pod's /etc files: {e}"))?;
         ignore_missing(self.host.runtime.remove_pod_sandbox(&self.handle.uid).await)
     }
 
