@@ -378,8 +378,11 @@ mod tests {
         let out = tempfile::tempdir().unwrap();
         let count =
             |is_debian| buildable(recipes.iter(), &Origins { is_debian, ..ALL }, out.path()).unwrap().len();
-        assert_eq!(count(true), count(false) + 1);
-        let reason = fs::read_to_string(out.path().join("timescaledb-ha.skipped")).unwrap();
-        assert!(reason.ends_with("Debian trixie, and this machine does not run Debian"), "{reason}");
+        let images = ["nats", "timescaledb-ha"];
+        assert_eq!(count(true), count(false) + images.len());
+        for image in images {
+            let reason = fs::read_to_string(out.path().join(format!("{image}.skipped"))).unwrap();
+            assert!(reason.ends_with("Debian trixie, and this machine does not run Debian"), "{reason}");
+        }
     }
 }
