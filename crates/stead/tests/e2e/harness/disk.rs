@@ -7,7 +7,7 @@ use std::process::Command;
 
 use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use super::{Host, root};
+use super::Host;
 
 const IMAGE: &str = "image";
 
@@ -18,14 +18,13 @@ fn run(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
-/// A small file system for one test. It is mounted in the directory of the run, where xtask finds what an interrupted
-/// test has left.
+/// A small file system for one test.
 pub(crate) struct Disk(tempfile::TempDir);
 
 impl Disk {
     /// A tmpfs of a size like `384m`.
     pub(crate) fn new(size: &str) -> Self {
-        Self::new_in(&root(), size)
+        Self::new_in(&std::env::temp_dir(), size)
     }
 
     /// Like `new`, with the mount point in `parent`.
@@ -38,7 +37,7 @@ impl Disk {
 
     /// An ext4 file system of a size like `512m`, on a loop device. The mount hides its image file.
     pub(crate) fn ext4(size: &str) -> Self {
-        let dir = tempfile::tempdir_in(root()).expect("a folder");
+        let dir = tempfile::tempdir().expect("a folder");
         let image = dir.path().join(IMAGE);
         run(Command::new("mkfs.ext4").args(["-q", "-b", "4096"]).arg(&image).arg(size));
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir.path()));
