@@ -181,7 +181,9 @@ async fn during_outage_reads_succeed_and_writes_fail_clearly() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn full_database_is_compacted_then_error_suggests_fix() {
-    let mut cluster = Cluster::single_member(&["--quota-backend-bytes=20000000"]);
+    // etcd measures its size after each batch. In the default of 100 ms, a fast host writes the quota twice.
+    let flags = ["--quota-backend-bytes=20000000", "--backend-batch-interval=10ms"];
+    let mut cluster = Cluster::single_member(&flags);
     let store = Etcd::open(&cluster.options("/stead")).await.unwrap();
     let quiet = Etcd::open(&cluster.options("/quiet")).await.unwrap();
     let quiet_revision = quiet.write(put("/a", "1", None)).await.unwrap();
