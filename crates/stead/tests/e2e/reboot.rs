@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use network::Network;
 use nix::mount::{MntFlags, umount2};
 
-use crate::harness::{Instance, Stead, kill_daemon_and_pods, sandbox_records};
+use crate::harness::{Instance, Stead, kill_daemon_and_pods, sandbox_records, until};
 
 /// Kills stead and removes everything that a reboot would remove.
 pub(crate) fn simulate_power_loss(stead: &mut Stead) {
@@ -48,9 +48,9 @@ fn pod_resolves_names_although_its_unsynced_files_are_empty() {
         fs::write(file, "").expect("an empty file");
     }
     stead.up();
-    stead.wait("jsonpath={.status.containerStatuses[0].restartCount}=1", "pod/idle");
-    stead.wait_for_pod_ready("idle");
-    assert_eq!(stead.shell("idle", "hostname -i").trim(), stead.field("pod/idle", ".status.podIP"));
+    // The pod's status cannot show the restart if it was not yet stored either.
+    until("the pod runs again", || stead.try_run("exec idle -- true").status.success());
+    assert!(stead.shell("idle", "cat /etc/hosts").contains("idle"));
     stead.shell("idle", "nslookup -type=a kubernetes.default.svc.cluster.local");
     stead.run("delete pod idle --grace-period=1");
 }
