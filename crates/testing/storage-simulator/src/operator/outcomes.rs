@@ -7,8 +7,9 @@ use apimachinery::value::{items, text};
 use explain::{Cause, Chain};
 use http::Method;
 use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::identity::object_ref;
-use plan_core::objects::is_terminating;
+use plan_core::objects::{is_terminating, name};
 use plan_core::{ObjectRef, World};
 use serde_json::{Value, json};
 use storage_plan::backup::API_VERSION;
@@ -180,6 +181,16 @@ impl Operator {
     fn check_move(&self, world: &World, set: Set, object: &Value) -> Result<()> {
         let target = object["spec"]["toNode"].as_str().unwrap_or(text(&object["status"]["targetNode"]));
         ensure!(object["spec"]["fromNode"] != target, "the volumes are still on {target}");
+        // While a move waits for its pod to start, a later one may take the volumes from its target.
+        let created: Time = serde_json::from_value(object["metadata"]["creationTimestamp"].clone())?;
+        let others = world.volume_moves.iter().filter(|other| {
+            object["metadata"]["name"] != name(&other.metadata)
+                && other.metadata.creation_timestamp.as_ref() >= Some(&created)
+        });
+        let mut moved_on = others.flat_map(|other| &other.status.volumes);
+        if moved_on.any(|moved| moved.source_node == target && set.claims().contains(&&*moved.claim)) {
+            return Ok(());
+        }
         for claim in set.claims() {
             ensure!(home(world, claim) == Some(target), "the PV of {claim} does not point at {target}");
         }
