@@ -55,12 +55,14 @@ impl Volumes {
         let mut trash = self.trash_where(&|entry| entry == name || volume_of_copy(entry) == name)?;
         trash.sort_by_key(|entry| Reverse((entry.is_held(), entry.deleted_at)));
         trash.truncate(MAX_REPORTED_ENTRIES);
+        let replaced = trash.iter().filter(|entry| entry.to_copy().is_replaced());
+        let replaced: Vec<_> = replaced.map(|entry| entry.dir.as_path()).collect();
         Ok(History {
             volume: self.describe(name).unwrap_or_default().lineage,
             replica: self.replica(name).map(|replica| replica.spec.lineage).unwrap_or_default(),
             held: trash.iter().filter(|entry| entry.is_held()).map(|entry| entry.name.clone()).collect(),
             trash: trash.iter().map(TrashedVolume::to_copy).collect(),
-            marks: Some(self.sync_marks(name)),
+            marks: Some(self.sync_marks(name, &replaced)),
         })
     }
 

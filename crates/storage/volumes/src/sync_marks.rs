@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use storage_plan::placement::reverts::{SyncMark, SyncMarks};
+use storage_plan::placement::reverts::{SentMarks, SyncMark, SyncMarks};
 
 use crate::files::{entries, sync};
 use crate::image::{IMAGE, MOUNT};
@@ -38,16 +38,16 @@ impl Volumes {
         write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
     }
 
-    /// Returns the readable marks. Mounts nothing.
-    pub(crate) fn sync_marks(&self, name: &str) -> SyncMarks {
-        let received = self.replica(name).and_then(|replica| replica.sync_mark());
-        let Ok(dir) = self.find_dir(name) else { return SyncMarks { received, ..SyncMarks::default() } };
-        let sent = entries(&dir).unwrap_or_default().into_iter().filter_map(|link| {
-            let target = link.strip_prefix(SENT_PREFIX)?;
-            let (mark, newest) = read(&dir.join(&link))?;
-            Some((target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(&dir, newest)))))
-        });
-        SyncMarks { sent: sent.collect(), received }
+    /// Returns the readable marks. `replaced` has the directories of the data that restores have replaced. Mounts nothing.
+    pub(crate) fn sync_marks(&self, name: &str, replaced: &[&Path]) -> SyncMarks {
+        let mut replaced: Vec<_> = replaced.iter().flat_map(|dir| sent_marks(dir)).collect();
+        // The map keeps the last mark of each target.
+        replaced.sort_by_key(|(_, (mark, _))| mark.time);
+        SyncMarks {
+            sent: self.find_dir(name).map(|dir| sent_marks(&dir)).unwrap_or_default(),
+            replaced: Some(replaced.into_iter().collect()),
+            received: self.replica(name).and_then(|replica| replica.sync_mark()),
+        }
     }
 }
 
@@ -68,6 +68,15 @@ impl Replica {
         let linked = read(&self.dir.join(RECEIVED_LINK)).map(|(mark, _)| mark);
         linked.into_iter().chain(own).max_by_key(|mark| mark.time)
     }
+}
+
+fn sent_marks(dir: &Path) -> SentMarks {
+    let marks = entries(dir).unwrap_or_default().into_iter().filter_map(|link| {
+        let target = link.strip_prefix(SENT_PREFIX)?;
+        let (mark, newest) = read(&dir.join(&link))?;
+        Some((target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(dir, newest)))))
+    });
+    marks.collect()
 }
 
 /// Returns whether no top-level entry is left that was created until `newest`.
@@ -122,7 +131,7 @@ mod tests {
             } else {
                 replica.set_sync_mark(mark).unwrap();
             }
-            assert_eq!(volumes.sync_marks("v").received, Some(mark));
+            assert_eq!(volumes.sync_marks("v", &[]).received, Some(mark));
         }
     }
 
@@ -134,7 +143,7 @@ mod tests {
         let check = |change: &dyn Fn() -> io::Result<()>, is_emptied| {
             volumes.set_sync_mark("v", "b", mark).unwrap();
             change().unwrap();
-            assert_eq!(volumes.sync_marks("v").sent["b"], (mark, is_emptied));
+            assert_eq!(volumes.sync_marks("v", &[]).sent["b"], (mark, is_emptied));
         };
         let save =
             || fs::write(data.join("new"), "").and_then(|()| fs::rename(data.join("new"), data.join("dump")));

@@ -8,7 +8,7 @@ use plan_core::World;
 use plan_core::objects::name;
 use serde::{Deserialize, Serialize};
 
-use super::reverts::{SyncMarks, reverted_to};
+use super::reverts::{SyncMarks, replaced_reverted_to, reverted_to};
 use super::{Copies, DiskStep, LocalCopy, Location, Placement, home};
 use crate::copies::{CopyName, Lineage, Origin, StoredCopy, Version, compare, from_nanoseconds};
 
@@ -98,6 +98,7 @@ pub fn preserve_replica(
     // A reverted or emptied volume keeps its lineage, so only the marks show that a sync would overwrite newer data.
     if is_redundant(volume, live, lineage, from_nanoseconds(time))
         && reverted_to(world, name(&volume.metadata), copies, node).is_none()
+        && replaced_reverted_to(world, name(&volume.metadata), live, (node, copy)).is_none()
     {
         return Some(Vec::new());
     }

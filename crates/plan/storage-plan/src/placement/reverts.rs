@@ -25,12 +25,17 @@ pub struct SyncMark {
     pub time: i64,
 }
 
+/// A volume's mark for each target node, and whether all files of that time have been deleted.
+pub type SentMarks = BTreeMap<String, (SyncMark, bool)>;
+
 /// The marks of a volume on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SyncMarks {
-    /// The volume's mark for each target node, and whether all files of that time have been deleted.
-    pub sent: BTreeMap<String, (SyncMark, bool)>,
+    /// The volume's marks.
+    pub sent: SentMarks,
+    /// The latest marks of the data in the trash that restores have replaced; `None` from releases up to 0.4.
+    pub replaced: Option<SentMarks>,
     /// The replica's mark.
     pub received: Option<SyncMark>,
 }
@@ -75,11 +80,36 @@ fn same_lineage<'c>(
 /// If a volume has lost writes that the replica on `node` has, returns the time up to which it still has all.
 pub fn reverted_to(world: &World, volume: &str, copies: &Copies, node: &str) -> Option<Timestamp> {
     let (live, _) = same_lineage(world, volume, copies, node)?;
-    let (sent, is_emptied) = live.marks()?.sent.get(node).copied().unwrap_or_default();
+    let sent = live.marks()?.sent.get(node).copied().unwrap_or_default();
+    compare_marks(world, volume, sent, copies.get(node)?)
+}
+
+/// Like [`reverted_to`], for the data that a restore has replaced before a sync could detect its loss. The user has
+/// given up only the writes that this data still had.
+pub(super) fn replaced_reverted_to(
+    world: &World,
+    volume: &str,
+    live: &LocalCopy,
+    (node, replica): (&str, &LocalCopy),
+) -> Option<Timestamp> {
+    let lineage = &replica.history.as_ref()?.replica;
+    live.trash().find(|entry| entry.is_replaced() && entry.version.lineage == *lineage)?;
+    // The replica may already have the mark of a sync from the restored volume, which has not committed.
+    let marks = [&live.marks()?.sent, live.marks()?.replaced.as_ref()?];
+    let latest = marks.into_iter().filter_map(|marks| marks.get(node)).max_by_key(|(mark, _)| mark.time);
+    compare_marks(world, volume, latest.copied().unwrap_or_default(), replica)
+}
+
+fn compare_marks(
+    world: &World,
+    volume: &str,
+    (sent, is_emptied): (SyncMark, bool),
+    replica: &LocalCopy,
+) -> Option<Timestamp> {
     let current = Location::of(world.volumes.get("", volume)?).generation;
     // A volume that changes hands leaves its marks behind. A mark of an earlier generation would therefore make every
     // move look like a reverted disk.
-    let received = copies.get(node)?.marks()?.received.filter(|mark| mark.generation >= current)?;
+    let received = replica.marks()?.received.filter(|mark| mark.generation >= current)?;
     let claim = bound_claim(world, volume).and_then(|(ns, claim)| world.claims.get(&ns, &claim));
     if is_emptied && claim.is_none_or(|claim| kept::of(claim).count() < MAX_KEPT_WHEN_EMPTIED) {
         return Some(Timestamp::UNIX_EPOCH);

@@ -163,6 +163,14 @@ fn standby_of_emptied_volume_is_kept() {
 }
 
 #[test]
+fn standby_is_kept_if_a_rollback_precedes_the_sync_that_would_detect_the_loss() {
+    let start = [Deploy(Db, "b"), Snapshot(Db), Settle, SaveDisk("b"), Write(35), PowerOff("c")];
+    let end = [RollBack(Db), Settle, Return, Write(70)];
+    check_keeps(2, &[&start[..], &[RevertDisk("b")], &end].concat());
+    check_keeps(0, &[&start[..], &end].concat());
+}
+
+#[test]
 fn move_of_emptied_volume_keeps_its_standby() {
     check_keeps(2, &[Deploy(Db, "b"), Write(35), Empty(Db), Drain("b"), Write(5)]);
 }
