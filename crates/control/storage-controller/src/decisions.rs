@@ -50,9 +50,9 @@ fn describe_step(step: &DiskStep) -> Option<&'static str> {
 pub(crate) fn transition(volume: &str, transition: &Transition, copies: &Copies) {
     let decision = match transition {
         Transition::Confirm => "released a volume, because the nodes' reports confirm its location",
-        Transition::Compare(_) => {
-            "comparing the copies of a volume, because a replica is newer than the volume"
-        }
+        Transition::ConfirmProvisionally => "released a volume until its lost node returns",
+        Transition::RenewDoubt => "verifying the location of a volume, because its node has returned",
+        Transition::Compare(_) => "comparing the copies of a volume, because another node has a newer one",
         Transition::RecordNewest(_) => "chose the copy with which a recovered volume continues",
         Transition::Promote(_) => "promoting a replica, because it is the newest copy of a recovered volume",
         Transition::DropInvalidPromotion => "removed the record of a promotion, because it cannot be parsed",

@@ -38,7 +38,7 @@ impl Volumes {
         write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
     }
 
-    /// Returns the readable marks. `replaced` has the directories of the data that restores have replaced. Mounts nothing.
+    /// Returns the readable marks. `replaced` has the directories of the data that restores replaced. Mounts nothing.
     pub(crate) fn sync_marks(&self, name: &str, replaced: &[&Path]) -> SyncMarks {
         let mut replaced: Vec<_> = replaced.iter().flat_map(|dir| sent_marks(dir)).collect();
         // The map keeps the last mark of each target.

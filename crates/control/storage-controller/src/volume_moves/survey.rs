@@ -154,7 +154,7 @@ async fn read_listing(cx: &Context, node: &Node) -> Result<BTreeMap<String, List
 
 /// The listings are not from one instant, so they only select the volumes whose state is then read exclusively.
 fn in_need_of_repair(world: &World, listings: &Listings) -> BTreeSet<String> {
-    let unsettled = world.volumes.iter().filter(|volume| Location::of(volume).is_unsettled());
+    let unsettled = world.volumes.iter().filter(|volume| !Location::of(volume).is_confirmed());
     let mut volumes: BTreeSet<String> = unsettled.map(|volume| name(&volume.metadata).to_owned()).collect();
     for (volume, listed) in listings.values().flatten() {
         let copy_in =

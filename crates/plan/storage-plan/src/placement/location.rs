@@ -18,6 +18,8 @@ const GENERATION: &str = "stead.dev/volume-generation";
 const MOVED_AT: &str = "stead.dev/moved-at";
 /// The PV annotation for [`Location::promotion`].
 const PROMOTION: &str = "stead.dev/promoting";
+/// The PV annotation for [`Location::is_provisional`].
+const PROVISIONAL: &str = "stead.dev/provisional-location";
 /// The PV annotation for [`Location::recovered`].
 const RECOVERED: &str = "stead.dev/recovered";
 /// The PV annotation for [`Location::stop_request`]: the generation, a comma and the time.
@@ -39,6 +41,9 @@ pub struct Location {
     pub promotion: Option<Promotion>,
     /// Set in a state that was reset or restored, until the nodes' records have confirmed the location.
     pub doubt: Option<Doubt>,
+    /// Whether a [`Doubt::Reset`] has ended while the PV's node and another one were lost. Promotions and restores
+    /// can proceed, but no pod mounts the copy on the PV's node before the doubt has been renewed and resolved.
+    pub is_provisional: bool,
     /// Set if the PV is from a backup.
     pub recovered: Option<Recovered>,
     /// The time of the request to [stop the pods](crate::failover::stop). One for another generation is void, because
@@ -77,6 +82,10 @@ pub enum Doubt {
 pub enum Transition {
     /// End the doubt, so that pods can mount the volume.
     Confirm,
+    /// End the doubt until the PV's node returns.
+    ConfirmProvisionally,
+    /// Renew the doubt, because that node has returned.
+    RenewDoubt,
     /// Begin to compare the nodes' copies.
     Compare(Recovered),
     /// Record the result of the comparison, for the pod's other volumes.
@@ -93,6 +102,8 @@ impl Transition {
             // The invalid annotation would renew the doubt. The node's record supplies any generation above 0.
             Self::Confirm if location.has_invalid_generation => json!({UNVERIFIED: null, GENERATION: null}),
             Self::Confirm => json!({UNVERIFIED: null}),
+            Self::ConfirmProvisionally => json!({UNVERIFIED: null, PROVISIONAL: "true"}),
+            Self::RenewDoubt => json!({UNVERIFIED: Doubt::Reset.as_str(), PROVISIONAL: null}),
             Self::Compare(recovered) => {
                 json!({RECOVERED: json!(recovered).to_string(), UNVERIFIED: Doubt::Comparing.as_str()})
             }
@@ -141,6 +152,7 @@ impl Location {
             promotion: get(PROMOTION)
                 .map(|text| Placement::parse(text).map_or(Promotion::Invalid, Promotion::To)),
             doubt: get(UNVERIFIED).map(Doubt::parse).or(has_invalid_generation.then_some(Doubt::Restored)),
+            is_provisional: get(PROVISIONAL).is_some(),
             recovered: get(RECOVERED).and_then(|text| serde_json::from_str(text).ok()),
             stop_request: get(STOP_REQUEST)
                 .and_then(|text| parse_stop_request(text, generation.unwrap_or(0))),
@@ -150,6 +162,11 @@ impl Location {
     /// Returns whether the PV may be about to point at another copy.
     pub fn is_unsettled(&self) -> bool {
         self.blocking_annotation().is_some()
+    }
+
+    /// Returns whether the PV's record lets pods mount the volume.
+    pub fn is_confirmed(&self) -> bool {
+        !self.is_unsettled() && !self.is_provisional
     }
 
     /// Returns the annotation that keeps pods from mounting the volume.
@@ -185,7 +202,8 @@ pub(crate) fn stop_annotations(location: &Location, request: Option<Timestamp>) 
 
 /// Returns the patch of the annotations of a PV that is pointed at the copy of a generation. It ends a promotion.
 pub fn moved_annotations(generation: u64, now: Timestamp) -> Value {
-    json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null, STOP_REQUEST: null})
+    json!({GENERATION: generation.to_string(), MOVED_AT: now.to_string(), PROMOTION: null, STOP_REQUEST: null,
+        PROVISIONAL: null})
 }
 
 /// Returns the annotations of a PV in a stored state, if stead has provisioned it.
@@ -230,6 +248,7 @@ pub fn mark_after_reset(volume: &mut Value) {
 pub(crate) fn clear_unsettled(object: &mut Value) {
     if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
         annotations.remove(PROMOTION);
+        annotations.remove(PROVISIONAL);
         annotations.remove(STOP_REQUEST);
         annotations.remove(UNVERIFIED);
     }

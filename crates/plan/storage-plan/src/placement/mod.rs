@@ -229,7 +229,7 @@ pub fn check_mount(
         _ if location.promotion.is_some() => MountError::Promoting(name),
         _ if location.is_comparing() => MountError::Comparing(name),
         _ if location.has_invalid_generation => MountError::InvalidGeneration(name),
-        _ if location.is_unsettled() => MountError::Unverified(name),
+        _ if !location.is_confirmed() => MountError::Unverified(name),
         _ => return crate::failover::stop::check_start(volume),
     })
 }

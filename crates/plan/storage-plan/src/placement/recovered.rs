@@ -5,13 +5,15 @@
 
 use apimachinery::time::format_seconds;
 use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::objects::name;
 use serde::{Deserialize, Serialize};
 
 use super::newest::version;
 use super::repair::Situation;
-use super::{DiskStep, Doubt, LocalCopy, Location, Obstacle, Placement, Repair, Transition};
+use super::{DiskStep, Doubt, LocalCopy, Location, Obstacle, Placement, Repair, Transition, home};
 use crate::copies::{Lineage, Version, by_recency, from_nanoseconds};
+use crate::standby;
 use crate::volume_move::Unit;
 
 /// The state of a volume's disaster recovery.
@@ -26,6 +28,9 @@ pub struct Recovered {
     pub generation: u64,
     /// The first machine, if the volume was restored there.
     pub restored_on: Option<String>,
+    /// Whether the comparison follows a reset of the state, and so has no backup.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_reset: bool,
     /// The newest copy, once the nodes have reported theirs.
     pub newest: Option<Newest>,
 }
@@ -152,7 +157,7 @@ impl Situation<'_> {
     }
 
     /// Returns the volumes of the pods that use this one.
-    fn unit(&self) -> Option<Unit<'_>> {
+    pub(super) fn unit(&self) -> Option<Unit<'_>> {
         let claim = self.volume.spec.as_ref()?.claim_ref.as_ref()?;
         Some(Unit::for_failover(self.world, claim.namespace.as_ref()?, claim.name.as_ref()?))
     }
@@ -160,6 +165,9 @@ impl Situation<'_> {
     /// Returns the copy with which another volume of the pods has begun to continue in the same recovery.
     fn followed_by_sibling(&self, recovered: &Recovered) -> Option<Newest> {
         self.unit()?.volumes.values().find_map(|(_, volume)| {
+            if self.has_missed_promotion(volume, recovered) {
+                return Some(Newest::InPlace);
+            }
             let Location { recovered: other, promotion, generation, .. } = Location::of(volume);
             let other = other.filter(|other| other.at == recovered.at)?;
             let has_begun = promotion.is_some() || generation > other.generation;
@@ -167,18 +175,40 @@ impl Situation<'_> {
         })
     }
 
+    /// Returns whether a reset has confirmed another volume of the pods on this one's node, although a complete
+    /// promotion would have included it. The pods then cannot have run anywhere else.
+    fn has_missed_promotion(&self, sibling: &PersistentVolume, recovered: &Recovered) -> bool {
+        recovered.is_reset
+            && Location::of(sibling).is_confirmed()
+            && home(self.world, sibling) == self.home
+            && standby::interval(self.world, sibling).is_some()
+            && sibling.metadata.creation_timestamp.as_ref().is_some_and(|created| created.0 < recovered.at)
+    }
+
     /// Returns `None` if the newest copies of all volumes of the pods are from one instant.
     fn agree(&self, newest: &Newest) -> Option<Repair> {
         let unit = self.unit()?;
         let mut obstacle = None;
         for (sibling, (_, volume)) in &unit.volumes {
-            if Location::of(volume).doubt == Some(Doubt::Reset) {
+            let location = Location::of(volume);
+            if location.doubt == Some(Doubt::Reset) || location.is_provisional {
                 return Some(Repair::Wait(Obstacle::Sibling(name(&volume.metadata).to_owned())));
             }
             // An excluded PVC has a new volume.
-            let Some(recovered) = Location::of(volume).recovered else { continue };
-            let other = match recovered.newest {
-                None if Location::of(volume).is_comparing() => {
+            let Some(recovered) = &location.recovered else { continue };
+            let current = home(self.world, volume);
+            let other = match recovered.newest.clone() {
+                // Another server has moved that volume on, before this one took over again.
+                Some(Newest::Volume(node) | Newest::Standby(node, _))
+                    if location.is_confirmed() && node != current =>
+                {
+                    if current == self.home {
+                        Newest::InPlace
+                    } else {
+                        Newest::Volume(current.to_owned())
+                    }
+                }
+                None if location.is_comparing() => {
                     return Some(Repair::Wait(Obstacle::Sibling(name(&volume.metadata).to_owned())));
                 }
                 other => other.unwrap_or(Newest::InPlace),

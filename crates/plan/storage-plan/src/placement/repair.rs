@@ -165,10 +165,13 @@ impl Situation<'_> {
         {
             return Some(self.recover(recovered));
         }
+        if self.location.is_provisional && !self.is_unverified() && self.copies.contains_key(self.home) {
+            return Some(Repair::Locate(Transition::RenewDoubt));
+        }
         // The PV must point at the last owner before it is confirmed or anything is cleaned up. Otherwise pods would
         // write to the older copy, and the newer one would count as a leftover.
         if let Some(placement) = self.newer_placement() {
-            return Some(self.follow(placement));
+            return self.compare_with_promoted(placement).or_else(|| Some(self.follow(placement)));
         }
         // This precedes the steps that wait for the PV's node. While that node is away, the source of a move may be
         // the only copy, and would otherwise expire.

@@ -5,6 +5,8 @@
 
 use jiff::{SignedDuration, Timestamp};
 use plan_core::fencing::is_lost;
+use plan_core::nodes::workload_nodes;
+use plan_core::objects::name;
 
 use super::repair::Situation;
 use super::{Doubt, LocalCopy, Placement, Recovered, Repair, Transition};
@@ -32,11 +34,36 @@ impl Situation<'_> {
             // `failover::decide` would otherwise promote an older replica than the newest one.
             None if is_lost(self.world, self.home) => {
                 let write = self.point_at_newest_replica().or_else(|| self.record_found_replica());
-                Some(write.unwrap_or(Repair::Locate(Transition::Confirm)))
+                Some(write.unwrap_or(Repair::Locate(self.confirm_without_home())))
             }
             // The node is not known to be lost, so it may still write to the volume. The doubt stays.
             None => None,
         }
+    }
+
+    /// If another node is missing too, it may have been promoted without the knowledge of the PV's node.
+    fn confirm_without_home(&self) -> Transition {
+        let mut nodes = workload_nodes(self.world).map(|node| name(&node.metadata));
+        if nodes.any(|node| node != self.home && !self.copies.contains_key(node)) {
+            Transition::ConfirmProvisionally
+        } else {
+            Transition::Confirm
+        }
+    }
+
+    /// Begins a comparison if `record` is from a promotion that the PV's node has missed, and the pod has other volumes.
+    /// That promotion may have been interrupted before it reached those.
+    pub(super) fn compare_with_promoted(&self, record: &Placement) -> Option<Repair> {
+        let is_owner = |node: &str| {
+            let copy = self.copies.get(node).filter(|copy| copy.has_volume);
+            copy.is_some_and(|copy| copy.placement.as_ref().is_none_or(|own| own.is_owned_by(node)))
+        };
+        let has_two_owners = record.node != self.home && is_owner(self.home) && is_owner(&record.node);
+        if self.location.doubt != Some(Doubt::Reset) || !has_two_owners || self.unit()?.volumes.len() < 2 {
+            return None;
+        }
+        // The generation is the promotion's time.
+        Some(self.compare(Timestamp::from_second(record.generation.try_into().ok()?).ok()?))
     }
 
     /// A replica is newer than the volume if it descends from a promotion that the volume's node has missed. The copies
@@ -47,8 +74,16 @@ impl Situation<'_> {
         }
         let own = at_home.lineage()?.head();
         let (_, replica) = self.newest_replica().filter(|(_, replica)| by_recency(replica, &own).is_gt())?;
-        let at = replica.time.checked_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX);
-        let recovered = Recovered { at, generation: self.location.generation, ..Recovered::default() };
-        Some(Repair::Locate(Transition::Compare(recovered)))
+        Some(self.compare(replica.time.checked_add(SignedDuration::from_secs(1)).unwrap_or(Timestamp::MAX)))
+    }
+
+    fn compare(&self, at: Timestamp) -> Repair {
+        let generation = self.location.generation;
+        Repair::Locate(Transition::Compare(Recovered {
+            at,
+            generation,
+            is_reset: true,
+            ..Recovered::default()
+        }))
     }
 }

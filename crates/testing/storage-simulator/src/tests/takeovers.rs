@@ -41,6 +41,19 @@ fn volume_that_moved_while_the_survivor_was_off_is_not_rolled_back() {
 }
 
 #[test]
+fn former_owner_that_returns_after_a_takeover_yields_to_the_promoted_node() {
+    let promoted = [Deploy(Db, "c"), Write(15), PowerOff("c"), Write(2), ShutDown("b"), Write(70)];
+    check_ends("a", 2, &[&promoted[..], &[TakeOver, Boot("a"), Write(10), Return, Write(40)]].concat());
+}
+
+#[test]
+fn promotion_of_only_one_volume_is_not_followed_after_a_takeover() {
+    // The third takeover cuts off a promotion between its two volumes, and the fourth resumes it.
+    let report = sim::run(Script::random(1060));
+    assert!(report.violation.is_none() && report.running.len() == 2, "\n{report}");
+}
+
+#[test]
 fn copy_is_promoted_automatically_only_while_it_is_recent() {
     let outage = |standby_off_for| {
         let start = [MakeWitness("a"), Deploy(Db, "b"), PowerOff("c"), Write(standby_off_for)];

@@ -33,7 +33,7 @@ pub(super) fn point_at_violations(bound: &Bound<'_>, owner: &Placement) -> Vec<S
 
 pub(super) fn transition_violations(bound: &Bound<'_>, transition: &Transition) -> Vec<String> {
     let problem = match transition {
-        Transition::Confirm => confirm_violation(bound),
+        Transition::Confirm | Transition::ConfirmProvisionally => confirm_violation(bound),
         Transition::Promote(handoff) => promote_violation(bound, handoff),
         // The pod's other volumes may have completed their promotion.
         Transition::DropInvalidPromotion if bound.location.promotion != Some(Promotion::Invalid) => {
@@ -43,7 +43,14 @@ pub(super) fn transition_violations(bound: &Bound<'_>, transition: &Transition) 
         Transition::Compare(_) | Transition::RecordNewest(_) if bound.location.doubt.is_none() => {
             Some("compares the copies of a volume that may be in use".to_owned())
         }
-        Transition::DropInvalidPromotion | Transition::Compare(_) | Transition::RecordNewest(_) => None,
+        // The same follows from a renewed doubt, which must not replace a stronger one either.
+        Transition::RenewDoubt if !bound.location.is_provisional || bound.location.doubt.is_some() => {
+            Some("renews a doubt that has not ended provisionally".to_owned())
+        }
+        Transition::DropInvalidPromotion
+        | Transition::Compare(_)
+        | Transition::RecordNewest(_)
+        | Transition::RenewDoubt => None,
     };
     Vec::from_iter(problem)
 }

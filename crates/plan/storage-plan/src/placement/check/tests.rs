@@ -107,6 +107,7 @@ fn location_changes_only_as_the_nodes_report() {
         (Some(Doubt::Comparing), Some(&none), Transition::Confirm, "a copy that is not the newest"),
         (Some(Doubt::Reset), Some(&replica), Transition::Compare(recovered()), ""),
         (None, Some(&replica), Transition::Compare(recovered()), "a volume that may be in use"),
+        (Some(Doubt::Restored), Some(&none), Transition::RenewDoubt, "has not ended provisionally"),
         (None, Some(&replica), promote(9, 200), ""),
         (None, Some(&replica), promote(9, 190), "a replica that node b does not have"),
         (None, Some(&replica), promote(0, 200), "without a generation above 0"),
