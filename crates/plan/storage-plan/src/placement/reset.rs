@@ -51,7 +51,7 @@ impl Situation<'_> {
         }
     }
 
-    /// Begins a comparison if `record` is from a promotion that the PV's node has missed, and the pod has other volumes.
+    /// Begins a comparison if `record` is from a promotion that the PV's node missed, and the pod has other volumes.
     /// That promotion may have been interrupted before it reached those.
     pub(super) fn compare_with_promoted(&self, record: &Placement) -> Option<Repair> {
         let is_owner = |node: &str| {
