@@ -84,7 +84,7 @@ fn write_etc_files_blocking(host: &Host, pod: &Pod, ips: &[IpAddr]) -> std::io::
     Ok(())
 }
 
-/// Removes the files created by [`write_etc_files`], before the pod gets a new sandbox.
+/// Removes the files created by [`write_etc_files`], which belong to one sandbox.
 pub(crate) async fn remove_etc_files(host: &Host, uid: &str) -> std::io::Result<()> {
     match tokio::fs::remove_dir_all(host.pod_dir(uid).join("etc")).await {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),

@@ -183,9 +183,8 @@ impl Worker {
             .map(|(name, value)| (name.to_owned(), value))
             .into(),
         };
-        // The /etc files of an earlier sandbox contain its address, and may be empty after a power failure.
-        let removed = pod_files::remove_etc_files(&self.host, &self.handle.uid).await;
-        removed.map_err(|e| format!("cannot remove the pod's /etc files: {e}"))?;
+        // A power failure can lose the record of the previous sandbox, and leave its /etc files empty.
+        self.remove_etc_files().await?;
         let status = security::user_namespace::run_sandbox(&self.host, &pod, config).await?;
         let pid = status.pid.ok_or("the sandbox process exited immediately")?;
         self.complete_sandbox(pid).await
@@ -235,7 +234,14 @@ impl Worker {
     }
 
     async fn discard_sandbox(&self) -> Result<(), String> {
+        // The /etc files contain an address that the pod no longer has.
+        self.remove_etc_files().await?;
         ignore_missing(self.host.runtime.remove_pod_sandbox(&self.handle.uid).await)
+    }
+
+    async fn remove_etc_files(&self) -> Result<(), String> {
+        let removed = pod_files::remove_etc_files(&self.host, &self.handle.uid).await;
+        removed.map_err(|e| format!("cannot remove the pod's /etc files: {e}"))
     }
 
     async fn stop_and_detach_sandbox(&self) -> Result<(), String> {
