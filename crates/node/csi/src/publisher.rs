@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustix::mount::{UnmountFlags, unmount};
+use serde::de::IgnoredAny;
 use serde_json::json;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tonic::Code;
@@ -130,7 +131,7 @@ impl LockedVolume<'_> {
         }
         let path = self.publisher.dir.to_host(&request.staging_target_path);
         create_dir(&path)?;
-        self.prepare_parent(&path)?;
+        prepare_parent(&self.record.volume, &path)?;
         let result = self.record.client.call("/csi.v1.Node/NodeStageVolume", request).await;
         if result.as_ref().is_err_and(|error| !error.is_uncertain()) && !is_mount_point(&path) {
             self.update(|record| record.may_be_staged = before).await?;
@@ -146,7 +147,7 @@ impl LockedVolume<'_> {
         self.update(|record| (record.may_be_published, record.driver_applies_fs_group) = (true, has_group))
             .await?;
         let path = self.publisher.dir.to_host(&target);
-        self.prepare_parent(&path)?;
+        prepare_parent(&self.record.volume, &path)?;
         let result: Result<(), Error> =
             self.record.client.call("/csi.v1.Node/NodePublishVolume", request).await;
         let is_mount = is_mount_point(&path);
@@ -225,19 +226,6 @@ impl LockedVolume<'_> {
         pid.is_some_and(|pid| is_mount_point(Path::new(&format!("/proc/{pid}/root{path}"))))
     }
 
-    fn prepare_parent(&self, mount_point: &Path) -> Result<(), Error> {
-        create_dir(mount_point.parent().unwrap_or(mount_point))?;
-        let (Volume { name, driver, handle, kind, .. }, path) =
-            (&self.record.volume, mount_point.with_file_name(VOLUME_DATA));
-        if *kind == VolumeKind::Block || path.exists() {
-            return Ok(());
-        }
-        let mode = if *kind == VolumeKind::Inline { "Ephemeral" } else { "Persistent" };
-        let data = json!({"specVolID": name, "driverName": driver, "volumeHandle": handle, "volumeLifecycleMode": mode});
-        atomic_file::write_unsynced(&path, data.to_string().as_bytes(), 0o644)
-            .map_err(Error::io("write", &path))
-    }
-
     /// A volume that the driver no longer has is unmounted here, because it would block its pod permanently.
     fn check_unmounted(
         &self,
@@ -264,6 +252,46 @@ impl LockedVolume<'_> {
         let _ = fs::remove_file(&path);
         for dir in path.ancestors().take(parents + 1) {
             let _ = fs::remove_dir(dir);
+        }
+    }
+}
+
+/// Creates the parent of a mount point, and the volume's description in it.
+fn prepare_parent(volume: &Volume, mount_point: &Path) -> Result<(), Error> {
+    create_dir(mount_point.parent().unwrap_or(mount_point))?;
+    let Volume { name, driver, handle, kind, .. } = volume;
+    let path = mount_point.with_file_name(VOLUME_DATA);
+    // A power failure can leave the file empty, or filled with zeros.
+    let is_intact = fs::read(&path).is_ok_and(|data| serde_json::from_slice::<IgnoredAny>(&data).is_ok());
+    if *kind == VolumeKind::Block || is_intact {
+        return Ok(());
+    }
+    let mode = if *kind == VolumeKind::Inline { "Ephemeral" } else { "Persistent" };
+    let data =
+        json!({"specVolID": name, "driverName": driver, "volumeHandle": handle, "volumeLifecycleMode": mode});
+    atomic_file::write_unsynced(&path, data.to_string().as_bytes(), 0o644).map_err(Error::io("write", &path))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volume_data_is_written_again_after_a_power_failure() {
+        let dir = tempfile::tempdir().unwrap();
+        let volume = Volume {
+            pod_uid: "uid".into(),
+            name: "pv".into(),
+            driver: "csi.example.com".into(),
+            handle: "handle".into(),
+            kind: VolumeKind::Filesystem,
+        };
+        let path = dir.path().join(VOLUME_DATA);
+        for damaged in [&b""[..], &[0; 64]] {
+            fs::write(&path, damaged).unwrap();
+            prepare_parent(&volume, &dir.path().join("mount")).unwrap();
+            let data: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+            assert_eq!(data["volumeHandle"], "handle");
         }
     }
 }
