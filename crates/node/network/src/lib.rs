@@ -59,7 +59,6 @@ mod policies;
 mod port_reservations;
 mod service_rules;
 mod services;
-pub mod socket_table;
 mod sysctls;
 mod watch;
 
@@ -72,6 +71,7 @@ pub use host_addresses::{
     own_addresses,
 };
 pub use leases::{Lease, LeaseError, PodRef};
+pub use netlink::sock_diag::tcp_listeners;
 pub use netlink::socket::NetlinkError;
 pub use network::{Arrivals, Config, Ipv6Ranges, Network, PodNetwork, ProbeRound, ProbeTarget};
 pub use overlay::{OverlayStatus, PublicKey, RemoteNode, Transport};

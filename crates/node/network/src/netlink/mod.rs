@@ -8,6 +8,7 @@ pub(crate) mod message;
 pub(crate) mod nft;
 pub(crate) mod nft_expr;
 pub(crate) mod route;
+pub(crate) mod sock_diag;
 pub(crate) mod socket;
 pub(crate) mod tunnel;
 pub(crate) mod type_of;

@@ -108,6 +108,11 @@ impl Socket {
         Socket::open(Some(netlink::GENERIC))
     }
 
+    /// Opens a socket that lists other sockets, in the caller's network namespace.
+    pub(crate) fn sock_diag() -> Result<Socket, NetlinkError> {
+        Socket::open(Some(netlink::SOCK_DIAG))
+    }
+
     /// Subscribes to nf_tables changes in the caller's network namespace; see [`Socket::read_notifications`].
     pub(crate) fn netfilter_events() -> Result<Socket, NetlinkError> {
         let to_error = |errno| NetlinkError::new("cannot watch nf_tables", errno);

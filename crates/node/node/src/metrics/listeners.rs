@@ -1,11 +1,9 @@
 //! Reads the listening sockets of pods, without connecting to them.
 //!
-//! The kernel walks the sockets of the whole machine for each read, so a pod whose listeners stay the same is read less
-//! and less often.
+//! The kernel walks the listeners of the whole machine for each read, so a pod whose listeners stay the same is read
+//! less and less often.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -14,8 +12,8 @@ use parking_lot::Mutex;
 const MAX_INTERVAL: Duration = Duration::from_mins(5);
 /// The interval is this fraction of the time for which the listeners have been the same.
 const AGE_DIVISOR: u32 = 4;
-/// The part of each table that is read. It has about 100 sockets.
-const MAX_TABLE_BYTES: u64 = 16 << 10;
+/// The number of addresses that are reported for a pod.
+const MAX_LISTENERS: usize = 200;
 
 /// The listeners of a pod. The default stands for unknown ones.
 #[derive(Default)]
@@ -62,25 +60,10 @@ impl Listeners {
     }
 }
 
-/// Returns `None` if a table is unreadable or has too many listeners: a part would suggest that others are missing.
+/// Returns `None` if the listeners are unreadable or too many: a part would suggest that others are missing.
 fn read(pid: u32) -> Option<Vec<SocketAddr>> {
-    let mut addresses = Vec::new();
-    for name in ["tcp", "tcp6"] {
-        let mut table = String::new();
-        let result = File::open(format!("/proc/{pid}/net/{name}"))
-            .and_then(|file| file.take(MAX_TABLE_BYTES).read_to_string(&mut table));
-        // A kernel without IPv6 lacks the second table.
-        if result.is_err() && name == "tcp" {
-            return None;
-        }
-        let found = network::socket_table::listeners(&table);
-        // The heading and the cut line are no listeners.
-        if table.len() as u64 == MAX_TABLE_BYTES && found.len() + 2 >= table.lines().count() {
-            return None;
-        }
-        addresses.extend(found);
-    }
+    let mut addresses = network::tcp_listeners(pid).ok()?;
     addresses.sort_unstable();
     addresses.dedup();
-    Some(addresses)
+    (addresses.len() <= MAX_LISTENERS).then_some(addresses)
 }
