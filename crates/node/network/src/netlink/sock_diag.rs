@@ -6,12 +6,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 
+use apimachinery::cidr::Family;
+
+use super::message::{address_family, parse_family};
 use super::{Message, NetlinkError, Socket};
 use crate::{NetworkError, netns};
 
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const AF_INET: u8 = 2;
-const AF_INET6: u8 = 10;
 const IPPROTO_TCP: u8 = 6;
 const TCPF_LISTEN: u32 = 1 << 10;
 /// `struct inet_diag_req_v2`'s length in bytes.
@@ -30,9 +31,9 @@ pub fn tcp_listeners(pid: u32) -> Result<Vec<SocketAddr>, NetworkError> {
 
 fn dump_listeners(socket: &mut Socket) -> Result<Vec<SocketAddr>, NetlinkError> {
     let mut addresses = Vec::new();
-    for family in [AF_INET, AF_INET6] {
+    for family in Family::ALL {
         let mut request = [0; REQUEST_LEN];
-        request[..2].copy_from_slice(&[family, IPPROTO_TCP]);
+        request[..2].copy_from_slice(&[address_family(family.unspecified()), IPPROTO_TCP]);
         request[4..8].copy_from_slice(&TCPF_LISTEN.to_ne_bytes());
         let message = Message::new(SOCK_DIAG_BY_FAMILY, 0, &request);
         let bodies = socket.dump("cannot list the listening sockets", &message)?;
@@ -45,9 +46,9 @@ fn dump_listeners(socket: &mut Socket) -> Result<Vec<SocketAddr>, NetlinkError> 
 fn local_address(body: &[u8]) -> Option<SocketAddr> {
     let port = u16::from_be_bytes(*body.get(4..)?.first_chunk()?);
     let source = body.get(8..)?;
-    let ip = match *body.first()? {
-        AF_INET => IpAddr::from(*source.first_chunk::<4>()?),
-        _ => IpAddr::from(*source.first_chunk::<16>()?),
+    let ip = match parse_family(*body.first()?)? {
+        Family::V4 => IpAddr::from(*source.first_chunk::<4>()?),
+        Family::V6 => IpAddr::from(*source.first_chunk::<16>()?),
     };
     Some(SocketAddr::new(ip, port))
 }
