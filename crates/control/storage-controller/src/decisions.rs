@@ -21,7 +21,7 @@ pub(crate) fn disk_steps(volume: &str, node: &str, steps: &[DiskStep], copies: &
 fn describe_step(step: &DiskStep) -> Option<&'static str> {
     let is_staged = |name: &str| CopyName::parse(name).is_some_and(|copy| copy.origin == Origin::Replaced);
     Some(match step {
-        DiskStep::MarkVolume(..) | DiskStep::MarkReplica(_) => return None,
+        DiskStep::MarkVolume(..) | DiskStep::MarkReplica(_) | DiskStep::Diverge(_) => return None,
         DiskStep::Record(Placement { replica: Some(_), .. }) => {
             "handed a volume over, because the target's replica has its last writes"
         }

@@ -1,13 +1,16 @@
 //! Compares the copies of a volume: live, standby, superseded, snapshot, backup and trash.
 //!
 //! Time alone cannot do that. A volume that was restored from Monday's backup on Wednesday is more recent than
-//! Tuesday's standby copy, and yet lacks its writes. So each copy also has a [`Lineage`].
+//! Tuesday's standby copy, and yet lacks its writes. Clocks also step. So each copy has a [`Position`]. One that was
+//! stored without a position has only its time and its [`Lineage`].
 //!
 //! **Invariant: stead never overwrites, deletes or passes over the newest copy of a volume, unless the user has named
-//! that copy.** Every such decision goes through [`compare`].
+//! that copy.** [`compare`] tells whether a copy is redundant, and [`rank`] which one to continue with.
 
 pub mod list;
 mod name;
+mod position;
+mod rank;
 
 use std::cmp::Ordering;
 
@@ -16,6 +19,8 @@ use plan_core::storage::claim_record::ClaimRecord;
 use serde::{Deserialize, Serialize};
 
 pub use self::name::{CopyName, Origin};
+pub use self::position::{InvalidPoint, Point, Position};
+pub use self::rank::{Ranking, Versions, order, rank};
 
 /// The number of forks that a lineage keeps. A copy from before them counts as diverged.
 const MAX_FORKS: usize = 32;
@@ -46,12 +51,13 @@ impl Lineage {
 
     /// Returns the version of the copy to which pods wrote. It has all writes of its lineage, whatever any clock shows.
     pub fn head(&self) -> Version {
-        Version { lineage: self.clone(), time: Timestamp::MAX }
+        Version { lineage: self.clone(), time: Timestamp::MAX, position: None }
     }
 
     /// Returns the version that the volume had at `time`, for a copy whose node records no lineage.
     pub fn as_of(&self, time: Timestamp) -> Version {
-        Version { lineage: Self(self.0.iter().copied().filter(|fork| fork.at <= time).collect()), time }
+        let lineage = Self(self.0.iter().copied().filter(|fork| fork.at <= time).collect());
+        Version { lineage, time, position: None }
     }
 }
 
@@ -60,8 +66,11 @@ impl Lineage {
 pub struct Version {
     /// The history of the data.
     pub lineage: Lineage,
-    /// The copy has all writes of its lineage up to this time.
+    /// The time of the capture. It orders only copies without a position.
     pub time: Timestamp,
+    /// The place in the history, unless the copy was stored without one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<Position>,
 }
 
 impl Version {
@@ -78,7 +87,27 @@ impl Version {
         Lineage(forks)
     }
 
+    /// Returns whether only their times can compare two copies.
+    pub fn is_compared_by_time(&self, other: &Self) -> bool {
+        self.position.is_none() || other.position.is_none()
+    }
+
+    /// Returns [`Ordering::Greater`] if this copy came after the other, and `None` if they have no rank.
+    fn order(&self, other: &Self) -> Option<Ordering> {
+        let Some((own, theirs)) = self.position.as_ref().zip(other.position.as_ref()) else {
+            return Some(by_recency(self, other));
+        };
+        match (own.follows(theirs), theirs.follows(own)) {
+            (true, false) => Some(Ordering::Greater),
+            (false, true) => Some(Ordering::Less),
+            _ => (own.point == theirs.point).then_some(Ordering::Equal),
+        }
+    }
+
     fn includes(&self, other: &Self) -> bool {
+        if let Some((own, theirs)) = self.position.as_ref().zip(other.position.as_ref()) {
+            return own.includes(theirs);
+        }
         let mut forks = self.lineage.0.iter();
         let descends = other.lineage.forked_at().is_none_or(|at| forks.any(|fork| fork.at == at));
         descends && other.time <= forks.next().map_or(self.time, |fork| fork.from)
@@ -196,7 +225,7 @@ mod tests {
     use super::*;
 
     fn version(lineage: Lineage, second: i64) -> Version {
-        Version { lineage, time: Timestamp::from_second(second).unwrap() }
+        Version { lineage, time: Timestamp::from_second(second).unwrap(), position: None }
     }
 
     #[test]

@@ -62,6 +62,9 @@ impl Volumes {
             replica: self.replica(name).map(|replica| replica.spec.lineage).unwrap_or_default(),
             held: trash.iter().filter(|entry| entry.is_held()).map(|entry| entry.name.clone()).collect(),
             trash: trash.iter().map(TrashedVolume::to_copy).collect(),
+            volume_position: None,
+            replica_position: None,
+            damaged_record: None,
             marks: Some(self.sync_marks(name, &replaced)),
         })
     }
@@ -95,7 +98,11 @@ impl VolumeSpec {
     /// Returns the version of a copy that is not written to. An unknown time is 1970, so that it covers no other copy.
     pub fn version(&self) -> Version {
         let taken_at = self.snapshot.as_ref().map(|snapshot| from_nanoseconds(snapshot.taken_at));
-        Version { lineage: self.lineage.clone(), time: taken_at.or(self.time).unwrap_or_default() }
+        Version {
+            lineage: self.lineage.clone(),
+            time: taken_at.or(self.time).unwrap_or_default(),
+            position: None,
+        }
     }
 }
 
@@ -108,7 +115,7 @@ fn describe(role: Role, name: String, spec: VolumeSpec, time: Timestamp) -> Stor
         volume,
         namespace,
         claim,
-        version: Version { lineage, time },
+        version: Version { lineage, time, position: None },
         deleted_claim: None,
     }
 }

@@ -72,7 +72,7 @@ impl Volumes {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
             ReplaceStep::StageSnapshot(snapshot) => {
                 // The snapshot may have expired since an earlier attempt, whose copy is kept.
-                let Version { lineage, time } = self.describe(snapshot).unwrap_or_default().version();
+                let Version { lineage, time, .. } = self.describe(snapshot).unwrap_or_default().version();
                 let disk = self.target_disk(staged)?;
                 let spec = VolumeSpec { lineage, time: Some(time), ..staged.clone() };
                 disk.stage_snapshot(&spec, snapshot, requester)?;

@@ -151,6 +151,7 @@ fn restore_files(
     let unreadable =
         failed.keys().map(|volume| Gap { kind: GapKind::Missing, volume: volume.clone(), ..Gap::default() });
     let version = |spec: &VolumeSpec| Version {
+        position: None,
         lineage: spec.lineage.clone(),
         time: spec.time.unwrap_or(backup.started_at),
     };

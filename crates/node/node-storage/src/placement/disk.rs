@@ -75,6 +75,7 @@ pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Resu
             DiskStep::ForkVolume(lineage) => {
                 volumes.reassign(&VolumeSpec { lineage: lineage.clone(), ..volumes.describe(name)? })?;
             }
+            DiskStep::Diverge(_) => {}
             DiskStep::MarkVolume(target, mark) => {
                 if let Err(error) = volumes.set_sync_mark(name, target, *mark) {
                     // The leader learns of a failure only seconds later, and must not commit what it has read since.

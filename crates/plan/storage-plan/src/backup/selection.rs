@@ -73,7 +73,7 @@ impl Source {
         }
         let volume = world.volumes.get("", &self.volume);
         // An outdated copy would become the newest backup.
-        if volume.is_some_and(|volume| Location::of(volume).is_unsettled()) {
+        if volume.is_some_and(|volume| !Location::of(volume).is_confirmed()) {
             return Err(self.gap(GapKind::Missing, "it has no writable copy yet"));
         }
         let moved = volume.filter(|volume| Location::of(volume).generation > 0);

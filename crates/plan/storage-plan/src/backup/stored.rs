@@ -209,7 +209,7 @@ mod tests {
             }]
         };
         let [first, second] = [50, 60].map(|at| Version { time: time(at), ..Version::default() });
-        let restored = Version { lineage: first.fork(time(20)), time: time(30) };
+        let restored = Version { lineage: first.fork(time(20)), time: time(30), position: None };
         let old = copy("old", first);
         assert!(supersedes(&copy("old", restored.clone()), &old) && supersedes(&copy("new", restored), &old));
         assert!(!supersedes(&copy("new", second), &old) && !supersedes(&old, &old) && !supersedes(&old, &[]));

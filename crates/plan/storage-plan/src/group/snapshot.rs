@@ -91,7 +91,7 @@ fn locate(
             ));
         }
         // The PV may point at an older copy than the pod's other volumes do.
-        if Location::of(volume).is_unsettled() {
+        if !Location::of(volume).is_confirmed() {
             return Err(format!(
                 "pvc/{claim_name} has no writable copy yet: wait until `stead why` no longer lists it"
             ));

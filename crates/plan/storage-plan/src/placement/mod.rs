@@ -39,7 +39,7 @@ use plan_core::storage::provisioner;
 use serde::{Deserialize, Serialize};
 pub use stead_api::volume_move::USER;
 
-use crate::copies::Lineage;
+use crate::copies::{Lineage, Point};
 pub use dependents::{
     LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, point_at_lost, update_claim,
 };
@@ -164,7 +164,7 @@ pub enum DiskStep {
     Trash(String),
     /// Keep the volume under this name.
     SetAside(String),
-    /// Replace the lineage of a replica that is about to be promoted.
+    /// Replace the lineage of a replica that is about to be promoted, and begin its branch.
     ForkReplica(Lineage),
     /// Set whether this entry of the trash is exempt from expiry.
     HoldTrashed(String, bool),
@@ -176,6 +176,10 @@ pub enum DiskStep {
     MarkVolume(String, reverts::SyncMark),
     /// Replace the replica's mark.
     MarkReplica(reverts::SyncMark),
+    /// Begin a branch of the volume that has only the writes up to this capture ([`Position::diverged`]).
+    ///
+    /// [`Position::diverged`]: crate::copies::Position::diverged
+    Diverge(Option<Point>),
 }
 
 /// Returns the node that a PV points at, which may no longer exist.

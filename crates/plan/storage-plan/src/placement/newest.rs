@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::reverts::{SyncMarks, replaced_reverted_to, reverted_to};
 use super::{Copies, DiskStep, LocalCopy, Location, Placement, home};
-use crate::copies::{CopyName, Lineage, Origin, StoredCopy, Version, compare, from_nanoseconds};
+use crate::copies::{CopyName, Lineage, Origin, Position, StoredCopy, Version, compare, from_nanoseconds};
 
 /// The lineages of a node's copies of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +20,12 @@ pub struct History {
     pub volume: Lineage,
     /// The lineage of the replica.
     pub replica: Lineage,
+    /// The last capture of the data under the volume's name. It is open.
+    pub volume_position: Option<Position>,
+    /// The position of the replica's last commit.
+    pub replica_position: Option<Position>,
+    /// The file that is damaged, if the replica has lost one of its records. The other fields have what remains.
+    pub damaged_record: Option<String>,
     /// The latest entries of the trash, without snapshots.
     pub trash: Vec<StoredCopy>,
     /// The names of those that do not expire.
@@ -46,7 +52,10 @@ impl LocalCopy {
 }
 
 pub(super) fn version(recorded: Option<&Lineage>, assumed: &Lineage, time: Timestamp) -> Version {
-    recorded.map_or_else(|| assumed.as_of(time), |lineage| Version { lineage: lineage.clone(), time })
+    recorded.map_or_else(
+        || assumed.as_of(time),
+        |lineage| Version { lineage: lineage.clone(), time, position: None },
+    )
 }
 
 /// Returns whether the writable copy, `live`, has all writes of another copy, or the user has given them up.

@@ -135,7 +135,7 @@ pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGro
             || of_volume(world, volume).is_some_and(is_relocated)
             || holder(world, claim).is_some()
             || held_by(claim).is_some()
-            || placement::Location::of(volume).is_unsettled()
+            || !placement::Location::of(volume).is_confirmed()
         {
             return None;
         }

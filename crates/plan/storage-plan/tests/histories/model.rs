@@ -97,7 +97,7 @@ impl Volume {
             volume: self.name.clone(),
             namespace: "shop".to_owned(),
             claim: claim_name(ordinal),
-            version: Version { lineage: self.lineage.clone(), time },
+            version: Version { lineage: self.lineage.clone(), time, position: None },
             deleted_claim: None,
         };
         Kept { location: NODES[self.node], copy, state: None, last: self.last }
@@ -157,8 +157,10 @@ impl Model {
             Event::Move(ordinal) => self.relocate(ordinal),
             Event::Sync if self.volumes.len() == 1 => {
                 let volume = &self.volumes[&0];
-                self.standby =
-                    Some((Version { lineage: volume.lineage.clone(), time: self.now }, volume.last));
+                self.standby = Some((
+                    Version { lineage: volume.lineage.clone(), time: self.now, position: None },
+                    volume.last,
+                ));
             }
             Event::Promote if self.volumes.len() == 1 => self.promote(),
             Event::Delete => self.delete(),

@@ -212,7 +212,7 @@ mod tests {
         let volume = |letter: char| StoredVolume {
             claim: letter.to_string(),
             volume: format!("{letter}-{}", word.contains('+')),
-            version: Version { lineage: fork.clone().unwrap_or_default(), time },
+            version: Version { lineage: fork.clone().unwrap_or_default(), time, position: None },
             is_group_partial: letter >= 'x' && word.contains(['X', 'Y']),
             is_ephemeral: letter == 'e',
             is_blank: word.contains('0'),

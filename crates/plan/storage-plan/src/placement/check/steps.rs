@@ -93,6 +93,7 @@ impl Run<'_> {
             | DiskStep::CommitReplica
             | DiskStep::ForkReplica(_)
             | DiskStep::ForkVolume(_)
+            | DiskStep::Diverge(_)
             | DiskStep::MarkVolume(..)
             | DiskStep::MarkReplica(_)
             | DiskStep::HoldTrashed(..) => None,

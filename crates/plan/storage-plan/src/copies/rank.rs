@@ -1,0 +1,76 @@
+//! The one order of the copies of a group of volumes.
+//!
+//! **Invariant: no clock affects the rank of copies that have a [`Position`](super::Position). Copies that have diverged
+//! have no rank, unless a restore or a promotion has given one of them up.**
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use super::Version;
+
+/// The versions in one state of a group, by the name of their PVC or PV.
+pub type Versions<'v> = BTreeMap<&'v str, &'v Version>;
+
+/// The result of [`rank`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ranking<C> {
+    /// The candidates that no other follows. If there are several, they have diverged, and the user must choose.
+    pub newest: Vec<C>,
+    /// The other candidates. Each precedes those that it follows.
+    pub older: Vec<C>,
+}
+
+impl<C> Ranking<C> {
+    /// Returns the candidate that follows or equals all others.
+    pub fn only(&self) -> Option<&C> {
+        if let [only] = &self.newest[..] { Some(only) } else { None }
+    }
+
+    /// Returns all candidates. Each precedes those that it follows.
+    pub fn into_vec(mut self) -> Vec<C> {
+        self.newest.append(&mut self.older);
+        self.newest
+    }
+}
+
+/// Ranks states of a group. Of equal candidates, the first is the newest, so their order expresses a preference.
+pub fn rank<C>(candidates: impl IntoIterator<Item = C>, versions: impl Fn(&C) -> Versions<'_>) -> Ranking<C> {
+    let candidates: Vec<C> = candidates.into_iter().collect();
+    let states: Vec<Versions<'_>> = candidates.iter().map(versions).collect();
+    let relation = |index: usize, other: usize| order(&states[index], &states[other]);
+
+    let mut sorted: Vec<usize> = Vec::new();
+    for index in 0..states.len() {
+        let place = sorted.iter().position(|other| relation(index, *other) == Some(Ordering::Greater));
+        sorted.insert(place.unwrap_or(sorted.len()), index);
+    }
+    let is_newest =
+        |place: usize| sorted[..place].iter().all(|earlier| relation(*earlier, sorted[place]).is_none());
+    let is_newest: Vec<bool> = (0..sorted.len()).map(is_newest).collect();
+
+    let mut candidates: Vec<Option<C>> = candidates.into_iter().map(Some).collect();
+    let mut ranking = Ranking { newest: Vec::new(), older: Vec::new() };
+    for (index, is_newest) in sorted.into_iter().zip(is_newest) {
+        let list = if is_newest { &mut ranking.newest } else { &mut ranking.older };
+        list.extend(candidates[index].take());
+    }
+    ranking
+}
+
+/// Compares two states by the volumes that both have. Returns `None` if they have no rank.
+///
+/// A volume without a rank does not count beside others, because a replica that was rebuilt begins a new history.
+pub fn order(state: &Versions<'_>, other: &Versions<'_>) -> Option<Ordering> {
+    let mut result = None;
+    let mut has_unranked = false;
+    for (version, other) in state.iter().filter_map(|(name, version)| Some((version, other.get(name)?))) {
+        match (result, version.order(other)) {
+            (_, None) => has_unranked = true,
+            (None | Some(Ordering::Equal), next) => result = next,
+            (_, Some(Ordering::Equal)) => {}
+            (_, next) if next == result => {}
+            _ => return None,
+        }
+    }
+    result.filter(|order| order.is_ne() || !has_unranked)
+}
