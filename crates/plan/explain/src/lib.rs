@@ -66,6 +66,7 @@ pub mod timeline;
 mod unresponsive_volume;
 mod unschedulable;
 mod volume;
+mod volume_location;
 mod volume_move;
 mod wait;
 pub mod warnings;

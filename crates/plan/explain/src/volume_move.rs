@@ -8,20 +8,20 @@ use plan_core::Waiting;
 use plan_core::cause::Sentence::{self, Predicate};
 use plan_core::fencing::is_lost;
 use plan_core::objects::{controller_of, name, namespace};
-use plan_core::pods::{claim_names, node_name, phase};
+use plan_core::pods::{claim_names, node_name};
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::storage::inventory::pods_using_claim;
 use plan_core::storage::matching::volume_of;
 use plan_core::workload::Workload;
 use storage_plan::failover::replication_warning;
-use storage_plan::placement::{DATA_MISSING, DISPUTED, Doubt, LOCATION_UNKNOWN, Location, home, kept};
+use storage_plan::placement::{DATA_MISSING, Location, home, kept};
 use storage_plan::protection::recorded_backup;
 use storage_plan::standby::{DISK_FAILED, StandbyWait};
 use storage_plan::volume_move::images::SHARE_WITH_STANDBY;
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
 
 use super::api_text::pull::{self, PullFailure};
-use super::{Cause, Explainer, Fix, Remedy, message, namespace_flag};
+use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
 
 const PVC: &str = "PersistentVolumeClaim";
 
@@ -81,7 +81,7 @@ pub(crate) fn standby_sentence(wait: &StandbyWait) -> Sentence {
     })
 }
 
-fn list_copies(claim: &PersistentVolumeClaim) -> Fix {
+pub(crate) fn list_copies(claim: &PersistentVolumeClaim) -> Fix {
     let (claim, flag) = (name(&claim.metadata), namespace_flag(namespace(&claim.metadata)));
     Fix::run(Remedy::Inspect, "list its copies", format!("stead volume copies {claim}{flag}"))
 }
@@ -152,6 +152,7 @@ impl<'w> Explainer<'w> {
                     name(&claim.metadata).to_owned(),
                 ));
                 causes.extend(self.unconfirmed_location(claim));
+                causes.extend(self.unreadable_record(claim));
                 causes.extend(kept_copies(claim));
                 causes.extend(self.pods_left_behind(claim));
                 causes.extend(self.possible_promotion(claim));
@@ -168,58 +169,6 @@ impl<'w> Explainer<'w> {
         let holder = storage_plan::volume_move::holder(self.world, self.world.claims.get(ns, claim_name)?)?;
         let holder = self.explain_object("VolumeMove", ns, name(&holder.metadata));
         Some(Cause::expected(format!("pvc/{claim_name} is being moved")).because([holder]))
-    }
-
-    fn unconfirmed_location(&self, claim: &'w PersistentVolumeClaim) -> Option<Cause> {
-        let ns = namespace(&claim.metadata);
-        let claim_name = name(&claim.metadata);
-        let volume = volume_of(self.world, claim);
-        let event = self.latest_event(PVC, ns, claim_name, &[LOCATION_UNKNOWN])?;
-        // The API does not show a handoff that only a node has recorded, but a pod that cannot mount the volume does.
-        let is_refused = |pod: &Pod| {
-            let failure = self.latest_event("Pod", ns, name(&pod.metadata), &["FailedMount"]);
-            phase(pod) == "Pending"
-                && failure
-                    .is_some_and(|failure| message(failure).contains(storage_plan::placement::NOT_WRITABLE))
-        };
-        let is_lost = |volume| is_lost(self.world, home(self.world, volume));
-        if volume.is_some_and(is_lost) && message(event).contains(DISPUTED) {
-            let text = format!("pvc/{claim_name} is on a lost node, but {}", message(event));
-            return Some(Cause::new(text).fix(list_copies(claim)));
-        }
-        if !volume.is_some_and(|volume| Location::of(volume).is_unsettled())
-            && !pods_using_claim(self.world, ns, claim_name).any(is_refused)
-        {
-            return None;
-        }
-        let cause = Cause::new(format!("pvc/{claim_name} has no writable copy: {}", message(event)));
-        if let Some(volume) = volume
-            .filter(|volume| Location::of(volume).is_comparing() && Location::of(volume).promotion.is_none())
-        {
-            let choose = |text: &str, choice: Doubt| {
-                let command = format!(
-                    "stead annotate pv {} --overwrite {}",
-                    name(&volume.metadata),
-                    choice.assignment()
-                );
-                Fix::run(Remedy::ChooseCopy, text, command)
-            };
-            let fix = list_copies(claim)
-                .then("start the missing nodes or declare them off")
-                .then(choose("or continue with the newest copy on the nodes that respond", Doubt::UseNewest))
-                .then(choose("or continue with the backup; newer copies are kept", Doubt::UseBackup));
-            return Some(cause.fix(fix));
-        }
-        let mut advice = "start that node with its disks, or declare it off if it is lost".to_owned();
-        if let Some(volume) = volume
-            && let Some(key) = Location::of(volume).blocking_annotation()
-        {
-            advice += &format!(
-                "; to continue with older data or from a backup, remove the annotation {key} from pv/{}",
-                name(&volume.metadata)
-            );
-        }
-        Some(cause.fix(advice))
     }
 
     /// Reports the pods that a restored state has bound to a node that the volume has left.

@@ -54,7 +54,7 @@ impl Lineage {
         Version { lineage: self.clone(), time: Timestamp::MAX, position: None }
     }
 
-    /// Returns the version that the volume had at `time`, for a copy whose node records no lineage.
+    /// Returns the version that the volume had at `time`, without a position.
     pub fn as_of(&self, time: Timestamp) -> Version {
         let lineage = Self(self.0.iter().copied().filter(|fork| fork.at <= time).collect());
         Version { lineage, time, position: None }
@@ -145,8 +145,8 @@ pub fn compare(copy: &Version, other: &Version) -> Relation {
     }
 }
 
-/// Orders copies by recency. Of two that have diverged, the volume continued with the one that forked last.
-pub fn by_recency(copy: &Version, other: &Version) -> Ordering {
+/// Orders copies without a position. Of two that have diverged, the volume continued with the one that forked last.
+fn by_recency(copy: &Version, other: &Version) -> Ordering {
     match compare(copy, other) {
         Relation::Same => Ordering::Equal,
         Relation::Newer => Ordering::Greater,
@@ -221,41 +221,4 @@ pub fn from_nanoseconds(time: i64) -> Timestamp {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn version(lineage: Lineage, second: i64) -> Version {
-        Version { lineage, time: Timestamp::from_second(second).unwrap(), position: None }
-    }
-
-    #[test]
-    fn long_lineage_is_bounded_and_never_covers_lost_writes() {
-        let mut history = vec![version(Lineage::default(), 10)];
-        for round in 2..100 {
-            // The clock is stuck in 1970.
-            history.push(version(history.last().unwrap().fork(Timestamp::UNIX_EPOCH), round * 10));
-        }
-        let live = history.pop().unwrap();
-        assert_eq!(live.lineage.0.len(), MAX_FORKS);
-        for (age, old) in history.iter().rev().enumerate() {
-            assert!(age >= MAX_FORKS - 1 || compare(&live, old) == Relation::Newer, "{age}");
-            let lost = version(old.lineage.clone(), old.time.as_second() + 1);
-            assert_eq!(
-                (compare(&live, &lost), by_recency(&live, &lost)),
-                (Relation::Diverged, Ordering::Greater)
-            );
-        }
-    }
-
-    #[test]
-    fn restored_volume_covers_only_the_copies_up_to_its_backup() {
-        let [backup, standby] = [10, 20].map(|second| version(Lineage::default(), second));
-        let [restored, drill] =
-            [30, 31].map(|at| version(backup.fork(Timestamp::from_second(at).unwrap()), 40));
-        assert_eq!(compare(&backup, &backup), Relation::Same);
-        assert_eq!(compare(&backup, &standby), Relation::Older);
-        assert_eq!(compare(&restored, &backup), Relation::Newer);
-        assert_eq!(compare(&restored, &standby), Relation::Diverged);
-        assert_eq!(compare(&restored, &drill), Relation::Diverged);
-    }
-}
+mod tests;

@@ -65,7 +65,7 @@ impl Volumes {
             volume_position: None,
             replica_position: None,
             damaged_record: None,
-            marks: Some(self.sync_marks(name, &replaced)),
+            marks: self.sync_marks(name, &replaced),
         })
     }
 

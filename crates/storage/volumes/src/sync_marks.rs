@@ -45,7 +45,7 @@ impl Volumes {
         replaced.sort_by_key(|(_, (mark, _))| mark.time);
         SyncMarks {
             sent: self.find_dir(name).map(|dir| sent_marks(&dir)).unwrap_or_default(),
-            replaced: Some(replaced.into_iter().collect()),
+            replaced: replaced.into_iter().collect(),
             received: self.replica(name).and_then(|replica| replica.sync_mark()),
         }
     }

@@ -1,7 +1,6 @@
 //! Reads the copies of one volume from the nodes, and executes [`next_repair`] on them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -14,7 +13,7 @@ use storage_plan::placement::check::{self, CheckedSteps};
 use storage_plan::placement::protocol::{Command, Request};
 use storage_plan::placement::{
     Copies, DATA_MISSING, DiskStep, LocalCopy, Obstacle, Placement, Repair, Transition, commit_interrupted,
-    home, next_repair, point_at, point_at_lost, preserve_replica,
+    next_repair, point_at, point_at_lost, preserve_replica,
 };
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
@@ -36,6 +35,8 @@ pub(super) struct Session<'a> {
     pub(super) volume: String,
     /// The copies on the nodes that responded.
     pub(super) copies: Copies,
+    /// The error of each node that responded, but cannot read its copy. Such a node has no entry in `copies`.
+    unreadable: BTreeMap<String, String>,
     /// The stream to each node, or the reason why there is none.
     streams: BTreeMap<String, Result<ServiceStream>>,
     _exclusive: OwnedMutexGuard<()>,
@@ -47,17 +48,34 @@ impl<'a> Session<'a> {
         let opened =
             join_all(nodes.iter().map(|node| timeout(READ_TIMEOUT, open_node(cx, volume, node)))).await;
         let mut copies = Copies::new();
+        let mut unreadable = BTreeMap::new();
         let mut streams = BTreeMap::new();
         for (node, opened) in nodes.iter().zip(opened) {
-            let stream = opened
-                .unwrap_or_else(|_| Err(Error::Other("the request timed out".to_owned())))
-                .and_then(|(copy, stream)| {
-                    copies.insert(node.clone(), copy);
-                    stream.context("its release cannot move volumes: upgrade it")
-                });
+            let stream =
+                match opened.unwrap_or_else(|_| Err(Error::Other("the request timed out".to_owned()))) {
+                    Ok((Ok(copy), stream)) => {
+                        copies.insert(node.clone(), copy);
+                        Ok(stream)
+                    }
+                    Ok((Err(error), _)) => {
+                        unreadable.insert(node.clone(), error.clone());
+                        Err(Error::Other(error))
+                    }
+                    Err(error) => Err(error),
+                };
             streams.insert(node.clone(), stream);
         }
-        Self { cx, volume: volume.to_owned(), copies, streams, _exclusive }
+        Self { cx, volume: volume.to_owned(), copies, unreadable, streams, _exclusive }
+    }
+
+    /// Describes the first record that a node cannot read, with its file.
+    pub(super) fn unreadable_record(&self) -> Option<String> {
+        let errors = self.unreadable.iter().map(|(node, error)| format!("node {node}: {error}"));
+        let damaged = self.copies.iter().filter_map(|(node, copy)| {
+            let file = copy.history.damaged_record.as_ref()?;
+            Some(format!("node {node} keeps a standby copy whose record {file} is damaged"))
+        });
+        errors.chain(damaged).next()
     }
 
     /// Fails unless the node has responded.
@@ -205,24 +223,21 @@ pub(super) async fn complete_commits(sessions: &mut [Session<'_>], node: &str) -
     Ok(())
 }
 
-/// Returns no stream for a node of an older release. Such a node has just the volumes that were created on it.
-async fn open_node(cx: &Context, volume: &str, node: &str) -> Result<(LocalCopy, Option<ServiceStream>)> {
-    let Some(mut stream) = request(cx, node, &Request::Open(volume.to_owned())).await? else {
-        let world = cx.informers.world();
-        let has_volume = world.volumes.get("", volume).is_some_and(|volume| home(&world, volume) == node);
-        return Ok((LocalCopy { has_volume, ..LocalCopy::default() }, None));
-    };
-    Ok((response(&mut stream).await?, Some(stream)))
+/// Starts a session on a node. Returns its copy, or the reason why it cannot read that.
+async fn open_node(
+    cx: &Context,
+    volume: &str,
+    node: &str,
+) -> Result<(Result<LocalCopy, String>, ServiceStream)> {
+    let mut stream = request(cx, node, &Request::Open(volume.to_owned())).await?;
+    Ok((receive(&mut stream).await.context("the connection was lost")?, stream))
 }
 
-/// Sends a request. Returns `None` if the node's release lacks the service.
-pub(super) async fn request(cx: &Context, node: &str, request: &Request) -> Result<Option<ServiceStream>> {
-    let mut stream = match cx.nodes.open(node, node_rpc::services::VOLUME_PLACEMENT).await {
-        Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
-        opened => opened?,
-    };
+/// Sends a request.
+pub(super) async fn request(cx: &Context, node: &str, request: &Request) -> Result<ServiceStream> {
+    let mut stream = cx.nodes.open(node, node_rpc::services::VOLUME_PLACEMENT).await?;
     send(&mut stream, request).await?;
-    Ok(Some(stream))
+    Ok(stream)
 }
 
 pub(super) async fn response<T: DeserializeOwned>(stream: &mut ServiceStream) -> Result<T> {

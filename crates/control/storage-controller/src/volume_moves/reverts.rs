@@ -24,8 +24,8 @@ pub(super) async fn fork(cx: &Context, sources: &[Source], target: &str) -> Resu
     let mut sessions = open(cx, sources, target).await;
     let volumes: Vec<_> = sessions.iter().map(|session| (&*session.volume, &session.copies)).collect();
     let forks = forks(&cx.informers.world(), &volumes, target, cx.now());
-    for (index, lineage) in &forks {
-        sessions[*index].execute(&sources[*index].node, vec![DiskStep::ForkVolume(lineage.clone())]).await?;
+    for (index, steps) in &forks {
+        sessions[*index].execute(&sources[*index].node, steps.clone()).await?;
     }
     Ok(!forks.is_empty())
 }
@@ -53,9 +53,7 @@ pub(super) async fn mark(cx: &Context, sources: &[Source], target: &str, time: T
         session.require(node)?;
         session.require(target)?;
         let wanted = SyncMark { generation: *generation, time: nanoseconds(time) };
-        let Some(mark) = next_mark(&session.copies[node], (target, &session.copies[target]), wanted) else {
-            continue;
-        };
+        let mark = next_mark(&session.copies[node], (target, &session.copies[target]), wanted);
         session.execute(node, vec![DiskStep::MarkVolume(target.to_owned(), mark)]).await?;
         if session.copies[node].sent_mark(target) == Some(mark) {
             session.execute(target, vec![DiskStep::MarkReplica(mark)]).await?;

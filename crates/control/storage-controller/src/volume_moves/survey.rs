@@ -16,7 +16,9 @@ use plan_core::storage::disk_failure::failed_disks;
 use plan_core::{Change, Object, World};
 use storage_plan::placement::kept::{self, Listings};
 use storage_plan::placement::protocol::{Listed, Request};
-use storage_plan::placement::{LOCATION_UNKNOWN, Location, after_survey, is_stranded, next_repair};
+use storage_plan::placement::{
+    LOCATION_UNKNOWN, Location, RECORD_UNREADABLE, after_survey, is_stranded, next_repair,
+};
 use storage_plan::{standby, volume_move};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -139,9 +141,7 @@ async fn list(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
 
 async fn read_listing(cx: &Context, node: &Node) -> Result<BTreeMap<String, Listed>> {
     let mut listing = BTreeMap::new();
-    let Some(mut stream) = request(cx, name(&node.metadata), &Request::List).await? else {
-        return Ok(listing);
-    };
+    let mut stream = request(cx, name(&node.metadata), &Request::List).await?;
     while let Some(listed) = response::<Option<Listed>>(&mut stream).await? {
         let owner = listed.copy.placement.as_ref().map_or("", |placement| &placement.node);
         if listing.len() == MAX_VOLUMES || listed.volume.len().max(owner.len()) > MAX_NAME_LEN {
@@ -161,7 +161,8 @@ fn in_need_of_repair(world: &World, listings: &Listings) -> BTreeSet<String> {
             |listing: &BTreeMap<String, Listed>| listing.get(volume).map(|listed| listed.copy.clone());
         let copies =
             listings.iter().map(|(node, listing)| (node.clone(), copy_in(listing).unwrap_or_default()));
-        if listed.has_session || next_repair(world, volume, &copies.collect()).is_some() {
+        let is_damaged = listed.copy.history.damaged_record.is_some();
+        if listed.has_session || is_damaged || next_repair(world, volume, &copies.collect()).is_some() {
             volumes.insert(volume.clone());
         }
     }
@@ -171,8 +172,13 @@ fn in_need_of_repair(world: &World, listings: &Listings) -> BTreeSet<String> {
 /// Repairs a volume, and reports an obstacle on its PVC. Returns whether no work is left.
 async fn repair(cx: &Context, volume: &str, nodes: &BTreeSet<String>) -> bool {
     let mut session = Session::open(cx, volume, nodes).await;
-    let message = match session.repair().await {
-        Ok(None) => return session.copies.len() == nodes.len(),
+    let result = session.repair().await;
+    let unreadable = session.unreadable_record();
+    if let Some(message) = &unreadable {
+        session.warn(RECORD_UNREADABLE, message);
+    }
+    let message = match result {
+        Ok(None) => return session.copies.len() == nodes.len() && unreadable.is_none(),
         Ok(Some(obstacle)) => obstacle.to_string(),
         Err(error) => format!("{error}"),
     };

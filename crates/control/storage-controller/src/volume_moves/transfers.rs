@@ -259,7 +259,7 @@ async fn start(cx: &Context, source: &Source, target: &str) -> Result<Transfer> 
         }
     }
     placement.preserve_replica(target).await?;
-    let lineage = placement.copies[&source.node].lineage().cloned().unwrap_or_default();
+    let lineage = placement.copies[&source.node].history.volume.clone();
     drop(placement);
     let replica = VolumeSpec { lineage, ..source.replica.clone() };
     let session = Session::open(&*cx.nodes, &source.node, target, &replica).await?;

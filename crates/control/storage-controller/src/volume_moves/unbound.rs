@@ -30,7 +30,7 @@ pub(crate) async fn copy_and_trash(
         session.execute(target, trash.clone()).await?;
     }
     let time = nanoseconds(time);
-    let lineage = session.copies[source].lineage().cloned().unwrap_or_default();
+    let lineage = session.copies[source].history.volume.clone();
     let spec = &VolumeSpec { lineage, ..spec.clone() };
     let copied = async {
         let mut transfer = volume_sync::Session::open(&*cx.nodes, source, target, spec).await?;

@@ -35,7 +35,7 @@ pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
         replica: replica
             .map(|state| Replica { committed: state.captured_at, prepared: state.prepared_at })
             .or(remains),
-        history: Some(volumes.history(name)?),
+        history: volumes.history(name)?,
     })
 }
 

@@ -17,9 +17,9 @@ use plan_core::storage::matching::volume_of;
 use serde_json::json;
 
 use super::Repair;
+use super::candidates::{Candidate, ranked};
 use super::repair::Situation;
 use crate::backup::API_VERSION;
-use crate::copies::{Lineage, Version, by_recency};
 use crate::protection::STANDBY_INTERVAL;
 use crate::standby::{self, FOUND, is_found};
 use crate::volume_move::moves_of;
@@ -27,7 +27,7 @@ use crate::volume_move::moves_of;
 impl Situation<'_> {
     /// Returns the next write for a volume whose node has not responded, or lacks its data.
     pub(super) fn record_found_replica(&self) -> Option<Repair> {
-        let (node, _) = self.newest_replica()?;
+        let node = self.newest_replica()?.node;
         let (ns, claim_name) = bound_claim(self.world, name(&self.volume.metadata))?;
         let claim = self.world.claims.get(&ns, &claim_name)?;
         let is_bound = volume_of(self.world, claim)
@@ -64,27 +64,30 @@ impl Situation<'_> {
         Some(Repair::Write(guarded_patch(copy, json!({"metadata": {"annotations": {FOUND: null}}}))))
     }
 
-    pub(super) fn newest_replica(&self) -> Option<(&str, Version)> {
-        let others = self.copies.iter().filter(|(node, _)| *node != self.home);
-        let replicas =
-            others.filter_map(|(node, copy)| Some((&**node, copy.replica_version(&Lineage::default())?)));
-        let assigned = standby::node_of(self.world, self.volume);
-        replicas
-            .max_by(|a, b| by_recency(&a.1, &b.1).then((Some(a.0) == assigned).cmp(&(Some(b.0) == assigned))))
+    /// Of replicas that have diverged, this returns any. A promotion then leaves the choice to the user.
+    fn newest_replica(&self) -> Option<Candidate<'_>> {
+        let mut replicas = self.replicas();
+        replicas.retain(|replica| replica.node != self.home);
+        ranked(replicas).newest.into_iter().next()
     }
 
     /// Returns the next write that makes the StandbyCopy describe the newest replica, which a promotion then uses.
     pub(super) fn point_at_newest_replica(&self) -> Option<Repair> {
         let copy = standby::of_volume(self.world, self.volume)?;
-        let (node, replica) = self.newest_replica()?;
+        let Candidate { node, version: replica, .. } = self.newest_replica()?;
         // The replica's time has nanoseconds and the status only microseconds. Compared exactly, the same sync would
         // look newer than its own record, and be written again for ever.
         let order = Some(replica.time.as_second()).cmp(&copy.sync_time().map(Timestamp::as_second));
         let set_time =
             || guarded_status_patch(copy, &json!({"syncTime": MicroTime(replica.time), "finalSync": null}));
-        let write = if node == copy.spec.node_name {
+        // A complete copy on a node that has not reported cannot be ranked.
+        let assigned = &copy.spec.node_name;
+        let is_awaited = copy.sync_time().is_some()
+            && !self.copies.contains_key(assigned)
+            && !is_lost(self.world, assigned);
+        let write = if node == assigned {
             order.is_gt().then(set_time)
-        } else if order.is_gt() || is_lost(self.world, &copy.spec.node_name) {
+        } else if !is_awaited {
             // The status never promises more than the named node has: the time is lowered before the node changes,
             // and raised after it. Otherwise a promotion in between would understate the lost writes.
             Some(if order.is_lt() {

@@ -60,7 +60,7 @@ pub(super) fn do_plan(world: &World, listings: &Listings, plan: &mut Plan) {
                 CopyName::parse_for(volume_name, name).is_some_and(is_listed)
                     && listed.copy.has_volume
                     && world.volumes.get("", &listed.volume).is_none()
-                    && !is_unused_backup(volume, listed.copy.lineage())
+                    && !is_unused_backup(volume, &listed.copy.history.volume)
             });
             new.extend(kept.take(MAX_PER_NODE).map(|(_, listed)| (&**node, &*listed.volume)));
         }
@@ -83,9 +83,8 @@ fn is_listed(copy: CopyName<'_>) -> bool {
 }
 
 /// Returns whether a disaster recovery restored this data, and then found a newer copy.
-fn is_unused_backup(volume: &PersistentVolume, lineage: Option<&Lineage>) -> bool {
+fn is_unused_backup(volume: &PersistentVolume, lineage: &Lineage) -> bool {
     Location::of(volume).recovered.is_some_and(|recovered| {
-        lineage == Some(&recovered.lineage())
-            && recovered.newest.is_some_and(|newest| newest != Newest::InPlace)
+        *lineage == recovered.lineage() && recovered.newest.is_some_and(|newest| newest != Newest::InPlace)
     })
 }

@@ -12,6 +12,9 @@ use serde_json::{Value, json};
 use super::{Placement, Recovered};
 use crate::copies::Version;
 
+/// The PV annotation for [`Location::chosen_node`].
+pub const CHOSEN_NODE: &str = "stead.dev/use-copy-on";
+
 /// The PV annotation for [`Location::generation`].
 const GENERATION: &str = "stead.dev/volume-generation";
 /// The PV annotation for [`Location::moved_at`].
@@ -46,8 +49,11 @@ pub struct Location {
     pub is_provisional: bool,
     /// Set if the PV is from a backup.
     pub recovered: Option<Recovered>,
-    /// The time of the request to [stop the pods](crate::failover::stop). One for another generation is void, because
-    /// a leader of an older release leaves it behind when it moves the volume.
+    /// Whether the annotation of that cannot be parsed. A comparison then waits for the user.
+    pub has_invalid_recovery: bool,
+    /// The node whose copy the user has chosen, until the doubt has ended.
+    pub chosen_node: Option<String>,
+    /// The time of the request to [stop the pods](crate::failover::stop). One for another generation is void.
     pub stop_request: Option<Timestamp>,
 }
 
@@ -100,8 +106,10 @@ impl Transition {
     pub(super) fn annotations(&self, location: &Location) -> Value {
         match self {
             // The invalid annotation would renew the doubt. The node's record supplies any generation above 0.
-            Self::Confirm if location.has_invalid_generation => json!({UNVERIFIED: null, GENERATION: null}),
-            Self::Confirm => json!({UNVERIFIED: null}),
+            Self::Confirm if location.has_invalid_generation => {
+                json!({UNVERIFIED: null, CHOSEN_NODE: null, GENERATION: null})
+            }
+            Self::Confirm => json!({UNVERIFIED: null, CHOSEN_NODE: null}),
             Self::ConfirmProvisionally => json!({UNVERIFIED: null, PROVISIONAL: "true"}),
             Self::RenewDoubt => json!({UNVERIFIED: Doubt::Reset.as_str(), PROVISIONAL: null}),
             Self::Compare(recovered) => {
@@ -145,6 +153,7 @@ impl Location {
         let get = |key| annotation(&volume.metadata, key);
         let generation = parse_generation(get(GENERATION));
         let has_invalid_generation = generation.is_none();
+        let recovered = get(RECOVERED).map(serde_json::from_str);
         Self {
             generation: generation.unwrap_or(0),
             has_invalid_generation,
@@ -153,7 +162,9 @@ impl Location {
                 .map(|text| Placement::parse(text).map_or(Promotion::Invalid, Promotion::To)),
             doubt: get(UNVERIFIED).map(Doubt::parse).or(has_invalid_generation.then_some(Doubt::Restored)),
             is_provisional: get(PROVISIONAL).is_some(),
-            recovered: get(RECOVERED).and_then(|text| serde_json::from_str(text).ok()),
+            has_invalid_recovery: matches!(recovered, Some(Err(_))),
+            recovered: recovered.and_then(Result::ok),
+            chosen_node: get(CHOSEN_NODE).map(str::to_owned),
             stop_request: get(STOP_REQUEST)
                 .and_then(|text| parse_stop_request(text, generation.unwrap_or(0))),
         }
@@ -218,6 +229,7 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
     let Some(annotations) = stored_annotations(volume) else { return };
     // The request may have been withdrawn since, so its confirmation in the snapshot proves nothing.
     annotations.remove(STOP_REQUEST);
+    annotations.remove(CHOSEN_NODE);
     // A promotion in the snapshot may have completed since. Repeating it would return to the replica of that time,
     // and lose the later writes.
     let known = &current["metadata"]["annotations"];
@@ -239,6 +251,7 @@ pub fn mark_unverified(volume: &mut Value, current: &Value) {
 /// Marks a PV in a state that is being reset, unless it is in doubt already.
 pub fn mark_after_reset(volume: &mut Value) {
     if let Some(annotations) = stored_annotations(volume) {
+        annotations.remove(CHOSEN_NODE);
         annotations.remove(STOP_REQUEST);
         annotations.entry(UNVERIFIED).or_insert(Doubt::Reset.as_str().into());
     }
@@ -247,6 +260,7 @@ pub fn mark_after_reset(volume: &mut Value) {
 /// Removes the promotion and the doubt from an object in a backup. They concerned disks that may no longer exist.
 pub(crate) fn clear_unsettled(object: &mut Value) {
     if let Some(annotations) = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
+        annotations.remove(CHOSEN_NODE);
         annotations.remove(PROMOTION);
         annotations.remove(PROVISIONAL);
         annotations.remove(STOP_REQUEST);

@@ -13,12 +13,14 @@
 //! after a restore. **Invariant: a node mounts a volume only if both the PV and its own record name that node
 //! ([`check_mount`]).**
 
+mod candidates;
 pub mod check;
 mod dependents;
 mod found;
 pub mod kept;
 mod location;
 mod newest;
+mod obstacle;
 pub mod protocol;
 mod recovered;
 mod repair;
@@ -30,7 +32,6 @@ mod scenarios;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::World;
 use plan_core::objects::name;
@@ -44,13 +45,14 @@ pub use dependents::{
     LOCATION_GATE, PlacementPlanner, after_survey, is_stranded, point_at, point_at_lost, update_claim,
 };
 pub use location::{
-    Doubt, Location, Promotion, Transition, mark_after_reset, mark_backup_unusable, mark_unverified,
-    moved_annotations,
+    CHOSEN_NODE, Doubt, Location, Promotion, Transition, mark_after_reset, mark_backup_unusable,
+    mark_unverified, moved_annotations,
 };
 pub(crate) use location::{clear_unsettled, mark_recovered, stop_annotations};
 pub use newest::{History, passed_over, preserve_replica};
+pub use obstacle::{Obstacle, diverged_nodes};
 pub use recovered::{Newest, Recovered};
-pub use repair::{Obstacle, Repair, commit_interrupted, next_repair};
+pub use repair::{Repair, commit_interrupted, next_repair};
 
 /// The phrase in a pod's FailedMount event if its node does not have the writable copy.
 pub const NOT_WRITABLE: &str = "is not writable on this node";
@@ -58,6 +60,9 @@ pub const NOT_WRITABLE: &str = "is not writable on this node";
 pub const DATA_MISSING: &str = "its data is missing";
 /// The phrase in the event on a PVC whose newest copy is on a node that the PV does not name.
 pub const DISPUTED: &str = "reports a newer copy";
+/// The reason of the event on a PVC if a node cannot read a record of its volume or of a replica.
+pub const RECORD_UNREADABLE: &str = "VolumeRecordUnreadable";
+
 /// The reason of the event on a PVC whose volume has no writable copy.
 pub const LOCATION_UNKNOWN: &str = "VolumeLocationUnconfirmed";
 
@@ -81,19 +86,17 @@ impl Placement {
         Some(Self { generation: generation.parse().ok()?, node: node.to_owned(), replica })
     }
 
-    /// Returns the handoff of a volume to the replica on `target`. Generations follow the clock, so that they also
-    /// order two histories that diverged at a restore.
+    /// Returns the handoff of a volume to the replica on `target`.
     pub fn handoff(
         world: &World,
         volume: &PersistentVolume,
         copies: &Copies,
         (target, replica): (&str, i64),
-        now: Timestamp,
     ) -> Self {
         let involved = [home(world, volume), target].into_iter().filter_map(|node| copies.get(node));
-        let latest = involved.map(LocalCopy::generation).fold(Location::of(volume).generation, u64::max);
-        let generation = latest.saturating_add(1).max(u64::try_from(now.as_second()).unwrap_or(0));
-        Self { generation, node: target.to_owned(), replica: Some(replica) }
+        let latest =
+            involved.map(LocalCopy::known_generation).fold(Location::of(volume).generation, u64::max);
+        Self { generation: latest.saturating_add(1), node: target.to_owned(), replica: Some(replica) }
     }
 
     /// Returns whether `node` owns the volume and has no handoff to complete.
@@ -119,9 +122,8 @@ pub struct LocalCopy {
     pub has_volume: bool,
     /// The copy that a transfer writes, and that pods cannot mount.
     pub replica: Option<Replica>,
-    /// The lineages; `None` from a release that records none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub history: Option<History>,
+    /// The versions of both.
+    pub history: History,
 }
 
 /// The state of a replica. Times are in nanoseconds since 1970.
@@ -139,6 +141,11 @@ impl LocalCopy {
         self.placement.as_ref().map_or(0, |placement| placement.generation)
     }
 
+    /// Returns the latest generation of which the node knows. A standby has no record, but the mark of its source.
+    fn known_generation(&self) -> u64 {
+        self.generation().max(self.history.marks.received.map_or(0, |mark| mark.generation))
+    }
+
     /// Returns the capture time of the replica, if it is complete.
     pub fn replica_time(&self) -> Option<i64> {
         self.replica?.committed
@@ -148,8 +155,7 @@ impl LocalCopy {
 /// The copies of one volume, by node. Nodes that did not respond are absent.
 pub type Copies = BTreeMap<String, LocalCopy>;
 
-/// An atomic and durable change to a node's copies of a volume. Only a node that reports a [`History`] knows those
-/// from `ForkReplica` on, and only one that reports [`History::marks`] the last three.
+/// An atomic and durable change to a node's copies of a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskStep {
     /// Replace the node's record.

@@ -12,7 +12,7 @@ use super::reverts::{SyncMarks, replaced_reverted_to, reverted_to};
 use super::{Copies, DiskStep, LocalCopy, Location, Placement, home};
 use crate::copies::{CopyName, Lineage, Origin, Position, StoredCopy, Version, compare, from_nanoseconds};
 
-/// The lineages of a node's copies of a volume.
+/// The versions of a node's copies of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct History {
@@ -30,64 +30,97 @@ pub struct History {
     pub trash: Vec<StoredCopy>,
     /// The names of those that do not expire.
     pub held: Vec<String>,
-    /// The records of syncs; `None` from a release that has none.
-    pub marks: Option<SyncMarks>,
+    /// The records of syncs.
+    pub marks: SyncMarks,
 }
 
 impl LocalCopy {
-    /// Returns the version of the replica, if it is complete. `assumed` stands in for a lineage that is not recorded.
-    pub fn replica_version(&self, assumed: &Lineage) -> Option<Version> {
-        let lineage = self.history.as_ref().map(|history| &history.replica);
-        Some(version(lineage, assumed, from_nanoseconds(self.replica_time()?)))
+    /// Returns the version of the replica, if it is complete.
+    pub fn replica_version(&self) -> Option<Version> {
+        Some(Version {
+            lineage: self.history.replica.clone(),
+            time: from_nanoseconds(self.replica_time()?),
+            position: self.history.replica_position.clone(),
+        })
     }
 
-    /// Returns the lineage of the data under the volume's name, unless the node's release records none.
-    pub fn lineage(&self) -> Option<&Lineage> {
-        self.history.as_ref().map(|history| &history.volume)
-    }
-
-    pub(super) fn trash(&self) -> impl Iterator<Item = &StoredCopy> {
-        self.history.iter().flat_map(|history| &history.trash)
+    /// Returns the version of the data under the volume's name. The source of a handoff ends at its last sync.
+    pub fn volume_version(&self) -> Option<Version> {
+        let head = Version { position: self.history.volume_position.clone(), ..self.history.volume.head() };
+        let version = match self.placement.as_ref().and_then(|record| record.replica) {
+            Some(time) => {
+                let position = head.position.map(|open| open.at(open.point.sequence));
+                Version { time: from_nanoseconds(time), position, ..head }
+            }
+            None => head,
+        };
+        self.has_volume.then_some(version)
     }
 }
 
-pub(super) fn version(recorded: Option<&Lineage>, assumed: &Lineage, time: Timestamp) -> Version {
-    recorded.map_or_else(
-        || assumed.as_of(time),
-        |lineage| Version { lineage: lineage.clone(), time, position: None },
-    )
+/// A copy that is discarded or expires if another has its writes.
+#[derive(Clone, Copy)]
+pub(super) enum Leftover<'a> {
+    /// The complete replica of this node.
+    Replica(&'a LocalCopy),
+    /// The source of a handoff.
+    Moved(&'a Version),
 }
 
-/// Returns whether the writable copy, `live`, has all writes of another copy, or the user has given them up.
-pub(super) fn is_redundant(
-    volume: &PersistentVolume,
-    live: &LocalCopy,
-    lineage: Option<&Lineage>,
-    time: Timestamp,
-) -> bool {
-    // A PVC that a restored state shows as Pending gets an empty volume with the old one's name. That volume has none
-    // of the writes from before its creation, so it must not cause the old copies to be removed.
-    if !live.has_volume || volume.metadata.creation_timestamp.as_ref().is_some_and(|created| time < created.0)
-    {
-        return false;
+impl Leftover<'_> {
+    fn version(self) -> Version {
+        match self {
+            Self::Replica(copy) => copy.replica_version().unwrap_or_default(),
+            Self::Moved(version) => version.clone(),
+        }
     }
-    let Some(own) = live.lineage() else {
-        let assumed = Location::of(volume).recovered.map(|recovered| recovered.lineage()).unwrap_or_default();
-        return compare(&assumed.head(), &assumed.as_of(time)).covers();
-    };
-    let replaced = live.trash().filter(|entry| entry.is_replaced()).map(|entry| &entry.version.lineage);
-    replaced.chain([own]).any(|kept| compare(&kept.head(), &version(lineage, kept, time)).covers())
-}
 
-/// Returns whether a node has all writes of a copy of a volume without a PV: in the volume itself, or in the trash
-/// because the user has deleted or replaced it.
-pub(super) fn is_covered(volume: &str, copies: &Copies, lineage: Option<&Lineage>, time: Timestamp) -> bool {
-    let covers = |kept: &Lineage| compare(&kept.head(), &version(lineage, kept, time)).covers();
-    copies.values().any(|copy| {
-        let mut given_up = copy.trash().filter(|entry| entry.name == volume || entry.is_replaced());
-        (copy.has_volume && copy.lineage().is_none_or(covers))
-            || given_up.any(|entry| covers(&entry.version.lineage))
-    })
+    /// Returns whether `kept`, to which pods wrote, provably has all its writes.
+    fn is_in(self, kept: &Version) -> bool {
+        let own = self.version();
+        match (self, &own.position, &kept.position) {
+            // Snapshots after the last sync have later numbers, although the pods had stopped.
+            (Self::Moved(_), Some(moved), Some(position)) if own.lineage == kept.lineage => {
+                position.includes(&moved.at(0))
+            }
+            (_, Some(own), Some(position)) => position.includes(own),
+            (_, Some(_), None) => false,
+            (Self::Replica(copy), None, _) if copy.history.damaged_record.is_some() => false,
+            // A restore or a promotion from another copy may have passed this one over because of a wrong clock.
+            (_, None, _) => {
+                own.lineage.forked_at() == kept.lineage.forked_at()
+                    || (compare(&kept.lineage.head(), &own).covers()
+                        && kept.lineage.0.iter().any(|fork| fork.from == own.time))
+            }
+        }
+    }
+
+    /// Returns whether the writable copy, `live`, has all its writes, or the user has given them up.
+    pub(super) fn is_redundant(self, volume: &PersistentVolume, live: &LocalCopy) -> bool {
+        let Some(current) = live.volume_version() else { return false };
+        // A PVC that a restored state shows as Pending gets an empty volume with the old one's name and lineage. Of a
+        // copy without a position, only the time shows that it is from the old volume.
+        let own = self.version();
+        let created = volume.metadata.creation_timestamp.as_ref();
+        if own.position.is_none() && created.is_some_and(|created| own.time < created.0) {
+            return false;
+        }
+        let mut replaced = live.history.trash.iter().filter(|entry| entry.is_replaced());
+        self.is_in(&current) || replaced.any(|entry| self.is_in(&entry.version))
+    }
+
+    /// Returns whether a node has all its writes, for a volume without a PV: in the volume itself, or in the trash
+    /// because the user has deleted or replaced it.
+    pub(super) fn is_covered(self, volume: &str, copies: &Copies) -> bool {
+        copies.values().any(|copy| {
+            let given_up =
+                copy.history.trash.iter().filter(|entry| entry.name == volume || entry.is_replaced());
+            copy.volume_version()
+                .iter()
+                .chain(given_up.map(|entry| &entry.version))
+                .any(|kept| self.is_in(kept))
+        })
+    }
 }
 
 /// Returns the steps that `node` must execute before its replica is overwritten or discarded: none if it is redundant.
@@ -99,30 +132,30 @@ pub fn preserve_replica(
     node: &str,
 ) -> Option<Vec<DiskStep>> {
     let home = home(world, volume);
+    let volume_name = name(&volume.metadata);
     let copy = copies.get(node)?;
     let Some(time) = copy.replica_time() else { return Some(Vec::new()) };
     // While the volume is unavailable, the replica may be the last copy.
     let live = copies.get(home).filter(|live| live.has_volume)?;
-    let lineage = copy.history.as_ref().map(|history| &history.replica);
-    // A reverted or emptied volume keeps its lineage, so only the marks show that a sync would overwrite newer data.
-    if is_redundant(volume, live, lineage, from_nanoseconds(time))
-        && reverted_to(world, name(&volume.metadata), copies, node).is_none()
-        && replaced_reverted_to(world, name(&volume.metadata), live, (node, copy)).is_none()
+    // An emptied volume keeps its version, so only the marks show that a sync would overwrite newer data.
+    if Leftover::Replica(copy).is_redundant(volume, live)
+        && reverted_to(world, volume_name, copies, node).is_none()
+        && replaced_reverted_to(world, volume_name, live, (node, copy)).is_none()
     {
         return Some(Vec::new());
     }
     // The record keeps pods from the data while that has the volume's name.
     let current =
         Placement { generation: Location::of(volume).generation, node: home.to_owned(), replica: None };
-    let kept = DiskStep::SetAside(CopyName::kept_standby(name(&volume.metadata), from_nanoseconds(time)));
+    let kept = DiskStep::SetAside(CopyName::kept_standby(volume_name, from_nanoseconds(time)));
     (!copy.has_volume).then(|| vec![DiskStep::Record(current), DiskStep::ActivateReplica(time), kept])
 }
 
-/// Returns the step that keeps the source of a move in the trash for as long as `is_needed` holds for it.
-pub(super) fn hold_moved(copy: &LocalCopy, is_needed: impl Fn(&Version) -> bool) -> Option<DiskStep> {
-    let held = &copy.history.as_ref()?.held;
-    copy.trash().filter(|entry| entry.has_origin(Origin::Moved)).find_map(|entry| {
-        let is_held = is_needed(&entry.version);
+/// Returns the step that keeps the source of a move in the trash for as long as it is not redundant.
+pub(super) fn hold_moved(copy: &LocalCopy, is_redundant: impl Fn(Leftover<'_>) -> bool) -> Option<DiskStep> {
+    let History { trash, held, .. } = &copy.history;
+    trash.iter().filter(|entry| entry.has_origin(Origin::Moved)).find_map(|entry| {
+        let is_held = !is_redundant(Leftover::Moved(&entry.version));
         (is_held != held.contains(&entry.name)).then(|| DiskStep::HoldTrashed(entry.name.clone(), is_held))
     })
 }
@@ -133,8 +166,7 @@ pub fn passed_over<'c>(copies: &'c Copies, home: &str, time: Timestamp) -> Optio
     if copies.get(home).is_some_and(|live| live.has_volume) {
         return None;
     }
-    let replicas =
-        copies.iter().filter_map(|(node, copy)| Some((&**node, copy.replica_version(&Lineage::default())?)));
+    let replicas = copies.iter().filter_map(|(node, copy)| Some((&**node, copy.replica_version()?)));
     let newer = replicas.filter(|(_, replica)| !compare(&replica.lineage.as_of(time), replica).covers());
     newer.map(|(node, replica)| (node, replica.time)).max_by_key(|(_, time)| *time)
 }

@@ -6,13 +6,14 @@
 use apimachinery::time::format_seconds;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use plan_core::holds::held_by;
 use plan_core::objects::name;
 use serde::{Deserialize, Serialize};
 
-use super::newest::version;
+use super::candidates::{Candidate, ranked};
 use super::repair::Situation;
 use super::{DiskStep, Doubt, LocalCopy, Location, Obstacle, Placement, Repair, Transition, home};
-use crate::copies::{Lineage, Version, by_recency, from_nanoseconds};
+use crate::copies::{CopyName, Lineage, Version, from_nanoseconds};
 use crate::standby;
 use crate::volume_move::Unit;
 
@@ -54,25 +55,28 @@ impl Recovered {
     }
 }
 
-struct Candidate<'a> {
-    version: Version,
-    generation: u64,
-    location: Newest,
-    /// The node and the name of an entry of the trash.
-    trashed: Option<(&'a str, &'a str)>,
-}
-
 impl Situation<'_> {
     /// Returns the next step for a PV that [`Location::is_comparing`].
-    pub(super) fn recover(&self, recovered: &Recovered) -> Repair {
+    pub(super) fn recover(&self) -> Repair {
+        let choice = self.location.doubt;
+        let Some(recovered) = &self.location.recovered else {
+            // Without the backup's version, any older copy on a node would pass it over.
+            let has_chosen = choice != Some(Doubt::Comparing) || self.location.chosen_node.is_some();
+            return match self.location.has_invalid_recovery && !has_chosen {
+                true => Repair::Wait(Obstacle::InvalidRecovery),
+                false => Repair::Locate(Transition::RecordNewest(self.comparison())),
+            };
+        };
         // The PV has been pointed at the chosen copy. A second comparison could disagree with the pod's other
         // volumes, which have followed the first.
         if self.location.generation > recovered.generation {
             return Repair::Locate(Transition::Confirm);
         }
-        let choice = self.location.doubt;
-        let best = if choice == Some(Doubt::UseBackup) { None } else { self.newest(recovered) };
-        let (newest, trashed) = best.map_or((Newest::InPlace, None), |best| (best.location, best.trashed));
+        let best = match self.newest(recovered) {
+            Ok(best) => best,
+            Err(diverged) => return Repair::Wait(diverged),
+        };
+        let newest = best.as_ref().map_or(Newest::InPlace, |best| best.location.clone());
         // The choice is stored before it is executed, so that the pod's other volumes can compare theirs with it.
         if recovered.newest.as_ref() != Some(&newest) {
             let recovered = Recovered { newest: Some(newest), ..recovered.clone() };
@@ -85,10 +89,16 @@ impl Situation<'_> {
         {
             return repair;
         }
+        if best.as_ref().is_some_and(|best| best.node.is_empty())
+            && let Some(repair) = self.make_way_for_backup(recovered)
+        {
+            return repair;
+        }
         let latest = self.copies.values().map(LocalCopy::generation).fold(recovered.generation, u64::max);
         // The chosen copy outranks every known record. Otherwise a later repair would follow one of them back to an
         // older copy.
-        let next = latest.saturating_add(1).max(u64::try_from(recovered.at.as_second()).unwrap_or(0));
+        let next =
+            self.copies.values().map(LocalCopy::known_generation).fold(latest, u64::max).saturating_add(1);
         let node = match &newest {
             Newest::Standby(node, time) => {
                 let handoff = Placement { generation: next, node: node.clone(), replica: Some(*time) };
@@ -98,7 +108,7 @@ impl Situation<'_> {
             Newest::InPlace => self.home,
         };
         let own = DiskStep::Record(Placement { generation: next, node: node.to_owned(), replica: None });
-        if let Some((node, entry)) = trashed {
+        if let Some(entry) = best.and_then(|best| best.trashed) {
             return Repair::Disk(node.to_owned(), vec![own, DiskStep::Undelete(entry.to_owned())]);
         }
         let Some(copy) = self.copies.get(node) else { return Repair::Locate(Transition::Confirm) };
@@ -113,47 +123,50 @@ impl Situation<'_> {
         }
     }
 
-    /// Returns the most recent copy on the nodes, if that is more recent than the backup.
-    fn newest(&self, recovered: &Recovered) -> Option<Candidate<'_>> {
-        let histories = self.copies.values().filter_map(|copy| copy.history.as_ref());
-        let lineages = histories.map(|history| &history.replica).chain([&recovered.backup.lineage]);
-        let assumed = lineages.max_by_key(|lineage| lineage.forked_at())?;
-        let mut found = Vec::new();
-        for (node, copy) in self.copies {
-            let is_home = node == self.home;
-            let location = if is_home { Newest::InPlace } else { Newest::Volume(node.clone()) };
-            let generation = copy.generation().max(if is_home { recovered.generation } else { 0 });
-            let mut add =
-                |version, location, trashed| found.push(Candidate { version, generation, location, trashed });
-            if let Some((version, time)) = copy.replica_version(assumed).zip(copy.replica_time()) {
-                add(version, Newest::Standby(node.clone(), time), None);
-            }
-            // A volume in the trash can be newer than the backup. Data that a restore has replaced is excluded,
-            // because the user has given it up.
-            for entry in copy.trash().filter(|entry| !copy.has_volume && !entry.is_replaced()) {
-                add(entry.version.clone(), location.clone(), Some((&**node, &*entry.name)));
-            }
-            // Restored data and the copies of former owners must not count as written until now, or they would
-            // outrank the newer ones. A source that has handed over ends at its last sync.
-            let written_until = match &copy.placement {
-                _ if !copy.has_volume || recovered.restored_on.as_ref() == Some(node) => continue,
-                _ if generation < recovered.generation => continue,
-                Some(Placement { replica: Some(time), .. }) => from_nanoseconds(*time),
-                Some(record) if record.node != *node => continue,
-                _ => Timestamp::MAX,
-            };
-            add(version(copy.lineage(), assumed, written_until), location, None);
+    /// Returns the copy with which the volume continues, if there is any.
+    fn newest(&self, recovered: &Recovered) -> Result<Option<Candidate<'_>>, Obstacle> {
+        let mut candidates = self.candidates(recovered);
+        if self.location.doubt == Some(Doubt::UseBackup) {
+            // The volume on the PV's node stays only if it has all writes of the backup.
+            candidates
+                .retain(|candidate| candidate.location == Newest::InPlace && candidate.trashed.is_none());
+            return Ok(ranked(candidates).newest.pop());
         }
-        found.retain(|candidate| by_recency(&candidate.version, &recovered.backup).is_gt());
         // A node that returns may have newer copies, but the pod's other volumes can no longer change to them.
-        if let Some(followed) = self.followed_by_sibling(recovered)
-            && found.iter().any(|candidate| candidate.location == followed)
-        {
-            found.retain(|candidate| candidate.location == followed);
+        let followed = self.followed_by_sibling(recovered);
+        narrow(&mut candidates, |candidate| Some(&candidate.location) == followed.as_ref());
+        narrow(&mut candidates, |candidate| Some(candidate.node) == self.location.chosen_node.as_deref());
+
+        let mut newest = ranked(candidates).newest;
+        // The user chooses once for all volumes of a pod.
+        let chosen = self.chosen_by_siblings(recovered);
+        narrow(&mut newest, |candidate| chosen.contains(&candidate.location));
+        if newest.len() <= 1 {
+            return Ok(newest.pop());
         }
-        found
-            .into_iter()
-            .max_by(|a, b| by_recency(&a.version, &b.version).then(a.generation.cmp(&b.generation)))
+        let describe = |candidate: Candidate<'_>| match candidate.location {
+            Newest::InPlace if !candidate.node.is_empty() => Newest::Volume(candidate.node.to_owned()),
+            location => location,
+        };
+        Err(Obstacle::Diverged(newest.into_iter().map(describe).collect()))
+    }
+
+    /// Sets the data on the PV's node aside if it is older than the backup, which is restored only where none is.
+    fn make_way_for_backup(&self, recovered: &Recovered) -> Option<Repair> {
+        let copy = self.copies.get(self.home).filter(|copy| copy.has_volume)?;
+        let claim = self.volume.spec.as_ref()?.claim_ref.as_ref()?;
+        held_by(self.world.claims.get(claim.namespace.as_ref()?, claim.name.as_ref()?)?)?;
+        let kept = CopyName::superseded(name(&self.volume.metadata), copy.generation());
+        (recovered.restored_on.as_deref() != Some(self.home))
+            .then(|| Repair::Disk(self.home.to_owned(), vec![DiskStep::SetAside(kept)]))
+    }
+
+    /// Returns the copies that the other volumes of the pods have recorded in the same recovery.
+    fn chosen_by_siblings(&self, recovered: &Recovered) -> Vec<Newest> {
+        let volumes = self.unit().into_iter().flat_map(|unit| unit.volumes.into_values());
+        let siblings = volumes.filter(|(_, volume)| volume.metadata.name != self.volume.metadata.name);
+        let records = siblings.filter_map(|(_, volume)| Location::of(volume).recovered);
+        records.filter(|other| other.at == recovered.at).filter_map(|other| other.newest).collect()
     }
 
     /// Returns the volumes of the pods that use this one.
@@ -182,7 +195,6 @@ impl Situation<'_> {
             && Location::of(sibling).is_confirmed()
             && home(self.world, sibling) == self.home
             && standby::interval(self.world, sibling).is_some()
-            && sibling.metadata.creation_timestamp.as_ref().is_some_and(|created| created.0 < recovered.at)
     }
 
     /// Returns `None` if the newest copies of all volumes of the pods are from one instant.
@@ -224,6 +236,13 @@ impl Situation<'_> {
             }
         }
         obstacle.map(Repair::Wait)
+    }
+}
+
+/// Keeps only the preferred candidates, if there are any.
+fn narrow(candidates: &mut Vec<Candidate<'_>>, is_preferred: impl Fn(&Candidate<'_>) -> bool) {
+    if candidates.iter().any(&is_preferred) {
+        candidates.retain(is_preferred);
     }
 }
 

@@ -1,7 +1,5 @@
 //! Brings a PV and the nodes' copies into agreement, one step at a time.
 
-use std::fmt;
-
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::fencing::is_lost;
@@ -12,12 +10,12 @@ use plan_core::storage::disk_failure;
 use plan_core::storage::provisioner::{disk, is_provisioned_by_stead};
 use plan_core::{Action, World};
 
-use super::newest::{hold_moved, is_covered, is_redundant};
+use super::newest::{Leftover, hold_moved};
 use super::{
-    Copies, DISPUTED, DiskStep, Doubt, LocalCopy, Location, Newest, Placement, Promotion, Transition, home,
+    Copies, DiskStep, Doubt, LocalCopy, Location, Obstacle, Placement, Promotion, Transition, home,
     preserve_replica,
 };
-use crate::copies::{CopyName, Lineage, from_nanoseconds};
+use crate::copies::{CopyName, from_nanoseconds};
 use crate::{standby, volume_move};
 
 /// The next step towards one writable copy and no leftovers.
@@ -33,53 +31,6 @@ pub enum Repair {
     Write(Action),
     /// No copy can be made writable now.
     Wait(Obstacle),
-}
-
-/// The reason why a volume has no writable copy.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    /// This node may have the latest copy, and has not responded.
-    NoResponse(String),
-    /// The latest copy was on this node, which is lost or no longer has it.
-    CopyLost(String),
-    /// This node reports a newer copy, and nothing else confirms that the volume was handed to it.
-    Disputed(String),
-    /// The copies of this other volume of the same pod have not been compared yet.
-    Sibling(String),
-    /// The volume's newest copy does not match that of this other PVC of the same pod.
-    Inconsistent(Newest, String, Newest),
-    /// The next step would violate this invariant.
-    Unsafe(String),
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Sibling(volume) => {
-                write!(f, "the copies of its pod's other volume {volume} are being compared")
-            }
-            Self::Inconsistent(own, claim, other) => {
-                write!(
-                    f,
-                    "its newest copy is {own}, but that of pvc/{claim}, which the same pod uses, is {other}"
-                )
-            }
-            Self::Disputed(node) => write!(
-                f,
-                "node {node} {DISPUTED}: if you trust it, give the PV the annotation {}",
-                Doubt::Moved.assignment()
-            ),
-            Self::Unsafe(violation) => {
-                write!(f, "stead has refused its own next step, which is a bug to report: {violation}")
-            }
-            Self::NoResponse(node) => {
-                write!(f, "node {node} may have the latest copy, and has not responded")
-            }
-            Self::CopyLost(node) => {
-                write!(f, "the latest copy was on node {node}, which is lost or lacks its disk")
-            }
-        }
-    }
 }
 
 /// Returns the next step for the named volume, or `None` if nothing is left to do on the nodes that responded.
@@ -116,20 +67,21 @@ pub fn commit_interrupted<'c>(replicas: &[(&'c str, &LocalCopy)]) -> Vec<&'c str
 /// The copies of a volume without a PV expire only if a node has the volume, or has deleted it. Otherwise they may be
 /// the last ones of a volume that is newer than the restored state.
 fn clean_up_orphan(volume: &str, copies: &Copies) -> Option<Repair> {
-    let is_needed = |lineage: Option<&Lineage>, time| !is_covered(volume, copies, lineage, time);
     copies.iter().find_map(|(node, copy)| {
-        let lineage = copy.history.as_ref().map(|history| &history.replica);
         let lone_replica = if copy.has_volume { None } else { copy.replica_time() };
         let steps = match lone_replica {
-            Some(time) if is_needed(lineage, from_nanoseconds(time)) => {
+            Some(time) if !Leftover::Replica(copy).is_covered(volume, copies) => {
                 let kept = CopyName::kept_standby(volume, from_nanoseconds(time));
                 vec![DiskStep::ActivateReplica(time), DiskStep::SetAside(kept)]
             }
             Some(time) => {
                 vec![DiskStep::ActivateReplica(time), DiskStep::Trash(CopyName::discarded_standby(volume))]
             }
+            None if copy.replica_time().is_some() && !Leftover::Replica(copy).is_covered(volume, copies) => {
+                return None;
+            }
             None if copy.replica.is_some() => vec![DiskStep::DiscardReplica],
-            None => vec![hold_moved(copy, |moved| is_needed(Some(&moved.lineage), moved.time))?],
+            None => vec![hold_moved(copy, |moved| moved.is_covered(volume, copies))?],
         };
         Some(Repair::Disk(node.clone(), steps))
     })
@@ -160,18 +112,24 @@ impl Situation<'_> {
         }
         // After a disaster recovery, the newest data may be a standby copy or in the trash. The records below name
         // only the last owner, so following them could continue from the older backup.
-        if self.location.is_comparing()
-            && let Some(recovered) = &self.location.recovered
-        {
-            return Some(self.recover(recovered));
+        if self.location.is_comparing() {
+            return Some(self.recover());
         }
-        if self.location.is_provisional && !self.is_unverified() && self.copies.contains_key(self.home) {
-            return Some(Repair::Locate(Transition::RenewDoubt));
+        if self.location.is_provisional
+            && !self.is_unverified()
+            && let Some(repair) = self.after_return()
+        {
+            return Some(repair);
+        }
+        if self.trusts_others()
+            && let Some(repair) = self.compare_owners()
+        {
+            return Some(repair);
         }
         // The PV must point at the last owner before it is confirmed or anything is cleaned up. Otherwise pods would
         // write to the older copy, and the newer one would count as a leftover.
         if let Some(placement) = self.newer_placement() {
-            return self.compare_with_promoted(placement).or_else(|| Some(self.follow(placement)));
+            return Some(self.follow(placement));
         }
         // This precedes the steps that wait for the PV's node. While that node is away, the source of a move may be
         // the only copy, and would otherwise expire.
@@ -191,8 +149,10 @@ impl Situation<'_> {
         if self.is_unverified() {
             // A newer record here is one that `newer_placement` did not trust. Following it could hand the pods to
             // any node that claims them, and ignoring it could lose that node's writes, so the user decides.
-            return Some(match self.latest_after(at_home.generation().max(self.location.generation)) {
-                Some(claimed) => Repair::Wait(Obstacle::Disputed(claimed.node.clone())),
+            let later = self.latest_after(self.generation_on(self.home)).map(|claimed| &*claimed.node);
+            let rival = self.owners().into_iter().map(|owner| owner.node).find(|node| *node != self.home);
+            return Some(match later.or(rival) {
+                Some(node) => Repair::Wait(Obstacle::Disputed(node.to_owned())),
                 None => Repair::Locate(Transition::Confirm),
             });
         }
@@ -236,13 +196,13 @@ impl Situation<'_> {
             return None;
         }
         self.changeable_copies().find_map(|(node, copy)| {
-            let step = hold_moved(copy, |moved| !self.is_redundant(Some(&moved.lineage), moved.time))?;
+            let step = hold_moved(copy, |moved| self.is_redundant(moved))?;
             Some(Repair::Disk(node.clone(), vec![step]))
         })
     }
 
-    fn is_redundant(&self, lineage: Option<&Lineage>, time: Timestamp) -> bool {
-        self.copies.get(self.home).is_some_and(|live| is_redundant(self.volume, live, lineage, time))
+    fn is_redundant(&self, leftover: Leftover<'_>) -> bool {
+        self.copies.get(self.home).is_some_and(|live| leftover.is_redundant(self.volume, live))
     }
 
     fn is_unverified(&self) -> bool {
@@ -267,18 +227,24 @@ impl Situation<'_> {
         unconfirmed_nodes(self.world).chain(silent).next()
     }
 
-    /// Returns a record that the PV does not reflect yet.
+    /// Returns whether the records of other nodes than the PV's count.
     ///
-    /// A node that could claim any volume would attract its pods and their Secrets. So only the record of the PV's node
-    /// counts, except after a restore if that node has no data or may have missed a promotion.
+    /// A node that could claim any volume would attract its pods and their Secrets. So they count only after a
+    /// restore, if the PV's node has no data or may have missed a promotion.
+    fn trusts_others(&self) -> bool {
+        let has_data = self.copies.get(self.home).is_some_and(|copy| copy.has_volume);
+        let has_moved = self.location.doubt == Some(Doubt::Moved);
+        self.is_unverified()
+            && (has_moved || !has_data || standby::interval(self.world, self.volume).is_some())
+    }
+
+    /// Returns a record that the PV does not reflect yet.
     fn newer_placement(&self) -> Option<&Placement> {
         let at_home = self.copies.get(self.home);
         let has_data = at_home.is_some_and(|copy| copy.has_volume);
-        let known = at_home.map_or(0, LocalCopy::generation).max(self.location.generation);
-        let has_moved = self.location.doubt == Some(Doubt::Moved);
-        let trusts_others = self.is_unverified()
-            && (has_moved || !has_data || standby::interval(self.world, self.volume).is_some());
-        if trusts_others && let Some(later) = self.latest_after(known) {
+        if self.trusts_others()
+            && let Some(later) = self.latest_after(self.generation_on(self.home))
+        {
             return Some(later);
         }
         let own = at_home?.placement.as_ref()?;
@@ -286,7 +252,7 @@ impl Situation<'_> {
             .then_some(own)
     }
 
-    fn latest_after(&self, generation: u64) -> Option<&Placement> {
+    pub(super) fn latest_after(&self, generation: u64) -> Option<&Placement> {
         let records = self.copies.values().filter_map(|copy| copy.placement.as_ref());
         records
             .filter(|record| record.generation > generation)
@@ -325,7 +291,7 @@ impl Situation<'_> {
             Some(time) => {
                 // A volume beside the replica is the source of a move between two disks, or a leftover.
                 steps.extend(copy.has_volume.then(|| self.retire(copy)));
-                steps.extend(self.fork(copy, placement));
+                steps.extend(self.fork(copy));
                 steps.extend([DiskStep::Record(placement.clone()), DiskStep::ActivateReplica(time)]);
             }
             // The node crashed after the activation.
@@ -336,13 +302,22 @@ impl Situation<'_> {
         Some(Repair::Disk(target.clone(), steps))
     }
 
-    /// A promoted replica continues without the later writes of its source. The generation is the promotion's time.
-    fn fork(&self, copy: &LocalCopy, handoff: &Placement) -> Option<DiskStep> {
+    /// A promoted replica continues without the later writes of its source.
+    fn fork(&self, copy: &LocalCopy) -> Option<DiskStep> {
         self.location.promotion.as_ref()?;
-        let replica = copy.replica_version(&copy.history.as_ref()?.replica)?;
-        let at = Timestamp::from_second(handoff.generation.try_into().ok()?).ok()?;
+        let replica = copy.replica_version()?;
         let is_repeated = replica.lineage.0.last().is_some_and(|fork| fork.from == replica.time);
-        (!is_repeated).then(|| DiskStep::ForkReplica(replica.fork(at)))
+        (!is_repeated)
+            .then(|| DiskStep::ForkReplica(replica.fork(self.promoted_at().unwrap_or(replica.time))))
+    }
+
+    /// Returns the time of the running promotion, for `--at`.
+    fn promoted_at(&self) -> Option<Timestamp> {
+        let moves = self.world.volume_moves.iter().filter(|found| found.spec.promote && found.is_running());
+        let mut own = moves.filter(|found| {
+            found.status.volumes.iter().any(|moved| moved.volume == name(&self.volume.metadata))
+        });
+        own.find_map(|found| found.phase_start()).or_else(|| Some(self.location.recovered.as_ref()?.at))
     }
 
     /// Returns a volume to the source of a handoff that cannot be completed. The PV has not pointed at the target, so
@@ -408,10 +383,10 @@ impl Situation<'_> {
     fn retire(&self, copy: &LocalCopy) -> DiskStep {
         let volume = name(&self.volume.metadata);
         let latest = self.latest_after(0).map_or(0, |latest| latest.generation).max(self.location.generation);
+        let is_redundant =
+            copy.volume_version().is_some_and(|moved| self.is_redundant(Leftover::Moved(&moved)));
         match &copy.placement {
-            Some(Placement { generation, replica: Some(time), .. })
-                if *generation == latest && self.is_redundant(copy.lineage(), from_nanoseconds(*time)) =>
-            {
+            Some(Placement { generation, replica: Some(_), .. }) if *generation == latest && is_redundant => {
                 DiskStep::Trash(CopyName::moved(volume, *generation))
             }
             _ => DiskStep::SetAside(CopyName::superseded(volume, copy.generation())),

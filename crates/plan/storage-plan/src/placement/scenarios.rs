@@ -1,5 +1,7 @@
 //! A pod's volumes, `data-db-0` and `wal-db-0`, were backed up on node a at second 100, and recovered at second 300.
 
+mod positions;
+
 use jiff::Timestamp;
 use plan_core::Action;
 use plan_core::objects::annotation;
@@ -20,7 +22,7 @@ const UNVERIFIED: &str = "stead.dev/unverified-location";
 pub(super) const SECOND: i64 = 1_000_000_000;
 pub(super) const VOLUMES: [&str; 2] = ["data-db-0", "wal-db-0"];
 
-fn at(second: i64) -> Timestamp {
+pub(super) fn at(second: i64) -> Timestamp {
     from_nanoseconds(second * SECOND)
 }
 
@@ -30,20 +32,16 @@ pub(super) fn recovered() -> Recovered {
 }
 
 pub(super) fn live(volume: Lineage) -> LocalCopy {
-    LocalCopy {
-        has_volume: true,
-        history: Some(History { volume, ..History::default() }),
-        ..LocalCopy::default()
-    }
+    LocalCopy { has_volume: true, history: History { volume, ..History::default() }, ..LocalCopy::default() }
 }
 
 pub(super) fn standby(second: i64) -> LocalCopy {
     let replica = Some(Replica { committed: Some(second * SECOND), prepared: None });
-    LocalCopy { replica, history: Some(History::default()), ..LocalCopy::default() }
+    LocalCopy { replica, ..LocalCopy::default() }
 }
 
 pub(super) fn with_trash(mut copy: LocalCopy, suffix: &str) -> LocalCopy {
-    copy.history.get_or_insert_default().trash.push(StoredCopy {
+    copy.history.trash.push(StoredCopy {
         role: Role::Trash,
         name: format!("data-db-0{suffix}"),
         volume: VOLUMES[0].to_owned(),
@@ -55,7 +53,7 @@ pub(super) fn with_trash(mut copy: LocalCopy, suffix: &str) -> LocalCopy {
     copy
 }
 
-fn put(world: &mut World, mut object: Value) {
+pub(super) fn put(world: &mut World, mut object: Value) {
     let kind = *World::KINDS.iter().find(|kind| object["kind"] == kind.1).unwrap();
     let revision = object["metadata"]["resourceVersion"].as_str().map_or(0, |text| text.parse().unwrap());
     object["metadata"]["resourceVersion"] = (revision + 1_u64).to_string().into();
@@ -97,7 +95,12 @@ pub(super) fn world(choice: Option<&str>) -> World {
 
 /// Executes the writes for both volumes, and checks the first other step for `data-db-0`.
 #[track_caller]
-fn check(mut world: World, on_a: Option<&LocalCopy>, on_b: [Option<&LocalCopy>; 2], expected: &str) {
+pub(super) fn check(
+    mut world: World,
+    on_a: Option<&LocalCopy>,
+    on_b: [Option<&LocalCopy>; 2],
+    expected: &str,
+) {
     let copies = on_b.map(|on_b| {
         let nodes = [("a", on_a), ("b", on_b)].into_iter();
         nodes.filter_map(|(node, copy)| Some((node.to_owned(), copy?.clone()))).collect::<Copies>()
@@ -153,10 +156,9 @@ fn recovery_continues_with_the_newest_copy() {
     for (on_b, expected) in [
         (None, "NoResponse(\"b\")"),
         (Some(LocalCopy::default()), "done"),
-        (Some(standby(50)), "DiscardReplica"),
+        (Some(standby(50)), "SetAside"),
+        (Some(standby(100)), "DiscardReplica"),
         (Some(standby(200)), "ForkReplica"),
-        (Some(LocalCopy { history: None, ..standby(200) }), "ActivateReplica(200000000000), Record"),
-        (Some(LocalCopy { history: None, ..moved.clone() }), "PointAt"),
         (Some(moved), "PointAt"),
         (Some(with_trash(LocalCopy::default(), "-moved-150")), "Undelete"),
     ] {
@@ -232,17 +234,12 @@ fn volume_in_doubt_gets_neither_a_snapshot_nor_a_backup() {
 fn only_redundant_copies_are_removed() {
     let original = live(Lineage::default());
     let restored = live(recovered().lineage());
-    let old_release = |copy: &LocalCopy| LocalCopy { history: None, ..copy.clone() };
     let handoff = Some(Placement { generation: 200, node: "a".to_owned(), replica: Some(200 * SECOND) });
     for (on_a, on_b, expected) in [
         (&original, standby(200), "DiscardReplica"),
         (&original, standby(5), "SetAside"),
         (&restored, standby(200), "SetAside(\"data-db-0-standby-200\")"),
         (&restored, standby(400), "SetAside"),
-        (&restored, old_release(&standby(200)), "SetAside"),
-        (&restored, old_release(&standby(400)), "DiscardReplica"),
-        (&old_release(&restored), standby(200), "SetAside"),
-        (&old_release(&restored), standby(400), "DiscardReplica"),
         (&with_trash(restored.clone(), ".replaced-1"), standby(200), "DiscardReplica"),
         (&LocalCopy::default(), standby(200), "done"),
         (&restored, original.clone(), "SetAside"),
@@ -262,7 +259,7 @@ fn last_copy_does_not_expire() {
     for target in [None, Some(&none)] {
         check(world(None), target, [Some(&source); 2], "-moved-150\", true");
     }
-    source.history.as_mut().unwrap().held.push("data-db-0-moved-150".to_owned());
+    source.history.held.push("data-db-0-moved-150".to_owned());
     check(world(None), Some(&live(Lineage::default())), [Some(&source); 2], "-moved-150\", false");
 }
 
@@ -270,8 +267,8 @@ fn last_copy_does_not_expire() {
 fn marked(sent: Option<i64>, is_emptied: bool) -> Copies {
     let mark = |second| SyncMark { generation: 0, time: second * SECOND };
     let sent = sent.map(|second| ("b".to_owned(), (mark(second), is_emptied))).into_iter().collect();
-    let marks = SyncMarks { sent, replaced: None, received: Some(mark(200)) };
-    let history = Some(History { marks: Some(marks), ..History::default() });
+    let marks = SyncMarks { sent, replaced: [].into(), received: Some(mark(200)) };
+    let history = History { marks, ..History::default() };
     let copies = [("a", live(Lineage::default())), ("b", standby(200))];
     copies.map(|(node, copy)| (node.to_owned(), LocalCopy { history: history.clone(), ..copy })).into()
 }
@@ -296,7 +293,11 @@ fn volume_that_lost_writes_diverges_from_its_replica_together_with_its_siblings(
         let forks =
             reverts::forks(&world(None), &[(VOLUMES[0], &copies), (VOLUMES[1], &intact)], "b", at(400));
         let expected = from.map(|from| vec![(1, from_nanoseconds(200 * SECOND - 1)), (0, at(from))]);
-        let found: Vec<_> = forks.iter().map(|(index, lineage)| (*index, lineage.0[0].from)).collect();
+        let forked_from = |steps: &[DiskStep]| match steps {
+            [DiskStep::ForkVolume(lineage)] => lineage.0[0].from,
+            _ => panic!("{steps:?}"),
+        };
+        let found: Vec<_> = forks.iter().map(|(index, steps)| (*index, forked_from(steps))).collect();
         assert_eq!(found, expected.unwrap_or_default());
     }
 }
@@ -321,8 +322,7 @@ fn moves_spools_and_clock_steps_are_no_reverts() {
     );
     assert!(!is_reverted(&cluster, &unmarked));
     let next = |replica: &LocalCopy| reverts::next_mark(&emptied["a"], ("b", replica), SyncMark::default());
-    assert_eq!(next(&emptied["b"]).unwrap().time, 200 * SECOND + 1);
-    assert_eq!(next(&standby(200)), None);
+    assert_eq!(next(&emptied["b"]).time, 200 * SECOND + 1);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use plan_core::storage::matching::volume_of;
 use plan_core::{Plan, World};
 
 use super::{MoveError, MovePhase, MoveWait, MovedVolume, Obstacle, Step, Unit, VolumeMove, enter, fail};
-use crate::copies::{CopyName, Lineage, Relation, Version, compare};
+use crate::copies::{CopyName, Relation, Version, compare};
 use crate::failover::stop;
 use crate::placement::{Copies, Location, Placement, Transition, check, home};
 use crate::standby;
@@ -135,7 +135,7 @@ fn newer_target<'w>(
                 return None;
             }
             let copy = copies.get(name(&volume.metadata))?.get(node)?;
-            copy.replica_version(&Lineage::default())
+            copy.replica_version()
         });
         all.collect::<Option<Vec<_>>>().filter(|all| all.iter().all(|each| each.time == all[0].time))
     };
@@ -195,7 +195,7 @@ fn try_plan(
             None if current.is_past_return(world) => {}
             None => return Err(MoveError::MayStillWrite(source.to_owned())),
         }
-        let promote = Transition::Promote(Placement::handoff(world, volume, copies, (target, time), now));
+        let promote = Transition::Promote(Placement::handoff(world, volume, copies, (target, time)));
         plan.actions.push(check::write(world, volume, copies, &promote).map_err(MoveError::Unsafe)?);
         moved.push(MovedVolume {
             claim: (*claim).to_owned(),

@@ -24,6 +24,8 @@ pub(crate) enum Rule {
     KeepsWrites,
     /// No copy is promoted or mounted while a connected node that could run the pod has a newer one.
     NewestCopy,
+    /// A record that cannot be read permits no step that its content would forbid.
+    FailedRead,
     /// Some server has every object that the user created, unless the user has chosen another state.
     KeepsState,
     /// A pod on a node that the survivor reaches runs after a takeover, with all its writes.

@@ -16,6 +16,9 @@ const QUIET_TIME: i64 = 200;
 /// time that they took then lead to the same decisions.
 const ROUND: i64 = 10 * INTERVAL;
 
+/// The error of a hardware clock in local time.
+const CLOCK_ERROR: i64 = 8 * 3600;
+
 pub(crate) fn timestamp(second: i64) -> Timestamp {
     Timestamp::from_second(second).expect("a time")
 }
@@ -42,6 +45,12 @@ impl Clock {
         let mut clock = Self { now: ROUND, rest: 0, next_timer: 0 };
         clock.record_activity();
         clock
+    }
+
+    /// Returns the time that a machine's clock puts on a copy. It is hours off, and steps the other way in each round.
+    pub(crate) fn wrong_time(&self, machine: usize) -> i64 {
+        let is_ahead = (self.now / ROUND + machine as i64) % 2 == 0;
+        self.now + if is_ahead { CLOCK_ERROR } else { -CLOCK_ERROR }
     }
 
     pub(crate) fn record_activity(&mut self) {

@@ -15,7 +15,9 @@ use storage_plan::placement::{
 use storage_plan::standby::{StandbyPlanner, sync_group};
 use storage_plan::volume_move::{self, MovePhase, VolumeMove, after_failure, fail, holder, promotion};
 
+use crate::checks::Violation;
 use crate::clock::timestamp;
+use crate::failed_reads;
 use crate::ids::{Ids, MAX_MACHINES, NAMES, id_of};
 use crate::manifests::{NAMESPACE, VOLUME};
 use crate::memo::memoize;
@@ -50,6 +52,7 @@ pub(crate) struct Decisions {
     pub(crate) sync: Option<Job>,
     pub(crate) can_schedule: bool,
     pub(crate) can_start: bool,
+    pub(crate) failed_reads: Result<(), Violation>,
 }
 
 impl Site {
@@ -115,6 +118,7 @@ impl View<'_> {
         let can_mount = self.is_writable() && stop::check_disk(&self.world, self.objects.volume()).is_ok();
         Decisions {
             time: self.now,
+            failed_reads: failed_reads::check(&self.world, self.objects.volume(), &self.copies),
             work,
             sync,
             can_schedule: takes_pods && holder(&self.world, claim).is_none(),

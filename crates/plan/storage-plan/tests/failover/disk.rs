@@ -3,7 +3,7 @@
 use std::hash::Hash;
 
 use jiff::Timestamp;
-use storage_plan::copies::{Fork, Lineage};
+use storage_plan::copies::{Fork, Lineage, Position};
 use storage_plan::placement::{self, DiskStep, History, LocalCopy, Placement};
 
 const NANOSECONDS: i64 = 1_000_000_000;
@@ -33,6 +33,7 @@ impl Period {
 pub(crate) struct Data {
     pub(crate) runs: Vec<Run>,
     forks: Vec<(Timestamp, Timestamp)>,
+    position: Option<Position>,
 }
 
 impl Data {
@@ -67,6 +68,8 @@ pub(crate) struct Replica {
     pub(crate) data: Data,
     /// The second of its capture.
     pub(crate) time: i64,
+    /// The second that the leader's clock showed then.
+    pub(crate) stamp: i64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -79,6 +82,10 @@ pub(crate) struct Disk {
     pub(crate) has_failed: bool,
     /// The time at which that last changed.
     pub(crate) changed: i64,
+    /// The ID of the last branch that began here.
+    pub(crate) last_branch: u64,
+    /// Whether the running process has begun the volume's branch.
+    pub(crate) owns_branch: bool,
 }
 
 impl Disk {
@@ -91,14 +98,16 @@ impl Disk {
         let history = History {
             volume: self.volume.as_ref().map(Data::lineage).unwrap_or_default(),
             replica: self.replica.as_ref().map(|replica| replica.data.lineage()).unwrap_or_default(),
+            volume_position: self.volume.as_ref().and_then(|data| data.position.clone()).map(Position::open),
+            replica_position: self.replica.as_ref().and_then(|replica| replica.data.position.clone()),
             ..History::default()
         };
-        let replica = self.replica.as_ref().map(|replica| replica.time * NANOSECONDS);
+        let replica = self.replica.as_ref().map(|replica| replica.stamp * NANOSECONDS);
         LocalCopy {
             placement: self.record.clone(),
             has_volume: self.volume.is_some(),
             replica: replica.map(|time| placement::Replica { committed: Some(time), prepared: None }),
-            history: Some(history),
+            history,
         }
     }
 
@@ -107,12 +116,25 @@ impl Disk {
         (
             self.has_failed,
             self.record.as_ref().map(|record| (record.generation, &record.node, record.replica)),
-            self.volume.as_ref().map(|data| &data.forks),
-            self.replica.as_ref().map(|replica| (&replica.data.forks, replica.time)),
+            self.volume.as_ref().map(|data| (&data.forks, &data.position)),
+            self.replica.as_ref().map(|replica| (&replica.data.forks, &replica.data.position, replica.stamp)),
         )
     }
 
+    /// Returns a copy of the volume. Any increasing number will do for its sequence.
+    pub(crate) fn capture(&mut self, sequence: u64) -> Data {
+        let volume = self.volume.as_mut().expect("a volume");
+        let mut head = volume.position.take();
+        if !std::mem::replace(&mut self.owns_branch, true) {
+            self.last_branch += 1;
+            head = Some(head.map_or(Position::root(self.last_branch), |head| head.child(self.last_branch)));
+        }
+        volume.position = head.map(|head| head.at(sequence));
+        volume.clone()
+    }
+
     pub(crate) fn execute(&mut self, step: DiskStep) {
+        self.owns_branch = false;
         match step {
             DiskStep::Record(placement) => self.record = Some(placement),
             DiskStep::ActivateReplica(_) => {
@@ -126,6 +148,9 @@ impl Disk {
             DiskStep::ForkReplica(lineage) => {
                 let replica = self.replica.as_mut().expect("a replica");
                 replica.data.forks = lineage.0.iter().map(|fork| (fork.from, fork.at)).collect();
+                self.last_branch += 1;
+                replica.data.position =
+                    replica.data.position.take().map(|synced| synced.promoted(self.last_branch));
             }
             other => panic!("unexpected {other:?}"),
         }

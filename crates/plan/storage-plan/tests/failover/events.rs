@@ -125,6 +125,7 @@ impl Site {
         let machine = &mut self.machines[id];
         machine.status = status;
         machine.process = Process::default();
+        machine.disk.owns_branch = false;
         if status == Status::Off {
             machine.pod = None;
             machine.deadline = None;

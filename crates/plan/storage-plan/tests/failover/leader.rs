@@ -5,7 +5,6 @@ use std::rc::Rc;
 use storage_plan::placement::{DiskStep, Placement};
 
 use crate::checks::Violation;
-use crate::clock::timestamp;
 use crate::controllers::{Decisions, Job, Work};
 use crate::disk::Replica;
 use crate::ids::{Ids, NAMES};
@@ -55,6 +54,7 @@ impl Site {
             return Ok(Some(step));
         }
         let decisions = self.decisions(leader);
+        decisions.failed_reads.clone()?;
         let has_last_changes = std::mem::take(&mut self.term(leader).has_last_changes);
         if let Some(step) = self.finish_sync(leader, &decisions) {
             return Ok(Some(step));
@@ -88,12 +88,14 @@ impl Site {
         self.change_disks()
     }
 
-    fn capture(&self, source: usize) -> Replica {
-        Replica { data: self.machines[source].disk.volume.clone().expect("a volume"), time: self.clock.now }
+    fn capture(&mut self, leader: usize, source: usize) -> Replica {
+        let time = self.clock.now;
+        let data = self.machines[source].disk.capture(time.unsigned_abs());
+        Replica { data, time, stamp: self.clock.wrong_time(leader) }
     }
 
     fn transfer(&mut self, leader: usize, target: usize) -> Step {
-        self.machines[target].disk.replica = Some(self.capture(self.objects(leader).home));
+        self.machines[target].disk.replica = Some(self.capture(leader, self.objects(leader).home));
         self.pass_second();
         Step::Transfer(target)
     }
@@ -111,9 +113,8 @@ impl Site {
         }
         let copies = self.copies(leader);
         let replica = copies[NAMES[target]].replica_time().expect("a replica");
-        let now = timestamp(self.clock.now);
         let handoff =
-            Placement::handoff(&objects.world(), objects.volume(), &copies, (NAMES[target], replica), now);
+            Placement::handoff(&objects.world(), objects.volume(), &copies, (NAMES[target], replica));
         self.send_steps(source, vec![DiskStep::Record(handoff)])
     }
 
@@ -123,7 +124,8 @@ impl Site {
             return None;
         }
         let job = decisions.sync.as_ref()?;
-        self.term(leader).unfinished = Some(Unfinished::Captured(job.clone(), self.capture(job.source)));
+        let replica = self.capture(leader, job.source);
+        self.term(leader).unfinished = Some(Unfinished::Captured(job.clone(), replica));
         self.pass_second();
         Some(Step::Capture(job.target))
     }
@@ -156,7 +158,7 @@ impl Site {
 
     pub(crate) fn repeat_sync(&mut self, leader: usize) {
         let Sync { job, .. } = self.term(leader).periodic.take().expect("a sync");
-        self.machines[job.target].disk.replica = Some(self.capture(job.source));
+        self.machines[job.target].disk.replica = Some(self.capture(leader, job.source));
         self.record_sync(leader, Sync { job, time: self.clock.now });
     }
 }

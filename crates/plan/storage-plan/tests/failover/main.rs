@@ -10,6 +10,7 @@ mod controllers;
 mod disk;
 mod events;
 mod failed_disks;
+mod failed_reads;
 mod fencing;
 mod ids;
 mod leader;

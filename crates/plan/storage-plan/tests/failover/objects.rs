@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::{Action, Object, World};
 use serde_json::{Value, json};
-use storage_plan::placement::{Placement, mark_after_reset, point_at_lost};
+use storage_plan::placement::{CHOSEN_NODE, Placement, mark_after_reset, point_at_lost};
 use storage_plan::standby::StandbyCopy;
 use storage_plan::volume_move::promotion::ends_with_reset;
 use storage_plan::volume_move::{VolumeMove, VolumeMoveSpec};
@@ -290,6 +290,11 @@ impl Objects {
         self.volume = Stored::new(json);
         self.moves
             .retain(|stored| !matches!(&stored.object, Object::VolumeMove(found) if ends_with_reset(found)));
+    }
+
+    /// Chooses the copy on a node, as `stead why` advises.
+    pub(crate) fn choose_copy(&mut self, node: &str) {
+        self.volume = self.volume.patched(&json!({"metadata": {"annotations": {CHOSEN_NODE: node}}}));
     }
 
     /// Records a sync, which is the final one of `shutdown`.

@@ -109,3 +109,12 @@ fn takeover_does_not_resume_a_promotion_that_the_others_have_given_up() {
     let outdated = at_rest(&[Boot(A), PowerOff(A), PowerOff(C), Boot(B), TakeOver(B)]);
     check("ssvw", &[&interrupted[..], &outdated].concat(), &[D]);
 }
+
+#[test]
+fn former_owner_waits_for_the_node_that_was_promoted_without_the_survivor() {
+    let promoted = [Move(D), PowerOff(B), PowerOff(D), PowerOff(A), PowerOff(C)];
+    let returned = [&promoted[..], &[Boot(B), TakeOver(B), Boot(D)]].concat();
+    check("ssvw", &at_rest(&promoted[..3]), &[A]);
+    check("ssvw", &at_rest(&returned), &[]);
+    check("ssvw", &at_rest(&[&returned[..], &[Boot(A)]].concat()), &[A]);
+}

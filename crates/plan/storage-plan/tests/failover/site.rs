@@ -222,6 +222,7 @@ impl Site {
         }
         site.machines[A].disk.volume = Some(Data::default());
         for id in site.ids() {
+            site.machines[id].disk.last_branch = (id as u64) << 32;
             site.boot(id);
         }
         site.update_links();

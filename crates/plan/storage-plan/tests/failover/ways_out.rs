@@ -2,7 +2,9 @@
 
 use std::hash::Hash;
 
-use storage_plan::placement::{Location, Promotion};
+use storage_plan::placement::{Location, Obstacle, Promotion, Repair, diverged_nodes, next_repair};
+
+use crate::manifests::VOLUME;
 use storage_plan::standby::is_found;
 
 use crate::checks::{Rule, Violation, require};
@@ -28,6 +30,7 @@ fn store_outline(store: &Store) -> impl Hash {
             objects.home,
             location.doubt.map(|doubt| doubt.as_str()),
             location.promotion.is_some(),
+            location.is_provisional,
             location.stop_request.is_some(),
         ),
         (standby, Vec::from_iter(moves), Vec::from_iter(nodes)),
@@ -82,6 +85,22 @@ impl Site {
         })
     }
 
+    /// Chooses a copy if the volume waits for that.
+    fn answer_question(&mut self) -> Result<(), Violation> {
+        let Some(leader) = self.leaders().first() else { return Ok(()) };
+        let objects = self.objects(leader);
+        let node = match next_repair(&objects.world(), VOLUME, &self.copies(leader)) {
+            Some(Repair::Wait(Obstacle::MayHaveContinued(_))) => NAMES[objects.home].to_owned(),
+            Some(Repair::Wait(diverged @ Obstacle::Diverged(_))) => {
+                diverged_nodes(&diverged.to_string())[0].to_owned()
+            }
+            _ => return Ok(()),
+        };
+        self.objects_mut(leader).choose_copy(&node);
+        self.end_event();
+        self.settle()
+    }
+
     fn uncordon(&mut self) -> Result<(), Violation> {
         for leader in
             self.leaders().filter(|leader| self.objects(leader).nodes.iter().any(|node| node.is_cordoned))
@@ -95,6 +114,7 @@ impl Site {
 
     fn check_recovery(mut self) -> Result<(), Violation> {
         self.uncordon()?;
+        self.answer_question()?;
         let leader = self.leaders().first();
         let has_rejoined = |id: usize| {
             leader.is_some_and(|leader| {
@@ -125,6 +145,7 @@ impl Site {
         self.take_over(server)?;
         self.end_event();
         self.settle()?;
+        self.answer_question()?;
         require(self.leaders() == Ids::one(server), Rule::TakesOver, || {
             format!("server {server} does not lead")
         })?;

@@ -70,8 +70,7 @@ impl Task<'_> {
         for (source, session) in sources.iter().zip(&mut sessions) {
             let world = self.cx.informers.world();
             let volume = world.volumes.get("", &session.volume).context("the PV was deleted")?;
-            let handoff =
-                Placement::handoff(&world, volume, &session.copies, (target, nanoseconds(now)), now);
+            let handoff = Placement::handoff(&world, volume, &session.copies, (target, nanoseconds(now)));
             records.push(session.execute(&source.node, vec![DiskStep::Record(handoff)]));
         }
         try_join_all(records).await?;

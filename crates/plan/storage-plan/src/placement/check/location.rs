@@ -61,11 +61,10 @@ fn confirm_violation(bound: &Bound<'_>) -> Option<String> {
         return Some(format!("releases the volume before node {node} has reported its copy"));
     }
     let location = &bound.location;
-    if let Some(recovered) = &location.recovered
-        && location.is_comparing()
-    {
-        let points_at_newest =
-            location.generation > recovered.generation || recovered.newest == Some(Newest::InPlace);
+    if location.is_comparing() {
+        let points_at_newest = location.recovered.as_ref().is_some_and(|recovered| {
+            location.generation > recovered.generation || recovered.newest == Some(Newest::InPlace)
+        });
         return (!points_at_newest).then(|| "releases a copy that is not the newest".to_owned());
     }
     let known = bound.copies.get(bound.home).map_or(0, LocalCopy::generation).max(location.generation);

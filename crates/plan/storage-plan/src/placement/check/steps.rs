@@ -1,11 +1,9 @@
 //! The invariants of the steps on a node's disk.
 
-use jiff::Timestamp;
 use plan_core::World;
 
 use super::Bound;
-use crate::copies::{Lineage, from_nanoseconds};
-use crate::placement::newest::{is_covered, is_redundant};
+use crate::placement::newest::Leftover;
 use crate::placement::{Copies, DiskStep, LocalCopy, Placement, kept};
 
 /// The steps of one command, as they are applied to a node's copy.
@@ -141,17 +139,16 @@ impl Run<'_> {
     }
 
     fn is_replica_redundant(&self) -> bool {
-        let lineage = self.copy.history.as_ref().map(|history| &history.replica);
-        self.copy.replica_time().is_none_or(|time| self.is_redundant(lineage, from_nanoseconds(time)))
+        self.copy.replica_time().is_none() || self.is_redundant(Leftover::Replica(&self.copy))
     }
 
     fn is_entry_redundant(&self, name: &str) -> bool {
-        let entry = self.copy.trash().find(|entry| entry.name == name);
-        entry.is_some_and(|entry| self.is_redundant(Some(&entry.version.lineage), entry.version.time))
+        let entry = self.copy.history.trash.iter().find(|entry| entry.name == name);
+        entry.is_some_and(|entry| self.is_redundant(Leftover::Moved(&entry.version)))
     }
 
-    fn is_redundant(&self, lineage: Option<&Lineage>, time: Timestamp) -> bool {
-        let Some(bound) = &self.bound else { return is_covered(self.volume, self.copies, lineage, time) };
-        self.copies.get(bound.home).is_some_and(|live| is_redundant(bound.volume, live, lineage, time))
+    fn is_redundant(&self, leftover: Leftover<'_>) -> bool {
+        let Some(bound) = &self.bound else { return leftover.is_covered(self.volume, self.copies) };
+        self.copies.get(bound.home).is_some_and(|live| leftover.is_redundant(bound.volume, live))
     }
 }
