@@ -9,6 +9,7 @@ pub(crate) mod expired_snapshots;
 pub(crate) mod failure;
 mod group_copy;
 pub(crate) mod group_requests;
+mod pod_mounts;
 mod report;
 pub(crate) mod snapshots;
 

@@ -229,10 +229,14 @@ impl Volumes {
     /// Probes the data directory, `None`, and each disk that may have volumes. Returns the error of each that rejects
     /// all writes.
     pub fn probe_writes(&self) -> BTreeMap<Option<PathBuf>, DiskError> {
+        self.used_dirs().filter_map(|(disk, dir)| Some((disk, probe(&dir)?))).collect()
+    }
+
+    /// Returns the volume directory of the data directory, `None`, and of each disk that may have volumes.
+    pub(crate) fn used_dirs(&self) -> impl Iterator<Item = (Option<PathBuf>, PathBuf)> + use<> {
         let used = self.table.entries().into_iter().filter(|entry| entry.is_initialized);
         let others = used.map(|entry| (Some(entry.path.clone()), entry.dir()));
-        let dirs = std::iter::once((None, self.table.default_dir.clone())).chain(others);
-        dirs.filter_map(|(disk, dir)| Some((disk, probe(&dir)?))).collect()
+        std::iter::once((None, self.table.default_dir.clone())).chain(others)
     }
 
     /// Returns whether the disk of this handle rejects all writes.
@@ -244,10 +248,21 @@ impl Volumes {
     ///
     /// # Errors
     ///
-    /// Fails if the name is invalid, or two disks have it.
+    /// Fails if the name is invalid, two disks have it, or a disk that has not failed cannot tell.
     pub fn locate(&self, name: &str) -> Result<Volumes, VolumeError> {
         self.volume_dir(name)?;
-        let mut holders = self.available_disks().into_iter().filter(|disk| disk.dir.join(name).exists());
+        let mut holders = Vec::new();
+        for disk in self.available_disks() {
+            let path = disk.dir.join(name);
+            match path.try_exists() {
+                Ok(true) => holders.push(disk),
+                Ok(false) => {}
+                // The volumes of the other disks stay usable.
+                Err(_) if disk.disk.is_some() && disk.has_failed() => {}
+                Err(error) => return Err(VolumeError::io("stat", &path)(error)),
+            }
+        }
+        let mut holders = holders.into_iter();
         match (holders.next(), holders.next()) {
             (Some(first), Some(second)) => {
                 Err(VolumeError::Ambiguous { name: name.to_owned(), first: first.dir, second: second.dir })
@@ -286,7 +301,7 @@ impl Volumes {
         let mut remaining = Vec::new();
         for entry in self.table.entries().iter().filter(|entry| entry.is_initialized) {
             match self.open_entry(entry) {
-                Ok(disk) if disk.is_owner() != Some(false) => tear_down(&disk.dir)?,
+                Ok(disk) if matches!(disk.is_owner(), Ok(None | Some(true))) => tear_down(&disk.dir)?,
                 _ => remaining.push(entry.dir()),
             }
         }
@@ -294,14 +309,17 @@ impl Volumes {
     }
 
     /// Returns whether the disk names this data directory as its owner, if it names one.
-    fn is_owner(&self) -> Option<bool> {
-        let owner = fs::read(self.dir.join(OWNER_FILE)).ok()?;
-        Some(owner == self.table.default_dir.as_os_str().as_encoded_bytes())
+    fn is_owner(&self) -> std::io::Result<Option<bool>> {
+        match fs::read(self.dir.join(OWNER_FILE)) {
+            Ok(owner) => Ok(Some(owner == self.table.default_dir.as_os_str().as_encoded_bytes())),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     fn record_owner(&self) {
         let owner = self.table.default_dir.as_os_str().as_encoded_bytes();
-        if self.is_owner() != Some(true)
+        if !matches!(self.is_owner(), Ok(Some(true)))
             && let Err(error) = atomic_file::write(&self.dir.join(OWNER_FILE), owner, 0o644)
         {
             tracing::debug!(%error, "cannot record the owner of {} yet", self.dir.display());

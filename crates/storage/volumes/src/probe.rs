@@ -17,7 +17,17 @@ const PROBE_FILE: &str = ".probe";
 
 /// Returns the error with which the file system of a volume directory rejects writes. A full one has none.
 pub(crate) fn probe(dir: &Path) -> Option<DiskError> {
-    match Errno::from_io_error(&open(dir).err()?)? {
+    classify(&open(dir).err()?)
+}
+
+/// Returns false if a volume directory is certainly missing, or is an empty mount point.
+pub(crate) fn is_mounted(dir: &Path) -> bool {
+    [TRASH, PROBE_FILE].iter().any(|name| dir.join(name).try_exists().unwrap_or(true))
+}
+
+/// Returns the failure that an error of a file system stands for.
+pub(crate) fn classify(error: &io::Error) -> Option<DiskError> {
+    match Errno::from_io_error(error)? {
         Errno::ROFS => Some(DiskError::ReadOnly),
         Errno::IO => Some(DiskError::Io),
         _ => None,

@@ -1,5 +1,4 @@
-//! Publishes the state of the node's disks for the scheduler and for failover, apart from the registration because
-//! servers of older releases reject it.
+//! Publishes the state of the node's disks for the scheduler and for failover.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -21,13 +20,15 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use volumes::Volumes;
 
-use super::blocking;
+use super::{blocking, pod_mounts};
 use crate::clock::now;
 use crate::host::Host;
 use crate::pressure::measure::disk_shortfall;
 
 /// The time for which a small change in free space is not published.
 const SMALL_CHANGE_DELAY: Duration = Duration::from_mins(5);
+/// The file in the run directory that lists the disks that have failed and were unmounted.
+const LOST_DISKS: &str = "lost-disks.json";
 
 /// Keeps the report current. `failed_claims` is also notified when a volume was created. Never returns.
 pub(super) async fn run(host: &Host, mut failed_claims: watch::Receiver<BTreeSet<String>>) {
@@ -41,9 +42,11 @@ pub(super) async fn run(host: &Host, mut failed_claims: watch::Receiver<BTreeSet
         _ => {}
     });
     let mut published_at = Instant::now();
-    let mut monitor = DiskMonitor::default();
+    let mut monitor = DiskMonitor::with_lost_disks(host.config.fence_file.with_file_name(LOST_DISKS));
+    let has_volume_disk = pod_mounts::has_volume_disk(host);
     loop {
         let failed = failed_claims.borrow_and_update().clone();
+        monitor.set_pod_mounts(pod_mounts::list(host, has_volume_disk).await);
         let health = monitor.check(host, now).await;
         let mut report = measure(host, !health.is_empty()).await.map(|disks| StorageReport {
             disks,

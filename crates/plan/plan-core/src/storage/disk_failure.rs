@@ -1,6 +1,6 @@
 //! Disks that reject all writes, as their nodes report them in the [`StorageReport`].
 //!
-//! A full or slow disk has not failed, and neither has one that is unmounted.
+//! A full or slow disk has not failed. An unmounted one has only if the pods' mounts of it have returned errors.
 
 use std::time::Duration;
 

@@ -50,6 +50,12 @@ impl Disk {
         run(Command::new("mount").args(["-o", "remount,abort"]).arg(self.path()));
     }
 
+    /// Shuts the file system down and unmounts it on `host`, as the kernel and systemd do when a device disappears.
+    pub(crate) fn drop_off(&self, host: &Host) {
+        run(Command::new("xfs_io").args(["-x", "-c", "shutdown -f"]).arg(self.path()));
+        run(host.command("umount").arg(self.path()));
+    }
+
     /// Mounts an aborted file system again, here and on `host`, as a restart of that host would.
     pub(crate) fn repair(&self, host: &Host) {
         run(host.command("umount").arg("--lazy").arg(self.path()));

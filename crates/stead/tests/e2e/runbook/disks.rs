@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use rustix::fs::{major, minor};
+use serde_json::json;
 
 use super::Node;
 use super::pair::{start_pair, start_pair_with};
@@ -45,6 +46,45 @@ fn single_machine_reports_its_failed_disk_and_keeps_its_pods() {
     a.expect_starts("db", 2);
     a.wait_for_output("why sts/db", "statefulset/db is healthy");
     assert!(!a.run("why node/a").contains(FAILED));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn standby_copy_fails_over_when_a_disk_leaves_its_bus_while_stead_is_stopped() {
+    let (disk, hosts) = (Disk::ext4("512m"), Hosts::new(2));
+    let path = disk.path().display().to_string();
+    let mut a = Node(hosts.up(0, &["busybox"], &["--links=vxlan", &format!("--volume-path={path}")]));
+    // The copy is on the other node's own directory of this path.
+    assert!(
+        hosts[1]
+            .command("mount")
+            .args(["-t", "tmpfs", "tmpfs", &path])
+            .status()
+            .expect("mount runs")
+            .success()
+    );
+    let _b = hosts.join(1, &a.run("node token"), &["busybox"], &[&format!("--volume-path={path}")]);
+    a.run("annotate storageclass --all storageclass.kubernetes.io/is-default-class-");
+    let class = json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "stead.dev/local",
+        "metadata": {"name": "ssd", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}},
+        "volumeBindingMode": "WaitForFirstConsumer",
+        "parameters": {"path": path, "standbyCopies": "1", "standbyInterval": "1s"}});
+    a.apply(&class.to_string());
+    a.start_set("db", "a", true);
+    a.run("patch sts db -p '{\"spec\":{\"template\":{\"spec\":{\"nodeSelector\":null}}}}'");
+    a.run("rollout status sts/db");
+    a.expect_starts("db", 2);
+    a.wait_for_standby("b");
+
+    a.0.stop();
+    disk.drop_off(&hosts[0]);
+    a.0.up();
+    for line in ["why node/a", "why sts/db"] {
+        a.wait_for_output(line, &format!("disk {path} has failed: its file system returns I/O errors"));
+    }
+    a.run("annotate sts db stead.dev/when-node-lost=promote");
+    a.wait_for_output("get pod db-0 -o jsonpath=on-{.spec.nodeName}", "on-b");
+    a.expect_starts("db", 3);
 }
 
 #[test]

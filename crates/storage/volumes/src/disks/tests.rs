@@ -83,3 +83,21 @@ fn only_the_last_user_of_a_disk_purges_it() {
     assert!(new.purge_disks().unwrap().is_empty());
     assert_eq!(entries(&disk).unwrap(), ["unrelated"]);
 }
+
+#[test]
+fn a_volume_that_cannot_be_examined_is_not_missing() {
+    let (_dir, volumes, disk) = with_disk();
+    let path = volumes.on_disk(Some(&disk)).unwrap().dir().join("pvc-2");
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert!(matches!(volumes.locate("pvc-2"), Err(VolumeError::Io { .. })));
+    volumes.provision(&spec("pvc-2")).unwrap_err();
+}
+
+#[test]
+fn a_disk_whose_owner_is_unreadable_is_not_purged() {
+    let (_dir, volumes, disk) = with_disk();
+    let dir = volumes.on_disk(Some(&disk)).unwrap().dir().to_owned();
+    fs::create_dir(dir.join(OWNER_FILE)).unwrap();
+    assert_eq!(volumes.purge_disks().unwrap(), [dir]);
+    assert!(volumes.path("pvc-1").unwrap().join("row").exists());
+}

@@ -4,6 +4,7 @@
 #[path = "../common/mod.rs"]
 mod common;
 mod failures;
+mod lost_disks;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, Write};
