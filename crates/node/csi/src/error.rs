@@ -43,6 +43,9 @@ pub enum Error {
     /// Two volumes of a pod would have the same target path.
     #[error("the pod has an inline volume and a PV that are both named {0}: rename the inline volume")]
     NameConflict(String),
+    /// Another pod may use the volume.
+    #[error(transparent)]
+    Unreadable(#[from] crate::Unreadable),
     /// A file operation failed.
     #[error("cannot {action} {}: {source}", path.display())]
     Io {

@@ -17,4 +17,4 @@ pub use client::Client;
 pub use error::Error;
 pub use kubelet_dir::KubeletDir;
 pub use publisher::{LockedVolume, Publisher};
-pub use record::{Record, Volume, VolumeKind, inline_handle};
+pub use record::{Record, Unreadable, Volume, VolumeKind, inline_handle};

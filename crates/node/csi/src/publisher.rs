@@ -18,7 +18,7 @@ use crate::proto::{
     NodePublishVolumeRequest, NodeStageVolumeRequest, NodeUnpublishVolumeRequest, NodeUnstageVolumeRequest,
 };
 use crate::record::Published;
-use crate::{Client, Error, KubeletDir, Record, Volume, VolumeKind};
+use crate::{Client, Error, KubeletDir, Record, Unreadable, Volume, VolumeKind};
 
 /// The kubelet's description of a volume, next to its mount point. Some drivers read it.
 const VOLUME_DATA: &str = "vol_data.json";
@@ -32,6 +32,7 @@ pub struct Publisher {
     boot_id: String,
     /// By pod uid and volume name.
     records: Mutex<BTreeMap<Key, Record>>,
+    unreadable: Mutex<Vec<Unreadable>>,
     /// By driver and handle. CSI allows one call per volume at a time.
     locks: Mutex<BTreeMap<Key, Arc<AsyncMutex<()>>>>,
 }
@@ -44,11 +45,40 @@ impl Publisher {
     /// Loads the records of a data directory.
     pub fn open(data_dir: &Path) -> Self {
         let (dir, pods_dir) = (KubeletDir::new(data_dir), data_dir.join("pods"));
-        let records = if dir.path().exists() { Record::read_all(&pods_dir) } else { Vec::new() };
+        let (mut records, mut unreadable) = (Vec::new(), Vec::new());
+        if dir.path().try_exists().unwrap_or(true) {
+            unreadable = Record::read_below(&pods_dir, &pods_dir, &mut records);
+        }
+        for record in &unreadable {
+            tracing::warn!("{record}");
+        }
         let records = Mutex::new(records.into_iter().map(|record| (key(&record.volume), record)).collect());
         let boot_id =
             fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().to_owned();
-        Self { dir, pods_dir, boot_id, records, locks: Mutex::default() }
+        Self { dir, pods_dir, boot_id, records, unreadable: Mutex::new(unreadable), locks: Mutex::default() }
+    }
+
+    /// Tries again to read the records that were unreadable, and returns those that still are.
+    pub fn unreadable(&self) -> Vec<Unreadable> {
+        let (mut unreadable, mut records) = (self.unreadable.lock(), Vec::new());
+        let retried =
+            unreadable.iter().flat_map(|old| Record::read_below(&self.pods_dir, &old.path, &mut records));
+        *unreadable = retried.collect();
+        for record in records {
+            self.records.lock().entry(key(&record.volume)).or_insert(record);
+        }
+        unreadable.clone()
+    }
+
+    /// Checks that all records of a pod are known, so that its directory can be removed after their release.
+    ///
+    /// # Errors
+    ///
+    /// Fails while one is unreadable.
+    pub fn check_pod(&self, pod_uid: &str) -> Result<(), Unreadable> {
+        let dir = self.pods_dir.join(pod_uid);
+        let is_own = |record: &Unreadable| record.path.starts_with(&dir) || record.path == self.pods_dir;
+        self.unreadable().into_iter().find(is_own).map_or(Ok(()), Err)
     }
 
     /// Returns the kubelet directory.
@@ -177,8 +207,10 @@ impl LockedVolume<'_> {
         }
         let is_block = volume.kind == VolumeKind::Block;
         self.remove_mount_point(&target, if is_block { 1 } else { 4 });
+        let unreadable = self.publisher.unreadable().into_iter().find(|record| record.may_use(&volume));
         if self.other_users().is_empty() {
             if self.record.may_be_staged {
+                unreadable.map_or(Ok(()), Err)?;
                 let request = NodeUnstageVolumeRequest {
                     volume_id: volume.handle.clone(),
                     staging_target_path: staging.clone(),
@@ -293,5 +325,37 @@ mod tests {
             let data: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
             assert_eq!(data["volumeHandle"], "handle");
         }
+    }
+
+    #[tokio::test]
+    async fn unreadable_record_keeps_its_pod_and_the_staged_volume_until_it_is_repaired() {
+        let dir = tempfile::tempdir().unwrap();
+        let (pods_dir, client) = (dir.path().join("pods"), Client::new(dir.path().join("no-driver")));
+        fs::create_dir_all(KubeletDir::new(dir.path()).path()).unwrap();
+        let [first, second] = ["first", "second"].map(|pod| Volume {
+            pod_uid: pod.into(),
+            name: "pv".into(),
+            driver: "csi.example.com".into(),
+            handle: "handle".into(),
+            kind: VolumeKind::Filesystem,
+        });
+        let publisher = Publisher::open(dir.path());
+        for volume in [&first, &second] {
+            let mut locked = publisher.lock(volume, &client).await.unwrap();
+            locked.update(|record| record.may_be_staged = true).await.unwrap();
+        }
+        let path = first.record_path(&pods_dir);
+        let intact = fs::read(&path).unwrap();
+        fs::write(&path, "{").unwrap();
+
+        let publisher = Publisher::open(dir.path());
+        assert_eq!(publisher.check_pod("first").unwrap_err().path, path);
+        publisher.check_pod("second").unwrap();
+        let release = async || publisher.lock(&second, &client).await.unwrap().release().await;
+        assert!(matches!(release().await, Err(Error::Unreadable(_))));
+        fs::write(&path, intact).unwrap();
+        release().await.expect("the first pod keeps the volume staged");
+        publisher.check_pod("first").unwrap();
+        assert_eq!(publisher.records(|record| record.volume == first).len(), 1);
     }
 }

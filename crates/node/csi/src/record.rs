@@ -124,17 +124,46 @@ impl Record {
         atomic_file::write(&path, &json, 0o600).map_err(Error::io("write", &path))
     }
 
-    pub(crate) fn read_all(pods_dir: &Path) -> Vec<Self> {
-        let list = |dir: PathBuf| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-        let read = |path: &Path| -> io::Result<Self> { Ok(serde_json::from_slice(&fs::read(path)?)?) };
-        list(pods_dir.to_owned())
-            .flat_map(|pod| list(pod.join(RECORDS_DIR)))
-            .filter(|path| path.extension().is_some_and(|extension| extension == "json"))
-            .filter_map(|path| {
-                read(&path)
-                    .inspect_err(|error| tracing::warn!("cannot read {}: {error}", path.display()))
-                    .ok()
-            })
-            .collect()
+    /// Reads the records at or below `path`: the pods' directory, a pod's directory of records, or one record.
+    pub(crate) fn read_below(pods_dir: &Path, path: &Path, records: &mut Vec<Self>) -> Vec<Unreadable> {
+        let mut read = || -> io::Result<Vec<PathBuf>> {
+            if path.extension().is_some_and(|extension| extension == "json") {
+                records.push(serde_json::from_slice(&fs::read(path)?)?);
+                return Ok(Vec::new());
+            }
+            let entries = fs::read_dir(path)?.map(|entry| Ok(entry?.path()));
+            let mut children = entries.collect::<io::Result<Vec<_>>>()?;
+            if path == pods_dir {
+                children.iter_mut().for_each(|pod| pod.push(RECORDS_DIR));
+            } else {
+                children.retain(|file| file.extension().is_some_and(|extension| extension == "json"));
+            }
+            Ok(children)
+        };
+        match read() {
+            Ok(children) => {
+                children.iter().flat_map(|child| Self::read_below(pods_dir, child, records)).collect()
+            }
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+                Vec::new()
+            }
+            Err(error) => vec![Unreadable { path: path.to_owned(), cause: error.to_string() }],
+        }
+    }
+}
+
+/// A record, or a directory of records, that may stand for a mounted volume.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot read {}: {cause}; repair it, or unmount its volumes and remove it", path.display())]
+pub struct Unreadable {
+    pub(crate) path: PathBuf,
+    cause: String,
+}
+
+impl Unreadable {
+    /// Returns whether it may hide the use of this volume by any pod.
+    pub(crate) fn may_use(&self, volume: &Volume) -> bool {
+        self.path.extension().is_none()
+            || self.path.file_name() == volume.record_path(Path::new("")).file_name()
     }
 }

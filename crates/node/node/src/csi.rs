@@ -147,6 +147,7 @@ impl VolumePlugin for CsiPlugin {
         if let Some(pod) = host.csi.pods.lock().get_mut(pod_uid) {
             pod.volumes.values_mut().for_each(|task| *task = None);
         }
+        host.csi.publisher.check_pod(pod_uid).map_err(|error| error.to_string())?;
         let records = host.csi.publisher.records(|record| record.volume.pod_uid == pod_uid);
         let results = join_all(records.iter().map(|record| host.csi.release(record))).await;
         results.into_iter().collect::<Result<(), _>>()?;

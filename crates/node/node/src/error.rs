@@ -30,6 +30,9 @@ pub enum Error {
         /// The configured ID.
         requested: String,
     },
+    /// The size of the host's memory is unknown.
+    #[error("cannot read the size of the memory from /proc/meminfo: {0}")]
+    Memory(#[source] std::io::Error),
     /// The pods from before the restart cannot be listed.
     #[error("cannot recover existing pods: {0}")]
     Recover(#[source] runtime::Error),

@@ -206,7 +206,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(config: Config, dependencies: Dependencies) -> Self {
+    pub(crate) fn new(config: Config, dependencies: Dependencies, memory: i64) -> Self {
         let client = dependencies.clients.for_user(&format!("system:node:{}", config.name));
         let ApiWriter { executor, recorder } =
             ApiWriter::new(client.clone(), &dependencies.informers, "kubelet", &config);
@@ -219,7 +219,7 @@ impl Host {
             host_network: HostNetwork::new(config.host_ip, dependencies.network.gateway().into()),
             ipv6: Ipv6State::default(),
             kubelet_port: KubeletPort::default(),
-            memory: total_memory(),
+            memory,
             cpu_millis: cpu_count() * 1000,
             fence: Fence::new(
                 config.fence_file.clone(),
@@ -359,12 +359,10 @@ pub(crate) fn host_name() -> String {
     nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned()
 }
 
-/// Returns the host's memory in bytes, or 0 if it is unknown.
-pub(crate) fn total_memory() -> i64 {
-    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"));
-    let kib = line.and_then(|l| l.trim().trim_end_matches(" kB").parse::<i64>().ok());
-    kib.unwrap_or(0) * 1024
+/// Returns the host's memory in bytes.
+pub(crate) fn total_memory() -> std::io::Result<i64> {
+    let bytes = meminfo_field(&std::fs::read_to_string("/proc/meminfo")?, "MemTotal");
+    bytes.and_then(|bytes| i64::try_from(bytes).ok()).ok_or(std::io::ErrorKind::InvalidData.into())
 }
 
 /// Returns the number of CPUs available to this process.
@@ -377,9 +375,8 @@ pub(crate) fn disk_bytes(host: &Host) -> u64 {
     rustix::fs::statvfs(host.data_dir()).map_or(0, |stats| stats.f_blocks * stats.f_frsize)
 }
 
-/// Returns a field of /proc/meminfo in bytes, or 0 if it is absent.
-pub(crate) fn meminfo_field(meminfo: &str, name: &str) -> u64 {
-    let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    let kib = line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
+/// Returns a field of /proc/meminfo in bytes.
+pub(crate) fn meminfo_field(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+    Some(line.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024)
 }

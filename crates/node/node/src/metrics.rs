@@ -121,7 +121,7 @@ fn busy_nanoseconds(stat: &str) -> u64 {
 }
 
 fn memory_used(meminfo: &str) -> Usage {
-    let field = |name| meminfo_field(meminfo, name);
+    let field = |name| meminfo_field(meminfo, name).unwrap_or(0);
     let memory = field("MemTotal").saturating_sub(field("MemFree"));
     let memory_working_set = memory.saturating_sub(field("Inactive(file)"));
     Usage { memory, memory_working_set, ..Usage::default() }

@@ -3,7 +3,8 @@
 //! Each has an empty file, whose modification time is that of the leader's last request.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use crate::host::Host;
@@ -11,7 +12,7 @@ use crate::host::Host;
 /// The time for which an image is kept after the last request. It covers an outage of the leader or of this node.
 const RETENTION: Duration = Duration::from_hours(24);
 
-fn dir(host: &Host) -> PathBuf {
+pub(crate) fn dir(host: &Host) -> PathBuf {
     host.data_dir().join("images/prefetched")
 }
 
@@ -25,9 +26,14 @@ pub(crate) fn mark(host: &Host, id: &str) {
 }
 
 /// Returns the IDs of the images to keep, and forgets the others.
-pub(crate) fn retained(host: &Host) -> Vec<String> {
+pub(crate) fn retained(dir: &Path) -> io::Result<Vec<String>> {
     let mut ids = Vec::new();
-    for entry in fs::read_dir(dir(host)).into_iter().flatten().flatten() {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ids),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
         let age = entry.metadata().and_then(|meta| meta.modified()).ok().and_then(|time| time.elapsed().ok());
         if age > Some(RETENTION) {
             // The next call tries again.
@@ -36,5 +42,19 @@ pub(crate) fn retained(host: &Host) -> Vec<String> {
             ids.extend(entry.file_name().into_string().ok());
         }
     }
-    ids
+    Ok(ids)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_list_is_not_empty() {
+        let images = tempfile::tempdir().unwrap();
+        let dir = images.path().join("prefetched");
+        assert_eq!(retained(&dir).unwrap(), [""; 0]);
+        std::os::unix::fs::symlink(&dir, &dir).unwrap();
+        retained(&dir).unwrap_err();
+    }
 }

@@ -45,7 +45,9 @@ impl Node {
         is_for_shutdown: bool,
     ) -> BoxFuture<'static, Result<Self, Error>> {
         Box::pin(async move {
-            let host = Arc::new(Host::new(config, parts));
+            // A node without memory would reject the pods that it has.
+            let memory = crate::host::total_memory().map_err(Error::Memory)?;
+            let host = Arc::new(Host::new(config, parts, memory));
             let trial = (!is_for_shutdown).then(|| tokio::spawn(sandbox_trial::attempt(Arc::clone(&host))));
             if is_for_shutdown {
                 host.work.shut_down().await;

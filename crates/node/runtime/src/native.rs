@@ -392,7 +392,7 @@ pub fn layers_in_use(root: &Path) -> io::Result<HashSet<PathBuf>> {
     };
     for sandbox in sandboxes {
         let sandbox = sandbox?.path();
-        for id in cleanup::container_ids(&sandbox) {
+        for id in cleanup::container_ids(&sandbox)? {
             let file = record::container_dir(&sandbox, &id).join("container.json");
             let container: Option<record::ContainerRecord> = record::read(&file)?;
             layers.extend(container.iter().flat_map(|container| container.config.all_layers().cloned()));
@@ -401,11 +401,18 @@ pub fn layers_in_use(root: &Path) -> io::Result<HashSet<PathBuf>> {
     Ok(layers)
 }
 
-/// Returns whether any running or stopped sandbox exists under an [`NativeConfig::root`]. Only reads the disk, like
+/// Returns whether any running or stopped sandbox may exist under an [`NativeConfig::root`]. Only reads the disk, like
 /// [`layers_in_use`].
 pub fn has_sandboxes(root: &Path) -> bool {
-    let entries = fs::read_dir(root).into_iter().flatten().flatten();
-    entries.map(|entry| sandbox_file(&entry.path())).any(|file| file.exists())
+    let is_absent =
+        |error: &io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory);
+    let may_have_record = |entry: io::Result<fs::DirEntry>| {
+        !entry.and_then(|entry| sandbox_file(&entry.path()).metadata()).is_err_and(|error| is_absent(&error))
+    };
+    match fs::read_dir(root) {
+        Ok(mut entries) => entries.any(may_have_record),
+        Err(error) => !is_absent(&error),
+    }
 }
 
 #[async_trait]

@@ -51,7 +51,7 @@ impl Archive {
     /// Fails if the disk is full. A retry moves the remaining files.
     pub fn add(&self, uid: &str, selected: impl Fn(&str, u32) -> bool) -> io::Result<u64> {
         let live = live_dir(&self.data_dir, uid);
-        let Some(record) = PodRecord::read(&live) else { return Ok(0) };
+        let Some(record) = PodRecord::try_read(&live)? else { return Ok(0) };
         let target = self.dir.join(format!("{}_{uid}", record.namespace));
         let _adding = self.directories.read();
         let mut added = 0;
@@ -115,7 +115,7 @@ impl Archive {
         let path = self.dir.join(&**dir);
         // List first, so that the record of every listed file exists.
         let listed: Vec<String> = names(&path).collect();
-        let record = PodRecord::read(&path).filter(|record| {
+        let record = PodRecord::try_read(&path)?.filter(|record| {
             record.namespace_uid.as_ref().is_none_or(|uid| namespace_exists(&record.namespace, uid))
         });
         let owners = record.map(|record| [record.namespace, record.group].map(Rc::<str>::from));
@@ -142,9 +142,11 @@ impl Archive {
 
     fn remove_if_empty(&self, dir: &Path) -> io::Result<()> {
         let _removing = self.directories.write();
-        if !names(dir).any(|name| parse_name(&name).is_some()) {
-            if_exists(fs::remove_dir_all(dir))?;
+        for entry in if_exists(fs::read_dir(dir))?.into_iter().flatten() {
+            if entry?.file_name().to_str().and_then(parse_name).is_some() {
+                return Ok(());
+            }
         }
-        Ok(())
+        if_exists(fs::remove_dir_all(dir)).map(drop)
     }
 }

@@ -47,7 +47,13 @@ impl PodRecord {
 
     /// Reads the record in a directory of logs.
     pub fn read(dir: &Path) -> Option<Self> {
-        serde_json::from_slice(&fs::read(dir.join(FILE)).ok()?).ok()
+        Self::try_read(dir).ok()?
+    }
+
+    /// Like [`Self::read`], for decisions that delete logs. A record that a power cut has left incomplete is `None`.
+    pub(crate) fn try_read(dir: &Path) -> io::Result<Option<Self>> {
+        let bytes = crate::files::if_exists(fs::read(dir.join(FILE)))?;
+        Ok(bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()))
     }
 
     /// Stores the record. An existing one is replaced only to add the uid of the namespace.

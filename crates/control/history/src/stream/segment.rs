@@ -66,11 +66,16 @@ impl Segment {
         format!("{}_{}_{}", self.id.0, self.id.1, self.generation)
     }
 
-    fn from_entry(entry: &fs::DirEntry) -> Option<Self> {
+    /// Returns `None` for another file, or one that was just removed.
+    fn from_entry(entry: &fs::DirEntry) -> Option<io::Result<Self>> {
         let name = entry.file_name();
         let mut parts = name.to_str()?.splitn(3, '_');
         let id = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        Some(Self { id, generation: parts.next()?.parse().ok()?, length: entry.metadata().ok()?.len() })
+        let generation = parts.next()?.parse().ok()?;
+        match fs::metadata(entry.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            file => Some(file.map(|file| Self { id, generation, length: file.len() })),
+        }
     }
 }
 
@@ -85,7 +90,8 @@ pub(super) fn list(dir: &Path) -> io::Result<Vec<Segment>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,
     };
-    let mut segments: Vec<Segment> = entries.iter().filter_map(Segment::from_entry).collect();
+    // Replication would delete the other servers' copies of a segment that is left out.
+    let mut segments = entries.iter().filter_map(Segment::from_entry).collect::<io::Result<Vec<_>>>()?;
     segments.sort_by_key(|segment| (segment.id, std::cmp::Reverse(segment.generation)));
     segments.dedup_by_key(|segment| segment.id);
     Ok(segments)

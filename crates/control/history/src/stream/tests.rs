@@ -86,3 +86,12 @@ fn restart_loop_does_not_displace_earlier_segments() {
     let kept = retention::retained(starts.chain([full]).collect(), full.day());
     assert_eq!((kept.len(), kept[0]), (retention::MAX_SEGMENTS, full));
 }
+
+#[test]
+fn unreadable_segment_is_not_listed_as_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let stream = open(dir.path());
+    let path = stream.path(&Segment::new(at(0)));
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert!(stream.segments().is_err());
+}

@@ -85,9 +85,18 @@ pub(super) async fn publish_context(host: &Host, record: &Record) -> Result<Map,
     Ok(serde_json::from_value(attachment["status"]["attachmentMetadata"].take()).unwrap_or_default())
 }
 
+/// While a record is unreadable, the reported volumes stay in use, so that the leader does not detach a mounted one.
 fn volumes_in_use(host: &Host) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    if !host.csi.publisher.unreadable().is_empty() {
+        let node = host.informers.world().nodes.get("", &host.config.name).cloned();
+        names.extend(node.and_then(|node| node.status.as_ref()?.volumes_in_use.clone()).unwrap_or_default());
+    }
     let records = host.csi.publisher.records(|record| record.needs_attachment);
-    records.iter().map(|record| unique_volume_name(&record.volume.driver, &record.volume.handle)).collect()
+    names.extend(
+        records.iter().map(|record| unique_volume_name(&record.volume.driver, &record.volume.handle)),
+    );
+    names
 }
 
 /// Updates `status.volumesInUse` if it is outdated.

@@ -42,14 +42,17 @@ impl ImageCollector {
             tracing::warn!("cannot remove the images of deleted namespaces: {error}");
         }
         let policy = self.host.config.pressure.image_gc;
-        let prefetched = prefetched_images::retained(&self.host);
+        let prefetched = match prefetched_images::retained(&prefetched_images::dir(&self.host)) {
+            Ok(prefetched) => prefetched,
+            Err(error) => return tracing::warn!("cannot list the images that standby copies need: {error}"),
+        };
         if !policy.is_exceeded(disk) {
             self.detect_images().await;
             return;
         }
         let target = policy.target_available(disk);
         self.remove_until(prefetched, |disk| disk.available >= target).await;
-        let after_gc = measure::observe(&self.host).disk;
+        let Some((after_gc, _)) = measure::disk_capacity(&self.host) else { return };
         if after_gc.available >= target {
             self.has_failed = false;
             return;
@@ -96,7 +99,7 @@ impl ImageCollector {
                 Ok(Err(error)) => tracing::warn!(%id, "cannot remove an image: {error}"),
                 Err(error) => tracing::warn!(%id, "cannot remove an image: {error}"),
             }
-            if is_enough(measure::observe(&self.host).disk) {
+            if measure::disk_capacity(&self.host).is_none_or(|(bytes, _)| is_enough(bytes)) {
                 return;
             }
         }

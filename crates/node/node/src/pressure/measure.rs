@@ -1,10 +1,10 @@
 //! Measures the host's free resources and each pod's usage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use node_plan::node_pressure::{
@@ -18,22 +18,34 @@ use crate::host::{self, Host};
 use crate::records::annotation_keys;
 use crate::{pod_files, pod_volumes};
 
-/// Returns the host's free memory, disk and inodes. Images, pods and volumes share one disk, whose capacity excludes
-/// the space allocated to volumes.
+/// Returns the host's free memory, disk and inodes. A resource that cannot be measured has no capacity, and so meets no
+/// threshold.
 pub(super) fn observe(host: &Host) -> Observations {
-    let capacity = u64::try_from(host.memory).unwrap_or_default();
-    let [meminfo, arc] = ["/proc/meminfo", "/proc/spl/kstat/zfs/arcstats"]
-        .map(|path| fs::read_to_string(path).unwrap_or_default());
-    let memory = Capacity { available: available_memory(&meminfo, &arc).min(capacity), capacity };
-    let Ok(disk) = rustix::fs::statvfs(host.data_dir()) else {
-        return Observations { memory, ..Observations::default() };
-    };
+    let [meminfo, arc] = ["/proc/meminfo", "/proc/spl/kstat/zfs/arcstats"].map(fs::read_to_string);
+    let memory = memory_capacity(u64::try_from(host.memory).unwrap_or_default(), meminfo, arc);
+    let (disk, inodes) = disk_capacity(host).unwrap_or_default();
+    Observations { memory: memory.unwrap_or_default(), disk, inodes }
+}
+
+/// Returns the bytes and the inodes of the disk that images, pods and volumes share. Its capacity excludes the space
+/// allocated to volumes.
+pub(super) fn disk_capacity(host: &Host) -> Option<(Capacity, Capacity)> {
+    let disk = rustix::fs::statvfs(host.data_dir()).ok()?;
     let capacity = (disk.f_blocks * disk.f_frsize).saturating_sub(host.volumes.allocated());
-    Observations {
-        memory,
-        disk: Capacity { available: disk.f_bavail * disk.f_frsize, capacity },
-        inodes: Capacity { available: disk.f_favail, capacity: disk.f_files },
-    }
+    let bytes = Capacity { available: disk.f_bavail * disk.f_frsize, capacity };
+    Some((bytes, Capacity { available: disk.f_favail, capacity: disk.f_files }))
+}
+
+fn memory_capacity(
+    capacity: u64,
+    meminfo: io::Result<String>,
+    arc_stats: io::Result<String>,
+) -> Option<Capacity> {
+    let arc_stats = match arc_stats {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        stats => stats.ok()?,
+    };
+    Some(Capacity { available: available_memory(&meminfo.ok()?, &arc_stats)?.min(capacity), capacity })
 }
 
 /// Returns the amounts to free on the data directory's disk, while it is under pressure.
@@ -48,14 +60,14 @@ pub(crate) fn disk_shortfall(host: &Host) -> Option<Shortfall> {
 ///
 /// The kubelet counts only inactive file cache, and so evicts a pod that merely reads a large file. `MemAvailable` has
 /// all file cache, but withholds the kernel's reserves, and can therefore be lower. Neither has the cache of ZFS.
-fn available_memory(meminfo: &str, arc_stats: &str) -> u64 {
+fn available_memory(meminfo: &str, arc_stats: &str) -> Option<u64> {
     let field = |name| host::meminfo_field(meminfo, name);
     let arc = |name| {
         let line = arc_stats.lines().find(|line| line.split_whitespace().next() == Some(name));
         line.and_then(|line| line.split_whitespace().last()?.parse::<u64>().ok()).unwrap_or(0)
     };
-    field("MemAvailable").max(field("MemFree") + field("Inactive(file)"))
-        + arc("size").saturating_sub(arc("c_min"))
+    let reclaimable = field("MemAvailable")?.max(field("MemFree")? + field("Inactive(file)")?);
+    Some(reclaimable + arc("size").saturating_sub(arc("c_min")))
 }
 
 /// Returns a pod's memory or disk usage. Measuring disk usage visits every file.
@@ -185,11 +197,27 @@ mod tests {
         let available = |free: u64, inactive: u64, estimate: u64, arc: &str| {
             let meminfo =
                 format!("MemFree: {free} kB\nMemAvailable: {estimate} kB\nInactive(file): {inactive} kB\n");
-            available_memory(&meminfo, arc) / 1024
+            available_memory(&meminfo, arc).unwrap() / 1024
         };
         assert_eq!(available(60, 10, 769, ""), 769, "a mapped file is active");
         assert_eq!(available(400, 100, 129, ""), 500, "the kernel withholds its reserves");
         assert_eq!(available(60, 10, 40, ""), 70);
         assert_eq!(available(60, 10, 40, "c_min 4 1024\nsize 4 10240\nhdr_size 4 99999\n"), 79);
+    }
+
+    #[test]
+    fn memory_that_cannot_be_measured_is_not_exhausted() {
+        let exhausted = || Ok("MemFree: 1 kB\nMemAvailable: 1 kB\nInactive(file): 0 kB\n".to_owned());
+        let (no_zfs, unreadable) =
+            (|| Err(io::ErrorKind::NotFound.into()), || Err(io::Error::other("EMFILE")));
+        let evicts = |meminfo, arc| {
+            let memory = memory_capacity(1 << 30, meminfo, arc).unwrap_or_default();
+            let observed = Observations { memory, ..Observations::default() };
+            !node_plan::node_pressure::Thresholds::default().met(&observed).is_empty()
+        };
+        assert!(evicts(exhausted(), no_zfs()));
+        assert!(!evicts(unreadable(), no_zfs()));
+        assert!(!evicts(Ok("MemFree: 1 kB\n".to_owned()), no_zfs()));
+        assert!(!evicts(exhausted(), unreadable()));
     }
 }

@@ -38,7 +38,8 @@ pub(super) fn clean_up_dead_sandbox(
     } else {
         "the machine was restarted"
     };
-    for id in container_ids(dir) {
+    // The processes are gone even if a failed disk lists no containers.
+    for id in container_ids(dir).unwrap_or_default() {
         let container_dir = record::container_dir(dir, &id);
         let recorded = match record_killed(&container_dir, cause) {
             // Unlike a full disk, a failed one will not take the record later, and the pod must not stay Ready.
@@ -105,7 +106,7 @@ pub(super) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
 
 fn record_killed(container_dir: &Path, cause: &str) -> io::Result<()> {
     let exit = container_dir.join("exit.json");
-    if exit.exists() || !container_dir.join("container.json").exists() {
+    if exit.try_exists().unwrap_or(true) || !container_dir.join("container.json").exists() {
         return Ok(());
     }
     let finished_at = Timestamp::now();
@@ -125,19 +126,58 @@ fn record_killed(container_dir: &Path, cause: &str) -> io::Result<()> {
 }
 
 /// Returns the sorted IDs of the containers that have a directory.
-pub(super) fn container_ids(dir: &Path) -> Vec<String> {
-    let entries = fs::read_dir(dir.join("containers")).into_iter().flatten().flatten();
-    let mut ids: Vec<String> = entries.filter_map(|e| e.file_name().into_string().ok()).collect();
+pub(super) fn container_ids(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(dir.join("containers")) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(Vec::new());
+        }
+        entries => entries?.collect::<io::Result<Vec<_>>>()?,
+    };
+    let mut ids: Vec<String> = entries.iter().filter_map(|e| e.file_name().into_string().ok()).collect();
     ids.sort();
-    ids
+    Ok(ids)
 }
 
-/// Returns a container's record, if it is intact.
-pub(super) fn container_record(dir: &Path, id: &str) -> Option<ContainerRecord> {
-    record::read(&record::container_dir(dir, id).join("container.json")).ok().flatten()
+/// Returns a container's record, or `None` if a power failure has left none that is intact.
+pub(super) fn container_record(dir: &Path, id: &str) -> io::Result<Option<ContainerRecord>> {
+    match record::read(&record::container_dir(dir, id).join("container.json")) {
+        Err(e) if matches!(e.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => Ok(None),
+        record => record,
+    }
 }
 
 /// Returns a container's exit record, if it has exited.
 pub(super) fn exit_record(dir: &Path, id: &str) -> io::Result<Option<ContainerState>> {
     record::read(&record::container_dir(dir, id).join("exit.json"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_records_are_not_taken_for_missing_ones() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("pod");
+        let make_unreadable = |path: &Path| std::os::unix::fs::symlink(path, path).unwrap();
+        fs::create_dir(&dir).unwrap();
+        assert!(!crate::native::has_sandboxes(root.path()));
+        make_unreadable(&record::sandbox_file(&dir));
+        assert!(crate::native::has_sandboxes(root.path()));
+
+        make_unreadable(&dir.join("containers"));
+        crate::native::layers_in_use(root.path()).unwrap_err();
+        fs::remove_file(dir.join("containers")).unwrap();
+
+        let container = record::container_dir(&dir, "c");
+        fs::create_dir_all(&container).unwrap();
+        fs::write(container.join("container.json"), "").unwrap();
+        assert!(container_record(&dir, "c").unwrap().is_none());
+        make_unreadable(&container.join("exit.json"));
+        record_killed(&container, "a reboot").unwrap();
+        assert!(container.join("exit.json").is_symlink(), "the exit code is kept");
+        fs::remove_file(container.join("container.json")).unwrap();
+        make_unreadable(&container.join("container.json"));
+        assert!(container_record(&dir, "c").is_err());
+    }
 }

@@ -101,7 +101,8 @@ impl Sandbox {
             return Ok(());
         }
         self.check_protocol()?;
-        self.load_containers();
+        self.load_containers()
+            .map_err(|e| system_error(format!("reading the containers of pod {}", self.pod()), e))?;
         match self.subscribe().await {
             Ok(client) => {
                 self.discard_orphans().await?;
@@ -198,11 +199,13 @@ impl Sandbox {
         let _ = self.events.send(RuntimeEvent { sandbox: self.id().to_owned() });
     }
 
-    fn load_containers(&self) {
-        let ids = cleanup::container_ids(&self.dir);
-        let records =
-            ids.into_iter().filter_map(|id| Some((id.clone(), cleanup::container_record(&self.dir, &id)?)));
-        *self.containers.lock() = records.collect();
+    fn load_containers(&self) -> std::io::Result<()> {
+        let mut records = Vec::new();
+        for id in cleanup::container_ids(&self.dir)? {
+            records.extend(cleanup::container_record(&self.dir, &id)?.map(|record| (id, record)));
+        }
+        *self.containers.lock() = records.into_iter().collect();
+        Ok(())
     }
 
     /// Removes containers unknown to the shim, left by a daemon that crashed while creating them.

@@ -204,3 +204,17 @@ async fn truncated_malformed_and_stalled_logs_are_errors() {
     let error = Merge::new(vec![stalled], 0, false, None).next_chunk().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::TimedOut);
 }
+
+#[test]
+fn files_are_kept_while_their_record_is_unreadable() {
+    let dir = tempdir().unwrap();
+    let archive = Archive::new(dir.path());
+    add(&archive, "a", "p", 1, 100);
+    let (record, moved) = (archive.dir.join("a_p1/pod.json"), dir.path().join("record"));
+    fs::rename(&record, &moved).unwrap();
+    fs::create_dir(&record).unwrap();
+    archive.prune(None, u64::MAX, &namespace_exists).unwrap_err();
+    fs::remove_dir(&record).unwrap();
+    fs::rename(moved, record).unwrap();
+    assert_eq!(read(&archive, &request("p")), "line");
+}
