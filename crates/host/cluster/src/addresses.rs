@@ -45,6 +45,7 @@ const HEALTH_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server's copy in the data directory.
+#[derive(Default)]
 struct Saved {
     /// This server's flags, as it last published them.
     flags: AddressSettings,
@@ -58,13 +59,23 @@ impl Saved {
         instance.dir.join("network/addresses.json")
     }
 
-    /// A missing or damaged copy counts as empty, and is replaced from the API.
+    /// Returns the copy for use until the API responds. One that cannot be read counts as empty.
     fn load(instance: &Instance) -> Self {
-        let bytes = std::fs::read(Self::path(instance)).unwrap_or_default();
-        let saved: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        Self::read(instance).unwrap_or_default()
+    }
+
+    fn read(instance: &Instance) -> Result<Self> {
+        let path = Self::path(instance);
+        let Some(bytes) = files::read(&path)? else { return Ok(Self::default()) };
+        let saved: Value = serde_json::from_slice(&bytes).with_context(|| {
+            format!(
+                "{} is damaged: remove it, after which this server's flags apply to the cluster",
+                path.display()
+            )
+        })?;
         let [flags, cluster] =
             ["flags", "cluster"].map(|field| AddressSettings::from_annotations(&saved[field]));
-        Self { flags, cluster, cluster_id: saved["clusterId"].as_str().unwrap_or_default().to_owned() }
+        Ok(Self { flags, cluster, cluster_id: saved["clusterId"].as_str().unwrap_or_default().to_owned() })
     }
 
     fn save(&self, instance: &Instance) -> Result<()> {
@@ -150,7 +161,10 @@ pub async fn publish_new_range(instance: &Instance, settings: &Settings, client:
 async fn publish_flags(instance: &Instance, flags: &AddressSettings, client: &Client) -> Result<Value> {
     let mut namespace = informers::send_json(client, Method::GET, SETTINGS_PATH, &Value::Null).await?;
     let current = AddressSettings::from_annotations(&namespace["metadata"]["annotations"]);
-    let merged = current.merge(&Saved::load(instance).flags, flags);
+    // Without the former flags, these would count as changed, and override those of another server.
+    let has_flags = *flags != AddressSettings::default();
+    let former = if has_flags { Saved::read(instance)? } else { Saved::load(instance) };
+    let merged = current.merge(&former.flags, flags);
     if merged != current {
         let version = namespace.meta_str("resourceVersion");
         let patch = json!({"metadata": {"resourceVersion": version, "annotations": merged.to_annotations()}});
@@ -314,5 +328,20 @@ impl ClusterAddresses {
 
     fn floating(&self) -> MutexGuard<'_, Vec<ApiAddress>> {
         self.floating.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn server_with_a_damaged_copy_does_not_override_the_cluster() {
+        let api = crate::test_api::TestApi::start().await;
+        let instance = Instance::open(&api.dir.path().join("a")).unwrap();
+        std::fs::write(Saved::path(&instance), "{").unwrap();
+        let flags = AddressSettings { tls_san: vec!["old.example".to_owned()], ..AddressSettings::default() };
+        let error = publish_flags(&instance, &flags, &api.admin).await.unwrap_err().to_string();
+        assert!(error.contains("addresses.json is damaged"), "{error}");
     }
 }

@@ -1,7 +1,7 @@
 //! Detects keys that are missing from `DIR/pki`, before a start would generate new ones.
 
 use anyhow::{Context, Result, bail};
-use datadir::{Instance, Role};
+use datadir::{Instance, Role, files};
 
 /// A file that cannot be regenerated without consequences.
 struct RequiredFile {
@@ -43,7 +43,7 @@ const RELOAD: &str = "aggregated API servers must reload the front-proxy CA";
 
 /// Fails if a key has been lost. With `regenerate`, prepares its replacement instead and returns a warning.
 pub fn check(instance: &Instance, regenerate: bool) -> Result<Option<String>> {
-    let exists = |file: &&str| instance.dir.join(file).exists();
+    let exists = |file: &&str| files::may_exist(&instance.dir.join(file));
     let is_lost = |required: &&RequiredFile| !exists(&required.file) && required.evidence.iter().any(exists);
     let lost: Vec<&RequiredFile> = REQUIRED.iter().filter(is_lost).collect();
     // A joined node has a kubeconfig and no keys.
@@ -72,4 +72,21 @@ pub fn check(instance: &Instance, regenerate: bool) -> Result<Option<String>> {
         }
     }
     Ok(Some(format!("regenerating {files}: {effects}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_key_is_not_regenerated() {
+        let dir = tempfile::tempdir().unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        let [key, certificate] = ["pki/ca.key", "pki/ca.crt"].map(|file| instance.dir.join(file));
+        std::fs::write(&certificate, "certificate").unwrap();
+        std::os::unix::fs::symlink(&key, &key).unwrap();
+        assert_eq!(check(&instance, true).unwrap(), None);
+        assert!(certificate.exists());
+        apiserver::pki::Pki::load_or_create(&instance.dir.join("pki"), &[]).err().unwrap();
+    }
 }

@@ -34,7 +34,7 @@ pub fn check(dir: &Path) -> Result<()> {
         );
     }
     let path = record_path(&dir);
-    let record: Record = serde_json::from_slice(&fs::read(&path).unwrap_or_default()).unwrap_or_default();
+    let record = read_record(&path)?;
     // A non-empty directory was moved to another disk on purpose.
     if let Some((directory, mount)) =
         record.iter().find(|(directory, mount)| !mounted.contains(mount) && is_empty(directory))
@@ -51,7 +51,7 @@ pub fn check(dir: &Path) -> Result<()> {
 
 /// Records the mounts that the canonical path `dir` is on now.
 pub fn record_mounts(dir: &Path) -> Result<()> {
-    let mounted = mount_points().unwrap_or_default();
+    let mounted = mount_points().context("cannot read the mount table")?;
     let mut record = Record::new();
     for directory in data_dirs(dir) {
         let resolved = resolve(&directory);
@@ -74,6 +74,14 @@ pub(crate) fn remove_record(dir: &Path) {
     let _ = fs::remove_file(record_path(dir));
 }
 
+fn read_record(path: &Path) -> Result<Record> {
+    let read = || Ok(files::read(path)?.map(|bytes| serde_json::from_slice(&bytes)).transpose()?);
+    let record: Result<Option<Record>> = read();
+    let advice =
+        || format!("check that the disks of the data directory are mounted, and run `rm {}`", path.display());
+    Ok(record.with_context(advice)?.unwrap_or_default())
+}
+
 fn record_path(dir: &Path) -> PathBuf {
     Path::new(RECORDS_DIR).join(instance_id(dir))
 }
@@ -86,4 +94,20 @@ fn data_dirs(dir: &Path) -> impl Iterator<Item = PathBuf> {
 fn is_empty(directory: &Path) -> bool {
     let mut entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.all(|entry| entry.file_name().as_encoded_bytes().starts_with(b"."))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_record_expects_no_mounts() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("record");
+        assert!(read_record(&path).unwrap().is_empty());
+        fs::write(&path, "{").unwrap();
+        for damaged in [&path, dir.path()] {
+            assert!(read_record(damaged).unwrap_err().to_string().contains("run `rm "));
+        }
+    }
 }

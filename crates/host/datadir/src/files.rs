@@ -1,9 +1,34 @@
 //! Helpers for small files in the data directory.
 
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+
+/// Returns whether a directory entry exists. Unlike [`Path::exists`], it fails if that cannot be determined, and counts
+/// a link whose target is missing.
+pub fn exists(path: &Path) -> Result<bool> {
+    match path.symlink_metadata() {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// Returns false only if a directory entry is certainly missing. For callers that go on to read it.
+pub fn may_exist(path: &Path) -> bool {
+    exists(path).unwrap_or(true)
+}
+
+/// Reads a file, and returns `None` only if it is missing.
+pub fn read(path: &Path) -> Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(Some(bytes)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
 
 /// Replaces a file atomically and durably. Skips the write if the file is unchanged, so that a full disk does not
 /// prevent startup.

@@ -175,7 +175,7 @@ impl Instance {
     pub fn purge(&self) -> Result<Vec<OsString>> {
         // A restore must not resume with volumes that are partly removed.
         let marker = self.dir.join(RESTORE_MARKER);
-        if marker.exists() {
+        if files::exists(&marker)? {
             let cleared = File::create(&marker).and_then(|file| file.sync_all());
             cleared.with_context(|| format!("cannot write {}", marker.display()))?;
         }
@@ -226,7 +226,7 @@ impl Instance {
 
     /// Returns whether the instance has cluster state, locally or in etcd.
     pub fn has_state(&self) -> bool {
-        [STATE, STORE].iter().any(|name| self.dir.join(name).exists())
+        [STATE, STORE].iter().any(|name| files::may_exist(&self.dir.join(name)))
     }
 
     /// Returns the paths of the store file, its journal and its reserve file.

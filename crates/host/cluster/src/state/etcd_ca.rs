@@ -7,6 +7,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow};
+use datadir::files::exists;
 use datadir::{Instance, files};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -91,7 +92,7 @@ impl EtcdCa {
     /// Reads the CA, or creates it if it has never been used. A key alone is left by an interrupted creation.
     pub(super) fn ensure(instance: &Instance) -> Result<Self> {
         let files = MemberTlsFiles::for_instance(instance);
-        if files.ca.exists() || files.certificate.exists() {
+        if exists(&files.ca)? || exists(&files.certificate)? {
             return Self::load(instance);
         }
         let key = KeyPair::generate()?;
@@ -170,5 +171,17 @@ mod tests {
             original.save(&instance).unwrap();
         }
         assert_eq!(EtcdCa::ensure(&instance).unwrap().key, original.key);
+    }
+
+    #[test]
+    fn unreadable_ca_is_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        let original = EtcdCa::ensure(&instance).unwrap();
+        let certificate = pki_dir(&instance).join("ca.crt");
+        std::fs::remove_file(&certificate).unwrap();
+        std::os::unix::fs::symlink(&certificate, &certificate).unwrap();
+        assert!(EtcdCa::ensure(&instance).is_err());
+        assert_eq!(std::fs::read_to_string(pki_dir(&instance).join("ca.key")).unwrap(), original.key);
     }
 }

@@ -61,8 +61,9 @@ impl Versions {
         Some(Self { member: field("etcdserver")?, cluster })
     }
 
-    fn recorded(data: &Path) -> Option<Self> {
-        Self::parse(&std::fs::read_to_string(data.join(RECORD)).ok()?)
+    fn recorded(data: &Path) -> Result<Option<Self>> {
+        let record = datadir::files::read(&data.join(RECORD))?;
+        Ok(record.and_then(|record| Self::parse(&String::from_utf8_lossy(&record))))
     }
 
     /// Checks that `installed` can run in this cluster. `is_shared` is false for a standalone etcd.
@@ -117,7 +118,7 @@ pub(crate) fn supported() -> Result<Version> {
 
 /// Fails unless the etcd on the PATH can use the data in `data`, if any. `is_shared` is false for a standalone etcd.
 pub fn check_installed(data: &Path, is_shared: bool) -> Result<()> {
-    match Versions::recorded(data) {
+    match Versions::recorded(data)? {
         Some(versions) => versions.check(installed()?, is_shared),
         None => supported().map(drop),
     }
@@ -128,7 +129,7 @@ pub fn check_installed(data: &Path, is_shared: bool) -> Result<()> {
 pub(crate) fn check_joining(instance: &Instance, version: &str) -> Result<()> {
     // An etcd that has only just started has no record yet.
     let own = || installed().ok().map(|member| Versions { member, cluster: member });
-    let Some(versions) = Versions::recorded(&instance.etcd_data()).or_else(own) else { return Ok(()) };
+    let Some(versions) = Versions::recorded(&instance.etcd_data())?.or_else(own) else { return Ok(()) };
     let Some(version) = Version::parse(version) else {
         let (major, minor) = versions.cluster.series();
         bail!(
@@ -188,5 +189,12 @@ mod tests {
     #[test]
     fn provisional_cluster_versions_are_ignored() {
         assert!(versions("3.5.16", "not_decided").is_none() && versions("3.5.16", "3.0.0").is_none());
+    }
+
+    #[test]
+    fn unreadable_record_permits_no_version() {
+        let data = tempfile::tempdir().unwrap();
+        std::fs::create_dir(data.path().join(RECORD)).unwrap();
+        assert!(check_installed(data.path(), true).unwrap_err().to_string().starts_with("cannot read "));
     }
 }

@@ -400,7 +400,7 @@ async fn validate_target(old: &StoreConnection, target: &MigrationTarget) -> Res
         backend if *backend == old.config.location.backend => {
             bail!("{} already", describe_backend(backend, instance))
         }
-        Backend::Managed if instance.etcd_data().exists() => {
+        Backend::Managed if datadir::files::exists(&instance.etcd_data())? => {
             bail!(
                 "{} already exists and is not the current state: move it elsewhere",
                 instance.etcd_data().display()

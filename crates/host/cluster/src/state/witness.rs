@@ -57,7 +57,7 @@ fn credentials_path(instance: &Instance) -> PathBuf {
 
 /// Returns whether the leader has admitted this node as the witness.
 pub fn is_enrolled(instance: &Instance) -> bool {
-    instance.role() == Role::Witness && credentials_path(instance).exists()
+    instance.role() == Role::Witness && datadir::files::may_exist(&credentials_path(instance))
 }
 
 impl MemberRequest {

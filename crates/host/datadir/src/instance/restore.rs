@@ -15,7 +15,7 @@ use crate::{data_disk, files};
 impl Instance {
     /// Fails if a restore into this directory was interrupted.
     pub fn reject_incomplete_restore(&self) -> Result<()> {
-        if !self.dir.join(RESTORE_MARKER).exists() {
+        if !files::exists(&self.dir.join(RESTORE_MARKER))? {
             return Ok(());
         }
         bail!(
@@ -32,7 +32,7 @@ impl Instance {
         if dir.join(RESTORE_MARKER).exists() {
             let interrupted = Self::open(dir)?;
             let lock = interrupted.lock()?;
-            if std::fs::read(dir.join(RESTORE_MARKER)).is_ok_and(|saved| saved == identity.as_bytes()) {
+            if files::read(&dir.join(RESTORE_MARKER))?.as_deref() == Some(identity.as_bytes()) {
                 let names = SUBDIRS
                     .iter()
                     .chain(FILES)
@@ -116,5 +116,19 @@ mod tests {
         assert!(!message.contains("--purge"), "{message}");
         instance.purge().unwrap();
         assert_eq!(std::fs::read_to_string(Instance::backup_password(&dir)).unwrap(), "swordfish");
+    }
+
+    #[test]
+    fn unreadable_marker_prevents_a_start_and_keeps_the_restored_volumes() {
+        let home = tempfile::tempdir().unwrap();
+        let instance = Instance::open(home.path()).unwrap();
+        let (marker, volume) = (instance.dir.join(RESTORE_MARKER), instance.dir.join("volumes/pvc-1"));
+        std::os::unix::fs::symlink(&marker, &marker).unwrap();
+        instance.reject_incomplete_restore().unwrap_err();
+        std::fs::remove_file(&marker).unwrap();
+        std::fs::create_dir(&marker).unwrap();
+        std::fs::create_dir(&volume).unwrap();
+        let error = Instance::begin_restore(&instance.dir, "a").err().unwrap().to_string();
+        assert!(error.starts_with("cannot read ") && volume.exists(), "{error}");
     }
 }

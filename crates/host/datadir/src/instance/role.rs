@@ -40,19 +40,19 @@ impl Role {
 }
 
 impl Instance {
-    /// Reads the role.
+    /// Reads the role. A file that cannot be examined counts as present, so that opening it fails instead.
     pub fn role(&self) -> Role {
         if self.has_state() {
-            if self.node_kubeconfig().exists() {
+            if files::may_exist(&self.node_kubeconfig()) {
                 Role::Server
-            } else if self.former_node_kubeconfig().exists() {
+            } else if files::may_exist(&self.former_node_kubeconfig()) {
                 Role::Survivor
             } else {
                 Role::Standalone
             }
-        } else if !self.kubeconfig().exists() {
+        } else if !files::may_exist(&self.kubeconfig()) {
             Role::New
-        } else if self.witness().dir.exists() {
+        } else if files::may_exist(&self.witness().dir) {
             Role::Witness
         } else {
             Role::Worker
@@ -72,7 +72,7 @@ impl Instance {
 
     /// Turns a [`Role::Server`] into a [`Role::Survivor`]. Other roles stay.
     pub fn become_survivor(&self) -> Result<()> {
-        if !self.node_kubeconfig().exists() {
+        if !files::may_exist(&self.node_kubeconfig()) {
             return Ok(());
         }
         let credentials = std::fs::read_to_string(self.node_kubeconfig())?;
@@ -121,5 +121,21 @@ mod tests {
         assert_eq!(std::fs::read_to_string(instance.node_kubeconfig()).unwrap(), "credentials");
         instance.become_standalone().unwrap();
         assert_eq!(instance.role(), Role::Standalone);
+    }
+
+    #[test]
+    fn unreadable_files_do_not_change_the_role() {
+        let home = tempfile::tempdir().unwrap();
+        let instance = Instance::open(home.path()).unwrap();
+        let after_breaking = |path: PathBuf| {
+            std::os::unix::fs::symlink(&path, &path).unwrap();
+            instance.role()
+        };
+        assert_eq!(after_breaking(instance.kubeconfig()), Role::Worker);
+        assert_eq!(after_breaking(instance.witness().dir), Role::Witness);
+        assert_eq!(after_breaking(instance.state()), Role::Standalone);
+        assert_eq!(after_breaking(instance.former_node_kubeconfig()), Role::Survivor);
+        assert_eq!(after_breaking(instance.node_kubeconfig()), Role::Server);
+        instance.become_survivor().unwrap_err();
     }
 }

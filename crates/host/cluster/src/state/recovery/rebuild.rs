@@ -7,7 +7,7 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use datadir::Instance;
+use datadir::{Instance, files};
 use serde::{Deserialize, Serialize};
 use store::{Durability, Expect, Memory, Store, Write};
 
@@ -40,7 +40,7 @@ pub(super) async fn lock(instance: &Instance) -> Result<File> {
 ///
 /// Fails if the new store cannot be created.
 pub async fn resume(instance: &Instance) -> Result<()> {
-    if !instance.state_snapshots().exists() {
+    if !files::exists(&instance.state_snapshots())? {
         return Ok(());
     }
     let _lock = lock(instance).await?;
@@ -50,7 +50,7 @@ pub async fn resume(instance: &Instance) -> Result<()> {
 /// Like [`resume`], for the holder of the lock.
 pub(super) async fn finish_pending(instance: &Instance) -> Result<()> {
     let path = pending_path(instance);
-    if !path.exists() {
+    if !files::exists(&path)? {
         return Ok(());
     }
     let applied = Box::pin(snapshots::read::<Rebuild>(&path)?.apply(instance)).await;
@@ -81,8 +81,11 @@ impl Rebuild {
         // repeated attempt the files belong to the new store, and must not replace the saved ones.
         if self.is_previous_damaged && previous.state.name != self.config.name {
             let dir = self.damaged_dir(instance);
-            for path in
-                instance.state_files().iter().chain([&instance.etcd_data()]).filter(|path| path.exists())
+            for path in instance
+                .state_files()
+                .iter()
+                .chain([&instance.etcd_data()])
+                .filter(|path| files::may_exist(path))
             {
                 std::fs::create_dir_all(&dir)?;
                 std::fs::rename(path, dir.join(path.file_name().unwrap_or_default()))?;
@@ -134,5 +137,15 @@ mod tests {
                 b"damaged"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn unreadable_rebuild_prevents_a_start_on_the_previous_store() {
+        let dir = tempfile::tempdir().unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        snapshots::create_dir(&instance).unwrap();
+        std::os::unix::fs::symlink(pending_path(&instance), pending_path(&instance)).unwrap();
+        assert!(State::open(&instance, None).await.is_err());
+        assert!(!instance.state().exists());
     }
 }

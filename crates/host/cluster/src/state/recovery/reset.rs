@@ -102,7 +102,7 @@ pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result
     if record.competitor.is_some() {
         // Their pods must stop first, even if a firewall closes their kubelet ports.
         running.extend(
-            standing::survey(instance, None).await.served.into_iter().filter_map(|served| served.node),
+            standing::survey(instance, None).await?.served.into_iter().filter_map(|served| served.node),
         );
     }
     plan::involve_nodes(&mut contents, &local, &running, config.epoch, now);

@@ -109,7 +109,7 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    fn at(path: PathBuf) -> Option<Self> {
+    fn at(path: PathBuf, bytes: u64) -> Option<Self> {
         let name = path.file_name()?.to_str()?.strip_suffix(EXTENSION)?.to_owned();
         let [trigger, sequence, created] = name.split('-').collect::<Vec<_>>()[..] else { return None };
         let triggers = [Trigger::Scheduled, Trigger::Manual, Trigger::Replaced];
@@ -117,7 +117,7 @@ impl Snapshot {
             trigger: triggers.into_iter().find(|known| known.as_str() == trigger)?,
             sequence: sequence.parse().ok()?,
             created: Timestamp::from_second(created.parse().ok()?).ok()?,
-            bytes: path.metadata().ok()?.len(),
+            bytes,
             name,
             path,
         })
@@ -131,7 +131,13 @@ pub(super) fn list(instance: &Instance) -> Result<Vec<Snapshot>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.with_context(|| format!("cannot read {}", dir.display()))?,
     };
-    let mut snapshots: Vec<_> = entries.flatten().filter_map(|entry| Snapshot::at(entry.path())).collect();
+    let mut snapshots = Vec::new();
+    for entry in entries {
+        let path = entry.with_context(|| format!("cannot read {}", dir.display()))?.path();
+        // An unreadable snapshot keeps its place, so that no restore takes an older one for the latest.
+        let bytes = path.metadata().map_or(0, |file| file.len());
+        snapshots.extend(Snapshot::at(path, bytes));
+    }
     snapshots.sort_by_key(|snapshot| snapshot.sequence);
     Ok(snapshots)
 }
@@ -220,5 +226,15 @@ mod tests {
         *bytes.iter_mut().nth_back(6).unwrap() ^= 1;
         std::fs::write(&path, bytes).unwrap();
         assert!(Contents::load(&path).unwrap_err().to_string().contains("is damaged"));
+    }
+
+    #[test]
+    fn unreadable_snapshot_is_still_the_latest() {
+        let dir = tempfile::tempdir().unwrap();
+        let instance = Instance::open(dir.path()).unwrap();
+        save(&instance, &contents(), Trigger::Manual, Timestamp::UNIX_EPOCH).unwrap();
+        let latest = instance.state_snapshots().join(format!("manual-2-1{EXTENSION}"));
+        std::os::unix::fs::symlink(&latest, &latest).unwrap();
+        assert_eq!(list(&instance).unwrap().pop().unwrap().path, latest);
     }
 }

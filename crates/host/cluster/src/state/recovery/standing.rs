@@ -41,7 +41,7 @@ const LONG_START_WAIT: Duration = Duration::from_secs(40);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::state) struct Served {
     pub(super) address: SocketAddr,
-    /// The name of the leader. Releases up to 0.3 omit it.
+    /// The name of the leader, if it has a node.
     pub(super) node: Option<String>,
     pub(super) state: Ancestry,
 }
@@ -74,12 +74,12 @@ async fn request_epoch(instance: &Instance, server: String) -> Option<Value> {
 }
 
 /// Queries the known servers other than `local`. It ends early at a state that has replaced this server's.
-pub(super) async fn survey(instance: &Instance, local: Option<SocketAddr>) -> Survey {
-    let own = StoreRecord::read(instance).ok().flatten().unwrap_or_default().state.ancestry();
+pub(super) async fn survey(instance: &Instance, local: Option<SocketAddr>) -> Result<Survey> {
+    let own = StoreRecord::read(instance)?.unwrap_or_default().state.ancestry();
     // A survivor's own address in the list may have another form than the one at which it listens.
     let own_ips =
         network::own_addresses().ok().filter(|_| instance.role() == Role::Survivor).unwrap_or_default();
-    let peers = instance.servers().unwrap_or_default().into_iter().filter_map(|peer| peer.parse().ok());
+    let peers = instance.servers()?.into_iter().filter_map(|peer| peer.parse().ok());
     let peers = peers.filter(|peer: &SocketAddr| Some(*peer) != local && !own_ips.contains(&peer.ip()));
     let query = async |peer: SocketAddr| {
         timeout(CONNECT_TIMEOUT, wait_for_host(peer)).await.ok()?;
@@ -105,7 +105,7 @@ pub(super) async fn survey(instance: &Instance, local: Option<SocketAddr>) -> Su
             _ => {}
         }
     }
-    survey
+    Ok(survey)
 }
 
 /// Waits until the host accepts or refuses a connection. The first attempts fail on a link that has just come up.
@@ -127,11 +127,11 @@ pub(super) async fn find_successor(instance: &Instance, local: Option<SocketAddr
     let own = record.state.ancestry();
     let is_successor = |served: &Served| match own.relation(&served.state) {
         Relation::Ancestor => true,
-        // Releases up to 0.3 gave up their state for any with a higher epoch.
+        // The record of a server that began to rejoin with release 0.3 has no common ancestor.
         Relation::Competing => record.is_superseded() && own.epoch < served.state.epoch,
         Relation::Same | Relation::Descendant => false,
     };
-    survey(instance, local).await.served.into_iter().find(is_successor).map(|served| served.address)
+    survey(instance, local).await.ok()?.served.into_iter().find(is_successor).map(|served| served.address)
 }
 
 /// Records the next step. Returns whether the server continues as it is.
@@ -178,7 +178,7 @@ pub async fn may_start(instance: &Instance, local: SocketAddr) -> Result<bool> {
     }
     let started = Instant::now();
     loop {
-        let Survey { served, starting } = survey(instance, Some(local)).await;
+        let Survey { served, starting } = survey(instance, Some(local)).await?;
         if !record_step(instance, Status::Starting, &served)? {
             return Ok(false);
         }
@@ -204,7 +204,7 @@ pub async fn wait_until_replaced(instance: &Instance) -> Result<()> {
     };
     loop {
         let next_check = Instant::now() + CHECK_INTERVAL;
-        if !record_step(instance, status, &survey(instance, None).await.served)? {
+        if !record_step(instance, status, &survey(instance, None).await?.served)? {
             return Ok(());
         }
         sleep_until(next_check).await;
@@ -247,5 +247,16 @@ mod tests {
         assert_eq!(restart(), (Role::Survivor, true, false));
         assert!(!record_step(&instance, Status::Suspended, &served(&chosen)).unwrap());
         assert_eq!(restart(), (Role::Server, false, true));
+    }
+
+    #[tokio::test]
+    async fn survivor_does_not_start_without_its_list_of_servers() {
+        let home = tempfile::tempdir().unwrap();
+        let instance = Instance::open(home.path()).unwrap();
+        StoreRecord::default().write(&instance).unwrap();
+        std::fs::write(instance.node_kubeconfig(), "credentials").unwrap();
+        instance.become_survivor().unwrap();
+        std::fs::create_dir(instance.dir.join("servers")).unwrap();
+        may_start(&instance, ([127, 0, 0, 1], 6443).into()).await.unwrap_err();
     }
 }

@@ -44,7 +44,7 @@ pub fn reason(instance: &Instance) -> Result<Option<String>> {
 pub async fn wait_for_choice(instance: &Instance) -> Result<()> {
     loop {
         let next_check = Instant::now() + CHECK_INTERVAL;
-        let served = standing::survey(instance, None).await.served;
+        let served = standing::survey(instance, None).await?.served;
         standing::record_step(instance, Status::Suspended, &served)?;
         let record = StoreRecord::read(instance)?.unwrap_or_default();
         if record.competitor.is_none() {
