@@ -1,4 +1,4 @@
-//! `cargo xtask upgrade`: performs a rolling upgrade from an older release, and then a downgrade.
+//! `cargo xtask upgrade`: performs a rolling upgrade from the previous release, and then a downgrade.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,8 @@ const TESTS: [&str; 5] = [
     "upgrades::machines::machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on",
     "volumes::moves::releases::",
 ];
-/// The commit of release 0.4.0.
-const PREVIOUS_RELEASE: &str = "9459365eebbe5120dce3c71f780153bb5a329d76";
+/// The commit of release 0.5.0.
+const PREVIOUS_RELEASE: &str = "9aeb781300d4177c80e12e9b49cae32c96125f34";
 /// The environment variable with the older binary's path.
 const OLDER: &str = "STEAD_TEST_OLDER";
 

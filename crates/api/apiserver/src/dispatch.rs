@@ -60,7 +60,7 @@ impl ApiServer {
             Route::VolumeFiles(namespace, claim) => {
                 return handlers::volume_files::handle(self, request, namespace, claim).await;
             }
-            Route::Tunnel => return handlers::tunnel::tunnel(self, request),
+            Route::Tunnel => return handlers::tunnel::tunnel(self, request).await,
             Route::Servers(task) => return servers::admit(self, request, task.as_deref()).await,
             other => other,
         };

@@ -44,7 +44,7 @@ impl Witnesses {
         self.send(&Method::GET, world, names, node, limit)
     }
 
-    /// Has the servers `names` stop backing `node` for a few seconds. Releases up to 0.3 reject that.
+    /// Has the servers `names` stop backing `node` for a few seconds.
     pub fn withhold(&self, world: &World, names: &BTreeSet<String>, node: &str, limit: Duration) -> Reports {
         self.send(&Method::DELETE, world, names, node, limit)
     }

@@ -99,9 +99,7 @@ async fn url(session: &Session, verb: &str) -> Result<Url, Error> {
 fn explain_missing(error: Error) -> Error {
     match &error {
         Error::Server(status) if status.code == 404 && status.details["kind"] != "namespaces" => {
-            Error::plain(
-                "the server does not manage images through its API: upgrade stead there, or run this on a node",
-            )
+            Error::plain("the server does not manage images through its API: it is not stead")
         }
         _ => error,
     }

@@ -112,14 +112,9 @@ impl Rotate {
                         (last, since) = (Some(progress.clone()), Instant::now());
                     }
                     anyhow!(
-                        "the rotation is {step}: start or upgrade stead there, and it completes automatically; if \
+                        "the rotation is {step}: start stead there, and it completes automatically; if \
                          the node is permanently lost, remove it with `{}`",
                         instance.command(&format!("node remove {first}"))
-                    )
-                }
-                Err(kube::Error::Api(status)) if status.code == 404 => {
-                    bail!(
-                        "the leader runs an older stead that cannot rotate certificates: upgrade all nodes first"
                     )
                 }
                 // The leader may be changing, or have closed a connection that the old CA authenticated.

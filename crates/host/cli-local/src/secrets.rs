@@ -91,9 +91,6 @@ async fn rotate_on_all(instance: &Instance) -> Result<()> {
                 }
                 key = Some(progress.key);
             }
-            Err(kube::Error::Api(status)) if status.code == 404 => {
-                bail!("the leader runs an older stead that does not support this operation: upgrade it first")
-            }
             Err(kube::Error::Api(status)) if status.code < 500 => return Err(anyhow!("{}", status.message)),
             Err(error) if started.elapsed() > LEADER_TIMEOUT => {
                 return Err(error).context("no server responds: start one");

@@ -229,7 +229,7 @@ async fn follow_once(admin: &AdminKubeconfig, name: &str, client: &Client) -> Re
     admin.write()?;
     let report = json!(Report { name: name.to_owned(), digest: current.digest(), time: Timestamp::now() });
     let path = format!("/servers/{REPORT}");
-    // There may be no leader, or one of an older release.
+    // There may be no leader.
     if let Ok(Ok(response)) =
         timeout(REQUEST_TIMEOUT, informers::send_json(client, Method::POST, &path, &report)).await
         && let Some(newer) = Option::<Authority>::deserialize(&response["authority"])?

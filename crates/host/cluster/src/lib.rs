@@ -31,4 +31,5 @@ pub mod store_discovery;
 pub mod tasks;
 #[cfg(test)]
 mod test_api;
+pub mod upgrade;
 pub mod witness;

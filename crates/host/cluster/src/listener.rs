@@ -335,17 +335,6 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn leader_that_rejects_the_address_header_gets_the_connection_without_it() {
-        let mut test = forwarded().await;
-        test.leader.write_all(&[forward::TLS_ALERT]).await.unwrap();
-        let accepted = timeout(LEADER_TIMEOUT, TcpListener::accept(&test.leader_listener));
-        let (mut leader, _) = accepted.await.unwrap().unwrap();
-        expect(&mut leader, "hello").await;
-        leader.write_all(b"welcome").await.unwrap();
-        expect(&mut test.client, "welcome").await;
-    }
-
-    #[tokio::test]
     async fn connection_that_the_former_leader_never_served_moves_to_the_next() {
         for closes in [false, true] {
             let mut test = forwarded().await;

@@ -72,7 +72,7 @@ pub(crate) async fn observe(
 }
 
 /// Has a node probe `address`. Its kubelet port may be closed, and its tunnel may lead to another server, so this tries
-/// both. Releases up to 0.3 respond to neither.
+/// both.
 async fn query(instance: &Instance, node: &str, kubelet: SocketAddr, address: IpAddr) -> Option<Presence> {
     let get = async |client: anyhow::Result<Client>, path: String| {
         let client = client.ok()?;

@@ -288,7 +288,7 @@ impl RawSettings {
         Ok(())
     }
 
-    /// Omits the IPv6 ranges, which older releases cannot parse. The API and [`crate::dual_stack`] keep them.
+    /// Omits the IPv6 ranges, which the API and [`crate::dual_stack`] keep.
     fn without_ipv6_ranges(mut self) -> Self {
         for name in [POD_CIDR, SERVICE_CIDR] {
             for value in self.0.get_mut(name).into_iter().flatten() {

@@ -100,7 +100,7 @@ impl State {
                 instance.command("node remove")
             );
         }
-        let is_new = saved.is_none() && !instance.state().exists();
+        let is_new = saved.is_none() && !datadir::files::exists(&instance.state())?;
         let requested = flags.filter(|flags| flags.is_non_default()).map(Flags::location);
         let state = match (saved, &requested) {
             (Some(saved), _) => saved.state,
@@ -202,9 +202,7 @@ pub(crate) fn check_joining(instance: &Instance, request: &ServerJoinRequest) ->
     if StoreRecord::read(instance)?.unwrap_or_default().state.location.backend.is_external() {
         return Ok(());
     }
-    if let Some(version) = &request.etcd_version {
-        etcd_version::check_joining(instance, version)?;
-    }
+    etcd_version::check_joining(instance, &request.etcd_version)?;
     request.etcd_port_error.as_ref().map_or(Ok(()), |error| bail!("on this machine, {error}"))
 }
 

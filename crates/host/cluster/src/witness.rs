@@ -83,14 +83,8 @@ pub async fn join(
         Ok(membership) if membership.verify().await.is_ok() => membership,
         _ => crate::join::bootstrap_node(invitation, name, instance).await?,
     };
-    let response = crate::join::post_with_token(invitation, &path(), &request).await.and_then(|response| {
-        let response: WitnessResponse = serde_json::from_value(response)?;
-        ensure!(
-            response.auto_failover == invitation.auto_failover,
-            "the leader runs a release without --auto-failover: upgrade all nodes first"
-        );
-        Ok(response)
-    });
+    let response = crate::join::post_with_token(invitation, &path(), &request).await;
+    let response = response.and_then(|response| Ok(serde_json::from_value::<WitnessResponse>(response)?));
     match response {
         Ok(response) => {
             advertise::record(instance, address);

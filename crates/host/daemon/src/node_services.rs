@@ -35,7 +35,7 @@ fn handler(
         services::GROUP_COPY => node.serve_group_copy(stream).boxed(),
         services::SNAPSHOT_COMPARISON => node.serve_snapshot_comparison(stream).boxed(),
         services::FREEZE => node.serve_freeze(stream).boxed(),
-        services::IMAGE | services::IMAGE_RESUME => node.send_image(stream).boxed(),
+        services::IMAGE_RESUME => node.send_image(stream).boxed(),
         services::IMAGE_STORE => node.serve_image_store(stream).boxed(),
         services::IMAGE_PREFETCH => node.serve_image_prefetch(stream).boxed(),
         services::IMAGE_RESOLVE => node.serve_image_resolve(stream).boxed(),

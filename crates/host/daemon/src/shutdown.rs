@@ -81,8 +81,8 @@ pub(crate) async fn serve(listener: UnixListener, node: Node, done: Cancellation
     done.cancel();
 }
 
-/// Has the daemon stop its pods, and then stops the daemon. If none runs, or one of an earlier release, starts one if
-/// there are pods. After an error, pods and the daemon may still be running.
+/// Has the daemon stop its pods, and then stops the daemon. If none accepts the request, starts one if there
+/// are pods. After an error, pods and the daemon may still be running.
 pub(crate) fn run(instance: &Instance, has_pods: bool) -> Result<()> {
     if let Ok(daemon) = UnixStream::connect(socket(instance)) {
         return follow(instance, &daemon);

@@ -1,7 +1,5 @@
 //! Publishes the facts that other nodes and remote clients need about this node: its imported images and the path of
 //! its data directory. A node without peers publishes neither.
-//!
-//! They are written apart from the registration, because servers of older releases reject them.
 
 use std::sync::Arc;
 use std::time::Duration;

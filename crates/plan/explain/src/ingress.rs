@@ -265,9 +265,8 @@ impl Explainer<'_> {
             Vec::from_iter(self.world.ingress_classes.iter().map(|class| name(&class.metadata))).join(", ");
         match class {
             _ if known.and_then(|known| known.spec.as_ref()?.controller.as_deref()) == Some(CONTROLLER) => {
-                Cause::new(format!("{display_name} is waiting for the leader to configure Traefik")).fix(
-                    "if this lasts, check the leader's log; Kubernetes and older releases ignore this class",
-                )
+                Cause::new(format!("{display_name} is waiting for the leader to configure Traefik"))
+                    .fix("if this lasts, check the leader's log; Kubernetes ignores this class")
             }
             Some(class) if known.is_some() => Cause::healthy(format!(
                 "{display_name} is handled by the controller of IngressClass {class}, which has not \

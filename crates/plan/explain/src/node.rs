@@ -7,6 +7,7 @@ use plan_core::nodes::{
     self, FIREWALL_CONDITION, OUT_OF_SERVICE, OVERLAY_CONDITION, ROUTING_CONDITION, pods_on,
 };
 use plan_core::objects::{self, is_terminating};
+use plan_core::releases;
 use plan_core::servers::Servers;
 use planner::node_lifecycle::is_condition_taint;
 
@@ -40,6 +41,7 @@ impl Explainer<'_> {
         let conditions = node.status.as_ref().and_then(|s| s.conditions.as_deref()).unwrap_or_default();
         let mut causes = Vec::from_iter(self.competing_takeover(node));
         causes.extend(self.failed_disks(node));
+        causes.extend(outdated_release(node));
         match conditions.iter().find(|condition| condition.type_ == "Ready") {
             None => causes.push(Cause::new("its status is not known yet")),
             Some(ready) if ready.status != "True" => {
@@ -245,6 +247,14 @@ fn unregistered(name: &str) -> Cause {
         text,
         "stead get nodes",
     )))
+}
+
+/// Explains a node that the leader refuses because of its release.
+fn outdated_release(node: &Node) -> Option<Cause> {
+    let release = releases::outdated(node)?;
+    let text =
+        format!("it runs stead {release}, so it gets no new pods, and its volumes get no copies or backups");
+    Some(Cause::new(text).fix(releases::upgrade_step()))
 }
 
 /// Explains a node that reports a difference between its clock and the leader's.

@@ -205,9 +205,7 @@ fn missing_families(service: &Service, pods: &[&Pod]) -> Vec<Cause> {
             let fix = if pod.spec.as_ref().is_some_and(|spec| spec.host_network == Some(true)) {
                 format!("the pod uses the host's network: give node {node} an {family} address")
             } else {
-                format!(
-                    "recreate the pod; if it still gets none, upgrade node {node} and enable {family} on its host"
-                )
+                format!("recreate the pod; if it still gets none, enable {family} on the host of node {node}")
             };
             let text = format!(
                 "pod/{pod_name} has no {family} address, so it gets none of the Service's {family} traffic"

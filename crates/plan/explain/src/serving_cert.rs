@@ -25,7 +25,7 @@ pub(crate) fn problem(world: &World, service: &Service) -> Option<Cause> {
     let Some(error) = conditions.find(|condition| condition.type_ == ERROR_CONDITION) else {
         return (!world.is_hidden("Secret") && world.secrets.get(ns, secret).is_none()).then(|| {
             Cause::new(format!("service/{name} is waiting for its serving certificate in secret/{secret}"))
-                .fix("if this lasts, check the leader's log; Kubernetes and older releases ignore the annotation")
+                .fix("if this lasts, check the leader's log; Kubernetes ignores the annotation")
         });
     };
     let edit = |text: &str| edit_fix(text, &format!("svc {name}"), ns);

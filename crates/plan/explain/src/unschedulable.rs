@@ -135,12 +135,10 @@ impl<'w> Explainer<'w> {
                     .because(super::node_maintenance::planned_reboot(node))
                     .fix(node::uncordon(node_name))
             }
-            FilterFailure::NoUserNamespaces => Cause::new(format!(
-                "node/{node_name} runs an older release, without support for spec.hostUsers: false"
-            ))
-            .fix("upgrade stead on that node"),
             FilterFailure::Csi(failure) => super::csi::filter_failure(failure, node_name),
-            FilterFailure::NotReady | FilterFailure::DiskFailed => self.explain_object("Node", "", node_name),
+            FilterFailure::NotReady | FilterFailure::DiskFailed | FilterFailure::Outdated => {
+                self.explain_object("Node", "", node_name)
+            }
             FilterFailure::NodeAffinity => node_affinity_mismatch(pod, node),
             FilterFailure::Taint(taint) if is_condition_taint(taint) => {
                 self.explain_object("Node", "", node_name)

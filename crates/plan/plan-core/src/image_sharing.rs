@@ -39,7 +39,7 @@ pub struct SharedImage {
     pub is_copy: bool,
     /// Whether the content has passed through a worker.
     pub is_untrusted: bool,
-    /// The time of the import in Unix milliseconds, which copies keep. Older releases report 0.
+    /// The time of the import in Unix milliseconds, which copies keep. It is 0 if unknown.
     pub imported_at: u64,
     /// Whether the image was imported through the API, and so is meant for every node.
     pub is_uploaded: bool,

@@ -40,6 +40,7 @@ pub mod pods;
 pub mod quota;
 pub mod references;
 pub mod related;
+pub mod releases;
 pub mod relocation;
 pub mod scheduling;
 pub mod servers;

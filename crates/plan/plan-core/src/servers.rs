@@ -69,7 +69,7 @@ impl Servers {
         let voters: Vec<&&Node> =
             servers.iter().filter(|node| get_annotation(node, VOTER).is_some()).collect();
         let (quorum, available, is_copying) = match &leader {
-            // A leader running an older release does not publish the voters.
+            // The first leader has not published the voters yet.
             Some((_, store_location)) if store_location == WITH_SERVERS && voters.is_empty() => {
                 (servers.len() / 2 + 1, count_healthy(&servers), false)
             }
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(summary("A* B! C"), "2 of 3 are healthy, and none can be lost");
         assert_eq!(summary("A* B C d"), "4 of 4 are healthy, and one can be lost");
         assert_eq!(summary("A* B C D E"), "5 of 5 are healthy, and more than one can be lost");
-        // The leader runs an older release.
+        // No voters are published yet.
         assert_eq!(summary("a* b c"), "3 of 3 are healthy, and one can be lost");
     }
 

@@ -100,12 +100,13 @@ fn ranges_survive_restarts_and_no_pod_runs_without_its_namespace() {
 
 fn older_nodes_get_no_such_pod(stead: &Stead) {
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "older", "labels": {"age": "old"}},
-        "status": {"nodeInfo": {"containerRuntimeVersion": "stead://0.1.0"}, "runtimeHandlers": [{"name": ""}],
+        "status": {"nodeInfo": {"containerRuntimeVersion": "stead://0.1.0", "kubeletVersion": "v1.36.0+stead0.1.0"},
+            "runtimeHandlers": [{"name": ""}],
             "allocatable": {"pods": "10"}, "conditions": [{"type": "Ready", "status": "True"}]}});
     stead.apply(&node.to_string());
     let spec = format!("{USERS}, nodeSelector: {{age: old}}, tolerations: [{{operator: Exists}}]");
     stead.apply(&pod("waiting", "", &spec));
-    expect_cause(stead, "waiting", &["node/older runs an older release", "upgrade stead"]);
+    expect_cause(stead, "waiting", &["it runs stead 0.1", "install stead 0.5 or later"]);
     let binding = "{apiVersion: v1, kind: Binding, metadata: {name: waiting}, target: {name: older}}";
     for manifest in [binding, &pod("assigned", "", &format!("{USERS}, nodeName: older"))] {
         let error = String::from_utf8(stead.run_with_stdin("create -f -", manifest).stderr).unwrap();

@@ -137,8 +137,9 @@ impl ImageStore {
         write().map_err(|cause| io_error(&path, cause))
     }
 
-    /// Restricts the layers of private images that a release without [`Owner`]s has pulled.
-    pub(crate) fn restrict_private_layers(&self) -> Result<(), StoreError> {
+    /// Restricts the layers of private images that a release without owners of layers has pulled. Blocks.
+    pub fn restrict_private_layers(&self) -> Result<(), StoreError> {
+        let _lock = self.lock()?;
         if self.pull_records()?.values().all(|record| record.all_pods) {
             return Ok(());
         }

@@ -114,9 +114,6 @@ impl ImageStore {
         if store.refs_path().exists() {
             store.reserve.replenish();
         }
-        if let Err(error) = store.restrict_private_layers() {
-            tracing::warn!(%error, "cannot restrict the layers of private images");
-        }
         drop(lock);
         Ok(Arc::new(store))
     }
@@ -249,7 +246,7 @@ impl ImageStore {
     }
 
     /// Acquires the store's exclusive lock, waiting for any other writer.
-    fn lock(&self) -> Result<Lock, StoreError> {
+    pub(crate) fn lock(&self) -> Result<Lock, StoreError> {
         let path = self.dir.join("lock");
         let lock = || {
             let file = File::options().create(true).truncate(false).write(true).open(&path)?;

@@ -34,13 +34,12 @@ struct Header {
     /// The digest and size of each archive that follows, bottom layer first.
     layers: Vec<(Digest, u64)>,
     /// The number of bytes of the archives that are omitted.
-    #[serde(default)]
     offset: u64,
 }
 
 /// The sending end of a copy.
 pub trait CopySource {
-    /// Requests the output of [`ImageStore::send`]. Releases up to 0.3 ignore `offset`, and send everything.
+    /// Requests the output of [`ImageStore::send`].
     ///
     /// # Errors
     ///
@@ -65,11 +64,10 @@ struct Archives<'s> {
 
 impl Archives<'_> {
     fn resume(&mut self) -> io::Result<()> {
-        let (header, mut input) = open(self.source, self.position)?;
-        let repeated = self.position.checked_sub(header.offset);
-        let repeated = repeated.filter(|_| Header { offset: 0, ..header } == *self.header);
-        let repeated = repeated.ok_or_else(|| io::Error::other("the image has changed during the copy"))?;
-        io::copy(&mut input.by_ref().take(repeated), &mut io::sink())?;
+        let (header, input) = open(self.source, self.position)?;
+        if header.offset != self.position || (Header { offset: 0, ..header }) != *self.header {
+            return Err(io::Error::other("the image has changed during the copy"));
+        }
         self.input = input;
         Ok(())
     }

@@ -10,13 +10,11 @@ pub const FREEZE: &str = "freeze";
 pub const GROUP_COPY: &str = "group-copy";
 /// Replicates the history (`history::replication`).
 pub const HISTORY: &str = "history";
-/// Sends an imported image to another node, without frames.
-pub const IMAGE: &str = "image";
 /// Fetches the images of a pod that will move to the node (`storage_plan::volume_move::images`).
 pub const IMAGE_PREFETCH: &str = "image-prefetch";
 /// Takes a namespace and an image reference, and responds with an `Option` of [`crate::images::Resolved`].
 pub const IMAGE_RESOLVE: &str = "image-resolve";
-/// Like [`IMAGE`], from an offset that precedes the name.
+/// Receives a line with an offset and a name, and sends that imported image without frames.
 pub const IMAGE_RESUME: &str = "image-resume";
 /// Imports, lists and removes images for users of the API ([`crate::images`]).
 pub const IMAGE_STORE: &str = "image-store";
@@ -42,4 +40,4 @@ pub const VOLUME_PLACEMENT: &str = "volume-placement";
 pub const VOLUME_TRANSFER: &str = "volume-transfer";
 
 /// The services that carry whole volumes or images.
-pub const BULK: [&str; 6] = [BACKUP_DATA, BACKUP_FOLDER, IMAGE, IMAGE_RESUME, VOLUME_FILES, VOLUME_TRANSFER];
+pub const BULK: [&str; 5] = [BACKUP_DATA, BACKUP_FOLDER, IMAGE_RESUME, VOLUME_FILES, VOLUME_TRANSFER];

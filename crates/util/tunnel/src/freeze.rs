@@ -56,7 +56,7 @@ pub type Response = Result<(), (FreezeErrorKind, String)>;
 /// The cause of a failed freeze.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FreezeErrorKind {
-    /// The node is down, did not respond, or runs an older release.
+    /// The node is down or did not respond.
     Unreachable,
     /// A hook failed, or a pod's annotations are invalid.
     Hook,

@@ -36,7 +36,7 @@ pub(crate) enum TunnelRequest {
     },
     #[serde(rename = "Figures")]
     Metrics,
-    /// Ends the session whose request had this [`SESSION_HEADER`]. Older nodes refuse it.
+    /// Ends the session whose request had this [`SESSION_HEADER`].
     Cancel {
         session: u64,
     },
@@ -52,7 +52,7 @@ pub(crate) enum TunnelRequest {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         lanes: Vec<u64>,
     },
-    /// Reserves this stream for a [`TunnelRequest::Service`]. Older nodes refuse it.
+    /// Reserves this stream for a [`TunnelRequest::Service`].
     Lane,
 }
 

@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
-use node_rpc::services::{BACKUP_DATA, IMAGE};
+use node_rpc::services::{BACKUP_DATA, IMAGE_RESUME};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
@@ -506,7 +506,10 @@ async fn bulk_service_sends_megabytes_per_round_trip_in_both_directions() {
         tokio::task::yield_now().await;
     }
     let link = tunnels.find("b").expect("a node");
-    assert_eq!(link.open_service(IMAGE).await.err().expect("an error").kind(), io::ErrorKind::Unsupported);
+    assert_eq!(
+        link.open_service(IMAGE_RESUME).await.err().expect("an error").kind(),
+        io::ErrorKind::Unsupported
+    );
     let sent = Vec::from_iter(0..251_u8).repeat((32 << 20) / 251);
     for is_abandoned in [true, false] {
         let mut stream = link.open_service(BACKUP_DATA).await.expect("a stream");

@@ -30,7 +30,7 @@ pub(crate) struct Token {
     pub(crate) snapshot: Continue,
     /// The last key of the page before, without the collection's prefix.
     pub(crate) start: String,
-    /// When the first page at this revision was served, in Unix seconds. Tokens of older servers lack it.
+    /// When the first page at this revision was served, in Unix seconds.
     pub(crate) issued: Option<i64>,
 }
 

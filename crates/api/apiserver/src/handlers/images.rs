@@ -54,16 +54,10 @@ pub(crate) async fn relay(api: &ApiServer, request: Request) -> Result<ApiRespon
     ))
 }
 
-/// Requests an image. A node of release 0.3 or earlier sends it from the start, which the stream's header shows.
+/// Requests an image from `offset` on.
 async fn open(api: &ApiServer, node: &str, image: &str, offset: u64) -> io::Result<ServiceStream> {
-    let nodes = api.node_services();
-    let (mut stream, line) = match nodes.open(node, services::IMAGE_RESUME).await {
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            (nodes.open(node, services::IMAGE).await?, format!("{image}\n"))
-        }
-        stream => (stream?, format!("{offset} {image}\n")),
-    };
-    stream.write_all(line.as_bytes()).await?;
+    let mut stream = api.node_services().open(node, services::IMAGE_RESUME).await?;
+    stream.write_all(format!("{offset} {image}\n").as_bytes()).await?;
     stream.flush().await?;
     Ok(stream)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use apimachinery::status::Status;
 use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::{Method, Response, StatusCode};
+use plan_core::releases;
 use registry::nodes;
 
 use crate::api::ApiServer;
@@ -12,7 +13,7 @@ use crate::endpoints::body::Body;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
 
-pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiResponse, Status> {
+pub(crate) async fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiResponse, Status> {
     if request.method != Method::POST {
         return Err(Status::method_not_allowed());
     }
@@ -25,6 +26,7 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
             Status::new(403, "Forbidden", message)
         })?;
     let node = node.to_owned();
+    check_release(api, &node).await?;
     // A newer node may offer additional protocols (RFC 9110 section 7.8).
     let offered = request.headers.get(UPGRADE).and_then(|offered| offered.to_str().ok()).unwrap_or_default();
     let is_supported = offered.split(',').any(|protocol| protocol.trim() == ::tunnel::PROTOCOL);
@@ -54,4 +56,14 @@ pub(crate) fn tunnel(api: &ApiServer, mut request: Request) -> Result<ApiRespons
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     response.headers_mut().insert(UPGRADE, HeaderValue::from_static(::tunnel::PROTOCOL));
     Ok(response)
+}
+
+/// Refuses an outdated node, which could misinterpret requests about its volumes. A node reports its status first.
+async fn check_release(api: &ApiServer, node: &str) -> Result<(), Status> {
+    let Some(found) = api.reader().find(&format!("/core/nodes/{node}")).await? else { return Ok(()) };
+    let version = found["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default();
+    let Some(release) = releases::outdated_version(version) else { return Ok(()) };
+    let message =
+        format!("node {node} runs stead {release}, which this server refuses: {}", releases::upgrade_step());
+    Err(Status::new(403, "Forbidden", message))
 }

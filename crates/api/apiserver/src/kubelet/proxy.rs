@@ -35,7 +35,7 @@ pub(crate) async fn handle(
     let endpoint = Endpoint::parse(path, &request.query).filter(|_| is_read).ok_or_else(not_implemented)?;
     // Fails with the reason if the node is unreachable.
     api.nodes().node(node)?;
-    // Nodes of earlier releases serve the first two, and existing clients rely on their series and default format.
+    // Clients rely on the series and the default format of the first two.
     match (endpoint, api.nodes().node_metrics_source(node)) {
         (Endpoint::Metrics, Some(source)) => {
             Ok(Format::negotiate(&request.headers, Format::OpenMetrics).respond(source.text().await))
@@ -50,9 +50,6 @@ pub(crate) async fn handle(
             match tokio::time::timeout(TIMEOUT, fetching).await.unwrap_or_else(|elapsed| Err(elapsed.into()))
             {
                 Ok(content) => Ok(endpoint.respond(&request.headers, content)),
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                    Err(Status::new(501, "NotImplemented", error.to_string()))
-                }
                 Err(error) => Err(Status::new(
                     503,
                     "ServiceUnavailable",

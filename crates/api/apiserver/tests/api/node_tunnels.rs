@@ -83,7 +83,7 @@ async fn metrics_go_through_tunnel() {
     let proxy = format!("/api/v1/nodes/{REMOTE_NODE}/proxy");
     assert_eq!(get(&format!("{proxy}/stats/summary")).await["node"]["nodeName"], REMOTE_NODE);
     assert_eq!(get(&format!("{proxy}/metrics")).await, "# TYPE others gauge\nothers 1\n# EOF\n");
-    let error = server.harness.get(&format!("{proxy}/metrics/cadvisor")).await.expect_error(501);
+    let error = server.harness.get(&format!("{proxy}/metrics/cadvisor")).await.expect_error(503);
     assert!(error.contains("node far runs an older release"), "{error}");
     tunnel_task.abort();
     server.stop().await;
@@ -103,5 +103,30 @@ async fn only_nodes_can_open_tunnel() {
     let (certificate, key) = server.certificate("system:node:far", "others");
     let pretender = error_message(server.with_certificate(&certificate, &key).await).await;
     assert!(pretender.contains("cannot post path \\\"/tunnel\\\""), "{pretender}");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn outdated_node_cannot_join_and_gets_no_tunnel_until_it_is_upgraded() {
+    let server = with_remote_pod().await;
+    let client = server.as_node(REMOTE_NODE).await;
+    let report = async |version: &str| {
+        let status = json!({"status": {"nodeInfo": {"kubeletVersion": format!("v1.36.0+stead{version}")}}});
+        let path = format!("/api/v1/nodes/{REMOTE_NODE}/status");
+        let request = Request::patch(path).header("content-type", "application/merge-patch+json");
+        client.request_text(request.body(status.to_string().into_bytes()).expect("a request")).await
+    };
+    let error = report("0.4.0").await.expect_err("a refusal").to_string();
+    assert!(error.contains("runs stead 0.4, which cannot join"), "{error}");
+    report("0.5.0").await.expect("a member");
+
+    report("0.4.0").await.expect("a member's status keeps its pods from being evicted");
+    let request =
+        Request::post(tunnel::PATH).header("connection", "upgrade").header("upgrade", tunnel::PROTOCOL);
+    let response = client.send(request.body(Body::empty()).expect("a request")).await.expect("a response");
+    assert_eq!(response.status(), 403);
+
+    report("0.5.0").await.expect("an upgrade");
+    connect(&server).await.abort();
     server.stop().await;
 }

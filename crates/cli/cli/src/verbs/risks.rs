@@ -51,9 +51,8 @@ impl Risks {
             url = url.with("kind", &query.resource.kind).with("name", name);
         }
         let report = fetch(session, &url).await?;
-        let report = report.ok_or_else(|| {
-            Error::plain("the server does not predict risks: it needs a release of stead after 0.2.0")
-        })?;
+        let report =
+            report.ok_or_else(|| Error::plain("the server does not predict risks: it is not stead"))?;
         match &self.output {
             Some(Format::Data(format)) => session.print(format.print(&json!(report))?),
             Some(Format::Name) => {
@@ -119,7 +118,7 @@ async fn fetch_optional(session: &Session, url: &Url) -> Result<Report, Error> {
     session.eprintln(format!("Warning: cannot predict risks: {reason}")).map(|()| Report::default())
 }
 
-/// Loads the leader's answers to whether workloads are backed up. A leader of an earlier release has none.
+/// Loads the leader's answers to whether workloads are backed up.
 pub(crate) async fn add_coverage(
     session: &Session,
     namespace: Option<&str>,

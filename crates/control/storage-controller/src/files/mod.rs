@@ -119,10 +119,7 @@ impl Session<'_> {
     async fn changes(&self) -> Result<Outcome, Failure> {
         let volume = for_reading(&self.cx.informers.world(), &self.request.namespace, &self.request.claim);
         match volume {
-            Ok(Some(volume)) => match self.open_node(volume, Action::Changes).await {
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(Outcome::default()),
-                node => node?.result().await,
-            },
+            Ok(Some(volume)) => self.open_node(volume, Action::Changes).await?.result().await,
             Err(refusal @ Refusal::Moving(_)) => Err(failure(refusal)),
             // A Restore that holds the PVC is later than all of its changes.
             Ok(None) | Err(_) => Ok(Outcome::default()),

@@ -35,9 +35,8 @@ pub struct ServerJoinRequest {
     pub name: String,
     /// The advertised address of the node's API server.
     pub address: SocketAddr,
-    /// The version of the node's etcd, or empty if it has none. Older releases omit it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub etcd_version: Option<String>,
+    /// The version of the node's etcd, or empty if it has none.
+    pub etcd_version: String,
     /// The reason why an etcd could not listen on the node's address, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub etcd_port_error: Option<String>,
@@ -48,7 +47,7 @@ pub struct ServerJoinRequest {
 pub struct ServerJoinResponse {
     /// Files of `DIR/pki`.
     pki: BTreeMap<String, String>,
-    /// The CA in a consistent state, even during a rotation. It overrides the files; older releases send only those.
+    /// The CA in a consistent state, even during a rotation. It overrides the files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     authority: Option<Authority>,
     /// The keys that encrypt Secrets.
@@ -133,7 +132,7 @@ async fn request_admission(
     let services = membership.service_cidr().await?;
     instance.save_service_cidr(services.v4)?;
     instance.save_service_cidr_v6(services.v6)?;
-    let etcd_version = Some(etcd_version::installed().map(|version| version.to_string()).unwrap_or_default());
+    let etcd_version = etcd_version::installed().map(|version| version.to_string()).unwrap_or_default();
     // The etcd of a server that rejoins may still be exiting.
     let ports = if instance.role() == Role::Server { Ok(()) } else { state::check_ports(address.ip()) };
     let etcd_port_error = ports.err().map(|error| format!("{error:#}"));
@@ -159,17 +158,9 @@ async fn post(client: &Client, server: &str, path: &str, request: &Value) -> Res
             Err(error) => error,
         };
         match &failure {
-            // An older release grants no token access to other paths.
-            kube::Error::Api(status) if matches!(status.code, 403 | 404) && path != JOIN_PATH => bail!(
-                "this token is only for worker nodes, or {server} runs a release without witnesses: run `stead node \
-                 token` without --worker, after upgrading all servers"
-            ),
             kube::Error::Api(status) if status.code == 403 => bail!(
                 "this token is only for worker nodes: run `stead node token` on a server for another one"
             ),
-            kube::Error::Api(status) if status.code == 404 => {
-                bail!("{server} runs an older stead that does not support multiple servers: upgrade it first")
-            }
             kube::Error::Api(status) if status.code != 503 => return Err(anyhow!("{}", status.message)),
             _ if started.elapsed() > JOIN_TIMEOUT => {
                 return Err(failure)
@@ -208,9 +199,8 @@ mod tests {
 
     #[test]
     fn server_join_messages_are_compatible_across_releases() {
-        // The wire format of the first release with multiple servers. Fields may be added with a default, but never
-        // removed.
-        let request = json!({"name": "b", "address": "10.0.0.2:6443"});
+        // Fields may be added with a default, but not removed.
+        let request = json!({"name": "b", "address": "10.0.0.2:6443", "etcd_version": "3.5.16"});
         let response = json!({
             "pki": {"ca.crt": "certificate"},
             "encryption_keys": "keys",

@@ -54,7 +54,7 @@ impl Issuer {
         }
         let issued =
             tokio::time::timeout(ISSUE_TIMEOUT, obtain_serving(node.client(), node.name(), address)).await;
-        let issued = issued.ok().context("the server is unreachable or runs an older release")??;
+        let issued = issued.ok().context("the server is unreachable")??;
         Ok((issued.certificate, issued.key))
     }
 }

@@ -21,8 +21,6 @@ use crate::join::{self, Servers, enable_keepalive};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest TLS record, which holds any usual ClientHello.
 const MAX_HELLO_BYTES: usize = 16 << 10;
-/// The content type of a TLS alert record.
-pub(super) const TLS_ALERT: u8 = 21;
 /// The interval for checking the client's socket for more bytes. Peeking cannot wait for them.
 const PEEK_INTERVAL: Duration = Duration::from_millis(10);
 /// A little longer than the leader takes to drain a connection at worst.
@@ -59,24 +57,8 @@ impl Upstream {
     ///
     /// The bytes stay in the client's socket, so after an error or cancellation the client can be handed to another
     /// server. They are a TLS ClientHello, which is safe to send twice.
-    pub(super) async fn open(client: &TcpStream, stream: TcpStream, address: String) -> io::Result<Self> {
-        let header = forwarded::header(client.peer_addr()?.ip());
-        match Self::send_hello(client, stream, address, header).await? {
-            // A leader of an older release rejects the header. If the hello caused the alert, it will again.
-            (Self { address, .. }, TLS_ALERT) => {
-                Ok(Self::send_hello(client, connect(&address).await?, address, Vec::new()).await?.0)
-            }
-            (upstream, _) => Ok(upstream),
-        }
-    }
-
-    /// Sends `header` and the client's first bytes. Also returns the first byte of the reply.
-    async fn send_hello(
-        client: &TcpStream,
-        mut stream: TcpStream,
-        address: String,
-        mut header: Vec<u8>,
-    ) -> io::Result<(Self, u8)> {
+    pub(super) async fn open(client: &TcpStream, mut stream: TcpStream, address: String) -> io::Result<Self> {
+        let mut header = forwarded::header(client.peer_addr()?.ip());
         let mut hello = vec![0; MAX_HELLO_BYTES];
         let mut reply = [0];
         let mut peeked = 0;
@@ -103,7 +85,7 @@ impl Upstream {
             stream.write_all(&[&std::mem::take(&mut header), &hello[peeked..available]].concat()).await?;
             peeked = available;
         }
-        Ok((Self { stream, address, peeked }, reply[0]))
+        Ok(Self { stream, address, peeked })
     }
 
     /// Copies in both directions until one side closes, the leader is `replaced`, or the connection has drained after
@@ -128,7 +110,7 @@ impl Upstream {
         };
         let drained = async {
             stop.cancelled().await;
-            // A leader of an older release cannot drain; the traffic pattern alone decides then.
+            // If the request fails, the traffic pattern alone decides.
             if let Ok(Err(error)) =
                 timeout(DRAIN_TIMEOUT, request_drain(&self.address, local, kubeconfig)).await
             {

@@ -145,7 +145,7 @@ impl EffectiveSettings {
         for flag in flags() {
             let name = flag.get_long().unwrap_or_default();
             let is_default = next.0.get(name).is_some_and(|values| is_default(&flag, values));
-            // These are stored in separate files, which older releases also read. Two of the files exist only with a
+            // These are stored in separate files. Two of the files exist only with a
             // node.
             let has_file = [state::FLAG_NAMES.as_slice(), &[SERVICE_CIDR]].concat().contains(&name)
                 || !self.settings.no_node && [NODE_NAME, POD_CIDR].contains(&name);

@@ -59,9 +59,8 @@ fn socket(instance: &Instance) -> PathBuf {
 
 /// Requests a migration from the running instance and waits for it to finish.
 fn request_move(instance: &Instance, location: &StoreLocation) -> Result<String> {
-    let mut stream = UnixStream::connect(socket(instance)).context(
-        "the running stead does not accept store requests: it is still starting, or is an older version",
-    )?;
+    let mut stream = UnixStream::connect(socket(instance))
+        .context("the running stead does not accept store requests: it is still starting")?;
     stream.write_all(&serde_json::to_vec(location)?)?;
     stream.shutdown(Shutdown::Write)?;
     let mut response = Vec::new();
@@ -79,9 +78,6 @@ fn request_move_from_leader(instance: &Instance, location: StoreLocation) -> Res
         let client = join::local_first_client(instance).await?;
         match informers::send_json(&client, Method::POST, &format!("/servers/{MOVE}"), &request).await {
             Ok(message) => Ok(message.as_str().unwrap_or_default().to_owned()),
-            Err(kube::Error::Api(status)) if status.code == 404 => {
-                bail!("the leader runs an older stead that does not support this operation: upgrade it first")
-            }
             Err(kube::Error::Api(status)) => Err(anyhow!(status.message)),
             Err(error) => Err(error).with_context(|| {
                 format!(
@@ -225,7 +221,7 @@ async fn is_same_state(instance: &Instance, record: &StoreRecord, location: &Sto
             return Ok(Etcd::exists(&options).await?);
         }
     };
-    if existing_path.exists() {
+    if datadir::files::exists(&existing_path)? {
         bail!("{} already exists and is not the current state: move it elsewhere", existing_path.display());
     }
     Ok(false)

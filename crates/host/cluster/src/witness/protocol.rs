@@ -33,7 +33,7 @@ pub(crate) struct WitnessRequest {
 pub(crate) struct WitnessResponse {
     pub(crate) member: Option<MemberCredentials>,
     pub(crate) serving: Option<ServingCertificate>,
-    /// Repeats the request's value. Releases up to 0.3 ignore that.
+    /// Repeats the request's value, which a witness of release 0.5 checks.
     #[serde(default)]
     pub(crate) auto_failover: bool,
 }

@@ -33,6 +33,7 @@ pub(super) async fn open(
     link: &NodeLink,
     audit_log: Option<AuditLog>,
 ) -> Result<(ApiServer, Arc<Encrypted>)> {
+    cluster::upgrade::check_state(instance, &*state.store()).await?;
     let encrypted =
         Encrypted::open(state.store(), registry::encrypted_prefixes(), &instance.encryption_keys()).await?;
     let encrypted = Arc::new(encrypted);

@@ -225,14 +225,18 @@ pub(super) async fn start_member(
     Ok((node, informers))
 }
 
-/// Opens the pod network, if there is a node, and the DNS sockets. These steps can fail because of the host's
-/// configuration.
+/// Migrates the data directory, and opens the pod network, if there is a node, and the DNS sockets. These steps can
+/// fail because of the host's configuration.
 async fn prepare(
     (effective, pods): (&EffectiveSettings, Ipv4Cidr),
     instance: &Instance,
     api_port: Option<u16>,
     components: &Components,
 ) -> Result<Option<Dns>> {
+    let migrated = instance.clone();
+    if let Err(error) = tokio::task::spawn_blocking(move || cluster::upgrade::migrate(&migrated)).await? {
+        tracing::warn!("cannot migrate the data directory, which the next start retries: {error:#}");
+    }
     components.interim_dns.shutdown().await;
     if !effective.settings.no_node {
         // Set only once per start.

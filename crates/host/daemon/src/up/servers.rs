@@ -24,6 +24,7 @@ use cluster::state::{SharedStore, State};
 use cluster::step_down::StepDown;
 use cluster::store_discovery::StoreDiscovery;
 use cluster::tasks::TaskGroup;
+use cluster::upgrade::OutdatedMembers;
 use cluster::{advertise, catch_up, dual_stack, node_network};
 use datadir::Instance;
 use network::Ipv4Cidr;
@@ -302,8 +303,8 @@ impl Candidacy {
     async fn handle_failure(&self, error: anyhow::Error, stop: &CancellationToken) {
         tracing::error!("this server cannot lead: {error:#}");
         stop.run_until_cancelled(tokio::time::sleep(FAILURE_BACKOFF)).await;
-        // This server cannot use the data in etcd, for example because a newer release wrote it.
-        if error.is::<OpenEtcdError>() && !self.router.has_leader() {
+        // No retry helps, for example because a newer release wrote the data in etcd.
+        if (error.is::<OpenEtcdError>() || error.is::<OutdatedMembers>()) && !self.router.has_leader() {
             let _ = self.fatal_tx.try_send(error);
         }
     }

@@ -105,6 +105,7 @@ pub(super) async fn start(
 ) -> Result<()> {
     let settings = &effective.settings;
     let client = membership.client.clone();
+    cluster::upgrade::check_cluster(instance, &client).await?;
     let pods = resolve_pod_cidr(effective, instance, membership).await?;
     let detect_ip = || match &local_api {
         Some(local_api) => Some(local_api.address.ip()),

@@ -98,7 +98,7 @@ fn results_end_with_the_endpoint() {
     assert_eq!(pair.run(9, 15, Some(&arrivals(false, false))), Some(PodTraffic::Lost));
     pair.exchange("a", target(1, 1300), None);
     assert_eq!(pair.traffic(), Some(PodTraffic::Unknown));
-    // This is the response of a node that is down, a witness, or of an older release.
+    // This is the response of a node that is down, or of a witness.
     pair.probes.observe(&pair.world, "a", None, pair.time);
     assert_eq!(pair.traffic(), None);
     assert_eq!(pair.probes.request(&pair.world, "b"), Some(Vec::new()));

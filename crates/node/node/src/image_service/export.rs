@@ -28,7 +28,7 @@ impl Node {
         let mut output = SyncIoBridge::new(stream);
         spawn_blocking(move || {
             let line = reference.trim_end();
-            let (offset, name) = line.split_once(' ').unwrap_or(("0", line));
+            let (offset, name) = line.split_once(' ').ok_or(io::ErrorKind::InvalidData)?;
             store.send(name, offset.parse().map_err(io::Error::other)?, &mut output)?;
             output.shutdown()
         })

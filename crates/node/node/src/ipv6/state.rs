@@ -8,7 +8,7 @@ use tokio::time::Instant;
 pub(crate) struct Ipv6State {
     /// Serializes [`sync`].
     pub(super) syncing: tokio::sync::Mutex<()>,
-    /// The time until which new pods wait for the leader to assign a range. A leader of an older release never does.
+    /// The time until which new pods wait for the leader to assign a range.
     pub(super) range_deadline: Mutex<Option<Instant>>,
     pub(super) problem: Mutex<Option<String>>,
 }

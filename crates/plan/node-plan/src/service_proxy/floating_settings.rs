@@ -46,7 +46,7 @@ impl<T: Copy + FromStr + fmt::Display> PerFamily<T> {
     }
 }
 
-/// IPv6 has its own annotation, because older releases would ignore a list entirely.
+/// IPv6 has its own annotation.
 fn annotation_keys(key: &str) -> [String; 2] {
     [key.to_owned(), format!("{key}-v6")]
 }

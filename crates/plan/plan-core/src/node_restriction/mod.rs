@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
+use crate::releases;
 use crate::world::World;
 pub use csi::{audience_lookups, driver_requests_audience};
 
@@ -80,11 +81,23 @@ pub fn lookups(write: &NodeWrite<'_>, world: &World) -> Vec<Lookup> {
 /// When the write exceeds what the node needs.
 pub fn admit(write: &NodeWrite<'_>, world: &World) -> Result<(), Denial> {
     match write.resource {
-        "nodes" => node::admit(write, world),
+        "nodes" => admit_release(write).and_then(|()| node::admit(write, world)),
         "persistentvolumes" => storage::admit_volume(write, world),
         // Other nodes get this far only for the PVCs of their own pods, as upstream.
         "persistentvolumeclaims" if write.has_joined => storage::admit_claim(write, world),
         CONTENTS => storage::admit_content(write, world),
+        _ => Ok(()),
+    }
+}
+
+/// Denies the first status of an outdated node, which makes its join fail.
+fn admit_release(write: &NodeWrite<'_>) -> Result<(), Denial> {
+    let [old, new] = [write.old, write.new]
+        .map(|node| node["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default());
+    match releases::outdated_version(new) {
+        Some(release) if old.is_empty() => Err(Denial::Forbidden(format!(
+            "runs stead {release}, which cannot join: install the server's release"
+        ))),
         _ => Ok(()),
     }
 }

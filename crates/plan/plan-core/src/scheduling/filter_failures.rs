@@ -11,6 +11,7 @@ use super::{affinity, disks, volumes};
 use crate::nodes::is_ready;
 use crate::objects::name;
 use crate::pods::{is_terminal, node_name};
+use crate::releases;
 use crate::storage::capacity::Unfit;
 use crate::storage::disk_failure;
 use crate::storage::matching::volume_of;
@@ -28,8 +29,8 @@ pub enum FilterFailure<'w> {
     NodeAffinity,
     /// The node has a taint that the pod does not tolerate.
     Taint(&'w Taint),
-    /// The pod has `hostUsers: false`, which the node's release of stead may ignore.
-    NoUserNamespaces,
+    /// The node's release of stead is older than [`releases::MINIMUM`].
+    Outdated,
     /// The pod's CSI volumes do not fit the node.
     Csi(super::csi::CsiFailure<'w>),
     /// This host port is taken.
@@ -86,7 +87,7 @@ impl fmt::Display for FilterFailure<'_> {
                 let value = taint.value.as_deref().unwrap_or_default();
                 return write!(f, "node(s) had untolerated taint {{{}: {value}}}", taint.key);
             }
-            Self::NoUserNamespaces => "node(s) didn't support user namespaces",
+            Self::Outdated => "node(s) ran an outdated release of stead",
             Self::Csi(failure) => return failure.fmt(f),
             Self::HostPort(_) => "node(s) didn't have free ports for the requested pod ports",
             Self::InsufficientResource(shortage) => return shortage.fmt(f),
@@ -130,9 +131,8 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
     if disk_failure::of_disk(node, None).is_some() {
         return vec![FilterFailure::DiskFailed];
     }
-    if pod.spec.as_ref().is_some_and(|spec| spec.host_users == Some(false)) && predates_user_namespaces(node)
-    {
-        return vec![FilterFailure::NoUserNamespaces];
+    if releases::outdated(node).is_some() {
+        return vec![FilterFailure::Outdated];
     }
     if let Some(port) = info.port_conflict(pod) {
         return vec![FilterFailure::HostPort(port)];
@@ -153,14 +153,6 @@ pub(super) fn filter<'w>(state: &PreFilterState<'_, 'w>, info: &NodeInfo<'w>) ->
         return disks;
     }
     spread.filter(node).or_else(|| pod_affinity.filter(node)).into_iter().collect()
-}
-
-fn predates_user_namespaces(node: &Node) -> bool {
-    let Some(status) = &node.status else { return false };
-    let mut features =
-        status.runtime_handlers.iter().flatten().filter_map(|handler| handler.features.as_ref());
-    status.node_info.as_ref().is_some_and(|info| info.container_runtime_version.starts_with("stead://"))
-        && !features.any(|features| features.user_namespaces == Some(true))
 }
 
 /// Returns each node's filter failures, counting the pods in `assumed` as placed. Empty if the problem does not depend

@@ -13,8 +13,8 @@ use super::disk_failure::{DiskFailure, StopConfirmation};
 use super::parameters::{Backing, Parameters};
 use crate::objects::annotation;
 
-/// The Node annotation with a [`StorageReport`]. Nodes of older releases lack it, and so does a single node that uses
-/// neither other disks nor quotas, unless its disk has failed.
+/// The Node annotation with a [`StorageReport`]. A single node that uses neither other disks nor quotas lacks it,
+/// unless its disk has failed.
 pub const STORAGE: &str = "stead.dev/storage";
 
 /// The state of a node's disks.

@@ -134,7 +134,7 @@ fn is_connection_refused(error: &kube::Error) -> bool {
 }
 
 /// Waits until all three servers are etcd voters; new members are promoted once they catch up. Reads the log of
-/// `first`, the leader, which also works with an older release.
+/// `first`, the leader.
 fn wait_for_three_voters(first: &Stead) {
     let log = first.dir().with_extension("log");
     let votes = || std::fs::read_to_string(&log).expect("a log").matches("Promote(").count();
@@ -146,16 +146,6 @@ fn containers(server: &Stead) -> BTreeMap<&'static str, String> {
     let container =
         |pod| (pod, server.field(&format!("pod/{pod}"), ".status.containerStatuses[0].containerID"));
     PODS.map(container).into()
-}
-
-/// Returns the UID, restart count and start time of each replica, which identify its container in every release.
-fn container_runs(server: &Stead) -> [[String; 3]; 4] {
-    let fields = [
-        ".metadata.uid",
-        ".status.containerStatuses[0].restartCount",
-        ".status.containerStatuses[0].state.running.startedAt",
-    ];
-    PODS.map(|pod| fields.map(|field| server.field(&format!("pod/{pod}"), field)))
 }
 
 /// Returns the name of the node annotated as leader.
@@ -266,12 +256,9 @@ fn machines_are_upgraded_one_after_the_other_while_pods_run_and_writes_go_on() {
     scenario.replace(3, &mut d, newer);
     assert_cluster_works(&a, "all are new", &mut running);
     if older != newer {
-        let runs = container_runs(&a);
         let nodes = [(3, &mut d), (0, &mut a), (1, &mut b), (2, &mut c)];
         nodes.into_iter().for_each(|(node, stead)| scenario.replace(node, stead, older));
-        // An older release reports the same containers with IDs in its own format.
-        assert_eq!(container_runs(&b), runs, "the downgrade restarts no container");
-        assert_cluster_works(&b, "all are as they were", &mut containers(&b));
+        assert_cluster_works(&b, "all are as they were", &mut running);
     }
     // Tear down with the new binary: an older one leaves behind an etcd that exits too late.
     (0..4).for_each(|node| scenario.hosts[node].install(newer));

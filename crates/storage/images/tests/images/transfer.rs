@@ -140,19 +140,17 @@ fn interrupted_copy_resumes_where_it_has_stopped() {
     let content = "0123456789".repeat(10_000);
     let layers = ["base", "top"].map(|name| Tar::new().file(name, &content));
     sender.import(&TestImage::new("app", layers)).unwrap();
-    for is_old_release in [false, true] {
-        let mut offsets = Vec::new();
-        let source = |offset: u64| {
-            offsets.push(offset);
-            let mut stream = Vec::new();
-            sender.store.send("app", if is_old_release { 0 } else { offset }, &mut stream).unwrap();
-            let mut stream = zstd::decode_all(stream.as_slice()).unwrap();
-            stream.truncate(if is_old_release { PIECE * offsets.len() } else { PIECE });
-            stream
-        };
-        let receiver = TestStore::new();
-        let copy = receive_from(&receiver, source, false).unwrap();
-        assert_eq!([read(&copy.layers[0], "base"), read(&copy.layers[1], "top")], [&*content; 2]);
-        assert!((7..10).contains(&offsets.len()) && offsets.is_sorted(), "{offsets:?}");
-    }
+    let mut offsets = Vec::new();
+    let source = |offset: u64| {
+        offsets.push(offset);
+        let mut stream = Vec::new();
+        sender.store.send("app", offset, &mut stream).unwrap();
+        let mut stream = zstd::decode_all(stream.as_slice()).unwrap();
+        stream.truncate(PIECE);
+        stream
+    };
+    let receiver = TestStore::new();
+    let copy = receive_from(&receiver, source, false).unwrap();
+    assert_eq!([read(&copy.layers[0], "base"), read(&copy.layers[1], "top")], [&*content; 2]);
+    assert!((7..10).contains(&offsets.len()) && offsets.is_sorted(), "{offsets:?}");
 }

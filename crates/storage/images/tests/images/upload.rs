@@ -92,7 +92,7 @@ async fn private_layer_is_shared_only_with_images_that_contain_it() {
     let earlier = pull(&store, &app("b"), Some("secret")).await.unwrap();
     // An earlier release has recorded no owners.
     rustix::fs::removexattr(&earlier.layers[0], "trusted.stead.owners").unwrap();
-    ImageStore::open(store.store.dir()).unwrap();
+    ImageStore::open(store.store.dir()).unwrap().restrict_private_layers().unwrap();
     pull(&store, &app("c"), Some("secret")).await.unwrap();
     for letter in ["a", "b", "c"] {
         upload(&store, "friend.1", &app(letter), 1).unwrap();

@@ -123,14 +123,11 @@ pub(super) async fn read(
     let results =
         future::join_all(nodes.iter().map(|(node, binding)| open(api, node, *binding, &request))).await;
     let (mut responses, tail) = (Responses::default(), options.tail_lines.unwrap_or(0));
-    let mut is_old_release = false;
     for ((node, binding), result) in nodes.iter().zip(results) {
-        is_old_release |= current_node == Some(node.as_str())
-            && result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Unsupported);
         responses.add(node, *binding, result, tail);
     }
     let Responses { streams, lines, containers, warnings } = responses;
-    if let Some(pod) = pod.filter(|_| is_old_release || streams.is_empty()) {
+    if let Some(pod) = pod.filter(|_| streams.is_empty()) {
         return Ok(Log { warnings, ..current_log(api, &pod, container, options).await? });
     }
     if streams.is_empty() && !warnings.is_empty() {

@@ -36,7 +36,7 @@ pub(super) async fn try_open(session: &Session, request: &Request) -> Result<Str
 pub(super) async fn open(session: &Session, request: &Request) -> Result<Stream> {
     try_open(session, request).await.map_err(|error| match error {
         Error::Server(status) if status.code == 404 && status.details["kind"] != "namespaces" => {
-            anyhow!("the server does not serve the files of volumes: upgrade stead on all servers")
+            anyhow!("the server does not serve the files of volumes: it is not stead")
         }
         other => describe(other),
     })

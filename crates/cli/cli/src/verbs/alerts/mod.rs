@@ -106,8 +106,7 @@ impl Context<'_> {
     /// Lists a resource in a namespace, or in all if it is empty.
     async fn list(&self, resource: &str, namespace: &str) -> Result<Vec<Value>, Error> {
         let list = self.session.api.find(&collection(resource, namespace)).await?;
-        let list =
-            list.ok_or_else(|| Error::plain("the server has no alerts: they need a newer release of stead"))?;
+        let list = list.ok_or_else(|| Error::plain("the server has no alerts: it is not stead"))?;
         let kind = list["kind"].as_str().unwrap_or_default().trim_end_matches("List").to_owned();
         let mut objects = items(list);
         for object in &mut objects {

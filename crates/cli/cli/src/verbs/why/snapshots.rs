@@ -34,7 +34,7 @@ impl Snapshots {
         if is_about_snapshots { Self::All } else { Self::Unfinished }
     }
 
-    /// Restricts the list of a kind. Kubernetes and older releases ignore the parameter, and return everything.
+    /// Restricts the list of a kind. Kubernetes ignores the parameter, and returns everything.
     pub(super) fn restrict(self, kind: KindName, list: Url) -> Url {
         list.flag("omitFinished", self == Self::Unfinished && [GROUP, SNAPSHOT, CONTENT].contains(&kind))
     }

@@ -133,8 +133,8 @@ impl Membership {
     pub async fn renew_now(&self) -> Result<()> {
         let issued = certificate::obtain(&self.client, &self.node).await?;
         let published = match self.get("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt").await {
-            // Servers of earlier releases refuse this request.
-            Err(kube::Error::Api(status)) if status.code == 403 || status.code == 404 => json!({}),
+            // It may have been deleted, and is published again within seconds.
+            Err(kube::Error::Api(status)) if status.code == 404 => json!({}),
             published => published?,
         };
         let published = published["data"]["ca.crt"].as_str().unwrap_or_default();

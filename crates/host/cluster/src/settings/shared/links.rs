@@ -7,9 +7,8 @@ use informers::send_json;
 use kube::Client;
 use network::Transport;
 use plan_core::World;
-use plan_core::objects::name;
-use plan_core::overlay::{TRANSPORT, overlay_config};
-use serde_json::{Value, json};
+use plan_core::overlay::overlay_config;
+use serde_json::Value;
 
 use super::LINKS;
 use super::publisher::record_published;
@@ -23,11 +22,6 @@ use super::stored::Stored;
 pub async fn change_links(transport: Transport, instance: &Instance, client: &Client) -> Result<()> {
     let value = transport.to_string();
     Stored::get(&LINKS, client).await?.set(Some(&value), client).await?;
-    // A leader that runs stead 0.2 does not copy the setting.
-    let patch = json!({"metadata": {"annotations": {TRANSPORT: value}}});
-    for node in list_nodes(client).await?.nodes.iter() {
-        send_json(client, Method::PATCH, &format!("/api/v1/nodes/{}", name(&node.metadata)), &patch).await?;
-    }
     record_published(instance, LINKS.flag, Some(&value))
 }
 

@@ -48,7 +48,8 @@ struct Entry {
 impl Publisher {
     /// Collects the settings of a server that is starting.
     pub fn new(instance: &Instance, effective: &EffectiveSettings) -> Self {
-        let published = load_digests(instance);
+        // The first poll reports an unreadable record.
+        let published = load_digests(instance).unwrap_or_default();
         let entries = SETTINGS.iter().filter_map(|setting| {
             let argument =
                 effective.settings.raw.0.get(setting.flag).and_then(|values| values.first().cloned());
@@ -71,7 +72,7 @@ impl Publisher {
 
     /// Validates the files that are new to this server. A later mistake in one must not prevent a start after a reboot.
     pub fn check(instance: &Instance, effective: &EffectiveSettings) -> Result<()> {
-        let published = load_digests(instance);
+        let published = load_digests(instance).unwrap_or_default();
         for Entry { setting, argument, .. } in Self::new(instance, effective).entries {
             let is_new = !published.contains_key(setting.flag) || effective.is_changed_flag(setting.flag);
             if let Some(argument) = argument.filter(|_| is_new) {
@@ -140,7 +141,7 @@ impl Entry {
             result.map_err(|error| format!("cannot apply --{flag} yet: {}", format_error(&error)))?;
         self.is_forgotten = false;
         Ok(match (action, value, &self.argument) {
-            (Action::Write, Some(value), _) => warnings::after_change(flag, &value, instance, client).await,
+            (Action::Write, Some(value), _) => warnings::after_change(flag, &value, client).await,
             (Action::KeepOther, _, argument) => {
                 let own =
                     argument.as_ref().map(|argument| format!(" --{flag} {argument}")).unwrap_or_default();
@@ -161,7 +162,7 @@ impl Entry {
             current => current,
         };
         let cluster = current.as_deref().map(digest);
-        let old = load_digests(instance).remove(flag);
+        let old = load_digests(instance)?.remove(flag);
         let new = value.map(digest);
         let is_changed = new.is_some() && new != old && !self.is_carried_over;
         let action = if cluster == new {
@@ -196,14 +197,20 @@ fn digest(value: &str) -> String {
 
 /// Records the value that this server last published.
 pub(super) fn record_published(instance: &Instance, flag: &str, value: Option<&str>) -> Result<()> {
-    let mut published = load_digests(instance);
+    let mut published = load_digests(instance)?;
     published.remove(flag);
     published.extend(value.map(|value| (flag.to_owned(), digest(value))));
     files::replace(&instance.published_settings(), &serde_json::to_string(&published)?, 0o600)
 }
 
-/// Returns the digests by flag. A missing or damaged record counts as empty.
-fn load_digests(instance: &Instance) -> BTreeMap<String, String> {
-    serde_json::from_slice(&std::fs::read(instance.published_settings()).unwrap_or_default())
-        .unwrap_or_default()
+/// Returns the digests by flag. Without them, every flag would count as changed, and override the cluster's value.
+fn load_digests(instance: &Instance) -> Result<BTreeMap<String, String>> {
+    let path = instance.published_settings();
+    let Some(bytes) = files::read(&path)? else { return Ok(BTreeMap::new()) };
+    serde_json::from_slice(&bytes).with_context(|| {
+        format!(
+            "{} is damaged: remove it, after which this server's flags apply to the cluster",
+            path.display()
+        )
+    })
 }

@@ -94,22 +94,17 @@ async fn only_a_valid_and_stable_file_replaces_the_previous_one() {
 }
 
 #[tokio::test]
-async fn new_level_warns_of_violating_pods_and_old_servers() {
+async fn new_level_warns_of_violating_pods() {
     let api = TestApi::start().await;
     let pod = json!({"metadata": {"name": "db"}, "spec": {"hostPID": true, "containers": [{"name": "c", "image": "i"}]}});
-    let node = json!({"metadata": {"name": "old", "annotations": {plan_core::nodes::SERVER: "127.0.0.1:6443"}},
-        "status": {"nodeInfo": {"kubeletVersion": "v1.36.0+stead0.1.0"}}});
-    for (path, object) in
-        [("namespaces/default/pods", &pod), ("namespaces/kube-system/pods", &pod), ("nodes", &node)]
-    {
-        informers::send_json(&api.admin, Method::POST, &format!("/api/v1/{path}"), object).await.unwrap();
+    for path in ["namespaces/default/pods", "namespaces/kube-system/pods"] {
+        informers::send_json(&api.admin, Method::POST, &format!("/api/v1/{path}"), &pod).await.unwrap();
     }
     assert_eq!(
         start(&api, "a", "pod-security=baseline").unwrap().poll(&api.admin).await,
         [
             r#"existing pods in namespace "default" violate the new PodSecurity enforce level "baseline:latest""#,
             "db: host namespaces",
-            "server old runs stead 0.1, and ignores --pod-security while it leads: upgrade it"
         ]
     );
 }
@@ -146,4 +141,16 @@ async fn server_without_an_alert_delay_inherits_that_of_the_cluster() {
             seconds
         );
     }
+}
+
+#[tokio::test]
+async fn server_with_a_damaged_record_does_not_override_the_cluster() {
+    let api = TestApi::start().await;
+    for (server, flags) in [("a", "pod-security=privileged"), ("b", "pod-security=restricted")] {
+        start(&api, server, flags).unwrap().poll(&api.admin).await;
+    }
+    std::fs::write(Instance::at(&api.dir.path().join("a")).published_settings(), "{").unwrap();
+    let warnings = start(&api, "a", "").unwrap().poll(&api.admin).await;
+    assert!(warnings[0].contains("published-settings.json is damaged"), "{warnings:?}");
+    assert_eq!(stored(&api.admin, POD_SECURITY).await, "restricted");
 }

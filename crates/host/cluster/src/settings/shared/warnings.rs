@@ -5,46 +5,26 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt;
 use apiserver::AuthenticationConfig;
 use apiserver::settings::SettingsFile;
-use datadir::Instance;
 use http::Method;
 use kube::Client;
-use plan_core::nodes::SERVER;
 use plan_core::objects::SYSTEM_NAMESPACE;
 use registry::admission::PodSecurityDefaults;
 use serde_json::Value;
 
-use super::{ALERT_DELAY, LINKS, POD_SECURITY};
+use super::POD_SECURITY;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the warnings for a value that this server has just published.
-pub(super) async fn after_change(
-    flag: &str,
-    value: &str,
-    instance: &Instance,
-    client: &Client,
-) -> Vec<String> {
-    let mut warnings = match flag {
+pub(super) async fn after_change(flag: &str, value: &str, client: &Client) -> Vec<String> {
+    match flag {
         POD_SECURITY => violating_pods(client).await,
         AuthenticationConfig::FLAG => match AuthenticationConfig::parse(value) {
             Ok(config) => config.check_issuers().await,
             Err(error) => vec![error],
         },
-        _ if [LINKS.flag, ALERT_DELAY.flag].contains(&flag) => return Vec::new(),
         _ => Vec::new(),
-    };
-    // This server's Node may still report the release from before an upgrade.
-    let own = instance.node_name().ok().flatten().unwrap_or_default();
-    for node in list(client, "nodes").await {
-        let version = node["status"]["nodeInfo"]["kubeletVersion"].as_str().unwrap_or_default();
-        if node.annotation(SERVER).is_some() && node.name() != own && version.contains("+stead0.1.") {
-            let name = node.name();
-            warnings.push(format!(
-                "server {name} runs stead 0.1, and ignores --{flag} while it leads: upgrade it"
-            ));
-        }
     }
-    warnings
 }
 
 async fn violating_pods(client: &Client) -> Vec<String> {

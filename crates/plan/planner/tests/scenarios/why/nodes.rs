@@ -465,3 +465,23 @@ fn evicted_pod_suggests_how_to_avoid_eviction() {
     → write less data outside its PVCs, or raise the limit in the message
     "#);
 }
+
+#[test]
+fn outdated_node_keeps_its_pods_and_gets_no_new_ones() {
+    let mut sim = sim_after("set replicas=1\n ready web-0");
+    sim.edit_in("Node", "", "node-a", |node| {
+        node["status"]["nodeInfo"] = json!({"kubeletVersion": "v1.36.0+stead0.4.0"})
+    });
+    let sim = with_pod(sim, json!({}));
+    assert!(why(&sim, "sts/web").contains("is healthy"));
+    for object in ["node/node-a", "pod/big"] {
+        let output = why(&sim, object);
+        assert!(
+            output.contains("it runs stead 0.4") && output.contains("install stead 0.5 or later"),
+            "{output}"
+        );
+    }
+    let status = explain::status::evaluate(&sim.world, &[], None, timestamp_at(0).parse().unwrap());
+    let finding = status.findings.iter().find(|finding| finding.object == "node/node-a");
+    assert!(finding.is_some_and(|finding| finding.message.contains("it runs stead 0.4")), "{status:?}");
+}

@@ -15,7 +15,7 @@ use crate::volumes::moves::ledger::Ledger;
 use crate::volumes::moves::standby::wait_for_sync;
 use crate::volumes::moves::{Cluster, create_class};
 
-/// With more workloads, a debug build of 0.4.0 keeps losing its leader.
+/// With more workloads, a debug build can lose its leader.
 const SHAPE: Shape = Shape { workloads: 3, ..Shape::TYPICAL };
 const IMAGES: [&str; 2] = ["busybox", "postgres"];
 /// The PVC of the PostgreSQL server that takes the writes.
