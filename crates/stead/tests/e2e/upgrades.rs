@@ -2,6 +2,10 @@
 //! releases.
 
 mod machines;
+mod outdated;
+mod pair;
+mod releases;
+mod samples;
 mod stored_03dbe7ab;
 
 use std::path::{Path, PathBuf};

@@ -37,6 +37,11 @@ impl Host {
         std::os::unix::fs::symlink(dir, self.data_dir()).expect("a symlink");
     }
 
+    /// Makes an existing directory the data directory.
+    pub(crate) fn adopt_data(&self, dir: &Path) {
+        std::fs::rename(dir, self.data_dir()).expect("a data directory");
+    }
+
     /// Returns the path of the installed stead binary.
     pub(crate) fn binary(&self) -> PathBuf {
         self.binary.lock().clone()
