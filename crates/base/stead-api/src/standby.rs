@@ -52,10 +52,16 @@ pub struct StandbyCopyStatus {
     pub source_shut_down: bool,
     /// Identifies the shutdown of the volume's node if the last sync began after its pods had stopped.
     pub final_sync: Option<String>,
+    /// Whether a restore has held the volume since the last sync. The copy is then not promoted automatically.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub predates_restore: bool,
     /// A second copy on a more suitable node, which replaces this one once it is complete.
     pub relocation: Option<Relocation>,
     /// Whether the copy's node has all images of the volume's pods.
     pub images_fetched: bool,
+    /// The images of the volume's pods and their templates that the copy's node has fetched.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub images: Vec<String>,
     /// The reason why the copy's node cannot get an image, if any.
     pub image_error: String,
     /// The nodes that recently lacked the space for the copy.

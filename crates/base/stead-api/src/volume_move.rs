@@ -30,7 +30,7 @@ pub struct VolumeMove {
 pub struct VolumeMoveSpec {
     /// The name of the PVC. The other local volumes of its pods move to the same node.
     pub claim_name: String,
-    /// The node to move to.
+    /// The node to move to, or whose standby copy to promote.
     pub to_node: Option<String>,
     /// The node to leave, for any other that fits.
     pub from_node: Option<String>,

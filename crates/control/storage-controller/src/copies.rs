@@ -92,6 +92,7 @@ impl<'a> Inventory<'a> {
     }
 
     async fn list(&self, claim: &str) -> CopyList {
+        crate::volume_moves::complete_standby_commit(self.cx, self.namespace, claim).await;
         let (bound, nodes) = {
             let world = self.cx.informers.world();
             let bound = world.claims.get(self.namespace, claim).and_then(|claim| volume_of(&world, claim));

@@ -237,8 +237,12 @@ impl Takeover {
         let confirmed = confirm("Promote these copies?", self.yes || selected.is_empty());
         confirmed.ok().context("no copy was promoted: run this command again, or start the lost node")?;
         let promotions = selected.iter().map(async |group| {
-            let args =
-                PromoteArgs { accept_damage: self.accept_damage, claim: group.claim.to_owned(), yes: true };
+            let args = PromoteArgs {
+                accept_damage: self.accept_damage,
+                claim: group.claim.to_owned(),
+                to: None,
+                yes: true,
+            };
             promote(&session(survivor, &view.client, group.namespace), &args).await
         });
         let results = join_all(promotions).await;

@@ -16,7 +16,7 @@ use plan_core::workload::Workload;
 use storage_plan::failover::replication_warning;
 use storage_plan::placement::{DATA_MISSING, Location, home, kept};
 use storage_plan::protection::recorded_backup;
-use storage_plan::standby::{DISK_FAILED, StandbyWait};
+use storage_plan::standby::{self, DISK_FAILED, StandbyWait};
 use storage_plan::volume_move::images::SHARE_WITH_STANDBY;
 use storage_plan::volume_move::{MovePhase, MoveWait, Unit, moves_of};
 
@@ -74,6 +74,21 @@ pub(crate) fn standby_sentence(wait: &StandbyWait) -> Sentence {
             human_duration(*age),
             human_duration(*limit)
         ),
+        StandbyWait::UnknownAge => {
+            "has an unknown age, because a clock was set back after its last sync, so it is not promoted automatically: \
+             let it sync again, or give up the later writes with `stead volume promote`"
+                .to_owned()
+        }
+        StandbyWait::InvalidMaxAge(value) => format!(
+            "is not promoted automatically, because {MAX_STANDBY_AGE} is {value:?}: set a duration such as 10m, or run \
+             `stead volume promote`"
+        ),
+        StandbyWait::PredatesRestore => {
+            "has the data from before its volume was restored, so it is not promoted automatically: start or repair the \
+             volume's node, or give up the restore with `stead volume promote`"
+                .to_owned()
+        }
+        StandbyWait::PromotionFailed(message) => format!("was not promoted automatically: {message}"),
         StandbyWait::UnprotectedSibling(claim) => format!(
             "cannot be promoted, because its pod also uses pvc/{claim}, which has no standby copy: move that PVC to a \
              StorageClass with standbyCopies"
@@ -198,7 +213,11 @@ impl<'w> Explainer<'w> {
         let ns = namespace(&claim.metadata);
         let claim_name = name(&claim.metadata);
         let copy = world.standby_copies.get(ns, claim_name)?;
-        let age = self.age(copy.sync_time()?);
+        let synced = copy.sync_time()?;
+        let age = match standby::age(synced, self.now) {
+            Some(_) => format!("{} old", self.age(synced)),
+            None => standby::describe_age(synced, self.now),
+        };
         let volume = if world.is_hidden("Node") { None } else { volume_of(world, claim) };
         let problem = match volume.map(|volume| home(world, volume)) {
             _ if moves_of(world, claim).any(|running| running.spec.promote) => return None,
@@ -216,7 +235,7 @@ impl<'w> Explainer<'w> {
         let cause = Cause::new(format!("pvc/{claim_name} {problem}")).because(warning.map(Cause::new));
         Some(cause.because(self.newer_backup(ns, claim_name, copy.sync_time()?)).fix(Fix::run(
             Remedy::PromoteStandby,
-            format!("continue with its standby copy on node {}, which is {age} old", copy.spec.node_name),
+            format!("continue with its standby copy on node {}, which is {age}", copy.spec.node_name),
             format!("stead volume promote {claim_name}{} --yes", namespace_flag(ns)),
         )))
     }

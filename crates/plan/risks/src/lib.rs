@@ -13,6 +13,7 @@ mod control_plane;
 mod data;
 mod drain;
 mod forecast;
+mod group;
 mod loss;
 mod obstacle;
 mod recovery;

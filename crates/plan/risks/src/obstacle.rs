@@ -7,6 +7,7 @@ use plan_core::objects::name;
 use plan_core::pods::{condition, images, node_name};
 use plan_core::references::missing_object;
 use storage_plan::standby;
+use storage_plan::volume_move::images::{images_of, pending_images, standby_prefetches};
 use storage_plan::volume_move::{MovePhase, MoveWait, Step, VolumeMoveSpec, moves_of, next_step};
 
 use crate::control_plane::{ADD_SERVERS, ControlPlane};
@@ -227,10 +228,20 @@ pub(crate) fn missing_images(forecast: &Forecast<'_>, workload: &Workload<'_>) -
     let simulation = forecast.at(Stage::Promoted);
     let promoted =
         workload.volumes().filter(|(_, volume)| forecast.destroys(volume) && !simulation.is_lost(volume));
-    let copy = promoted
-        .filter_map(|(_, volume)| simulation.standby_copy(volume))
-        .find(|copy| !copy.status.images_fetched)?;
-    let reason = format!("node {} does not have the pod's images", copy.spec.node_name);
+    let ns = &workload.subject.namespace;
+    let (copy, lacking) =
+        promoted.filter_map(|(_, volume)| simulation.standby_copy(volume)).find_map(|copy| {
+            if !copy.status.images_fetched {
+                return Some((copy, "the pod's images".to_owned()));
+            }
+            // The status may describe an earlier template.
+            let requests = standby_prefetches(forecast.world, ns, name(&copy.metadata), &copy.spec.node_name);
+            let image = images_of(&requests)
+                .into_iter()
+                .find(|image| !copy.status.images.iter().any(|known| known == image))?;
+            Some((copy, format!("the image {image}")))
+        })?;
+    let reason = format!("node {} does not have {lacking}", copy.spec.node_name);
     let error = &copy.status.image_error;
     Some(match error.is_empty() {
         true => Obstacle::new(reason + " yet"),
@@ -250,4 +261,17 @@ pub(crate) fn lost_import(forecast: &Forecast<'_>, workload: &Workload<'_>) -> O
     let advice = "import it on a server, and keep a second server running (docs/apps/images.md)";
     let reason = format!("no other node has the imported image {image}");
     Some(Obstacle::with_advice(reason, Advice::new(advice), false))
+}
+
+/// Reports an image of the current template that no pod has started with, and that no remaining node has imported.
+/// Only the node of a standby copy tries to fetch it in advance.
+pub(crate) fn untried_image(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Option<Obstacle> {
+    let Forecast { world, loss, .. } = *forecast;
+    let object = workload.object(world)?;
+    workload.members.iter().find(|member| forecast.hits(member) && !forecast.loses_data(member))?;
+    let image = pending_images(world, object, &object.pods(world)).into_iter().find(|image| {
+        let holders = forecast.imports.holders(&workload.subject.namespace, image);
+        holders.iter().all(|(node, _)| loss.nodes.contains(name(&node.metadata)))
+    })?;
+    Some(Obstacle::new(format!("no pod has started with the image {image} of its template yet")))
 }

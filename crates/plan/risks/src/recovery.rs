@@ -58,6 +58,9 @@ pub(crate) fn assess(forecast: &Forecast<'_>, workload: &Workload<'_>) -> Risk {
     let lose = loss.argument();
     let loss = loss.to_string();
     let mut risk = Risk { subject, lose, loss, data_loss, recovery, level, advice };
+    if source == Source::StandbyCopy {
+        crate::group::add_disagreement(forecast, workload, &mut risk);
+    }
     let paths = data::lost_paths(forecast, workload);
     if let Some(first) = paths.first() {
         let rest = workload.volumes().next().map(|_| format!("; of its PVCs: {}", risk.data_loss.text));
@@ -110,6 +113,7 @@ fn verdict(forecast: &Forecast<'_>, workload: &Workload<'_>, source: Source) -> 
         let Some(Obstacle { reason, advice, breaks_protection }) =
             obstacle::missing_images(forecast, workload)
                 .or_else(|| obstacle::lost_import(forecast, workload))
+                .or_else(|| obstacle::untried_image(forecast, workload))
         else {
             return recovered;
         };

@@ -166,7 +166,10 @@ impl DataLoss {
 
     /// Returns the loss of the writes after a copy was made, whose age regularly reaches `period`.
     pub(crate) fn after(since: Timestamp, period: Duration, now: Timestamp) -> Self {
-        let age = now.duration_since(since).unsigned_abs().max(period);
+        let Some(age) = storage_plan::standby::age(since, now) else {
+            return Self::new(Extent::Unknown, "unknown: its copy is dated in the future");
+        };
+        let age = age.max(period);
         let seconds = age.as_secs() + u64::from(age.subsec_nanos() > 0);
         let text = format!("up to {}", human_duration(Duration::from_secs(seconds)));
         Self { extent: Extent::Bounded, seconds: Some(seconds), since: Some(since), text }
@@ -174,7 +177,7 @@ impl DataLoss {
 
     /// Adds the time for which a node that is only cut off keeps writing.
     pub(crate) fn extended(self, time: Duration) -> Self {
-        let abrupt = Duration::from_secs(self.seconds.unwrap_or_default());
+        let Some(abrupt) = self.seconds.map(Duration::from_secs) else { return self };
         let total = abrupt + time;
         let text =
             format!("up to {} ({} after a power failure)", human_duration(total), human_duration(abrupt));

@@ -117,8 +117,7 @@ impl<'w> Workload<'w> {
 
     fn new(world: &World, subject: Subject, metadata: ObjectMeta) -> Self {
         let replication = annotation(&metadata, REPLICATION).and_then(Replication::parse);
-        let object = WorkloadRef::new(&subject.kind, &subject.name)
-            .and_then(|reference| plan_core::workload::Workload::find(world, &subject.namespace, reference));
+        let object = find(world, &subject);
         Self {
             promotes: object.is_some_and(|object| storage_plan::failover::promotes(world, object)),
             requests_promotion: object.is_some() && annotation(&metadata, WHEN_NODE_LOST) == Some(PROMOTE),
@@ -146,6 +145,11 @@ impl<'w> Workload<'w> {
         }
         member.node = self.pods(world, &member).into_iter().find_map(|pod| serving_node(world, pod));
         self.members.push(member);
+    }
+
+    /// Returns the StatefulSet or Deployment.
+    pub(crate) fn object<'a>(&self, world: &'a World) -> Option<plan_core::workload::Workload<'a>> {
+        find(world, &self.subject)
     }
 
     /// Returns the pods of a member in any world.
@@ -248,6 +252,14 @@ impl<'w> Workload<'w> {
         let can_fail_over = has_api && (writes == Writes::One || failed < self.copies(writes));
         if failover == Failover::Manual { up[0] } else { running > 0 && (failed == 0 || can_fail_over) }
     }
+}
+
+fn find<'w>(world: &'w World, subject: &Subject) -> Option<plan_core::workload::Workload<'w>> {
+    plan_core::workload::Workload::find(
+        world,
+        &subject.namespace,
+        WorkloadRef::new(&subject.kind, &subject.name)?,
+    )
 }
 
 /// Returns the node of a pod that serves clients.

@@ -1,5 +1,5 @@
-//! The decision about the volumes of a lost node or a failed disk. The standby planner, `stead takeover` and
-//! `stead risks` all call [`decide`].
+//! The decision about the volumes of a lost node or a failed disk. The standby planner, `stead takeover`,
+//! `stead risks` and each promotion all call [`decide`].
 //!
 //! The PVs and StandbyCopies that it reads follow the nodes' disks ([`crate::placement`]): a complete copy of a lost
 //! volume gets a StandbyCopy even if it had none. The promotion reads the disks once more. **Invariant: nothing is
@@ -16,18 +16,24 @@ use plan_core::World;
 use plan_core::fencing::{
     LEASE_NAMESPACE, failover_timeout, fence_timeout_of, has_later_contact, is_lost, last_seen,
 };
+use plan_core::nodes::{is_out_of_service, is_ready};
 use plan_core::objects::{name, namespace};
 use plan_core::pods::node_name;
 use plan_core::storage::inventory::pods_using_claim;
 use plan_core::workload::Workload;
 
 use crate::placement::{Doubt, Location, home};
+use crate::restore::held_by;
 use crate::standby::{self, StandbyCopy, shutdown};
 use crate::volume_move::{Obstacle, Unit};
+pub(crate) use policy::follows_group;
 pub use policy::{promotes, replication_warning};
 
 /// The time that a node which reaches only the witness needs to lose its backing, beyond the failover timeout.
 const BACKING_MARGIN: SignedDuration = SignedDuration::from_secs(15);
+
+/// The time by which a sync can follow the last sign of life of its source, which renews its Lease only periodically.
+const MAX_SYNC_AFTER_LAST_WRITE: SignedDuration = SignedDuration::from_secs(60);
 
 /// The origin of a request to fail over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,9 +42,11 @@ pub enum Trigger {
     Automatic,
     /// `stead takeover`, which shows the age and asks.
     Takeover,
+    /// A VolumeMove requests the promotion. Its creator has accepted the age of the copy.
+    Manual,
 }
 
-/// The volumes of one pod, which fail over together.
+/// The volumes that fail over together ([`Unit::for_failover`]).
 pub struct Group<'w> {
     /// The namespace.
     pub namespace: &'w str,
@@ -88,6 +96,12 @@ pub enum Refusal {
     Unrecorded,
     /// The node was shut down with writes that the copies may lack.
     MissedFinalSync,
+    /// A restore has begun since the last sync, and a promotion would revert it.
+    PredatesRestore,
+    /// A clock has stepped, so that the last sync appears to follow the failure or the present.
+    UnknownAge,
+    /// A workload has this value for its age limit, which is no positive duration.
+    InvalidMaxAge(String),
     /// The copies may lack the writes of too long a time.
     TooOld {
         /// The time from the last sync until the last possible write.
@@ -122,15 +136,7 @@ impl<'w> Group<'w> {
 
     /// Returns the StatefulSets and Deployments that mount any of the volumes, that of the replica first.
     pub fn workloads(&self, world: &'w World) -> Vec<Workload<'w>> {
-        let mut workloads = Vec::from_iter(self.unit.replica.map(|(set, _)| Workload::StatefulSet(set)));
-        for workload in
-            self.unit.volumes.keys().flat_map(|claim| Workload::of_claim(world, self.namespace, claim))
-        {
-            if workloads.iter().all(|known| known.reference() != workload.reference()) {
-                workloads.push(workload);
-            }
-        }
-        workloads
+        policy::workloads(world, self.namespace, &self.unit)
     }
 
     /// Returns whether the volumes need a failed disk of the source.
@@ -146,6 +152,20 @@ impl<'w> Group<'w> {
             plan_core::pods::phase(pod) == "Running"
                 && node_name(pod).is_some_and(|node| node != self.source && !is_lost(world, node))
         })
+    }
+
+    /// Returns whether the source may still write. It would diverge from the promoted copies, and lose those writes.
+    fn may_write(&self, world: &World, trigger: Trigger) -> bool {
+        let is_source_lost = is_lost(world, self.source);
+        let source = world.nodes.get("", self.source);
+        if trigger == Trigger::Manual {
+            // The promotion requires of a Ready node that a volume is missing, or that a disk has failed.
+            let responds = source.is_some_and(|node| is_ready(node) && !is_out_of_service(node));
+            return !(is_source_lost || responds || stop::is_complete(world, &self.unit, self.source));
+        }
+        let has_failed = is_source_lost || (trigger == Trigger::Automatic && self.has_failed_disk(world));
+        // The deletion of a Node does not prove that its pods have stopped.
+        !has_failed || source.is_none() || self.has_unfenced_pod(world)
     }
 
     /// Returns the time after which none of the volumes can have been written.
@@ -165,11 +185,7 @@ impl<'w> Group<'w> {
 /// Decides whether a group continues with its standby copies.
 pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Timestamp) -> Decision<'w> {
     let Group { claim, source, unit, .. } = group;
-    let is_source_lost = is_lost(world, source);
-    let has_failed = is_source_lost || (trigger == Trigger::Automatic && group.has_failed_disk(world));
-    // A source that still writes would diverge from the promoted copy, and those writes would be lost. The deletion
-    // of a Node does not prove that its pods have stopped.
-    if !has_failed || world.nodes.get("", source).is_none() || group.has_unfenced_pod(world) {
+    if group.may_write(world, trigger) {
         return Decision::Keep;
     }
     // The surviving server may have missed a move or a later sync. Its StandbyCopy would then name an older copy than
@@ -188,7 +204,9 @@ pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Ti
     if let Some(claim) = unit.claim_without_copy_on(world, node) {
         return Decision::Refuse(Refusal::NoCopy(claim.to_owned()));
     }
+    let synced = group.copies(world).filter_map(StandbyCopy::sync_time).fold(synced, Timestamp::min);
     let refusal = match trigger {
+        Trigger::Manual => None,
         Trigger::Automatic => refuse_automatic(world, group, synced, now),
         // A promoted primary can be behind its replicas, which have the newer writes.
         Trigger::Takeover => {
@@ -202,7 +220,10 @@ pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Ti
         None => {
             let obstacle = world.nodes.get("", node).and_then(|node| unit.check_promotion(world, node).err());
             // A failed disk may work again at any moment, and the pods may have volumes on other disks.
-            if is_source_lost || stop::is_complete(world, unit, source) {
+            if is_lost(world, source)
+                || !group.has_failed_disk(world)
+                || stop::is_complete(world, unit, source)
+            {
                 Decision::Promote { node, synced, obstacle }
             } else {
                 Decision::StopPods { obstacle }
@@ -219,6 +240,12 @@ fn refuse_automatic(world: &World, group: &Group<'_>, synced: Timestamp, now: Ti
     if group.copies(world).any(standby::is_found) {
         return Some(Refusal::Unrecorded);
     }
+    // The restore continues when the node returns, and the copies have the data that the user wanted to replace.
+    if group.copies(world).any(|copy| copy.status.predates_restore)
+        || group.unit.volumes.values().any(|(claim, _)| held_by(claim).is_some())
+    {
+        return Some(Refusal::PredatesRestore);
+    }
     // After an orderly shutdown, the last writes are intact on a node that is likely to return. Only the user may
     // give them up. A failed disk gets no final sync, and its writes may not be intact.
     if !group.has_failed_disk(world)
@@ -232,11 +259,21 @@ fn refuse_automatic(world: &World, group: &Group<'_>, synced: Timestamp, now: Ti
     if !may_have_run && group.copies(world).all(|copy| copy.status.final_sync.is_some()) {
         return None;
     }
-    let age = group.last_write(world, now).duration_since(synced);
+    let last_write = group.last_write(world, now);
+    let is_impossible = |time: Timestamp| {
+        standby::age(time, now).is_none() || time.duration_since(last_write) > MAX_SYNC_AFTER_LAST_WRITE
+    };
+    if group.copies(world).filter_map(StandbyCopy::sync_time).any(is_impossible) {
+        return Some(Refusal::UnknownAge);
+    }
+    let age = last_write.duration_since(synced).max(SignedDuration::ZERO).unsigned_abs();
     let interval = group.copies(world).map(StandbyCopy::interval).min().unwrap_or_default();
-    let limit = policy::max_age(&group.workloads(world))
-        .unwrap_or_else(|| default_max_age(interval, fence_timeout_of(world, group.source)));
-    let age = Duration::try_from(age).unwrap_or_default();
+    let limit = match policy::max_age(&group.workloads(world)) {
+        Ok(limit) => {
+            limit.unwrap_or_else(|| default_max_age(interval, fence_timeout_of(world, group.source)))
+        }
+        Err(invalid) => return Some(Refusal::InvalidMaxAge(invalid.to_owned())),
+    };
     // Syncs may have been failing for days. Promoting then would silently lose all writes of that time.
     (age > limit).then_some(Refusal::TooOld { age, limit })
 }

@@ -95,6 +95,9 @@ impl Link {
         sim.is_dirty.store(true, Ordering::Relaxed);
         sim.report().detail(&format!("    {label}"));
         let mut next = sim.fault.lock();
+        if matches!(*next, Some((Fault::Outage(_, text), _)) if !label.contains(text)) {
+            return Ok(None);
+        }
         let Some((fault, _)) = next.take_if(|(_, steps)| *steps == 0 && !self.site.is_drill) else {
             next.iter_mut().for_each(|(_, steps)| *steps = steps.saturating_sub(1));
             return Ok(None);
@@ -106,6 +109,12 @@ impl Link {
             Fault::LostRequest => return Err(ErrorKind::ConnectionReset.into()),
             Fault::Damage(role, harm) => sim.require(self.site.harm(Set::Db, role, harm)),
             Fault::FullDisk => self.site.fill_disk(receiver),
+            Fault::Outage(node, _) => {
+                self.site.power_off(node);
+                sim.oracle().on_failure(node);
+                self.process.cancel();
+                return Err(ErrorKind::ConnectionReset.into());
+            }
             _ => return Ok(Some(fault)),
         }
         Ok(None)
@@ -126,7 +135,13 @@ impl Link {
                 self.site.sim.oracle().on_failure(receiver);
                 *self.site.sim.reverted.lock() = Some(receiver);
             }
-            Some(Fault::LostResponse | Fault::LostRequest | Fault::Damage(..) | Fault::FullDisk) => {}
+            Some(
+                Fault::LostResponse
+                | Fault::LostRequest
+                | Fault::Damage(..)
+                | Fault::FullDisk
+                | Fault::Outage(..),
+            ) => {}
         }
         Err(ErrorKind::ConnectionReset.into())
     }

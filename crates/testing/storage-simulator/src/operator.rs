@@ -222,7 +222,7 @@ impl Operator {
         self.wait(SETTLE_TIMEOUT, |this| this.site.node_of(set).is_some()).await;
         self.site.node_of(set).context("the pod did not start")?;
         let has_standby = |this: &Self| this.sim.oracle().find(set, |copy| copy.node != node).is_some();
-        self.wait(SETTLE_TIMEOUT, |this| set != Set::Db || has_standby(this)).await;
+        self.wait(SETTLE_TIMEOUT, |this| !set.has_standby() || has_standby(this)).await;
         Ok(())
     }
 }

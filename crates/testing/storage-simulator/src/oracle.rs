@@ -3,6 +3,7 @@
 //! Each write follows the last one in its volume, so the writes form a tree, and a copy is a path from its root.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -45,6 +46,9 @@ pub(crate) struct Oracle {
     /// Whether a move or a promotion has checked the standby copy. Later damage to that counts as damage to the volume.
     pub(crate) is_standby_verified: bool,
     pub(crate) has_damage: bool,
+    /// If the members of [`Set::GROUP`] have failed on one machine, the instants at which those that have started since
+    /// could have been captured: from their last kept write, until their first lost one.
+    group_instants: Option<BTreeMap<Set, Range<Write>>>,
 }
 
 impl Oracle {
@@ -130,6 +134,10 @@ impl Oracle {
 
     /// Notes that a machine has failed without warning.
     pub(crate) fn on_failure(&mut self, node: &str) {
+        let is_live_here = |copy: &DiskCopy| copy.node == node && copy.role == Role::Live;
+        if Set::GROUP.into_iter().all(|set| self.find(set, is_live_here).is_some()) {
+            self.group_instants = Some(BTreeMap::new());
+        }
         for set in Set::ALL {
             let is_here = |copy: &DiskCopy| copy.node == node && copy.role == Role::Live;
             let has_data = self.copies.iter().any(|copy| is_here(copy) && set.claims().contains(&copy.claim));
@@ -225,6 +233,7 @@ impl Oracle {
         self.is_standby_verified &= set != Set::Db;
         let kept = self.shared(last, head);
         let first_lost = path_from(&self.parents, head).take_while(|write| *write != kept).last();
+        self.check_group(set, last..first_lost.unwrap_or(Write::MAX))?;
         let lost_time = first_lost.map(|first| self.times[head - 1].duration_since(self.times[first - 1]));
         let history = self.history(set);
         history.lost_time = lost_time.unwrap_or(history.lost_time);
@@ -235,6 +244,25 @@ impl Oracle {
         history.may_fail_over = false;
         if !history.is_restoring {
             history.named.clear();
+        }
+        Ok(())
+    }
+
+    /// Checks that the members of [`Set::GROUP`] continue from one instant after their machine has failed.
+    fn check_group(&mut self, set: Set, instant: Range<Write>) -> Result<(), Violation> {
+        let Some(instants) = self.group_instants.as_mut().filter(|_| Set::GROUP.contains(&set)) else {
+            return Ok(());
+        };
+        instants.entry(set).or_insert(instant);
+        if instants.len() < Set::GROUP.len() {
+            return Ok(());
+        }
+        let instants = self.group_instants.take().unwrap_or_default();
+        if instants.values().any(|one| instants.values().any(|other| one.start > other.end)) {
+            return Err((
+                Rule::Inconsistent,
+                format!("the group continues from different instants: {instants:?}"),
+            ));
         }
         Ok(())
     }

@@ -23,15 +23,29 @@ pub(crate) enum Set {
     Db,
     /// Has one volume, without a standby copy.
     Queue,
+    /// Has one volume with a standby copy, and `when-node-lost: promote`. It is in [`Set::GROUP`].
+    Orders,
+    /// The other member of that group.
+    Uploads,
 }
 
 impl Set {
-    pub(crate) const ALL: [Self; 2] = [Self::Db, Self::Queue];
+    pub(crate) const ALL: [Self; 4] = [Self::Db, Self::Queue, Self::Orders, Self::Uploads];
+    /// The sets that are each a consistency group.
+    pub(crate) const UNGROUPED: [Self; 2] = [Self::Db, Self::Queue];
+    /// The members of one consistency group.
+    pub(crate) const GROUP: [Self; 2] = [Self::Orders, Self::Uploads];
+
+    pub(crate) fn has_standby(self) -> bool {
+        self != Self::Queue
+    }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Db => "db",
             Self::Queue => "queue",
+            Self::Orders => "orders",
+            Self::Uploads => "uploads",
         }
     }
 
@@ -43,6 +57,8 @@ impl Set {
         match self {
             Self::Db => &["data-db-0", "wal-db-0"],
             Self::Queue => &["data-queue-0"],
+            Self::Orders => &["data-orders-0"],
+            Self::Uploads => &["data-uploads-0"],
         }
     }
 }
@@ -64,6 +80,10 @@ pub(crate) enum Fault {
     FullDisk,
     /// The copies of [`Set::Db`] with this role are damaged before the step.
     Damage(Role, Harm),
+    /// Before the step, the controllers restart, and this machine loses power until it is booted. Only the steps whose
+    /// description has the text count.
+    #[cfg_attr(not(test), expect(dead_code, reason = "it occurs only in scenarios"))]
+    Outage(&'static str, &'static str),
 }
 
 impl Fault {
@@ -229,7 +249,7 @@ impl Script {
         if seed >= FIRST_SEED_WITH_CHOICES {
             return Self { seed, events: random_history(&random), ..Self::default() };
         }
-        let mut events = Set::ALL.map(|set| Event::Deploy(set, pick(&random, &NODES))).to_vec();
+        let mut events = Set::UNGROUPED.map(|set| Event::Deploy(set, pick(&random, &NODES))).to_vec();
         let has_takeovers = seed >= FIRST_SEED_WITH_TAKEOVERS;
         if !has_takeovers {
             events.extend([Event::BackUp, Event::Snapshot(Set::Db), Event::Settle, Event::SaveState]);

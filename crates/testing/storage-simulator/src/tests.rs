@@ -2,6 +2,7 @@ mod bugs;
 mod choices;
 mod damage;
 mod failed_disks;
+mod groups;
 mod predictions;
 mod scenarios;
 mod standby;

@@ -155,7 +155,7 @@ plural: volumemoves
 made:
 - when: {spec: {toNode: null}}
   then: ["spec: Required value: set toNode, fromNode, storageClassName or promote"]
-- when: {spec: {promote: true}}
-  then: ["spec.toNode: Forbidden: may not be set together with promote"]
+- when: {spec: {promote: true, storageClassName: ssd}}
+  then: ["spec.storageClassName: Forbidden: may not be set together with promote"]
 - when: {spec: {claimName: null, fromNode: b}}
   then: ["spec.claimName: Required value", "spec.fromNode: Forbidden: may not be set together with toNode"]

@@ -10,7 +10,7 @@ use plan_core::objects::{name, namespace};
 use storage_plan::server_images::{self, MissingImage};
 use storage_plan::standby::StandbyCopy;
 use storage_plan::volume_move::VolumeMove;
-use storage_plan::volume_move::images::{Prefetch, prefetches, standby_prefetches};
+use storage_plan::volume_move::images::{Prefetch, images_of, prefetches, standby_prefetches};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::Context;
@@ -71,7 +71,7 @@ pub(super) async fn fetch_for_standby(cx: &Context, copy: &StandbyCopy) -> ! {
         let has_changed = new_node != node || (!new_requests.is_empty() && new_requests != requests);
         if has_changed {
             if new_requests.is_empty() && !node.is_empty() {
-                report(cx, copy, false, String::new()).await;
+                report(cx, copy, &[], String::new()).await;
             }
             node = new_node;
             requests = new_requests;
@@ -125,25 +125,27 @@ async fn fetch_and_report(
     let mut fetching = std::pin::pin!(fetch(cx, node, requests));
     let early = timeout(REPORT_DELAY, &mut fetching).await.ok();
     if has_changed && matches!(early, None | Some(Err(Error::Disconnected(..)))) {
-        report(cx, copy, false, String::new()).await;
+        report(cx, copy, &[], String::new()).await;
     }
     let result = match early {
         Some(result) => result,
         None => fetching.await,
     };
     match &result {
-        Ok(is_fetched) => report(cx, copy, *is_fetched, String::new()).await,
-        Err(Error::Unavailable { reason, .. }) => report(cx, copy, false, reason.clone()).await,
+        Ok(false) => report(cx, copy, &[], String::new()).await,
+        Ok(true) => report(cx, copy, requests, String::new()).await,
+        Err(Error::Unavailable { reason, .. }) => report(cx, copy, &[], reason.clone()).await,
         Err(Error::Disconnected(..)) => {}
     }
     result
 }
 
-async fn report(cx: &Context, copy: &StandbyCopy, is_fetched: bool, error: String) {
+async fn report(cx: &Context, copy: &StandbyCopy, fetched: &[Prefetch], error: String) {
     // The next fetch repeats a write that has failed.
     let _ = cx
         .update_status(copy, |status| {
-            status.images_fetched = is_fetched;
+            status.images_fetched = !fetched.is_empty();
+            status.images = images_of(fetched).into_iter().map(str::to_owned).collect();
             status.image_error = error;
         })
         .await;

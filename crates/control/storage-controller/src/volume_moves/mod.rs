@@ -24,6 +24,7 @@ use tokio::sync::{Mutex, Notify, Semaphore};
 
 pub(crate) use images::fetch_for_servers;
 pub(crate) use newest::newer_standby;
+pub(crate) use standby::commit::before_listing as complete_standby_commit;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;
 pub(crate) use unbound::{copy_and_trash, discard_copy};

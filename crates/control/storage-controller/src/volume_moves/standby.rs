@@ -1,5 +1,6 @@
 //! Syncs standby copies at their interval, and at a shutdown.
 
+pub(super) mod commit;
 mod relocation;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +12,6 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::identity::object_ref;
 use plan_core::objects::uid;
 use plan_core::{ObjectRef, Plan, World};
-use storage_plan::group::freeze_limit;
 use storage_plan::operation::HasStatus;
 use storage_plan::placement::Location;
 use storage_plan::standby::schedule::{BLOCKED_DELAY, Trigger, next_sync, record_space, record_sync};
@@ -45,6 +45,8 @@ pub(crate) struct Job {
     copies: Vec<ObjectRef>,
     sources: Vec<Source>,
     target: String,
+    /// Whether the volumes belong to several pods, each of which can be moved alone.
+    has_several_units: bool,
     interval: Duration,
     freeze_limit: Result<Duration, String>,
     shutdown: Option<String>,
@@ -63,8 +65,9 @@ impl Job {
             copies: group.members.iter().map(|(member, _)| object_ref(*member)).collect(),
             sources: group.members.iter().map(|(_, volume)| source(volume)).collect(),
             target: copy.spec.node_name.clone(),
+            has_several_units: group.unit.parts().len() > 1,
             interval: group.interval,
-            freeze_limit: freeze_limit(&group.unit.pods),
+            freeze_limit: group.freeze_limit(),
             shutdown: group.shutdown.map(str::to_owned),
         })
     }
@@ -79,11 +82,13 @@ impl Job {
         is_new_group: bool,
         frozen: &mut Duration,
     ) -> Result<Option<Timestamp>> {
-        let is_current = || Self::plan(&cx.informers.world(), &self.copies[0]).as_ref() == Some(self);
+        let is_current = || Self::plan(&cx.informers.world(), &object_ref(copy)).as_ref() == Some(self);
         let mut transfers = Transfers::open(cx, copy, &self.sources, node).await?;
         let mut time = cx.now();
         // The replicas of a new group need a common capture time even if they are idle.
-        let has_changed = !transfers.catch_up(cx, copy).await? || is_new_group;
+        let has_changed = !transfers.catch_up(cx, copy).await?
+            || is_new_group
+            || (self.has_several_units && !commit::is_common(cx, &self.sources, node).await);
         for attempt in (0..=MAX_POSTPONED_CAPTURES).filter(|_| has_changed) {
             if !is_current() {
                 transfers.keep();
@@ -195,7 +200,11 @@ impl Execute for StandbyCopy {
         if let Some(job) = job
             && job.sync(cx, self, last.as_ref(), &mut frozen).await?
         {
-            delay = job.interval.saturating_sub(start.elapsed());
+            // A copy that has just become complete is not yet from the same instant as the rest of its group.
+            let next = Job::plan(&cx.informers.world(), &object_ref(&**self));
+            if next.is_none_or(|next| next.copies == job.copies) {
+                delay = job.interval.saturating_sub(start.elapsed());
+            }
             *last = Some(job);
         }
         Ok(next_sync(delay, frozen))

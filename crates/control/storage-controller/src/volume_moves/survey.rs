@@ -106,6 +106,7 @@ async fn survey(cx: &Context, tracked: &watch::Sender<BTreeSet<String>>) -> bool
             _ => is_done &= !is_ready(node),
         }
     }
+    super::standby::commit::after_listing(cx, &listings).await;
     let is_tracked = |listed: &&Listed| listed.copy.replica.is_some() || listed.copy.placement.is_some();
     let listed = listings.values().flat_map(BTreeMap::values);
     tracked.send_replace(listed.filter(is_tracked).map(|listed| listed.volume.clone()).collect());

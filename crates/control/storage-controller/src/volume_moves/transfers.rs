@@ -121,13 +121,8 @@ impl Transfers {
             slots.push(slot);
         }
         // A new transfer discards the changes that its predecessor had prepared.
-        if sources.len() > 1 && idle.iter().any(Option::is_none) {
-            let mut replicas = Vec::new();
-            let node = BTreeSet::from([target.to_owned()]);
-            for source in sources {
-                replicas.push(placement::Session::open(cx, &source.replica.name, &node).await);
-            }
-            placement::complete_commits(&mut replicas, target).await?;
+        if idle.iter().any(Option::is_none) {
+            super::standby::commit::before_transfer(cx, sources, target).await?;
         }
         if idle.iter().any(Option::is_none) && super::reverts::fork(cx, sources, target).await? {
             idle.fill_with(|| None);

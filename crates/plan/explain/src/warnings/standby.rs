@@ -41,7 +41,12 @@ pub(super) fn evaluate(inputs: &Inputs<'_>, found: &mut Evaluation) {
             StandbyWait::TooOld { .. } | StandbyWait::TooOldForFailedDisk { .. } => {
                 Some("is too old for an automatic promotion")
             }
-            StandbyWait::Unrecorded => Some("needs a manual promotion"),
+            StandbyWait::UnknownAge if lost_node(world, copy).is_none() => None,
+            StandbyWait::Unrecorded
+            | StandbyWait::UnknownAge
+            | StandbyWait::InvalidMaxAge(_)
+            | StandbyWait::PredatesRestore
+            | StandbyWait::PromotionFailed(_) => Some("needs a manual promotion"),
             _ => None,
         };
         if let Some(refusal) = refusal {

@@ -55,6 +55,14 @@ pub enum StandbyWait {
         /// The allowed age.
         limit: Duration,
     },
+    /// The time of the last sync is impossible, because a clock has stepped.
+    UnknownAge,
+    /// The volume is lost, and its workload has this invalid age limit.
+    InvalidMaxAge(String),
+    /// The volume is lost, and a restore has held it since the last sync.
+    PredatesRestore,
+    /// The automatic promotion has failed with this message.
+    PromotionFailed(String),
     /// Another PVC of the same pod has no standby copy, so the pod could not start on this one.
     UnprotectedSibling(String),
 }

@@ -108,6 +108,11 @@ pub fn groups(world: &World, namespace: &str) -> Vec<Group> {
     claims.filter_map(|claim| graph.take_group(Vertex::Claim(name(&claim.metadata)))).collect()
 }
 
+/// Returns the group of a PVC.
+pub fn of_claim(world: &World, namespace: &str, claim: &str) -> Group {
+    Graph::new(world, namespace).take_group(Vertex::Claim(claim)).unwrap_or_default()
+}
+
 /// Returns the group of a workload, or `None` if that does not exist. For a custom resource, it is one of
 /// [`of_resource`].
 pub fn of_workload(world: &World, namespace: &str, workload: WorkloadRef<'_>) -> Option<Group> {

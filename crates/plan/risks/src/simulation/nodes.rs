@@ -101,9 +101,16 @@ impl Simulation<'_> {
     }
 
     fn promote(&mut self, current: &VolumeMove) {
-        let volumes = promotion::unit(&self.world, current).volumes.into_values();
-        let copies =
-            volumes.map(|(_, volume)| (name(&volume.metadata).to_owned(), self.copies(volume))).collect();
+        let mut copies = promotion::CopiesByVolume::new();
+        for part in promotion::unit(&self.world, current).parts() {
+            let volumes = part.volumes.values().map(|(_, volume)| *volume);
+            // The volumes of a pod are always captured at one instant, but a new group may not have been yet.
+            let synced = volumes.clone().filter_map(|volume| self.standby_copy(volume)?.sync_time()).min();
+            let captured = synced.and_then(|time| time.as_nanosecond().try_into().ok());
+            copies.extend(
+                volumes.map(|volume| (name(&volume.metadata).to_owned(), self.copies(volume, captured))),
+            );
+        }
         self.execute(promotion::plan(&self.world, current, &copies, self.now).actions);
         for moved in &current.status.volumes {
             let volume = self.world.volumes.get("", &moved.volume);
@@ -114,12 +121,11 @@ impl Simulation<'_> {
     }
 
     /// Returns what the nodes would report about a volume.
-    fn copies(&self, volume: &PersistentVolume) -> Copies {
+    fn copies(&self, volume: &PersistentVolume, captured: Option<i64>) -> Copies {
         let source = LocalCopy { has_volume: !self.is_lost(volume), ..LocalCopy::default() };
         let mut copies = Copies::from([(home(&self.world, volume).to_owned(), source)]);
         if let Some(copy) = self.standby_copy(volume) {
-            // The volumes of a pod are captured at one instant, whose value does not matter here.
-            let replica = Some(Replica { committed: Some(0), prepared: None });
+            let replica = Some(Replica { committed: captured, prepared: None });
             copies.insert(copy.spec.node_name.clone(), LocalCopy { replica, ..LocalCopy::default() });
         }
         copies.retain(|node, _| self.responds(node));

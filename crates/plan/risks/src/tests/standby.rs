@@ -6,12 +6,25 @@ use insta::assert_snapshot;
 use plan_core::nodes::{LEADER, REBOOT_DEADLINE, SILENT, WITH_SERVERS};
 use plan_core::storage::capacity::STORAGE;
 use plan_core::storage::matching::volume_name;
+use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::{Value, json};
 
 use super::{Cluster, ago, annotated, split, template};
 use crate::{Level, Mode};
 
 impl Cluster {
+    /// Patches a workload, which a simulation never does.
+    fn edit(&mut self, kind: &str, name: &str, patch: &Value) {
+        let reference = WorkloadRef::new(kind, name).unwrap();
+        let mut object = Workload::find(&self.0, "default", reference).unwrap().to_value();
+        merge::apply(&mut object, patch);
+        self.change(|simulation| simulation.put(object));
+    }
+
+    fn label_as_group(&mut self, set: &str) {
+        self.edit("StatefulSet", set, &json!({"metadata": {"labels": {storage_plan::group::LABEL: "shop"}}}));
+    }
+
     /// Creates a set on node b that is promoted automatically, and has a standby copy on node c.
     fn protect(&mut self, path: &str, cpu: &str) {
         let mut patch = annotated(WHEN_NODE_LOST, PROMOTE);
@@ -29,7 +42,7 @@ impl Cluster {
         let claim = format!("data-{}-0", split(set).1);
         let volume = volume_name(self.0.claims.get(ns, &claim).unwrap());
         let mut copy = json!({"spec": {"volumeName": volume, "nodeName": "c", "intervalSeconds": 10},
-            "status": {"syncTime": ago(3), "imagesFetched": true}});
+            "status": {"syncTime": ago(3), "imagesFetched": true, "images": [split(set).1]}});
         merge::apply(&mut copy["status"], status);
         self.put("StandbyCopy", &format!("{ns}/{claim}"), copy);
     }
@@ -51,9 +64,7 @@ fn automatic_failover_takes_the_fence_timeout_and_the_last_start() {
     cluster.patch("Pod", "wiki-0", &json!({"status": status}));
     cluster.copy("wiki", &json!({"syncTime": ago(90)}));
     assert_snapshot!(cluster.lose("wiki", "node/b"), @"Warning | up to 118s (90s after a power failure) | by hand: `stead node off b`, then `stead volume promote data-wiki-0`");
-    let mut set = json!(**cluster.0.stateful_sets.get("default", "wiki").unwrap());
-    merge::apply(&mut set, &annotated(MAX_STANDBY_AGE, "1h"));
-    cluster.change(|simulation| simulation.put(set));
+    cluster.edit("StatefulSet", "wiki", &annotated(MAX_STANDBY_AGE, "1h"));
     assert_snapshot!(cluster.lose("wiki", "node/b"), @"Info | up to 118s (90s after a power failure) | automatically, in about 66s");
     let mut reboot = annotated(REBOOT_DEADLINE, &ago(-600).to_string());
     reboot["spec"]["unschedulable"] = true.into();
@@ -222,4 +233,93 @@ fn space_that_a_takeover_and_a_promotion_need_is_named() {
         let expected = "cannot run on node c: its disk is too full to start pods: free 432Mi on";
         assert!(risk.starts_with("Alert") && risk.contains(expected), "{risk}");
     }
+}
+
+#[test]
+fn failover_is_not_promised_until_the_standby_node_has_the_images_of_the_current_template() {
+    let containers = json!([{"name": "main", "image": "new"}]);
+    for strategy in [json!({"type": "OnDelete"}), json!({"rollingUpdate": {"partition": 1}})] {
+        for field in ["containers", "initContainers"] {
+            let mut cluster = wiki();
+            let spec = json!({"updateStrategy": strategy, "template": {"spec": {field: containers}}});
+            cluster.edit("StatefulSet", "wiki", &json!({"spec": spec}));
+            let recovery = |cluster: &Cluster| cluster.risk("wiki", "node/b").recovery;
+            assert_eq!(recovery(&cluster).text, "unknown: node c does not have the image new yet");
+            cluster.copy("wiki", &json!({"images": ["new", "wiki"]}));
+            assert_eq!(recovery(&cluster).mode, Mode::Automatic);
+        }
+    }
+}
+
+#[test]
+fn deployment_is_not_promised_a_failover_while_its_rollout_waits_for_an_image() {
+    let mut cluster = wiki();
+    let claim = json!({"metadata": {"annotations": {plan_core::storage::SELECTED_NODE: "b"}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "copied",
+            "resources": {"requests": {"storage": "1Mi"}}}});
+    cluster.put("PersistentVolumeClaim", "data-app-0", claim);
+    let files = json!([{"name": "files", "persistentVolumeClaim": {"claimName": "data-app-0"}}]);
+    for (name, node, volumes, reason) in [
+        ("app", "b", files, "node c does not have the image new yet"),
+        ("web", "c", json!([]), "no pod has started with the image new of its template yet"),
+    ] {
+        let mut pod = template(name, "0");
+        pod["spec"]["volumes"] = volumes;
+        pod["spec"]["tolerations"] =
+            json!([{"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 1}]);
+        let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": name}}, "template": pod});
+        let mut deployment = annotated(WHEN_NODE_LOST, PROMOTE);
+        deployment["spec"] = spec.clone();
+        cluster.put("Deployment", name, deployment);
+        let uid = cluster.0.deployments.get("default", name).unwrap().metadata.uid.clone();
+        let owner = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": name, "uid": uid, "controller": true});
+        let cordon = |cluster: &mut Cluster, is_cordoned: bool| {
+            for other in ["a", "b", "c"].into_iter().filter(|other| *other != node) {
+                cluster.patch("Node", &format!("/{other}"), &json!({"spec": {"unschedulable": is_cordoned}}));
+            }
+        };
+        cordon(&mut cluster, true);
+        cluster.put("ReplicaSet", name, json!({"metadata": {"ownerReferences": [owner]}, "spec": spec}));
+        cordon(&mut cluster, false);
+        cluster.copy("app", &json!({}));
+        let lose = format!("node/{node}");
+        cluster.fence(node, "28");
+        assert_eq!(cluster.risk(name, &lose).recovery.mode, Mode::Automatic, "{}", cluster.lose(name, &lose));
+        let containers = json!([{"name": "main", "image": "new"}]);
+        cluster.edit(
+            "Deployment",
+            name,
+            &json!({"spec": {"template": {"spec": {"containers": containers}}}}),
+        );
+        assert_eq!(cluster.risk(name, &lose).recovery.text, format!("unknown: {reason}"));
+    }
+}
+
+#[test]
+fn members_of_a_group_that_do_not_fail_over_at_one_instant_are_named() {
+    let mut cluster = wiki();
+    cluster.protect("files", "0");
+    ["wiki", "files"].into_iter().for_each(|set| cluster.label_as_group(set));
+    assert_snapshot!(cluster.lose("wiki", "node/b"), @"Info | up to 40s (12s after a power failure) | automatically, in about 46s");
+    cluster.copy("files", &json!({"syncTime": ago(5)}));
+    assert_eq!(
+        cluster.risk("wiki", "node/b").recovery.mode,
+        Mode::Manual,
+        "they were not synced together yet"
+    );
+    cluster.copy("files", &json!({}));
+    cluster.set("index", "a", "plain", &json!({}));
+    cluster.label_as_group("index");
+    assert_snapshot!(cluster.lose("wiki", "node/b"), @r"
+    Warning | up to 40s (12s after a power failure); it can then disagree with pvc/data-index-0 | automatically, in about 46s
+    → to fail over at one instant, keep the consistency group on one node, and give each member a standby copy (docs/storage/standby.md)
+    ");
+}
+
+#[test]
+fn loss_of_a_copy_that_is_dated_in_the_future_is_unknown() {
+    let mut cluster = wiki();
+    cluster.copy("wiki", &json!({"syncTime": ago(-8 * 3600)}));
+    let risk = cluster.risk("wiki", "node/b");
+    assert_eq!((risk.data_loss.extent, risk.recovery.mode), (crate::Extent::Unknown, Mode::Manual));
 }

@@ -1,7 +1,9 @@
 mod failed_disk;
+mod groups;
+mod replicas;
 
 use apimachinery::annotations::{MAX_STANDBY_AGE, REPLICATION, WHEN_NODE_LOST};
-use jiff::SignedDuration;
+use jiff::{SignedDuration, Timestamp};
 use plan_core::fencing::{AUTO_FAILOVER, AUTO_FAILOVER_DEPLOYMENTS, FENCE_AFTER, LAST_CONTACT};
 use plan_core::nodes::{CLOCK_SKEW, DATA_DIR, OUT_OF_SERVICE, VOTER, WITNESS};
 use plan_core::storage::capacity::STORAGE;
@@ -14,6 +16,7 @@ use crate::volume_move::tests::{Cluster, NOW};
 use crate::volume_move::{Step, next_step};
 
 const CLAIM: &str = "data-db-0";
+const IN_AN_HOUR: Timestamp = Timestamp::constant(3600, 0);
 
 fn at(second: i64) -> String {
     apimachinery::time::format_micros(NOW + SignedDuration::from_secs(second))
@@ -48,13 +51,11 @@ fn decisions(changes: &[(&str, &str, Value)]) -> [String; 2] {
     }
     let world = cluster.world();
     let group = Group::of(&world, "ns", CLAIM).unwrap();
-    [Trigger::Automatic, Trigger::Takeover].map(|trigger| {
-        match decide(&world, &group, trigger, NOW + SignedDuration::from_hours(1)) {
-            Decision::Promote { obstacle: Some(obstacle), .. } => obstacle.to_string(),
-            Decision::Promote { node, .. } => format!("promote on {node}"),
-            Decision::Refuse(refusal) => format!("{refusal:?}").chars().take(40).collect(),
-            other => format!("{other:?}"),
-        }
+    [Trigger::Automatic, Trigger::Takeover].map(|trigger| match decide(&world, &group, trigger, IN_AN_HOUR) {
+        Decision::Promote { obstacle: Some(obstacle), .. } => obstacle.to_string(),
+        Decision::Promote { node, .. } => format!("promote on {node}"),
+        Decision::Refuse(refusal) => format!("{refusal:?}").chars().take(40).collect(),
+        other => format!("{other:?}"),
     })
 }
 
@@ -73,6 +74,34 @@ fn age_of_an_automatic_promotion_is_limited_and_counts_until_the_source_was_last
         (vec![("Node", "a", annotated(CLOCK_SKEW, "1h behind"))], "TooOld { age: 3503s, limit: 66s }"),
     ] {
         assert_eq!(decisions(&changes), [automatic, "promote on b"]);
+    }
+}
+
+#[test]
+fn impossible_age_or_invalid_limit_permits_no_automatic_promotion() {
+    let synced = |second| ("StandbyCopy", CLAIM, json!({"status": {"syncTime": at(second)}}));
+    let limit = |value: &str| ("StatefulSet", "db", annotated(MAX_STANDBY_AGE, value));
+    let seen_later = ("Lease", "a", json!({"spec": {"renewTime": at(7200)}}));
+    for (changes, automatic) in [
+        (vec![synced(109)], "promote on b"),
+        (vec![synced(1000), limit("24h")], "UnknownAge"),
+        (vec![synced(7199), seen_later], "UnknownAge"),
+        (vec![limit("soon")], "InvalidMaxAge(\"soon\")"),
+        (vec![limit("-5m")], "InvalidMaxAge(\"-5m\")"),
+    ] {
+        assert_eq!(decisions(&changes), [automatic, "promote on b"], "{changes:?}");
+    }
+}
+
+#[test]
+fn copy_from_before_a_restore_is_not_promoted_automatically_even_after_that_has_ended() {
+    let held = ("PersistentVolumeClaim", CLAIM, annotated(crate::restore::HOLD, "ns/r"));
+    assert_eq!(decisions(std::slice::from_ref(&held)), ["PredatesRestore", "promote on b"]);
+    let mut cluster = cluster();
+    for hold in [held.2, annotated(crate::restore::HOLD, Value::Null)] {
+        cluster.put("PersistentVolumeClaim", CLAIM, hold);
+        cluster.execute(StandbyPlanner.plan(&cluster.world(), &Key::new("ns", ""), IN_AN_HOUR));
+        assert!(cluster.world().volume_moves.is_empty());
     }
 }
 
@@ -147,7 +176,7 @@ fn pod_that_could_not_start_is_an_obstacle() {
 #[test]
 fn waiting_promotion_is_withdrawn_once_its_copy_is_too_old() {
     let mut cluster = cluster();
-    let plan = |cluster: &Cluster| StandbyPlanner.plan(&cluster.world(), &Key::new("ns", ""), NOW);
+    let plan = |cluster: &Cluster| StandbyPlanner.plan(&cluster.world(), &Key::new("ns", ""), IN_AN_HOUR);
     cluster.execute(plan(&cluster));
     assert_eq!(cluster.world().volume_moves.len(), 1);
     cluster.put("Lease", "a", json!({"spec": {"renewTime": at(500)}}));

@@ -20,6 +20,7 @@ mod object_tests;
 pub mod operators;
 pub mod placement;
 pub mod production;
+mod promoted;
 pub mod quota;
 pub mod rehearsals;
 mod rejection;
@@ -41,6 +42,7 @@ use plan_core::{Key, KindName, Object, Plan, Planner, SuggestedFix, Waiting, Wor
 pub use stead_api::restore::*;
 
 use crate::backup;
+pub(crate) use promoted::release_promoted;
 pub use rehearsals::RehearsalPlanner;
 pub use rejection::Rejection;
 pub use steps::{

@@ -12,7 +12,7 @@ use plan_core::workload::Workload;
 use plan_core::{Action, Key, ObjectRef, World, jobs};
 use serde_json::json;
 
-use super::{HOLD, Restore, RestorePhase, RestoreWait, held_by, placement};
+use super::{HOLD, Restore, RestorePhase, RestoreWait, held_by, placement, promoted};
 
 /// The number of restarts at which the rehearsal of an update fails.
 const FATAL_RESTARTS: i32 = 2;
@@ -62,9 +62,11 @@ pub fn next_step(world: &World, restore: &Restore) -> Step {
         }
         RestorePhase::Completed | RestorePhase::Failed => return Step::CleanUp,
     };
-    // Both checks are repeated before every step, so that no data is exchanged after a hold was removed or while a pod
+    // The checks are repeated before every step, so that no data is exchanged after a hold was removed or while a pod
     // still writes.
-    prepare_claims(world, restore, &namespace)
+    promoted::left_staged_data(world, restore, &namespace)
+        .map(Step::Fail)
+        .or_else(|| prepare_claims(world, restore, &namespace))
         .or_else(|| stop_pods(world, restore, &namespace))
         .unwrap_or(step)
 }

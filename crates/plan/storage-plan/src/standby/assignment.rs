@@ -7,13 +7,14 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::fencing::is_lost;
 use plan_core::namespaces::is_namespace_terminating;
 use plan_core::nodes::{is_ready, is_rebooting};
-use plan_core::objects::{delete, guarded_patch, guarded_status_patch, name};
+use plan_core::objects::{delete, guarded_patch, guarded_status_patch, name, namespace};
 use plan_core::storage::capacity::{self, Unfit};
 use plan_core::storage::matching::{volume_name, volume_of};
 use plan_core::storage::parameters::Parameters;
 use plan_core::{Action, Plan, World};
 use serde_json::json;
 
+use super::sync::synced_with;
 use super::{
     Relocation, RelocationPhase, StandbyCopy, interval, is_found, is_relocated, next_node_of, of_volume,
 };
@@ -39,14 +40,58 @@ pub(super) fn do_plan_copies(world: &World, ns: &str, now: Timestamp, plan: &mut
     let mut planned = BTreeSet::new();
     if !is_namespace_terminating(world, ns) {
         for claim in world.claims.in_namespace(ns) {
-            let needs_copy = volume_of(world, claim).is_some_and(|volume| interval(world, volume).is_some());
-            if needs_copy && !planned.contains(name(&claim.metadata)) {
-                let unit = Unit::of(world, ns, name(&claim.metadata));
-                planned.extend(unit.volumes.keys().copied());
-                do_plan_unit(world, ns, &unit, now, plan);
+            let volume = volume_of(world, claim).filter(|volume| interval(world, volume).is_some());
+            if let Some(volume) = volume
+                && !planned.contains(name(&claim.metadata))
+            {
+                let group =
+                    with_protected_group(world, ns, Unit::of(world, ns, name(&claim.metadata)), volume);
+                planned.extend(group.volumes.keys().copied());
+                do_plan_group(world, ns, &group, now, plan);
             }
         }
     }
+}
+
+/// Joins a unit with the members of its consistency group that need copies, and are on the node of `volume`.
+fn with_protected_group<'w>(
+    world: &'w World,
+    ns: &'w str,
+    unit: Unit<'w>,
+    volume: &PersistentVolume,
+) -> Unit<'w> {
+    unit.with_group(world, home(world, volume), |claim| {
+        interval(world, volume_of(world, world.claims.get(ns, claim)?)?)?;
+        Some(Unit::of(world, ns, claim))
+    })
+}
+
+/// Gives all members of a group one node, unless none suits them all.
+fn do_plan_group(world: &World, ns: &str, group: &Unit<'_>, now: Timestamp, plan: &mut Plan) {
+    let copies = copies_of(world, group);
+    if let Some(relocated) = copies.iter().find(|copy| is_relocated(copy)) {
+        plan.actions.extend(complete_relocation(world, relocated, &copies));
+        return;
+    }
+    let select = |unit| select_node(world, unit, protected_volumes(world, unit), copies_of(world, unit), now);
+    match select(group) {
+        Choice { node, is_suitable } if is_suitable || group.parts().len() == 1 => {
+            do_plan_unit(world, ns, group, node, plan);
+        }
+        _ => group.parts().iter().for_each(|part| do_plan_unit(world, ns, part, select(part).node, plan)),
+    }
+}
+
+fn copies_of<'w>(world: &'w World, unit: &Unit<'w>) -> Vec<&'w StandbyCopy> {
+    unit.volumes.values().filter_map(|(_, volume)| of_volume(world, volume)).collect()
+}
+
+fn protected_volumes<'w>(world: &World, unit: &Unit<'w>) -> Vec<&'w PersistentVolume> {
+    unit.volumes
+        .values()
+        .map(|(_, volume)| *volume)
+        .filter(|volume| interval(world, volume).is_some())
+        .collect()
 }
 
 /// Returns whether a copy may be all that is left of its volume. A node that has just died is still Ready.
@@ -55,7 +100,7 @@ fn may_be_last(world: &World, copy: &StandbyCopy, volume: &PersistentVolume) -> 
 }
 
 /// Returns whether a volume's node and disk work, so that its standby copy is not the only one.
-pub(crate) fn is_available(world: &World, volume: &PersistentVolume) -> bool {
+pub fn is_available(world: &World, volume: &PersistentVolume) -> bool {
     let has_disk = |node| {
         !matches!(capacity::check(node, &Parameters::of_volume(volume), 0), Err(Unfit::Unavailable { .. }))
     };
@@ -63,21 +108,12 @@ pub(crate) fn is_available(world: &World, volume: &PersistentVolume) -> bool {
         && !Location::of(volume).is_unsettled()
 }
 
-fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, now: Timestamp, plan: &mut Plan) {
-    let copies: Vec<_> = unit.volumes.values().filter_map(|(_, volume)| of_volume(world, volume)).collect();
-    if let Some(relocated) = copies.iter().find(|copy| is_relocated(copy)) {
-        plan.actions.extend(complete_relocation(world, relocated, &copies));
-        return;
-    }
+fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, node: &str, plan: &mut Plan) {
     let is_stable = unit
         .volumes
         .values()
         .all(|(claim, volume)| is_available(world, volume) && holder(world, claim).is_none())
-        && !copies.iter().copied().any(is_found);
-    let volumes = unit.volumes.values().map(|(_, volume)| *volume);
-    let volumes: Vec<&PersistentVolume> =
-        volumes.filter(|volume| interval(world, volume).is_some()).collect();
-    let node = select_node(world, unit, volumes, copies, now);
+        && !copies_of(world, unit).into_iter().any(is_found);
     let is_moving = unit.volumes.values().any(|(claim, _)| moves_of(world, claim).next().is_some());
     for (claim, (_, volume)) in &unit.volumes {
         let Some(seconds) = interval(world, volume).map(|interval| interval.as_secs()) else { continue };
@@ -111,11 +147,12 @@ fn do_plan_unit(world: &World, ns: &str, unit: &Unit<'_>, now: Timestamp, plan: 
 /// Points the copies that were synced together with `relocated` at their new node, and only then ends the relocation.
 fn complete_relocation(world: &World, relocated: &StandbyCopy, copies: &[&StandbyCopy]) -> Vec<Action> {
     let node = relocated.status.relocation.as_ref().map_or("", |next| &next.node_name);
+    let together = synced_with(world, relocated);
     let members = copies.iter().copied().filter(|copy| {
         let next = copy.status.relocation.as_ref().filter(|next| next.node_name == node);
         next.is_some_and(|next| match next.phase {
             RelocationPhase::Synced => true,
-            RelocationPhase::Copied => copy.spec.node_name == relocated.spec.node_name,
+            RelocationPhase::Copied => together.iter().any(|member| std::ptr::eq(*member, *copy)),
             RelocationPhase::Copying => false,
         })
     });
@@ -137,18 +174,28 @@ fn complete_relocation(world: &World, relocated: &StandbyCopy, copies: &[&Standb
 /// Returns the node that has the copies of a unit, or that would get them.
 pub(crate) fn preferred_node<'w>(world: &'w World, unit: &Unit<'w>, now: Timestamp) -> Option<&'w str> {
     let volumes: Vec<_> = unit.volumes.values().map(|(_, volume)| *volume).collect();
-    let copies = volumes.iter().filter_map(|volume| of_volume(world, volume)).collect();
-    Some(select_node(world, unit, volumes, copies, now)).filter(|node| !node.is_empty())
+    let (claim, volume) = unit.volumes.values().next()?;
+    let group = with_protected_group(world, namespace(&claim.metadata), unit.clone(), volume);
+    let copies = [copies_of(world, unit), copies_of(world, &group)].concat();
+    Some(select_node(world, unit, volumes, copies, now).node).filter(|node| !node.is_empty())
 }
 
-/// Keeps the current node unless another is more suitable. Returns an empty name if no node can store the copies.
+/// The node for the copies of a unit.
+struct Choice<'w> {
+    /// Its name, which is empty if no node can store them.
+    node: &'w str,
+    /// Whether it can store them and run the pods now.
+    is_suitable: bool,
+}
+
+/// Keeps the current node unless another is more suitable.
 fn select_node<'w>(
     world: &'w World,
     unit: &Unit<'w>,
     volumes: Vec<&'w PersistentVolume>,
     mut copies: Vec<&'w StandbyCopy>,
     now: Timestamp,
-) -> &'w str {
+) -> Choice<'w> {
     let sources: Vec<&str> = volumes.iter().map(|volume| home(world, volume)).collect();
     copies.sort_by_key(|copy| copy.sync_time().is_none());
     let assigned = copies.iter().map(|copy| &*copy.spec.node_name).filter(|node| !sources.contains(node));
@@ -159,15 +206,17 @@ fn select_node<'w>(
     });
     let selection = Selection { unit, volumes, preferred, rejected: rejected.collect() };
     let current_name = current.map_or("", |node| name(&node.metadata));
-    // A node that is only restarting keeps its copies.
-    if !is_lost(world, current_name)
-        && current.is_some_and(|node| {
-            is_rebooting(node) || matches!(selection.check(world, node), Ok(()) | Err(Obstacle::NotReady))
-        })
-    {
-        return current_name;
+    if let Some(node) = current.filter(|_| !is_lost(world, current_name)) {
+        let checked = selection.check(world, node);
+        // A node that is only restarting keeps its copies.
+        if is_rebooting(node) || matches!(checked, Ok(()) | Err(Obstacle::NotReady)) {
+            return Choice { node: current_name, is_suitable: checked.is_ok() };
+        }
     }
-    let best = selection.rank(world, &sources).into_iter().next();
-    best.filter(|(_, obstacle)| !obstacle.as_ref().is_some_and(Obstacle::prevents_copy))
-        .map_or(current_name, |(node, _)| node)
+    match selection.rank(world, &sources).into_iter().next() {
+        Some((node, obstacle)) if !obstacle.as_ref().is_some_and(Obstacle::prevents_copy) => {
+            Choice { node, is_suitable: obstacle.is_none() }
+        }
+        _ => Choice { node: current_name, is_suitable: false },
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::fencing::is_lost;
 use plan_core::objects::{delete, guarded_status_patch, name, namespace};
@@ -11,11 +11,15 @@ use plan_core::workload::Workload;
 use plan_core::{Action, EventType, Plan, World};
 use serde_json::json;
 
-use super::{DISK_FAILED, StandbyCopy, StandbyWait};
+use super::{DISK_FAILED, StandbyCopy, StandbyWait, is_relocated, of_volume};
 use crate::backup;
 use crate::failover::{Decision, Group, Refusal, Trigger, decide, replication_warning, stop};
 use crate::placement::{Location, home};
+use crate::restore::held_by;
 use crate::volume_move::{MovePhase, MoveWait, Step, Unit, VolumeMove, moves_of, next_step, promotion};
+
+/// The interval at which a copy whose sync time is in the future is considered again.
+const CLOCK_RETRY_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 /// Creates one promotion for each group of volumes on a failed disk, or on a node that is fenced or declared off.
 pub(super) fn do_plan_promotions(world: &World, ns: &str, now: Timestamp, plan: &mut Plan) {
@@ -32,6 +36,9 @@ pub(super) fn do_plan_promotions(world: &World, ns: &str, now: Timestamp, plan: 
         let group = is_affected.then(|| Group::of(world, ns, claim)).flatten();
         let decision =
             group.as_ref().map_or(Decision::Keep, |group| decide(world, group, Trigger::Automatic, now));
+        if decision == Decision::Refuse(Refusal::UnknownAge) {
+            plan.requeue(CLOCK_RETRY_INTERVAL);
+        }
         match (existing, group, decision) {
             (None, Some(group), Decision::StopPods { obstacle: None }) if is_due(world, &group) => {
                 stopped.extend(group.unit.volumes_on(world, group.source));
@@ -97,27 +104,58 @@ pub(super) fn record_failed_disk(world: &World, copy: &StandbyCopy) -> Option<Ac
         .then(|| guarded_status_patch(copy, &json!({"message": DISK_FAILED})))
 }
 
+/// Records that a restore holds the volume, which outlasts the restore. The next sync clears it.
+pub(super) fn record_restore(world: &World, copy: &StandbyCopy) -> Option<Action> {
+    held_by(world.claims.get(namespace(&copy.metadata), name(&copy.metadata))?)?;
+    (copy.sync_time().is_some() && !copy.status.predates_restore)
+        .then(|| guarded_status_patch(copy, &json!({"predatesRestore": true})))
+}
+
+/// Returns the reason why only the user can promote a group that allows automatic promotions.
+pub(super) fn refusal(world: &World, group: &Group<'_>, now: Timestamp) -> Option<StandbyWait> {
+    match decide(world, group, Trigger::Automatic, now) {
+        Decision::Refuse(Refusal::TooOld { age, limit }) => Some(StandbyWait::TooOld { age, limit }),
+        Decision::Refuse(Refusal::Unrecorded) => Some(StandbyWait::Unrecorded),
+        Decision::Refuse(Refusal::UnknownAge) => Some(StandbyWait::UnknownAge),
+        Decision::Refuse(Refusal::InvalidMaxAge(value)) => Some(StandbyWait::InvalidMaxAge(value)),
+        Decision::Refuse(Refusal::PredatesRestore) => Some(StandbyWait::PredatesRestore),
+        Decision::Promote { .. } | Decision::StopPods { .. } => {
+            let mut promotions = group.unit.volumes.iter().filter_map(|(claim, (_, volume))| {
+                world.volume_moves.get(group.namespace, &promotion::automatic_name(claim, volume))
+            });
+            let failed = promotions.find(|promotion| promotion.status.phase == MovePhase::Failed)?;
+            Some(StandbyWait::PromotionFailed(failed.status.message.clone()))
+        }
+        _ => None,
+    }
+}
+
 /// Returns the problem of a complete copy whose syncs a failed disk has ended.
 pub(super) fn failed_disk_problem(world: &World, copy: &StandbyCopy, now: Timestamp) -> Option<StandbyWait> {
-    Some(match decide(world, &on_failed_disk(world, copy)?, Trigger::Automatic, now) {
-        Decision::Refuse(Refusal::TooOld { age, limit }) => StandbyWait::TooOldForFailedDisk { age, limit },
-        Decision::Refuse(Refusal::Unrecorded) => StandbyWait::Unrecorded,
-        Decision::StopPods { obstacle: Some(obstacle) } => {
+    let group = on_failed_disk(world, copy)?;
+    Some(match (refusal(world, &group, now), decide(world, &group, Trigger::Automatic, now)) {
+        (Some(StandbyWait::TooOld { age, limit }), _) => StandbyWait::TooOldForFailedDisk { age, limit },
+        (Some(refusal), _) => refusal,
+        (None, Decision::StopPods { obstacle: Some(obstacle) }) => {
             StandbyWait::DiskFailed { obstacle: Some(obstacle.to_string()) }
         }
-        _ => StandbyWait::DiskFailed { obstacle: None },
+        (None, _) => StandbyWait::DiskFailed { obstacle: None },
     })
 }
 
 /// Returns whether the group's PVC is the one that names its promotion, and none is running.
 fn is_due(world: &World, Group { namespace, claim, source, unit }: &Group<'_>) -> bool {
+    // The end of a relocation points the copies at their new node one by one, which splits the group meanwhile.
+    if unit.volumes.values().any(|(_, volume)| of_volume(world, volume).is_some_and(is_relocated)) {
+        return false;
+    }
     let mut moves = unit.volumes.values().flat_map(|(claim, _)| moves_of(world, claim));
     let is_decided_alike = |other: &str| match unit.replica {
-        Some(_) => Unit::for_failover(world, namespace, other).replica.is_some(),
+        Some(_) => Unit::for_pod_failover(world, namespace, other).replica.is_some(),
         None => Workload::of_claim(world, namespace, other).next().is_some(),
     };
     let mut stranded = unit.volumes.iter().filter(|(claim, (_, volume))| {
-        home(world, volume) == *source && super::of_volume(world, volume).is_some() && is_decided_alike(claim)
+        home(world, volume) == *source && of_volume(world, volume).is_some() && is_decided_alike(claim)
     });
     stranded.next().is_some_and(|(first, _)| first == claim) && !moves.any(|other| other.spec.promote)
 }
@@ -131,7 +169,7 @@ fn do_plan_promotion(world: &World, group: &Group<'_>, promotion: &str, plan: &m
     })));
     let cause = if is_lost(world, source) { "is lost" } else { "has a failed disk" };
     let text = format!("node {source} {cause}: promoting the standby copy of pvc/{claim}");
-    let warning = unit.replica.and_then(|(set, _)| replication_warning(set));
+    let warning = unit.parts().iter().find_map(|part| replication_warning(part.replica?.0));
     let text = warning.map_or(text.clone(), |warning| format!("{text}; {warning}"));
     for workload in group.workloads(world) {
         plan.record(&workload.object_ref(), EventType::Warning, "PromotingStandby", text.clone());

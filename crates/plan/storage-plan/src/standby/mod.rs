@@ -9,6 +9,7 @@ mod assignment;
 mod failover;
 pub mod schedule;
 pub mod shutdown;
+mod sync;
 #[cfg(test)]
 mod tests;
 
@@ -24,16 +25,19 @@ use plan_core::storage::provisioner::PROVISIONER;
 use plan_core::{Key, KindName, Object, Plan, Planner, World, fencing};
 pub use stead_api::standby::*;
 
-use self::shutdown::Source;
+pub use self::assignment::is_available;
+pub(crate) use self::assignment::preferred_node;
+pub use self::sync::{SyncGroup, commit_group, sync_group};
 use crate::backup;
-use crate::failover::{Decision, Group, Refusal, Trigger, decide, stop};
+use crate::failover::Group;
 use crate::placement::{self, home};
-use crate::restore::held_by;
-use crate::volume_move::{Unit, holder, moves_of};
-pub(crate) use assignment::{is_available, preferred_node};
+use crate::volume_move::Unit;
 
 /// A copy is stale once it is older than two intervals plus this time.
 pub(crate) const STALE_MARGIN: SignedDuration = SignedDuration::from_secs(60);
+
+/// The difference between the clocks of two machines that is not taken for a step.
+const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(2);
 
 /// The annotation of a StandbyCopy that describes a disk's report instead of a sync. It lasts until the volume's node
 /// reports the volume again.
@@ -100,72 +104,21 @@ pub fn interval(world: &World, volume: &PersistentVolume) -> Option<Duration> {
     }
 }
 
-/// The copies of one pod's volumes, which are synced at one instant.
-pub struct SyncGroup<'w> {
-    /// The node of the volumes.
-    pub source: &'w str,
-    /// The copies and their PVs.
-    pub members: Vec<(&'w StandbyCopy, &'w PersistentVolume)>,
-    /// The shortest interval of the members.
-    pub interval: Duration,
-    /// The PVCs and pods.
-    pub unit: Unit<'w>,
-    /// The shutdown that has stopped the pods. They then need no freeze, and the sync is the final one.
-    pub shutdown: Option<&'w str>,
-    /// The relocation of all members.
-    pub relocation: Option<Relocation>,
+/// Returns the age of a sync, or `None` if its time is in the future, because a clock has stepped.
+pub fn age(synced: Timestamp, now: Timestamp) -> Option<Duration> {
+    let age = now.duration_since(synced);
+    (age >= -CLOCK_TOLERANCE).then(|| age.max(SignedDuration::ZERO).unsigned_abs())
 }
 
-/// Returns the group that is synced together with `copy`. Returns `None` if another member stands for the group, or if
-/// the volumes are being moved, restored or promoted, their node is stopping its pods, or one is on a failed disk.
-pub fn sync_group<'w>(world: &'w World, copy: &'w StandbyCopy) -> Option<SyncGroup<'w>> {
-    let target = &*copy.spec.node_name;
-    let unit = Unit::of(world, namespace(&copy.metadata), name(&copy.metadata));
-    let source = home(world, unit.volumes.get(name(&copy.metadata))?.1);
-    let state = Some(Source::of(world, copy)).filter(|state| *state != Source::StoppingPods)?;
-    if stop::prevents_sync(world, &unit, source) {
-        return None;
+/// Describes the age of a sync, such as `5s old`.
+pub fn describe_age(synced: Timestamp, now: Timestamp) -> String {
+    match age(synced, now) {
+        Some(_) => format!("{} old", apimachinery::time::human_age(synced.min(now), now)),
+        None => "of unknown age, because a clock has been set back".to_owned(),
     }
-    let mut members = Vec::new();
-    for (claim, volume) in unit.volumes.values() {
-        // A move that changes the class needs the replica for itself.
-        let takes_replica = moves_of(world, claim)
-            .any(|running| running.status.target_node == target && running.spec.storage_class_name.is_some());
-        if takes_replica
-            || of_volume(world, volume).is_some_and(is_relocated)
-            || holder(world, claim).is_some()
-            || held_by(claim).is_some()
-            || !placement::Location::of(volume).is_confirmed()
-        {
-            return None;
-        }
-        if of_volume(world, volume).is_none() && interval(world, volume).is_some() {
-            // The group is still being created.
-            return None;
-        }
-        if node_of(world, volume) == Some(target) && home(world, volume) == source {
-            members.push((of_volume(world, volume)?, *volume));
-        }
-    }
-    let interval = members.iter().map(|(member, _)| member.interval()).min()?;
-    let relocations: Option<Vec<_>> =
-        members.iter().map(|(member, _)| member.status.relocation.as_ref()).collect();
-    let relocation = relocations
-        .filter(|all| state == Source::Running && all.iter().all(|next| next.node_name == all[0].node_name))
-        .and_then(|all| all.into_iter().min_by_key(|next| next.phase != RelocationPhase::Copying).cloned())
-        .filter(|next| ![source, target].contains(&&*next.node_name));
-    let shutdown = state.shutdown_id();
-    (members[0].0.metadata.uid == copy.metadata.uid).then_some(SyncGroup {
-        source,
-        members,
-        interval,
-        unit,
-        shutdown,
-        relocation,
-    })
 }
 
-/// Manages the StandbyCopies of a namespace. One plan covers all, so that the volumes of a pod get the same node.
+/// Manages the StandbyCopies of a namespace. One plan covers all, so that the volumes of a group get the same node.
 pub struct StandbyPlanner;
 
 impl Planner for StandbyPlanner {
@@ -228,7 +181,9 @@ impl Planner for StandbyPlanner {
         let copies = world.standby_copies.in_namespace(&key.namespace);
         let records: Vec<_> = copies
             .filter_map(|copy| {
-                shutdown::record(world, copy).or_else(|| failover::record_failed_disk(world, copy))
+                shutdown::record(world, copy)
+                    .or_else(|| failover::record_failed_disk(world, copy))
+                    .or_else(|| failover::record_restore(world, copy))
             })
             .collect();
         // Two guarded writes of one object would conflict.
@@ -251,8 +206,7 @@ impl Planner for StandbyPlanner {
 
     fn status_summary(&self, _world: &World, object: &Object, now: Timestamp) -> Option<String> {
         let Object::StandbyCopy(copy) = object else { return None };
-        let age = apimachinery::time::human_age(copy.sync_time()?.min(now), now);
-        Some(format!("is on node {}, and is {age} old", copy.spec.node_name))
+        Some(format!("is on node {}, and is {}", copy.spec.node_name, describe_age(copy.sync_time()?, now)))
     }
 }
 
@@ -284,22 +238,18 @@ impl StandbyCopyExt for StandbyCopy {
         }
         if source.is_some_and(|node| fencing::is_lost(world, name(&node.metadata)))
             && let Some(group) = Group::of(world, ns, name(&self.metadata))
-            && let Decision::Refuse(refusal) = decide(world, &group, Trigger::Automatic, now)
+            && let Some(refusal) = failover::refusal(world, &group, now)
         {
-            match refusal {
-                Refusal::TooOld { age, limit } => return Some(StandbyWait::TooOld { age, limit }),
-                Refusal::Unrecorded => return Some(StandbyWait::Unrecorded),
-                _ => {}
-            }
+            return Some(refusal);
         }
-        let age = Duration::try_from(now.duration_since(synced)).unwrap_or_default();
+        let Some(age) = age(synced, now) else { return Some(StandbyWait::UnknownAge) };
         if is_paused(self) {
             return Some(StandbyWait::Paused { age, node: self.spec.node_name.clone(), error });
         }
         if !error.is_empty() || age > self.interval() * 2 + STALE_MARGIN.unsigned_abs() {
             return Some(StandbyWait::Stale { age, error });
         }
-        let mut siblings = Unit::for_failover(world, ns, name(&self.metadata)).volumes.into_keys();
+        let mut siblings = Unit::for_pod_failover(world, ns, name(&self.metadata)).volumes.into_keys();
         let unprotected = siblings.find(|claim| world.standby_copies.get(ns, claim).is_none())?;
         Some(StandbyWait::UnprotectedSibling(unprotected.to_owned()))
     }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use backoff::Backoff;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
+use plan_core::objects::{name, namespace};
 use plan_core::{Plan, World};
 
 use super::shutdown::Source;
 use super::{Relocation, RelocationPhase, StandbyCopy, StandbyCopySpec, StandbyCopyStatus};
 use crate::operation::{Failure, HasStatus, Next, Operation, milliseconds};
+use crate::restore::held_by;
 use crate::volume_move::RejectedNode;
 
 /// The delays after a sync that failed.
@@ -30,15 +32,19 @@ pub struct Trigger {
     spec: StandbyCopySpec,
     shutdown: Option<String>,
     relocation: Option<Relocation>,
+    /// Whether a restore holds the volume.
+    is_held: bool,
 }
 
 impl Trigger {
     /// Returns the current state of a copy.
     pub fn of(world: &World, copy: &StandbyCopy) -> Self {
+        let claim = world.claims.get(namespace(&copy.metadata), name(&copy.metadata));
         Self {
             spec: copy.spec.clone(),
             shutdown: Source::of(world, copy).shutdown_id().map(str::to_owned),
             relocation: copy.status.relocation.clone().filter(|next| next.phase != RelocationPhase::Copying),
+            is_held: claim.is_some_and(|claim| held_by(claim).is_some()),
         }
     }
 }
@@ -90,6 +96,7 @@ pub fn record_sync(
         Ok((time, shutdown)) => {
             status.sync_time = Some(MicroTime(time));
             status.final_sync = shutdown;
+            status.predates_restore = false;
             status.message.clear();
         }
         Err(message) => status.message = message,

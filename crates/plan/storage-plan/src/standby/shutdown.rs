@@ -18,7 +18,7 @@ pub const CONDITION: &str = "ShuttingDown";
 pub const STOPPING_PODS: &str = "StoppingPods";
 /// The condition's reason once no pod can write. The message is then unique to this shutdown.
 pub const PODS_STOPPED: &str = "PodsStopped";
-/// The reason of the Ready condition at the end of `stead down`, also in releases without a final sync.
+/// The reason of the Ready condition at the end of `stead down`.
 const DOWN: &str = "SteadIsDown";
 
 /// The state of the node of a copy's volume.
@@ -103,7 +103,7 @@ impl FinalSync {
         } else if !world.nodes.get("", &copy.spec.node_name).is_some_and(|node| is_ready(node)) {
             Self::TargetDown
         } else if !status.source_shut_down {
-            Self::Failing("the leader has not started it, and may run an older release".to_owned())
+            Self::Failing("the leader has not started it".to_owned())
         } else if status.message.is_empty() {
             Self::Running
         } else {

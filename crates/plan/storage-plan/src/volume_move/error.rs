@@ -77,6 +77,24 @@ pub enum MoveError {
          backup instead"
     )]
     StandbysDiffer(String),
+    #[error(
+        "the standby copies of the consistency group of pvc/{claim} are from different times: start its node, or accept \
+         that with `stead volume promote {claim} -n {namespace}`"
+    )]
+    GroupDiffers { namespace: String, claim: String },
+    #[error(
+        "the standby copies of pvc/{claim} on nodes {} may each have writes that another lacks: choose one with {}; the \
+         others are kept",
+        .nodes.join(" and "),
+        choices(.namespace, .claim, .nodes)
+    )]
+    StandbysDiverged { namespace: String, claim: String, nodes: Vec<String> },
+    #[error(
+        "the record {:?} of the standby copy of pvc/{claim} on node {node} is damaged: start the lost node, or run \
+         `stead volume promote {claim} -n {namespace}`, which verifies the copy",
+        .file.chars().take(200).collect::<String>()
+    )]
+    StandbyRecordDamaged { namespace: String, claim: String, node: String, file: String },
 }
 
 /// The reason for which a node cannot store a volume.
@@ -101,4 +119,10 @@ pub enum StorageError {
 fn list(obstacles: &[(String, Obstacle)]) -> String {
     let lines: Vec<String> = obstacles.iter().map(|(node, obstacle)| format!("{node}: {obstacle}")).collect();
     if lines.is_empty() { "there is no other node".to_owned() } else { lines.join("; ") }
+}
+
+fn choices(namespace: &str, claim: &str, nodes: &[String]) -> String {
+    let commands =
+        nodes.iter().map(|node| format!("`stead volume promote {claim} -n {namespace} --to {node}`"));
+    Vec::from_iter(commands).join(" or ")
 }

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::operation::HasStatus;
 use crate::placement::{self, home};
+use crate::restore::release_promoted;
 use crate::volume_move::VolumeMoveExt;
 
 /// The number of times that a move may stop the pods.
@@ -56,7 +57,7 @@ pub fn next_step(world: &World, current: &VolumeMove, now: Timestamp) -> Step {
     let failed = |error: &dyn std::fmt::Display| Step::Write(fail(current, &error.to_string(), now));
     let step = match current.status.phase {
         MovePhase::Pending if current.spec.promote => {
-            return promotion::start(world, current, &unit).unwrap_or_else(|error| failed(&error));
+            return promotion::start(world, current, &unit, now).unwrap_or_else(|error| failed(&error));
         }
         MovePhase::Pending => start::start(world, current, &unit, now),
         MovePhase::Starting => Ok(finish(world, current, &unit, now)),
@@ -219,7 +220,10 @@ fn stop_pods(world: &World, current: &VolumeMove) -> Option<Result<Step, MoveErr
 fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) -> Step {
     let updates =
         unit.volumes.values().filter_map(|(claim, volume)| placement::update_claim(world, claim, volume));
-    let plan = Plan { actions: updates.collect(), ..Plan::default() };
+    let mut plan = Plan { actions: updates.collect(), ..Plan::default() };
+    if plan.actions.is_empty() && current.spec.promote {
+        plan.actions = release_promoted(world, namespace(&current.metadata), unit);
+    }
     if !plan.actions.is_empty() {
         return Step::Write(plan);
     }
@@ -231,7 +235,9 @@ fn finish(world: &World, current: &VolumeMove, unit: &Unit<'_>, now: Timestamp) 
         );
         return Step::Write(fail(current, &message, now));
     }
-    if let Some(pod) = awaited_pod(world, unit).filter(|_| current.status.awaits_pods) {
+    if current.status.awaits_pods
+        && let Some(pod) = unit.parts().iter().find_map(|part| awaited_pod(world, part))
+    {
         return Step::Wait(pod, MoveWait::PodNotReady);
     }
     if current.status.awaits_pods

@@ -10,6 +10,7 @@ use plan_core::stateful_sets::ordinal_of_claim;
 use super::Obstacle;
 
 /// The future pods of a workload.
+#[derive(Clone)]
 pub(super) struct Template<'w> {
     kind: &'static str,
     name: &'w str,

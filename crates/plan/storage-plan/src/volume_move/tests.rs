@@ -11,7 +11,7 @@ use crate::placement::{LocalCopy, Replica};
 pub(crate) const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
 /// The nodes `a`, `b` and `c`, and PVCs of 1Gi on `a`.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Cluster(std::collections::BTreeMap<(String, String), Value>);
 
 impl Cluster {
@@ -22,18 +22,20 @@ impl Cluster {
                 "status": {"allocatable": {"pods": "9"}, "conditions": [{"type": "Ready", "status": "True"}]}}));
         }
         cluster.put("StorageClass", "local", json!({"provisioner": "stead.dev/local"}));
-        for claim in claims {
-            let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
-            let volume = json!({"metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": "stead.dev/local"}},
+        claims.iter().for_each(|claim| cluster.add_claim(claim));
+        cluster
+    }
+
+    pub(crate) fn add_claim(&mut self, claim: &str) {
+        let host = json!({"key": "kubernetes.io/hostname", "operator": "In", "values": ["a"]});
+        let volume = json!({"metadata": {"annotations": {"pv.kubernetes.io/provisioned-by": "stead.dev/local"}},
                 "spec": {"claimRef": {"namespace": "ns", "name": claim, "uid": claim}, "storageClassName": "local",
                     "capacity": {"storage": "1Gi"},
                     "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}}}});
-            cluster.put("PersistentVolume", claim, volume);
-            let bound = json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}, "spec": {"volumeName": claim},
+        self.put("PersistentVolume", claim, volume);
+        let bound = json!({"metadata": {"annotations": {BIND_COMPLETED: "yes"}}, "spec": {"volumeName": claim},
                 "status": {"phase": "Bound"}});
-            cluster.put("PersistentVolumeClaim", claim, bound);
-        }
-        cluster
+        self.put("PersistentVolumeClaim", claim, bound);
     }
 
     /// Creates or patches an object.

@@ -1,5 +1,7 @@
 //! The PVCs and pods that must stay on one node.
 
+mod group;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -12,6 +14,7 @@ use plan_core::pods::{claim_names, is_terminal};
 use plan_core::references::missing_object;
 use plan_core::scheduling::affinity::selects;
 use plan_core::scheduling::move_target::check_move_target;
+use plan_core::stateful_sets::ordinals::Ordinals;
 use plan_core::stateful_sets::{self, ordinal_of_claim};
 use plan_core::storage::disk_failure;
 use plan_core::storage::matching::volume_of;
@@ -20,6 +23,7 @@ use plan_core::workload::{Workload, sets_with_template_for};
 
 use super::templates::Template;
 use super::{MoveError, Obstacle};
+use crate::failover::follows_group;
 use crate::placement::home;
 use crate::restore::is_ephemeral_claim;
 use crate::standby;
@@ -33,7 +37,7 @@ pub(super) fn local_volume<'w>(world: &'w World, ns: &str, claim: &str) -> Optio
 }
 
 /// A PVC, the pods and pod templates that mount it, their other local volumes, and so on.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Unit<'w> {
     /// The volumes that stead provisioned, by the name of their PVC. Ephemeral volumes are recreated instead of moved.
     pub volumes: BTreeMap<&'w str, (&'w PersistentVolumeClaim, &'w PersistentVolume)>,
@@ -44,6 +48,8 @@ pub struct Unit<'w> {
     /// The pods' other volumes.
     unmanaged: Vec<BoundVolume<'w>>,
     templates: Vec<Template<'w>>,
+    /// The units of a consistency group, if this one joins several.
+    parts: Vec<Self>,
 }
 
 impl<'w> Unit<'w> {
@@ -93,9 +99,31 @@ impl<'w> Unit<'w> {
         unit
     }
 
+    /// Returns the volumes and pods that fail over together with a PVC: those of [`Unit::for_pod_failover`], and the
+    /// members of its consistency group that have complete copies on the same node.
+    pub fn for_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
+        let unit = Self::for_pod_failover(world, namespace, claim);
+        let route = |unit: &Self| unit.standby_route(world).filter(|_| follows_group(world, namespace, unit));
+        let Some((source, target)) = route(&unit) else { return unit };
+        unit.with_group(world, source, |other| {
+            Some(Self::for_pod_failover(world, namespace, other))
+                .filter(|part| route(part) == Some((source, target)))
+        })
+    }
+
+    /// Returns the node of all volumes and that of their standby copies, if each has a complete one.
+    fn standby_route(&self, world: &'w World) -> Option<(&'w str, &'w str)> {
+        let mut routes = self.volumes.values().map(|(_, volume)| {
+            standby::of_volume(world, volume)?.sync_time()?;
+            Some((home(world, volume), standby::node_of(world, volume)?))
+        });
+        let first = routes.next()??;
+        routes.all(|route| route == Some(first)).then_some(first)
+    }
+
     /// Like [`Unit::of`], but without the unprotected volumes that the PVC's workloads do not need, and without their
     /// pods. A Job that dumps a database to another volume must not block its failover.
-    pub fn for_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
+    pub fn for_pod_failover(world: &'w World, namespace: &'w str, claim: &str) -> Self {
         let route = |claim: &str| {
             let copy =
                 world.standby_copies.get(namespace, claim).filter(|copy| copy.sync_time().is_some())?;
@@ -165,10 +193,22 @@ impl<'w> Unit<'w> {
                 return Err(Obstacle::Pinned(name(&claim.metadata).to_owned()));
             }
         }
-        let pods: Vec<&Pod> =
-            self.pods.iter().copied().filter(|pod| !is_terminating(&pod.metadata)).collect();
-        if !pods.is_empty() {
-            return check_move_target(world, &pods, &self.pods, node).map_err(Obstacle::Pods);
+        // The remaining volume of a replica that was scaled down needs no room beside the rest of its group.
+        let parts = self.parts().iter().filter(|part| self.parts.is_empty() || !part.is_scaled_down());
+        let future: Vec<Pod> = parts.filter_map(Self::future_pod).collect();
+        let existing = self.pods.iter().copied().filter(|pod| !is_terminating(&pod.metadata));
+        let pods: Vec<&Pod> = existing.chain(&future).collect();
+        check_move_target(world, &pods, &self.pods, node).map_err(Obstacle::Pods)
+    }
+
+    fn is_scaled_down(&self) -> bool {
+        self.replica.is_some_and(|(set, ordinal)| !Ordinals::for_set(set).contains(ordinal))
+    }
+
+    /// Returns the next pod, if there is none at the moment.
+    fn future_pod(&self) -> Option<Pod> {
+        if self.pods.iter().any(|pod| !is_terminating(&pod.metadata)) {
+            return None;
         }
         let mut future = Pod::default();
         if let Some((set, spec)) = self.replica.and_then(|(set, _)| Some((set, set.spec.as_ref()?))) {
@@ -178,7 +218,7 @@ impl<'w> Unit<'w> {
         } else if let Some(template) = self.templates.first() {
             future.spec.get_or_insert_default().tolerations.clone_from(&template.spec.tolerations);
         }
-        check_move_target(world, &[&future], &self.pods, node).map_err(Obstacle::Pods)
+        Some(future)
     }
 
     /// Returns the volumes that are on `node`.
@@ -205,7 +245,7 @@ impl<'w> Unit<'w> {
         }
         self.check_node(world, node)
             .map_err(|obstacle| Obstacle::of_disk_pressure(node).unwrap_or(obstacle))?;
-        self.check_references(world)
+        self.parts().iter().try_for_each(|part| part.check_references(world))
     }
 
     /// Checks that the Secrets and ConfigMaps of the next pods exist. A running pod does not notice their deletion.

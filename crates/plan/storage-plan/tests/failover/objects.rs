@@ -17,7 +17,7 @@ use storage_plan::volume_move::{VolumeMove, VolumeMoveSpec};
 
 use crate::clock::timestamp;
 use crate::ids::{A, Ids, id_of};
-use crate::manifests::{self, NAMESPACE, VOLUME};
+use crate::manifests::{self, NAMESPACE, VOLUME, WORKLOAD};
 use crate::memo::{fingerprint, memoize};
 use crate::site::{Kind, Layout};
 
@@ -302,7 +302,9 @@ impl Objects {
         let Some(copy) = &mut self.standby else { return };
         *copy = memoize(&(&copy, time, shutdown), || {
             let time = apimachinery::time::format_micros(timestamp(time));
-            copy.patched(&json!({"status": {"syncTime": time, "finalSync": shutdown, "imagesFetched": true}}))
+            let status =
+                json!({"syncTime": time, "finalSync": shutdown, "imagesFetched": true, "images": [WORKLOAD]});
+            copy.patched(&json!({"status": status}))
         });
     }
 }

@@ -24,7 +24,7 @@ impl Agent {
 
     async fn stop_and_sync(&self) -> Result<()> {
         self.is_shutting_down.store(true, Ordering::Relaxed);
-        let has_standby = self.mount(Set::Db).is_ok();
+        let has_standby = Set::ALL.into_iter().any(|set| set.has_standby() && self.mount(set).is_ok());
         self.link.site.machine(self.name).pods.clear();
         let id = format!("the pods stopped at {}", jiff::Timestamp::now());
         let stopped = json!({"type": CONDITION, "status": "True", "reason": PODS_STOPPED, "message": id});

@@ -50,7 +50,7 @@ fn validate(errors: &mut Errors, path: &Path, object: &Value) {
     for field in DESTINATIONS {
         let Some(value) = spec[field].as_str() else { continue };
         check::required_name(errors, &path.child(field), value, dns1123_subdomain);
-        if spec["promote"] == true {
+        if spec["promote"] == true && field != "toNode" {
             errors.add(FieldError::forbidden(&path.child(field), "may not be set together with promote"));
         }
     }

@@ -166,7 +166,7 @@ async fn promote(flags: &Restore, session: &Session, claims: &[String]) -> Resul
         // The volumes of one pod are promoted together.
         let subject = target::subject(session, &format!("pvc/{claim}")).await?;
         if subject.claims.values().any(|claim| claim.is_gone()) {
-            let args = PromoteArgs { claim: claim.clone(), accept_damage: false, yes: flags.yes };
+            let args = PromoteArgs { claim: claim.clone(), to: None, accept_damage: false, yes: flags.yes };
             volume::promote(session, &args).await?;
         }
     }

@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
-use apimachinery::time::human_age;
 use codec::Codec;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -12,6 +11,7 @@ use plan_core::stateful_sets::ordinal_of_claim;
 use serde::Deserialize;
 use storage_plan::backup::API_VERSION;
 use storage_plan::failover::replication_warning;
+use storage_plan::standby::{self, StandbyCopy, describe_age};
 use storage_plan::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 
 use super::group::{Target, get};
@@ -42,6 +42,9 @@ pub struct PromoteArgs {
     /// The PVC
     #[arg(value_parser = parse_claim)]
     pub claim: String,
+    /// Node whose copy to promote, if the copies of several have diverged
+    #[arg(long, value_name = "NODE", value_parser = parse_name)]
+    pub to: Option<String>,
     /// Promote a copy that fails its checksums
     #[arg(long)]
     pub accept_damage: bool,
@@ -147,13 +150,24 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
     let synced = copy.sync_time().with_context(|| {
         format!("pvc/{claim} has no complete standby copy: `stead get standbycopies -n {namespace}` lists the copies")
     })?;
-    writeln!(
-        session.out,
-        "the standby copy of pvc/{claim} on node {} is {} old: writes after {} may be lost",
-        copy.spec.node_name,
-        human_age(synced.min(Timestamp::now()), Timestamp::now()),
-        synced.strftime("%Y-%m-%d %H:%M:%S UTC")
-    );
+    let now = Timestamp::now();
+    let (node, loss) = match &args.to {
+        Some(node) if *node != copy.spec.node_name => {
+            (node, "lacks the writes since its own last sync".to_owned())
+        }
+        _ if standby::age(synced, now).is_none() => {
+            (&copy.spec.node_name, format!("is {}", describe_age(synced, now)))
+        }
+        _ => {
+            let time = synced.strftime("%Y-%m-%d %H:%M:%S UTC");
+            (
+                &copy.spec.node_name,
+                format!("is {}: writes after {time} may be lost", describe_age(synced, now)),
+            )
+        }
+    };
+    writeln!(session.out, "the standby copy of pvc/{claim} on node {node} {loss}");
+    name_group(session, &copy).await?;
     let sets = get(session, "apis/apps/v1", "statefulsets").await?.unwrap_or_default();
     for set in sets["items"].as_array().into_iter().flatten() {
         let set = StatefulSet::read(set.into())?;
@@ -168,6 +182,7 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
     let spec = VolumeMoveSpec {
         claim_name: claim.clone(),
         promote: true,
+        to_node: args.to.clone(),
         accept_damage: args.accept_damage,
         ..VolumeMoveSpec::default()
     };
@@ -181,6 +196,26 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
             "pvc/{claim} now uses the copy on node {}; node {source} keeps the old data as volume {old}",
             status.target_node
         );
+    }
+    Ok(())
+}
+
+/// Names the other PVCs that the last sync has captured.
+async fn name_group(session: &Session, copy: &StandbyCopy) -> Result<()> {
+    let list = get(session, &format!("apis/{API_VERSION}"), "standbycopies").await?.unwrap_or_default();
+    let mut others = Vec::new();
+    for item in list["items"].as_array().into_iter().flatten() {
+        let other = StandbyCopy::deserialize(item)?;
+        if other.metadata.name != copy.metadata.name
+            && other.spec.node_name == copy.spec.node_name
+            && other.sync_time() == copy.sync_time()
+        {
+            others.push(format!("pvc/{}", item.name()));
+        }
+    }
+    if !others.is_empty() {
+        let others = others.join(", ");
+        writeln!(session.out, "its group fails over with it, except for replicated sets: {others}");
     }
     Ok(())
 }

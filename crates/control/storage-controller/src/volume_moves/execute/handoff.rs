@@ -1,11 +1,11 @@
 //! The steps that hand volumes over: the switch of a move, and a promotion.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
 
 use futures::FutureExt;
 use futures::future::{join, join_all, try_join_all};
 use node_rpc::{receive, send};
+use plan_core::World;
 use plan_core::fencing::is_lost;
 use plan_core::objects::name;
 use storage_plan::change_tracking::Damage;
@@ -96,37 +96,52 @@ impl Task<'_> {
     }
 
     pub(super) async fn promote(&self, current: &VolumeMove) -> Result<()> {
-        let (volumes, target, nodes) = {
+        let (volumes, assigned, nodes) = {
             let world = self.cx.informers.world();
-            let unit = promotion::unit(&world, current);
-            let volumes: Vec<String> =
-                unit.volumes.values().map(|(_, pv)| name(&pv.metadata).to_owned()).collect();
             let nodes = plan_core::nodes::workload_nodes(&world)
                 .map(|node| name(&node.metadata))
                 .filter(|node| !is_lost(&world, node));
-            let target = promotion::target(&world, current, &unit)
+            let assigned = promotion::target(&world, current, &promotion::unit(&world, current))
                 .map_err(|error| Error::Rejected(error.to_string()))?;
-            (volumes, target.to_owned(), nodes.map(str::to_owned).collect::<BTreeSet<_>>())
+            (
+                volumes_of(&world, current),
+                assigned.to_owned(),
+                nodes.map(str::to_owned).collect::<BTreeSet<_>>(),
+            )
         };
         let mut sessions = Vec::new();
         for volume in &volumes {
             sessions.push(Session::open(self.cx, volume, &nodes).await);
         }
-        complete_commits(&mut sessions, &target).await?;
+        for node in &nodes {
+            // Any node may have the newest replicas, but only the assigned one must respond.
+            if *node == assigned || sessions.iter().all(|session| session.copies.contains_key(node)) {
+                complete_commits(&mut sessions, node).await?;
+            }
+        }
         // A promotion is never taken back, so the user must learn of damage while a backup is still an alternative.
-        if current.status.phase == MovePhase::Pending
-            && !current.spec.accept_damage
-            && let Some(error) = self.find_damage(current, &volumes, &target).await?
-        {
-            return self.write(&fail(current, &error.to_string(), self.cx.now())).await;
+        if current.status.phase == MovePhase::Pending && !current.spec.accept_damage {
+            let chosen = {
+                let world = self.cx.informers.world();
+                let copies = copies_of(&sessions);
+                promotion::choose(&world, current, &promotion::unit(&world, current), &copies)
+                    .map(str::to_owned)
+            };
+            if let Ok(node) = chosen
+                && let Some(error) = self.find_damage(current, &volumes, &node).await?
+            {
+                return self.write(&fail(current, &error.to_string(), self.cx.now())).await;
+            }
         }
         repair_all(&mut sessions).await?;
-        let copies =
-            sessions.iter().map(|session| (session.volume.clone(), session.copies.clone())).collect();
         let plan = {
             let world = self.cx.informers.world();
             let Some((Step::Promote, current)) = self.plan(&world) else { return Ok(()) };
-            promotion::plan(&world, &current, &copies, self.cx.now())
+            // The group may have changed.
+            if volumes_of(&world, &current) != volumes {
+                return Ok(());
+            }
+            promotion::plan(&world, &current, &copies_of(&sessions), self.cx.now())
         };
         self.write(&plan).await?;
         match repair_all(&mut sessions).await? {
@@ -145,11 +160,7 @@ impl Task<'_> {
         node: &str,
     ) -> Result<Option<MoveError>> {
         let check = async |volume: &String| -> Result<Option<Damage>> {
-            let mut stream = match self.cx.nodes.open(node, node_rpc::services::REPLICA_CHECK).await {
-                // Releases up to 0.3 have no checksums.
-                Err(error) if error.kind() == ErrorKind::Unsupported => return Ok(None),
-                stream => stream?,
-            };
+            let mut stream = self.cx.nodes.open(node, node_rpc::services::REPLICA_CHECK).await?;
             send(&mut stream, volume).await?;
             receive::<Result<_, String>>(&mut stream).await?.map_err(Error::Other)
         };
@@ -162,6 +173,16 @@ impl Task<'_> {
             offset: damage.offset,
         }))
     }
+}
+
+/// Returns the names of the PVs of a promotion, in the order of their PVCs.
+fn volumes_of(world: &World, current: &VolumeMove) -> Vec<String> {
+    let volumes = promotion::unit(world, current).volumes.into_values();
+    volumes.map(|(_, volume)| name(&volume.metadata).to_owned()).collect()
+}
+
+fn copies_of(sessions: &[Session<'_>]) -> promotion::CopiesByVolume {
+    sessions.iter().map(|session| (session.volume.clone(), session.copies.clone())).collect()
 }
 
 /// Repairs all volumes, even if that fails for some. Returns an obstacle that a promotion could remove.

@@ -207,7 +207,9 @@ fn disk_that_is_missing_after_a_reboot_is_still_replaced() {
     let mut cluster = failed_cluster();
     cluster.put("PersistentVolume", CLAIM, annotated(DISK, "/ssd"));
     cluster.put("StandbyCopy", CLAIM, json!({"status": {"syncTime": at(3599)}}));
-    cluster.report("a", &[failed(Some("/ssd"))]);
+    let mut disk = failed(Some("/ssd"));
+    disk["failure"]["since"] = at(3600).into();
+    cluster.report("a", &[disk]);
     cluster.plan(LATER);
     cluster.report("a", &[json!({"path": "/ssd", "error": "not mounted"})]);
     assert_eq!(cluster.decision(), "promote");
@@ -226,7 +228,7 @@ fn confirmation_of_an_earlier_request_does_not_count() {
         assert_eq!(cluster.may_mount(), policy == "wait");
     }
     assert_eq!(cluster.decision(), "stop");
-    // A leader of an older release has moved the volume, and has not removed the request.
+    // A request for an earlier generation is void.
     cluster.put("PersistentVolume", CLAIM, annotated("stead.dev/volume-generation", "7"));
     assert!(cluster.may_mount());
 }

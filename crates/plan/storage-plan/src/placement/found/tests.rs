@@ -60,7 +60,8 @@ fn survey(cluster: &mut Cluster, disks: &[(&str, LocalCopy)]) -> Option<Repair> 
 
 fn decision(cluster: &Cluster, trigger: Trigger) -> String {
     let world = cluster.world();
-    match decide(&world, &Group::of(&world, "ns", CLAIM).unwrap(), trigger, NOW) {
+    match decide(&world, &Group::of(&world, "ns", CLAIM).unwrap(), trigger, jiff::Timestamp::constant(60, 0))
+    {
         Decision::Promote { node, synced, .. } => format!("{node} {}", synced.as_second()),
         other => format!("{other:?}"),
     }

@@ -83,7 +83,7 @@ impl Year<'_> {
     /// Checks that the newest copy of each kind is only ever replaced by a newer one, also after a PVC's deletion.
     pub(super) fn check_last_copies(&mut self) {
         let mut newest = BTreeMap::new();
-        for (set, kind) in Set::ALL.into_iter().flat_map(|set| Kind::ALL.map(|kind| (set, kind))) {
+        for (set, kind) in Set::UNGROUPED.into_iter().flat_map(|set| Kind::ALL.map(|kind| (set, kind))) {
             for last in self.copies(set, kind) {
                 let generation = self.seen.generation(set, last);
                 if kind != Kind::Standby || generation == self.seen.current_generation(set) {
@@ -106,7 +106,7 @@ impl Year<'_> {
         let copies = self.operator.sim.oracle().copies.clone();
         let mut snapshots = BTreeMap::new();
         for copy in copies.iter().filter(|copy| copy.node == node && copy.name.starts_with("snapshot-")) {
-            let set = Set::ALL.into_iter().find(|set| set.claims().contains(&copy.claim));
+            let set = Set::UNGROUPED.into_iter().find(|set| set.claims().contains(&copy.claim));
             let generation = set.map(|set| self.seen.generation(set, copy.last));
             if let Some(other) = snapshots.insert((copy.claim, generation), &copy.name)
                 && !has_room
@@ -180,7 +180,7 @@ impl Year<'_> {
     pub(super) async fn check_bounds(&self) -> Result<()> {
         let world = self.operator.cache().await.snapshot();
         let deletions = self.seen.deletions.len();
-        let snapshots = MAX_SNAPSHOTS * Set::ALL.len() + deletions;
+        let snapshots = MAX_SNAPSHOTS * Set::UNGROUPED.len() + deletions;
         let mut counts = vec![(
             "backups".to_owned(),
             self.operator.sim.oracle().backups.len(),
