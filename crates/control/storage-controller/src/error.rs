@@ -50,13 +50,13 @@ pub enum Error {
 impl Error {
     /// Returns the class, from which each operation's `after_failure` decides.
     pub(crate) fn reason(&self) -> Reason {
-        use volume_sync::Error::{NoSpace, Unsupported};
+        use volume_sync::Error::NoSpace;
         match self {
             Self::Repository(error) => repository_reason(error),
             Self::Api(error) => api_reason(error),
             Self::Rejected(_)
             | Self::Restore(_)
-            | Self::Transfer(NoSpace(_) | Unsupported { .. })
+            | Self::Transfer(NoSpace(_))
             | Self::Freeze(FreezeError { kind: FreezeErrorKind::Hook | FreezeErrorKind::TooLong, .. }) => {
                 Reason::Rejected
             }

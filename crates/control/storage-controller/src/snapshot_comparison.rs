@@ -35,7 +35,7 @@ impl Execute for SnapshotSchedule {
     }
 }
 
-/// Fails unless the node proves the volume unchanged. One of release 0.4 rejects the service.
+/// Fails unless the node proves the volume unchanged.
 async fn ensure_unchanged(cx: &Context, schedule: &SnapshotSchedule, member: &Member) -> Result<()> {
     let Member { node, volume, handle } = member;
     let mut stream =

@@ -8,6 +8,7 @@
 //! **Invariant: a volume's data is replaced, set aside or handed over only while no process uses it, and no pod can
 //! start on it.**
 
+mod cluster;
 pub mod comparison;
 pub mod disk_health;
 mod error;
@@ -49,6 +50,10 @@ pub struct Storage {
 impl Storage {
     /// Creates the state of the node with this name.
     pub fn new(node: &str, informers: Arc<Informers>, volumes: Arc<Volumes>) -> Self {
+        volumes.set_cluster(Arc::new(cluster::View {
+            node: node.to_owned(),
+            informers: Arc::clone(&informers),
+        }));
         Self {
             node: node.to_owned(),
             informers,

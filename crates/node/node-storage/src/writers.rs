@@ -88,7 +88,7 @@ impl GroupWriters {
         Self { pods, stream: RefCell::new(stream), is_seeded: Cell::new(false) }
     }
 
-    /// Sends the version of the complete snapshot. Leaders of release 0.2 ignore it.
+    /// Sends the version of the complete snapshot.
     pub fn report(self, version: &Version) {
         let PodWriters { handle, cancellation, .. } = &self.pods;
         let _ =

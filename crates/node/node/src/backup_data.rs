@@ -11,7 +11,8 @@ use std::time::UNIX_EPOCH;
 use parking_lot::Mutex;
 use restic_repo::Error;
 use restic_repo::remote::{
-    self, Connection, Fill, FullScan, ImportedImages, NodeStorage, Resume, Snapshot, Source, Tracker,
+    self, CapturedRecord, Connection, Fill, FullScan, ImportedImages, NodeStorage, Resume, Snapshot, Source,
+    Tracker,
 };
 use serde_json::Value;
 use storage_plan::backup::stored::Root;
@@ -72,11 +73,13 @@ fn identity(path: &Path) -> Option<String> {
 }
 
 impl Storage {
-    fn record(&self, volume: &str) -> Option<Value> {
-        serde_json::to_value(self.host.volumes.describe(volume).ok()?).ok()
+    fn record(&self, volume: &str) -> Result<Option<Value>, Error> {
+        let spec = self.host.volumes.describe(volume).map_err(Error::node)?;
+        let position = self.host.volumes.position(volume).map_err(Error::node)?;
+        serde_json::to_value(VolumeSpec { position, ..spec }).map(Some).map_err(Error::node)
     }
 
-    /// Returns the [`Root`] of a directory, which takes the place of a record. Leaders of 0.2.0 ignore it.
+    /// Returns the [`Root`] of a directory, which takes the place of a record.
     fn open_root(&self, source: &Source, path: &Path) -> Option<Value> {
         let identity = identity(path)?;
         self.roots.lock().push((source.clone(), path.to_owned(), identity.clone()));
@@ -99,13 +102,13 @@ impl NodeStorage for Storage {
     fn open_snapshot(&self, source: &Source) -> Result<Option<Snapshot>, Error> {
         let Source::Volume(name) = source else { return Ok(None) };
         let snapshot = self.host.volumes.open_snapshot(name).map_err(Error::node)?;
-        Ok(snapshot.map(|snapshot| (snapshot, self.record(name))))
+        snapshot.map(|snapshot| Ok((snapshot, self.record(name)?))).transpose()
     }
 
     fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error> {
         Ok(match source {
             Source::Volume(name) => {
-                (self.host.volumes.data_path(name).map_err(Error::node)?, self.record(name))
+                (self.host.volumes.data_path(name).map_err(Error::node)?, self.record(name)?)
             }
             Source::Path(path) => {
                 let data = StaticVolumeData::open(&self.host, path, false).map_err(Error::node)?;
@@ -128,6 +131,15 @@ impl NodeStorage for Storage {
 
     fn tracker(&self, source: &Source, path: &Path) -> Arc<dyn Tracker> {
         if matches!(source, Source::Image(_)) { Arc::new(FullScan) } else { self.host.volumes.tracker(path) }
+    }
+
+    fn begin_capture(&self, source: &Source) -> Result<Option<CapturedRecord>, Error> {
+        let Source::Volume(name) = source else { return Ok(None) };
+        let spec = self.host.volumes.describe(name).map_err(Error::node)?;
+        let capture = self.host.volumes.begin_capture(name).map_err(Error::node)?;
+        Ok(Some(Box::new(move || {
+            serde_json::to_value(VolumeSpec { position: capture.record(), ..spec }).map_err(Error::node)
+        })))
     }
 
     fn flush(&self, source: &Source) -> Result<(), Error> {

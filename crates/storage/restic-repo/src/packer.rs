@@ -177,18 +177,6 @@ impl Packer {
         })
     }
 
-    /// Reads a data blob, which may have been added just now. Only nodes of 0.2.0 request that.
-    pub(crate) fn read(&self, id: &Id) -> Result<Encoded, Error> {
-        if self.index().find(Kind::Data, id)?.is_none() {
-            self.with_state(|state| {
-                self.start_upload(state, Kind::Data)?;
-                self.await_uploads(state, 0)
-            })?;
-        }
-        let location = self.index().locate(Kind::Data, id);
-        location.and_then(|location| location.read(&self.files)).map_err(|error| self.error(error))
-    }
-
     #[cfg(test)]
     pub(crate) fn await_started_uploads(&self) {
         self.with_state(|state| self.await_uploads(state, 0)).unwrap();

@@ -64,7 +64,7 @@ struct VersionFields {
 pub(crate) struct ParentBatch {
     /// The files that are complete and settled.
     pub(crate) files: Vec<ParentFile>,
-    /// The files that are only valid with their layouts. Nodes of 0.2.0 ignore them.
+    /// The files that are only valid with their layouts.
     pub(crate) other_files: Vec<ParentFile>,
     /// The trees, and the chunks of files that must be read again.
     other_blobs: Vec<(Kind, Id)>,

@@ -14,7 +14,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-pub use agent::{Fill, NodeStorage, Resume, Snapshot, serve};
+pub use agent::{CapturedRecord, Fill, NodeStorage, Resume, Snapshot, serve};
 pub use connection::Connection;
 pub use fs_tree::{FullScan, Tracker};
 pub use message::{ImportedImages, Source};

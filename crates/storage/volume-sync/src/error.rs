@@ -32,12 +32,6 @@ pub enum Error {
         /// The volume.
         name: String,
     },
-    /// A node's release lacks the service.
-    #[error("node {node} runs a release of stead that cannot transfer volumes: upgrade it")]
-    Unsupported {
-        /// The node.
-        node: String,
-    },
     /// A node is unreachable, has timed out, or has ended the session.
     #[error("the transfer lost its connection to node {node}: {reason}")]
     Disconnected {

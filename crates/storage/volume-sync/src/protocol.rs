@@ -7,7 +7,8 @@ use std::time::Duration;
 use blocks::hash::Hash;
 use move_agent::wire::corrupt_stream;
 use node_rpc::Framing;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
+use storage_plan::copies::Position;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tunnel::peer::Identity;
 use volumes::VolumeSpec;
@@ -31,8 +32,6 @@ pub(crate) enum Message {
     OpenSource { name: String, is_device: bool, compresses: bool, seed: u64 },
     /// Starts the target's end.
     OpenTarget { spec: Box<VolumeSpec>, is_same_node: bool, seed: u64 },
-    /// Has the target send its index, and the source receive it.
-    Index,
     /// Has the source send its changes, and the target receive them.
     Sync,
     /// Has the source stage its changes.
@@ -44,18 +43,19 @@ pub(crate) enum Message {
         captured_at: i64,
         digest: Hash,
         /// The source's [`Outcome::difference`].
-        #[serde(default)]
         difference: Option<i64>,
+        /// The source's [`Outcome::position`].
+        position: Option<Box<Position>>,
     },
     /// Has the target apply the prepared instant.
     Commit,
-    /// Like [`Message::Index`]. This and the next two messages need [`Outcome::has_origins`] from both nodes.
+    /// Has the target describe its replica, and the source receive that.
     Describe(Detail),
     /// Like [`Message::Capture`], but the source may postpone it.
     TryCapture,
     /// Has the target keep the origins and the scrub's progress for an unchanged volume.
-    Confirm { digest: Hash },
-    /// Sets whether the target leaves space for its node's workloads. It needs [`Outcome::has_reserve`].
+    Confirm { digest: Hash, position: Option<Box<Position>> },
+    /// Sets whether the target leaves space for its node's workloads.
     KeepReserve(bool),
     /// Precedes the records of a pass, with the space that the volume's data needs.
     BeginPass(Usage),
@@ -67,7 +67,7 @@ pub(crate) enum Message {
     Done(Outcome),
     /// Ends the session.
     Failed(Error),
-    /// A step towards a direct connection. This and the following messages need [`Outcome::can_connect`].
+    /// A step towards a direct connection.
     Introduce(Introduction),
     /// The response to an introduction that generates a key.
     Identity(Identity),
@@ -99,7 +99,7 @@ pub(crate) enum Detail {
     Fingerprints,
     /// The fingerprints of the segments that the scrub compares next.
     Samples,
-    /// Like [`Detail::Fingerprints`], after which the source compares everything. It needs [`Outcome::can_verify`].
+    /// Like [`Detail::Fingerprints`], after which the source compares everything.
     Content,
 }
 
@@ -111,21 +111,17 @@ pub(crate) struct Usage {
 }
 
 /// The result of a request.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Outcome {
-    /// The node's release has direct connections.
-    pub(crate) can_connect: bool,
     /// The size of the records that the request received over the direct connection.
     pub(crate) received_bytes: u64,
-    /// From the target: the replica has been committed before.
+    /// From the target: the replica has been committed before, and its records were intact.
     pub(crate) is_committed: bool,
     /// From the source: the versions of all files prove that they have been sent.
     pub(crate) is_settled: bool,
     /// From the source: the digest of the last listing.
     pub(crate) digest: Hash,
-    /// The node's release keeps the origins of files with a replica.
-    pub(crate) has_origins: bool,
     /// From the target: it has [`Detail::Samples`] to send.
     pub(crate) is_scrub_due: bool,
     /// From the source: its records were only origins.
@@ -134,12 +130,23 @@ pub(crate) struct Outcome {
     pub(crate) needs_fingerprints: bool,
     /// From the source: it has not captured an instant.
     pub(crate) is_postponed: bool,
-    /// The node's release has [`Detail::Content`].
-    pub(crate) can_verify: bool,
-    /// From the target: its release has [`Message::KeepReserve`].
-    pub(crate) has_reserve: bool,
     /// From the source: the ID of an unexplained difference, because of which the target keeps what it replaces.
     pub(crate) difference: Option<i64>,
+    /// From the source: the position of the flushed instant, or the last capture of a settled volume.
+    pub(crate) position: Option<Box<Position>>,
+    #[serde(flatten, skip_deserializing)]
+    pub(crate) features: Features,
+}
+
+/// The flags without which a leader of release 0.5 would take a node for an older one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Features;
+
+impl Serialize for Features {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer
+            .collect_map(["can_connect", "can_verify", "has_origins", "has_reserve"].map(|flag| (flag, true)))
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]

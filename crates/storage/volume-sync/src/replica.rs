@@ -13,11 +13,12 @@ use fs_tree::entry::display_path;
 use fs_tree::{Item, Root, split};
 use serde::{Deserialize, Serialize};
 use storage_plan::change_tracking::Damage;
+use storage_plan::copies::Lineage;
 use tokio_util::sync::CancellationToken;
 use volumes::{Replica, VolumeSpec, Volumes};
 
 use crate::Error;
-use journal::Journal;
+use journal::{JOURNAL_DIR, Journal};
 use lock::ReplicaLock;
 
 /// Limits the time that a check adds to an outage. The scrub has checked the rest within a week.
@@ -47,7 +48,7 @@ fn read_state(replica: Replica) -> Result<ReplicaState, Error> {
 ///
 /// Fails on an I/O error.
 pub fn state(volumes: &Volumes, name: &str) -> Result<Option<ReplicaState>, Error> {
-    volumes.replica(name).map(read_state).transpose()
+    volumes.replica(name)?.map(read_state).transpose()
 }
 
 /// Returns the replicas on all available disks, without mounting them. A partly created or removed one has only its
@@ -93,13 +94,20 @@ pub fn commit_prepared(volumes: &Volumes, name: &str) -> Result<(), Error> {
 pub fn check(volumes: &Volumes, name: &str) -> Result<Option<Damage>, Error> {
     let (_lock, mut journal) = open(volumes, name)?;
     journal.replay()?;
-    let damage = find_damage(&journal.replica)?;
+    let damage = find_damage(&journal)?;
     journal.set_checked(damage.is_none())?;
     Ok(damage)
 }
 
-fn find_damage(replica: &Replica) -> Result<Option<Damage>, Error> {
-    let Some(mut checksums) = checksums::open(replica)? else { return Ok(None) };
+fn find_damage(journal: &Journal) -> Result<Option<Damage>, Error> {
+    let replica = &journal.replica;
+    let damage_to = |file: &str| Damage { file: file.to_owned(), ..Damage::default() };
+    if journal.may_be_partly_applied()? {
+        return Ok(Some(damage_to(&replica.dir.join(JOURNAL_DIR).to_string_lossy())));
+    }
+    // Only checksums can show that the damage is limited to a record.
+    let unverified = replica.damaged_record()?.map(|path| damage_to(&path.to_string_lossy()));
+    let Some(mut checksums) = checksums::open(replica)? else { return Ok(unverified) };
     let started = Instant::now();
     let root = Root::open(&replica.data_path()?)?;
     for item in root.scan(false)?.items().filter(Item::is_file) {
@@ -118,7 +126,18 @@ fn find_damage(replica: &Replica) -> Result<Option<Damage>, Error> {
             }
         }
     }
-    Ok(None)
+    Ok(if checksums.is_readable() { None } else { unverified })
+}
+
+/// Records the lineage and the branch with which a replica continues after its promotion. It can be repeated.
+///
+/// # Errors
+///
+/// Fails with [`Error::NoReplica`], or on an I/O error.
+pub fn fork(volumes: &Volumes, name: &str, lineage: &Lineage) -> Result<(), Error> {
+    let (_lock, mut journal) = open(volumes, name)?;
+    journal.replica.begin_promoted_branch()?;
+    Ok(journal.replica.set_lineage(lineage)?)
 }
 
 /// Makes a replica the live volume, with the data of its last commit. The leader has decided that, so damage that it
@@ -135,7 +154,7 @@ pub fn activate(volumes: &Volumes, name: &str) -> Result<(), Error> {
         return Err(Error::Incomplete { name: name.to_owned() });
     }
     if !journal.state.is_checked
-        && let Some(damage) = find_damage(&journal.replica)?
+        && let Some(damage) = find_damage(&journal)?
     {
         volumes.findings().record_damage(name, &damage);
     }
@@ -145,7 +164,7 @@ pub fn activate(volumes: &Volumes, name: &str) -> Result<(), Error> {
 
 fn open(volumes: &Volumes, name: &str) -> Result<(ReplicaLock, Journal), Error> {
     let lock = ReplicaLock::acquire(volumes, name, &CancellationToken::new())?;
-    let replica = volumes.replica(name).ok_or_else(|| Error::NoReplica { name: name.to_owned() })?;
+    let replica = volumes.replica(name)?.ok_or_else(|| Error::NoReplica { name: name.to_owned() })?;
     Ok((lock, Journal::open(replica)?))
 }
 

@@ -73,15 +73,11 @@ pub struct Session {
     /// Whether the replica has a commit, and nothing has been sent since.
     is_committed: bool,
     has_commit: bool,
-    /// Whether the releases of both nodes know origins.
-    pub(crate) has_origins: bool,
     is_scrub_due: bool,
-    /// Whether the releases of both nodes have [`Detail::Content`].
-    pub(crate) can_verify: bool,
     /// Whether all content has been compared since the last commit.
     is_verified: bool,
-    /// The last [`Message::KeepReserve`], or `None` if the target's release lacks it.
-    keeps_reserve: Option<bool>,
+    /// The last [`Message::KeepReserve`].
+    keeps_reserve: bool,
 }
 
 impl Session {
@@ -106,10 +102,9 @@ impl Session {
         let compresses = !(nodes.is_local(source_node) && nodes.is_local(target_node));
         let (mut source, mut target) =
             tokio::try_join!(Node::connect(nodes, source_node), Node::connect(nodes, target_node))?;
-        let opened = source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
+        source.call(Message::OpenSource { name, is_device, compresses, seed }).await?;
         let request = Message::OpenTarget { spec: Box::new(spec.clone()), is_same_node, seed };
-        let Outcome { is_committed, has_origins, is_scrub_due, can_verify, has_reserve, .. } =
-            target.call(request).await?;
+        let Outcome { is_committed, is_scrub_due, .. } = target.call(request).await?;
         Ok(Self {
             source,
             target,
@@ -119,11 +114,9 @@ impl Session {
             is_direct: false,
             is_committed,
             has_commit: is_committed,
-            has_origins: has_origins && opened.has_origins,
             is_scrub_due,
-            can_verify: can_verify && opened.can_verify,
             is_verified: false,
-            keeps_reserve: has_reserve.then_some(false),
+            keeps_reserve: false,
         })
     }
 
@@ -153,10 +146,10 @@ impl Session {
     ///
     /// Fails if the target is unavailable.
     pub async fn keep_reserve(&mut self, is_kept: bool) -> Result<(), Error> {
-        if self.keeps_reserve == Some(!is_kept) {
+        if self.keeps_reserve != is_kept {
             let phase = std::mem::replace(&mut self.phase, Phase::Broken);
             self.target.call(Message::KeepReserve(is_kept)).await?;
-            self.keeps_reserve = Some(is_kept);
+            self.keeps_reserve = is_kept;
             self.phase = phase;
         }
         Ok(())
@@ -169,16 +162,16 @@ impl Session {
     /// Fails if a node or the source is unavailable, or the data does not fit.
     pub async fn precopy(&mut self) -> Result<Pass, Error> {
         self.begin().await?;
-        if std::mem::take(&mut self.is_scrub_due) && self.has_origins && self.is_committed {
+        if std::mem::take(&mut self.is_scrub_due) && self.is_committed {
             self.describe(Detail::Samples).await?;
         }
         let (outcome, sent_bytes) = self.run_pass(|| Message::Sync).await?;
         let total = self.progress.total_bytes();
         self.progress.set(total, total);
         let is_unchanged = self.is_committed && outcome.is_settled;
-        if is_unchanged && self.has_origins {
-            self.is_scrub_due =
-                self.target.call(Message::Confirm { digest: outcome.digest }).await?.is_scrub_due;
+        if is_unchanged {
+            let Outcome { digest, position, .. } = outcome;
+            self.is_scrub_due = self.target.call(Message::Confirm { digest, position }).await?.is_scrub_due;
         }
         self.phase = if is_unchanged { Phase::Captured } else { Phase::Copied };
         Ok(Pass { sent_bytes, is_unchanged })
@@ -194,8 +187,6 @@ impl Session {
         if std::mem::replace(&mut self.phase, Phase::Broken) == Phase::Broken {
             return Err(Error::aborted());
         }
-        // Without origins, an older release compares everything too.
-        self.has_origins &= self.can_verify;
         self.is_scrub_due = false;
         self.is_verified = true;
         self.describe(Detail::Content).await?;
@@ -220,7 +211,7 @@ impl Session {
     /// Like [`Session::capture`], but returns `false` instead of reading files whose changes have become unknown. The
     /// caller then thaws the writers, and starts again with a precopy.
     pub async fn try_capture(&mut self) -> Result<bool, Error> {
-        self.stage(if self.has_origins { || Message::TryCapture } else { || Message::Capture }).await
+        self.stage(|| Message::TryCapture).await
     }
 
     async fn stage(&mut self, request: fn() -> Message) -> Result<bool, Error> {
@@ -242,8 +233,9 @@ impl Session {
         if self.begin().await? != Phase::Captured {
             return Err(Error::Failed("the volume has not been captured".to_owned()));
         }
-        let (Outcome { digest, difference, .. }, sent_bytes) = self.run_pass(|| Message::Flush).await?;
-        self.target.call(Message::Prepare { captured_at, digest, difference }).await?;
+        let (Outcome { digest, difference, position, .. }, sent_bytes) =
+            self.run_pass(|| Message::Flush).await?;
+        self.target.call(Message::Prepare { captured_at, digest, difference, position }).await?;
         self.phase = Phase::Prepared;
         Ok(Pass { sent_bytes, is_unchanged: self.is_committed })
     }
@@ -275,7 +267,7 @@ impl Session {
     }
 
     async fn describe(&mut self, detail: Detail) -> Result<(), Error> {
-        let request = || if self.has_origins { Message::Describe(detail) } else { Message::Index };
+        let request = || Message::Describe(detail);
         self.source.send(request()).await?;
         transmit(&mut self.target, request(), &mut self.source, self.is_direct, &self.progress)
             .await
@@ -313,7 +305,6 @@ impl Session {
 
 struct Node {
     name: String,
-    can_connect: bool,
     reader: ReadHalf<ServiceStream>,
     writer: WriteHalf<ServiceStream>,
 }
@@ -323,7 +314,7 @@ impl Node {
         let (reader, writer) = tokio::io::split(
             wait(name, CONNECT_TIMEOUT, nodes.open(name, node_rpc::services::VOLUME_TRANSFER)).await?,
         );
-        Ok(Self { name: name.to_owned(), can_connect: false, reader, writer })
+        Ok(Self { name: name.to_owned(), reader, writer })
     }
 
     async fn send(&mut self, message: Message) -> Result<(), Error> {
@@ -336,7 +327,7 @@ impl Node {
 
     async fn call(&mut self, request: Message) -> Result<Outcome, Error> {
         self.send(request).await?;
-        self.response(&Progress::default()).await.inspect(|outcome| self.can_connect = outcome.can_connect)
+        self.response(&Progress::default()).await
     }
 
     async fn response(&mut self, progress: &Progress) -> Result<Outcome, Error> {
@@ -418,7 +409,6 @@ async fn wait<T>(node: &str, limit: Duration, work: impl Future<Output = io::Res
 
 fn disconnected(node: &str, error: &io::Error) -> Error {
     let reason = match error.kind() {
-        io::ErrorKind::Unsupported => return Error::Unsupported { node: node.to_owned() },
         io::ErrorKind::UnexpectedEof | io::ErrorKind::BrokenPipe => "the node ended the session".to_owned(),
         _ => error.to_string(),
     };

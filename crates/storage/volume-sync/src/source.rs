@@ -14,7 +14,7 @@ use std::time::UNIX_EPOCH;
 
 use fs_tree::{Baseline, Listing, Root, Stage};
 use move_agent::change::Format;
-use volumes::Volumes;
+use volumes::{Capture, Volumes};
 
 use crate::index::Index;
 use crate::index::records::{IndexDecoder, Sample};
@@ -32,8 +32,6 @@ pub(crate) struct Source {
     location: Location,
     format: Format,
     index: Index,
-    /// Whether the leader and the target know origins.
-    has_origins: bool,
     /// Whether the index has just arrived with all fingerprints, so that requesting them would not help.
     has_fingerprints: bool,
     /// The samples for the next live pass.
@@ -62,6 +60,8 @@ pub(crate) struct Source {
     spool: Option<Spool>,
     /// A captured instant that has not been read yet.
     snapshot: Option<Root>,
+    /// The number of the captured instant.
+    capture: Option<Capture>,
 }
 
 /// The place and identity of a volume's data.
@@ -111,7 +111,6 @@ impl Source {
             location,
             format,
             index: Index::new(seed),
-            has_origins: false,
             has_fingerprints: false,
             samples: Vec::new(),
             must_compare: false,
@@ -126,17 +125,17 @@ impl Source {
             unmeasured: None,
             spool: None,
             snapshot: None,
+            capture: None,
         })
     }
 
     pub(crate) fn serve(mut self, leader: &Leader) -> Result<(), Error> {
-        leader.send(Message::Done(Outcome { has_origins: true, ..Outcome::default() }))?;
+        leader.send(Message::Done(Outcome::default()))?;
         loop {
             let request = leader.request()?;
             self.check_location()?;
             let outcome = match request {
-                Message::Index => self.receive_index(leader, None),
-                Message::Describe(detail) => self.receive_index(leader, Some(detail)),
+                Message::Describe(detail) => self.receive_index(leader, detail),
                 Message::Sync => self.precopy(leader),
                 Message::Capture | Message::TryCapture => self.capture(leader, &request),
                 Message::Flush => self.flush(leader),
@@ -157,19 +156,18 @@ impl Source {
         )))
     }
 
-    fn receive_index(&mut self, leader: &Leader, detail: Option<Detail>) -> Result<Outcome, Error> {
+    fn receive_index(&mut self, leader: &Leader, detail: Detail) -> Result<Outcome, Error> {
         let mut decoder = IndexDecoder::new(self.index.seed);
-        let is_index = detail != Some(Detail::Samples);
+        let is_index = detail != Detail::Samples;
         if is_index {
             self.index = Index::new(self.index.seed);
             self.spool = None;
             self.baseline = None;
             self.unmeasured = None;
             self.has_queried_all = false;
-            self.has_origins = detail.is_some();
-            self.has_fingerprints = matches!(detail, Some(Detail::Fingerprints | Detail::Content));
+            self.has_fingerprints = matches!(detail, Detail::Fingerprints | Detail::Content);
             // The target discards the repairs of a comparison that has not been committed.
-            self.must_compare = detail == Some(Detail::Content);
+            self.must_compare = detail == Detail::Content;
             self.compared_after = self.kept_after.or(self.inherited);
         }
         loop {
@@ -193,7 +191,7 @@ impl Source {
 
     /// Returns an output to the leader or to `stage`, after writing the captured changes to it.
     fn output<'a>(&mut self, leader: &'a Leader, stage: Option<Stage>) -> Result<Output<'a>, Error> {
-        let mut output = Output::new(leader, self.format, self.has_origins, stage);
+        let mut output = Output::new(leader, self.format, stage);
         if let Some(mut spool) = self.spool.take() {
             if let Some(measures) = self.measure_capture()? {
                 spool.set_usage(measures.usage);
@@ -211,6 +209,9 @@ impl Source {
     }
 
     fn precopy(&mut self, leader: &Leader) -> Result<Outcome, Error> {
+        self.capture = None;
+        // A capture during the pass may have writes that the pass does not see.
+        let last_capture = self.volumes.position(&self.name)?;
         let mut output = self.output(leader, None)?;
         let mut summary = self.live_pass(&mut output)?;
         if summary != Summary::NeedsFingerprints && self.is_in_doubt() {
@@ -220,7 +221,8 @@ impl Source {
             summary = self.live_pass(&mut output)?;
         }
         let is_settled = !output.has_changes && summary == Summary::NothingRead;
-        Ok(Outcome { is_settled, ..outcome(summary, &output) })
+        let position = last_capture.map(|last| Box::new(last.at(last.point.sequence)));
+        Ok(Outcome { is_settled, position, ..outcome(summary, &output) })
     }
 
     fn live_pass(&mut self, output: &mut Output<'_>) -> Result<Summary, Error> {
@@ -229,6 +231,7 @@ impl Source {
     }
 
     fn capture(&mut self, leader: &Leader, request: &Message) -> Result<Outcome, Error> {
+        self.capture = Some(self.volumes.begin_capture(&self.name)?);
         let root = self.open_root()?;
         self.snapshot = root.tracker().snapshot()?;
         if self.snapshot.is_some() {
@@ -251,7 +254,10 @@ impl Source {
         let difference = self.latest_difference().filter(|time| Some(*time) != self.kept_after);
         self.kept_after = self.compared_after;
         self.baseline = None;
-        Ok(Outcome { difference, ..outcome(summary, &output) })
+        // A flush that needs fingerprints is repeated.
+        let capture = if summary == Summary::NeedsFingerprints { None } else { self.capture.take() };
+        let position = capture.and_then(Capture::record).map(Box::new);
+        Ok(Outcome { difference, position, ..outcome(summary, &output) })
     }
 }
 

@@ -10,7 +10,7 @@ use std::io::Write;
 use fs_tree::Root;
 use move_agent::change::{Change, Decoder};
 use tokio_util::sync::CancellationToken;
-use volumes::{Backing, VolumeSpec, Volumes};
+use volumes::{Backing, Replica, VolumeSpec, Volumes};
 
 use crate::protocol::{Detail, Frame, Message, Outcome, Usage};
 use crate::replica::journal::Journal;
@@ -38,6 +38,8 @@ pub(crate) struct Target {
     scrubbed_until: u64,
     /// Whether the source has compared all content, so that the next commit repairs any damage.
     is_compared: bool,
+    /// Whether the records have been rebuilt, so that even an unchanged volume needs a commit.
+    was_damaged: bool,
     _lock: ReplicaLock,
 }
 
@@ -58,10 +60,16 @@ impl Target {
         if !is_same_node {
             check_not_live(volumes, &spec.name)?;
         }
+        let old = volumes.replica(&spec.name)?;
+        // The leader opens a session only once it knows that the source has all writes of the replica.
+        let was_damaged = old.as_ref().map(Replica::damaged_record).transpose()?.flatten().is_some();
         // The data keeps its lineage until the next commit.
-        let lineage =
-            volumes.replica(&spec.name).map_or_else(|| spec.lineage.clone(), |old| old.spec.lineage);
-        let mut journal = Journal::open(volumes.ensure_replica(&VolumeSpec { lineage, ..spec.clone() })?)?;
+        let lineage = old.map_or_else(|| spec.lineage.clone(), |old| old.spec.lineage);
+        let record = VolumeSpec { lineage, position: None, ..spec.clone() };
+        let mut journal = Journal::open(volumes.ensure_replica(&record)?)?;
+        if was_damaged {
+            journal.rebuild()?;
+        }
         journal.replay()?;
         journal.unprepare()?;
         journal.remove_unused()?;
@@ -76,6 +84,7 @@ impl Target {
             is_compared: false,
             replay_bytes: 0,
             reserve: Reserve::default(),
+            was_damaged,
             _lock: lock,
         })
     }
@@ -83,26 +92,19 @@ impl Target {
     pub(crate) fn serve(mut self, leader: &Leader, seed: u64) -> Result<(), Error> {
         loop {
             leader.send(Message::Done(Outcome {
-                is_committed: self.is_committed(),
-                has_origins: true,
-                has_reserve: true,
+                is_committed: self.is_committed() && !self.was_damaged,
                 is_scrub_due: self.is_scrub_due(),
                 ..Outcome::default()
             }))?;
             let request = leader.request()?;
+            self.check_replica()?;
             let replica = &self.journal.replica;
-            // An idle session must notice that the replica or its disk is gone.
-            replica.data_path()?;
-            if !self.is_same_node {
-                check_not_live(&replica.disk, &replica.spec.name)?;
-            }
             match request {
-                Message::Index => self.send_index(leader, seed, None)?,
                 Message::Describe(Detail::Samples) => self.send_samples(leader, seed)?,
-                Message::Describe(detail) => self.send_index(leader, seed, Some(detail))?,
+                Message::Describe(detail) => self.send_index(leader, seed, detail)?,
                 Message::KeepReserve(is_kept) => self.reserve.includes_workloads = is_kept,
                 Message::Sync => self.receive_passes(leader)?,
-                Message::Prepare { captured_at, digest, difference } => {
+                Message::Prepare { captured_at, digest, difference, position } => {
                     if let Some(id) = difference {
                         self.journal.keep_replaced(id)?;
                     }
@@ -110,7 +112,7 @@ impl Target {
                         replica.check_space(self.replay_bytes)?;
                         self.reserve.check(replica, self.growth_bytes())?;
                     }
-                    self.journal.prepare(captured_at, digest)?;
+                    self.journal.prepare(captured_at, position.as_deref(), digest)?;
                 }
                 Message::Commit => {
                     self.journal.state.scrubbed_until = self.scrubbed_until;
@@ -119,13 +121,25 @@ impl Target {
                     self.journal.replica.set_lineage(&self.spec.lineage)?;
                     self.finish_commit()?;
                 }
-                Message::Confirm { digest } => {
-                    self.journal.confirm(digest, self.scrubbed_until)?;
+                Message::Confirm { digest, position } => {
+                    self.journal.confirm(digest, position.as_deref(), self.scrubbed_until)?;
                     self.finish_commit()?;
                 }
                 _ => return Err(Error::unexpected_message()),
             }
         }
+    }
+
+    /// An idle session must notice that the replica or its disk is gone, or that a record is damaged.
+    fn check_replica(&self) -> Result<(), Error> {
+        let replica = &self.journal.replica;
+        replica.data_path()?;
+        if !self.is_same_node {
+            check_not_live(&replica.disk, &replica.spec.name)?;
+        }
+        replica.damaged_record()?.map_or(Ok(()), |path| {
+            Err(Error::Failed(format!("the record {} of the copy is damaged", path.display())))
+        })
     }
 
     fn is_committed(&self) -> bool {

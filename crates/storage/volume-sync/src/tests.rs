@@ -6,6 +6,8 @@ mod damage;
 mod direct;
 mod faults;
 mod harness;
+mod positions;
 mod random;
+mod records;
 mod standby;
 mod syncs;

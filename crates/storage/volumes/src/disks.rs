@@ -73,6 +73,10 @@ pub(crate) struct DiskTable {
     pub(crate) sources: Mutex<HashMap<PathBuf, Arc<Sources>>>,
     /// The pools of each disk, as last listed.
     pub(crate) pools: Mutex<HashMap<PathBuf, KnownPools>>,
+    pub(crate) branches: crate::captures::Branches,
+    pub(crate) cluster: Mutex<Option<Arc<dyn crate::Cluster>>>,
+    /// Whether the last migration of each disk has succeeded.
+    pub(crate) migrated: Mutex<HashMap<PathBuf, bool>>,
 }
 
 impl DiskTable {
@@ -89,6 +93,9 @@ impl DiskTable {
             tracking: Arc::default(),
             sources: Mutex::default(),
             pools: Mutex::default(),
+            branches: Mutex::default(),
+            cluster: Mutex::default(),
+            migrated: Mutex::default(),
         })
     }
 

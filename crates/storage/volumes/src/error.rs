@@ -193,6 +193,12 @@ pub enum VolumeError {
         /// The original.
         from: String,
     },
+    /// The source of a capture may not be the volume's writable copy.
+    #[error("{reason}")]
+    NotWritable {
+        /// The message for the user.
+        reason: String,
+    },
     /// The source's writers could not be frozen.
     #[error("{reason}")]
     FreezeFailed {

@@ -27,7 +27,7 @@ pub(crate) fn set_mode(path: &Path, mode: u32) -> Result<(), VolumeError> {
 /// Creates the world-writable directory that pods mount, atomically with its mode, and returns its path.
 pub(crate) fn ensure_data_dir(dir: &Path) -> Result<PathBuf, VolumeError> {
     let data = dir.join(DATA);
-    if !data.exists() {
+    if !crate::stored::exists(&data)? {
         let new = dir.join("data.new");
         ensure_dir(&new, 0o700)?;
         set_mode(&new, 0o777)?;
@@ -55,4 +55,12 @@ pub(crate) fn entries(dir: &Path) -> Result<Vec<String>, VolumeError> {
             .collect::<io::Result<Vec<String>>>()
     };
     read().map_err(VolumeError::io("read", dir))
+}
+
+/// Like [`entries`], but a missing directory has none.
+pub(crate) fn entries_if_exists(dir: &Path) -> Result<Vec<String>, VolumeError> {
+    match entries(dir) {
+        Err(VolumeError::Io { error, .. }) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => names,
+    }
 }

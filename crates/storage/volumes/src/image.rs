@@ -37,7 +37,7 @@ impl Volumes {
     pub(crate) fn create_image(&self, dir: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
         let image = dir.join(IMAGE);
         let temporary = dir.join("image.new");
-        if image.exists() {
+        if crate::stored::exists(&image)? {
             return Ok(());
         }
         let bytes = whole_pages(spec.capacity_bytes);
@@ -113,7 +113,7 @@ impl Volumes {
         let dir = self.find_dir(name)?;
         self.ensure_unpacked(name)?;
         let image = dir.join(IMAGE);
-        let is_device = record::read(&dir).is_some_and(|spec| spec.is_device());
+        let is_device = self.record_in(&dir, name)?.is_some_and(|spec| spec.is_device());
         if !is_device || !image.exists() {
             return Err(VolumeError::Missing { name: name.to_owned(), path: image });
         }
@@ -129,7 +129,7 @@ impl Volumes {
     /// Fails on an I/O error.
     pub fn flush_device(&self, name: &str) -> Result<(), VolumeError> {
         let dir = self.find_dir(name)?;
-        if !record::read(&dir).is_some_and(|spec| spec.is_device()) {
+        if !self.record_in(&dir, name)?.is_some_and(|spec| spec.is_device()) {
             return Ok(());
         }
         let image = dir.join(IMAGE);
@@ -155,7 +155,7 @@ impl Volumes {
     /// Unmounts the image and detaches its loop device. Does nothing for other volumes.
     pub(crate) fn close_image(&self, name: &str, dir: &Path) -> Result<(), VolumeError> {
         let image = dir.join(IMAGE);
-        if !image.exists() {
+        if !crate::stored::exists(&image)? {
             return Ok(());
         }
         let _guard = self.attach_lock.lock();
@@ -193,7 +193,7 @@ impl Volumes {
     pub fn grow(&self, name: &str, capacity_bytes: u64) -> Result<(), VolumeError> {
         let disk = self.locate(name)?;
         let dir = disk.volume_dir(name)?;
-        let Some(spec) = record::read(&dir) else {
+        let Some(spec) = disk.record_in(&dir, name)? else {
             return Err(VolumeError::Missing { name: name.to_owned(), path: dir });
         };
         if capacity_bytes <= spec.capacity_bytes {
@@ -236,7 +236,7 @@ impl Volumes {
     }
 
     pub(crate) fn grow_file_system_in(&self, name: &str, dir: &Path) -> Result<(), VolumeError> {
-        let spec = record::read(dir).unwrap_or_default();
+        let Some(spec) = self.record_in(dir, name)? else { return Ok(()) };
         let Some(fs_type) = spec.fs_type.filter(|_| spec.backing == Backing::Image) else { return Ok(()) };
         self.mount_image(dir, &spec)?;
         let image = dir.join(IMAGE);

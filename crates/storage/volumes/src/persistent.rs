@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use crate::disks::DiskTable;
 use crate::error::VolumeError;
 use crate::files::{ensure_data_dir, ensure_dir, entries, set_mode, sync, sync_file_system};
-use crate::packed::is_packed;
+use crate::packed::{MAP, is_packed};
 use crate::record::{self, Backing, VolumeSpec};
+use crate::stored::{self, Stored};
 use crate::trash::{TrashedVolume, rename_no_replace};
 use crate::{image, usage};
 
@@ -85,8 +86,9 @@ impl Volumes {
     pub fn provision(&self, spec: &VolumeSpec) -> Result<PathBuf, VolumeError> {
         let disk = self.target_disk(spec)?;
         let volume_dir = disk.volume_dir(&spec.name)?;
-        let existing = record::read(&volume_dir);
+        let existing = disk.record_in(&volume_dir, &spec.name)?;
         if let Some(existing) = &existing
+            && !existing.claim.is_empty()
             && (&existing.namespace, &existing.claim) != (&spec.namespace, &spec.claim)
         {
             return Err(VolumeError::Owned {
@@ -114,7 +116,8 @@ impl Volumes {
     ) -> Result<PathBuf, VolumeError> {
         // The version belongs to the data, which is kept.
         let data = existing.unwrap_or(spec);
-        let spec = &VolumeSpec { lineage: data.lineage.clone(), time: data.time, ..spec.clone() };
+        let VolumeSpec { lineage, time, position, .. } = data.clone();
+        let spec = &VolumeSpec { lineage, time, position, ..spec.clone() };
         if existing != Some(spec) {
             record::write(volume_dir, spec)?;
         }
@@ -159,8 +162,10 @@ impl Volumes {
         let disk = self.locate(name)?;
         let volume_dir = disk.volume_dir(name)?;
         disk.unpack(name, 0)?;
-        let spec = record::read(&volume_dir).unwrap_or_default();
         let mut path = volume_dir.join(DATA);
+        let Some(spec) = disk.read_record(name)? else {
+            return Err(VolumeError::Missing { name: name.to_owned(), path });
+        };
         if spec.backing == Backing::Image {
             if spec.is_device() || !volume_dir.join(image::IMAGE).is_file() {
                 return Err(VolumeError::Missing { name: name.to_owned(), path });
@@ -192,7 +197,7 @@ impl Volumes {
         let volume_dir = self.find_dir(name)?;
         self.ensure_unpacked(name)?;
         let image = volume_dir.join(image::IMAGE);
-        let is_device = record::read(&volume_dir).is_some_and(|spec| spec.is_device());
+        let is_device = self.record_in(&volume_dir, name)?.is_some_and(|spec| spec.is_device());
         if is_device && image.is_file() { Ok(image) } else { self.path(name) }
     }
 
@@ -202,18 +207,37 @@ impl Volumes {
     ///
     /// Fails if the directory cannot be read.
     pub fn list(&self) -> Result<Vec<Volume>, VolumeError> {
-        let mut volumes = Vec::new();
-        for disk in self.available_disks() {
-            for name in entries(&disk.dir)?.into_iter().filter(|name| is_volume_name(name)) {
-                volumes.push(Volume {
-                    path: disk.dir.join(&name).join(DATA),
-                    spec: disk.read_record(&name),
-                    name,
-                });
-            }
-        }
+        let mut volumes = self.read_disks(|disk| {
+            let describe = |name: String| {
+                let dir = disk.dir.join(&name);
+                let spec = record::peek(&dir).map(|spec| disk.located(&name, spec));
+                Volume { path: dir.join(DATA), spec, name }
+            };
+            Ok(disk.names()?.into_iter().map(describe).collect::<Vec<_>>())
+        })?;
         volumes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(volumes)
+    }
+
+    /// Returns the names of the volumes on this disk.
+    pub(crate) fn names(&self) -> Result<Vec<String>, VolumeError> {
+        Ok(entries(&self.dir)?.into_iter().filter(|name| is_volume_name(name)).collect())
+    }
+
+    /// Collects the results of all available disks. An additional disk that has failed counts as unavailable, so that
+    /// its errors do not affect the volumes on other disks.
+    pub(crate) fn read_disks<I: IntoIterator>(
+        &self,
+        read: impl Fn(&Self) -> Result<I, VolumeError>,
+    ) -> Result<Vec<I::Item>, VolumeError> {
+        let mut all = Vec::new();
+        for disk in self.available_disks() {
+            match read(&disk) {
+                Err(_) if disk.disk.is_some() && disk.has_failed() => {}
+                found => all.extend(found?),
+            }
+        }
+        Ok(all)
     }
 
     /// Returns the bytes used in the volume, or `None` for an unmounted image or a block device.
@@ -249,11 +273,23 @@ impl Volumes {
         if spec.time.is_none() {
             crate::trash::forget_first_deletion(&volume_dir)?;
         }
-        if record::read(&volume_dir).as_ref() == Some(spec) {
+        let mut spec = spec.clone();
+        match record::read(&volume_dir)? {
             // Skip the redundant write, which would fail on a full disk.
-            return Ok(());
+            Stored::Intact(recorded) if recorded == spec => return Ok(()),
+            Stored::Intact(_) => {}
+            Stored::Absent | Stored::Damaged => {
+                // The user names only the PVC and the size of a volume without a record.
+                if let Some(rebuilt) = self.record_in(&volume_dir, &spec.name)? {
+                    spec.backing = rebuilt.backing;
+                    spec.fs_type = rebuilt.fs_type;
+                    if spec.lineage.is_empty() {
+                        spec.lineage = rebuilt.lineage;
+                    }
+                }
+            }
         }
-        record::write(&volume_dir, spec)
+        record::write(&volume_dir, &spec)
     }
 
     /// Durably renames a volume on its disk. Its record is updated if there is space for that.
@@ -275,16 +311,22 @@ impl Volumes {
         disk.close_image(name, &from)?;
         rename_no_replace(&from, &to).map_err(VolumeError::io("rename", &from))?;
         sync(&disk.dir)?;
-        if let Some(Err(error)) = disk.read_record(new_name).map(|spec| record::write(&to, &spec)) {
+        self.end_branch(name);
+        let update = || disk.read_record(new_name)?.map_or(Ok(()), |spec| record::write(&to, &spec));
+        if let Err(error) = update() {
             tracing::warn!(%error, "the record of volume {new_name} keeps its previous name");
         }
         Ok(())
     }
 
-    /// Reads the record of a volume on this disk. Its actual name and disk override the recorded ones.
-    pub(crate) fn read_record(&self, name: &str) -> Option<VolumeSpec> {
-        let spec = record::read(&self.dir.join(name))?;
-        Some(VolumeSpec { name: name.to_owned(), disk: self.disk.clone(), ..spec })
+    /// Reads or rebuilds the record of a volume on this disk.
+    pub(crate) fn read_record(&self, name: &str) -> Result<Option<VolumeSpec>, VolumeError> {
+        Ok(self.record_in(&self.dir.join(name), name)?.map(|spec| self.located(name, spec)))
+    }
+
+    /// Overrides the recorded name and disk with the actual ones.
+    fn located(&self, name: &str, spec: VolumeSpec) -> VolumeSpec {
+        VolumeSpec { name: name.to_owned(), disk: self.disk.clone(), ..spec }
     }
 
     /// Checks that an image fits the file system's total size. Directories are exempt: their size is only recorded, and
@@ -328,6 +370,16 @@ impl Volumes {
             Err(VolumeError::Name { name: name.to_owned() })
         }
     }
+}
+
+/// Returns whether a directory has data, plain or packed.
+pub(crate) fn has_content(dir: &Path) -> Result<bool, VolumeError> {
+    Ok(has_plain_content(dir)? || stored::exists(&dir.join(MAP))?)
+}
+
+/// Returns whether a directory has files or an image.
+pub(crate) fn has_plain_content(dir: &Path) -> Result<bool, VolumeError> {
+    Ok(stored::exists(&dir.join(DATA))? || stored::exists(&dir.join(image::IMAGE))?)
 }
 
 /// Returns whether `name` looks like an object name (RFC 1123 subdomain). Such a name has no `/` and begins with a

@@ -11,8 +11,7 @@ use std::path::PathBuf;
 use storage_plan::placement::Placement;
 
 use crate::files::{entries, sync};
-use crate::image::IMAGE;
-use crate::persistent::DATA;
+use crate::persistent::has_content;
 use crate::{VolumeError, Volumes};
 
 const PREFIX: &str = ".placement.";
@@ -44,6 +43,7 @@ impl Volumes {
     /// Fails on an I/O error.
     pub fn set_placement(&self, name: &str, placement: &Placement) -> Result<(), VolumeError> {
         let path = self.link_path(PREFIX, name)?;
+        self.end_branch(name);
         let temporary = self.link_path(TEMPORARY_PREFIX, name)?;
         // If a leftover cannot be removed, the next call reports that.
         let _ = fs::remove_file(&temporary);
@@ -65,10 +65,13 @@ impl Volumes {
             .collect())
     }
 
-    /// Returns whether a mounted disk has the volume's data. Mounts nothing.
-    pub fn has_data(&self, name: &str) -> bool {
-        let mut dirs = self.available_disks().into_iter().filter_map(|disk| disk.volume_dir(name).ok());
-        dirs.any(|dir| dir.join(DATA).is_dir() || dir.join(IMAGE).is_file() || crate::packed::is_packed(&dir))
+    /// Returns whether an available disk has the volume's data. Mounts nothing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the name is invalid, or on an I/O error.
+    pub fn has_data(&self, name: &str) -> Result<bool, VolumeError> {
+        Ok(self.read_disks(|disk| Ok([has_content(&disk.volume_dir(name)?)?]))?.contains(&true))
     }
 
     fn link_path(&self, prefix: &str, name: &str) -> Result<PathBuf, VolumeError> {

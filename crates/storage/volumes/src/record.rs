@@ -1,13 +1,15 @@
 //! A volume's metadata, stored in `volume.json` next to its data so that it can be identified without its API objects.
 
-use std::fs;
+mod rebuild;
+
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use storage_plan::copies::Lineage;
+use storage_plan::copies::{Lineage, Position};
 
 use crate::error::VolumeError;
+use crate::stored::{self, Stored};
 
 pub(crate) const RECORD_FILE: &str = "volume.json";
 
@@ -90,6 +92,9 @@ pub struct VolumeSpec {
     /// The time of the data, if it is staged, set aside or in a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<Timestamp>,
+    /// The position of a snapshot, or of data that has a time. [`crate::Volumes::position`] has that of a volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub position: Option<Position>,
 }
 
 /// The source and time of a snapshot.
@@ -109,10 +114,14 @@ impl VolumeSpec {
     }
 }
 
-/// Reads the record in the volume's directory, if it is readable.
-pub(crate) fn read(dir: &Path) -> Option<VolumeSpec> {
-    let text = fs::read(dir.join(RECORD_FILE)).ok()?;
-    serde_json::from_slice(&text).ok()
+/// Reads the record in the volume's directory.
+pub(crate) fn read(dir: &Path) -> Result<Stored<VolumeSpec>, VolumeError> {
+    stored::read_json(&dir.join(RECORD_FILE))
+}
+
+/// Returns the record if it is readable and intact, for callers that only display it or save work with it.
+pub(crate) fn peek(dir: &Path) -> Option<VolumeSpec> {
+    read(dir).ok()?.intact()
 }
 
 /// Writes the record atomically and durably.

@@ -11,12 +11,14 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
-use storage_plan::copies::Version;
+use storage_plan::copies::{Position, Version};
 
+use crate::captures::new_branch;
 use crate::files::{ensure_dir, entries, sync};
 use crate::image::IMAGE;
 use crate::persistent::DATA;
-use crate::{Backing, VolumeError, VolumeSpec, Volumes, Writers, packed, record};
+use crate::stored::{self, Stored};
+use crate::{Backing, VolumeError, VolumeSpec, Volumes, Writers, packed, positions, record};
 
 /// The file in a volume's directory that identifies the operation that supplied its data.
 const MARKER: &str = "restored-by";
@@ -72,9 +74,10 @@ impl Volumes {
             ReplaceStep::StageEmpty => self.provision(staged).map(drop),
             ReplaceStep::StageSnapshot(snapshot) => {
                 // The snapshot may have expired since an earlier attempt, whose copy is kept.
-                let Version { lineage, time, .. } = self.describe(snapshot).unwrap_or_default().version();
+                let source = self.locate(snapshot)?.read_record(snapshot)?.unwrap_or_default();
+                let Version { lineage, time, position } = source.version();
                 let disk = self.target_disk(staged)?;
-                let spec = VolumeSpec { lineage, time: Some(time), ..staged.clone() };
+                let spec = VolumeSpec { lineage, position, time: Some(time), ..staged.clone() };
                 disk.stage_snapshot(&spec, snapshot, requester)?;
                 disk.prepare_exchange(volume, &staged.name, requester)
             }
@@ -104,7 +107,7 @@ impl Volumes {
         let live_dir = self.find_dir(volume)?;
         let staged_dir = self.volume_dir(&staged.name)?;
         let now = staged.time.unwrap_or_else(Timestamp::now);
-        if !is_marked(&live_dir, operation) {
+        if !is_marked(&live_dir, operation)? {
             let _lock = live_dir.exists().then(|| packed::lock(&live_dir)).transpose()?;
             let patched = self.unpack_or_patch(volume, &staged.name)?;
             // The PVC may have been expanded since the staged volume was created.
@@ -112,13 +115,18 @@ impl Volumes {
                 self.grow(&staged.name, staged.capacity_bytes)?;
                 self.grow_file_system(&staged.name)?;
             }
-            if !is_marked(&staged_dir, operation) {
+            if !is_marked(&staged_dir, operation)? {
                 let mut spec = self.describe(&staged.name)?;
                 spec.lineage = spec.version().fork(now);
                 if spec.backing == Backing::Directory {
                     spec.capacity_bytes = spec.capacity_bytes.max(staged.capacity_bytes);
                 }
+                let mut position = new_branch(spec.position_in(&staged_dir, &staged.name)?.as_ref());
+                if let Some(replaced) = self.last_capture(&live_dir, volume)? {
+                    position = position.replacing(&replaced);
+                }
                 record::write(&staged_dir, &spec)?;
+                positions::write(&staged_dir, &position)?;
                 mark(&staged_dir, operation)?;
             }
             self.close_image(&staged.name, &staged_dir)?;
@@ -136,11 +144,16 @@ impl Volumes {
         self.unpack(volume, 0)?;
         sync(&self.dir)?;
         for (dir, name, time) in [(&live_dir, volume, None), (&staged_dir, &staged.name, Some(now))] {
-            if let Some(spec) = record::read(dir) {
-                record::write(dir, &VolumeSpec { name: name.to_owned(), time, ..spec })?;
+            if let Some(spec) = self.record_in(dir, name)? {
+                let position = self.last_capture(dir, name)?.map(Position::open);
+                record::write(dir, &VolumeSpec { name: name.to_owned(), time, position, ..spec })?;
             }
         }
         Ok(())
+    }
+
+    fn last_capture(&self, dir: &Path, name: &str) -> Result<Option<Position>, VolumeError> {
+        positions::read(dir, self.record_in(dir, name)?.and_then(|spec| spec.position).as_ref())
     }
 
     /// Exchanges by copying, because `path` may be a mount point or on another disk. The old data is saved first.
@@ -151,8 +164,10 @@ impl Volumes {
         operation: &str,
     ) -> Result<(), VolumeError> {
         let dir = self.volume_dir(&staged.name)?;
-        if self.trash()?.iter().any(|entry| entry.name == staged.name && is_marked(&entry.dir, operation)) {
-            return Ok(());
+        for entry in self.trash_where(&|name| name == staged.name)? {
+            if is_marked(&entry.dir, operation)? {
+                return Ok(());
+            }
         }
         self.ensure_unpacked(&staged.name)?;
         let path = path.canonicalize().map_err(VolumeError::io("resolve", path))?;
@@ -160,11 +175,16 @@ impl Volumes {
         let data = dir.join(if staged.is_device() { IMAGE } else { DATA });
         let incoming = dir.join("incoming");
         let saving = dir.join("saving");
-        if !is_marked(&dir, operation) {
-            if !incoming.exists() {
+        if !is_marked(&dir, operation)? {
+            if !stored::exists(&incoming)? {
+                // The directory is about to hold the old data, which has no position.
+                if let Some(spec) = self.read_record(&staged.name)? {
+                    record::write(&dir, &VolumeSpec { position: None, ..spec })?;
+                    positions::set_head(&dir, None)?;
+                }
                 rename(&data, &incoming, &dir)?;
             }
-            if !data.exists() {
+            if !stored::exists(&data)? {
                 if staged.is_device() {
                     File::create(&saving).map_err(VolumeError::io("create", &saving))?;
                 } else {
@@ -210,8 +230,10 @@ fn copy_device(from: &Path, to: &Path) -> Result<(), VolumeError> {
     io::copy(&mut source, &mut target).and_then(|_| target.sync_all()).map_err(VolumeError::io("copy to", to))
 }
 
-fn is_marked(dir: &Path, operation: &str) -> bool {
-    fs::read(dir.join(MARKER)).is_ok_and(|marker| marker == operation.as_bytes())
+fn is_marked(dir: &Path, operation: &str) -> Result<bool, VolumeError> {
+    let path = dir.join(MARKER);
+    let marker = Stored::parse(&path, fs::read(&path), Some)?;
+    Ok(marker.intact().is_some_and(|marker| marker == operation.as_bytes()))
 }
 
 fn mark(dir: &Path, operation: &str) -> Result<(), VolumeError> {
@@ -258,6 +280,7 @@ mod tests {
             }
             let mut record = volumes.describe("live").unwrap();
             assert_eq!(std::mem::take(&mut record.lineage).0.len(), usize::from(!is_external));
+            assert_eq!(record.position.take().is_some(), !is_external);
             assert_eq!(record, spec("live"));
         }
     }
@@ -269,7 +292,12 @@ mod tests {
         let snapshot = Some(crate::SnapshotSource { volume: "live".into(), taken_at: 0 });
         volumes.copy(&VolumeSpec { snapshot, ..spec("snap") }, "live", &NoWriters).unwrap();
         let request = |step| ReplaceRequest { staged: spec("live.replaced-1"), ..request(step) };
-        let before = volumes.copies().unwrap().remove(0).version;
+        let copies = || volumes.copies_of("default", Some("data-postgres-0")).unwrap();
+        volumes.begin_capture("live").unwrap().record().unwrap();
+        let before = Version {
+            position: volumes.begin_capture("live").unwrap().record(),
+            ..copies().remove(0).version
+        };
         for (stage, expected) in [
             (ReplaceStep::StageSnapshot("snap".into()), Relation::Diverged),
             (ReplaceStep::StageTrashed, Relation::Newer),
@@ -279,7 +307,7 @@ mod tests {
                 .into_iter()
                 .for_each(|step| volumes.replace(&request(step), None, &NoWriters).unwrap());
             volumes.provision(&spec("live")).unwrap();
-            let [live, snapshot, replaced] = &volumes.copies().unwrap()[..] else { panic!("three copies") };
+            let [live, snapshot, replaced] = &copies()[..] else { panic!("three copies") };
             assert_eq!([live.role, snapshot.role, replaced.role], [Role::Live, Role::Snapshot, Role::Trash]);
             let relations =
                 [&before, &snapshot.version, &replaced.version].map(|other| compare(&live.version, other));

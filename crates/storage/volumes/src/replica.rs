@@ -1,24 +1,30 @@
 //! Replicas: volume directories in `.replicas/`, where no pod can mount them. The crate `volume-sync` fills them.
 //!
-//! A replica exists only while it has a record, which is written last and removed first. The caller ensures that only
-//! one thread changes a replica.
+//! A replica's record is written after its empty storage, and its removal begins with its [`state`]. A directory with
+//! a commit and no record is therefore damaged, and one with neither is a leftover. The caller ensures that only one
+//! thread changes a replica.
+
+mod state;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use storage_plan::copies::Lineage;
 
-use crate::files::{ensure_dir, entries, sync};
+use crate::files::{ensure_dir, entries_if_exists, sync};
 use crate::fs_tools::{self, E2FSPROGS};
 use crate::image::{IMAGE, whole_pages};
 use crate::loop_device::LoopDevice;
 use crate::persistent::{DATA, is_volume_name};
+use crate::stored::{self, Stored};
+use crate::sync_marks::{RECEIVED, received_mark};
 use crate::trash::rename_no_replace;
-use crate::{Backing, FsType, VolumeError, VolumeSpec, Volumes, record, tear_down};
+use crate::{Backing, FsType, VolumeError, VolumeSpec, Volumes, positions, record, tear_down};
+pub use state::SyncState;
 
-const REPLICAS: &str = ".replicas";
+pub(crate) const REPLICAS: &str = ".replicas";
+/// The link that exists while an interruption would leave the file system in the image unusable.
+const RESIZING: &str = "resizing";
 
 /// A replica on disk. It holds no descriptor.
 #[derive(Clone, Debug)]
@@ -32,9 +38,13 @@ pub struct Replica {
 }
 
 impl Volumes {
-    /// Returns the replica of a volume, from any available disk.
-    pub fn replica(&self, name: &str) -> Option<Replica> {
-        self.available_disks().iter().find_map(|disk| disk.read_replica(name))
+    /// Returns the replica of a volume, from any available disk. A record that it has lost after a commit is rebuilt.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn replica(&self, name: &str) -> Result<Option<Replica>, VolumeError> {
+        Ok(self.read_disks(|disk| disk.read_replica(name))?.into_iter().next())
     }
 
     /// Returns the names of the replicas on all available disks, including partly created or removed ones.
@@ -43,11 +53,14 @@ impl Volumes {
     ///
     /// Fails on an I/O error.
     pub fn replica_names(&self) -> Result<BTreeSet<String>, VolumeError> {
-        let mut names = BTreeSet::new();
-        for disk in self.available_disks().iter().filter(|disk| disk.dir.join(REPLICAS).exists()) {
-            names.extend(entries(&disk.dir.join(REPLICAS))?.into_iter().filter(|name| is_volume_name(name)));
-        }
-        Ok(names)
+        Ok(self.read_disks(Self::replica_names_of_disk)?.into_iter().collect())
+    }
+
+    pub(crate) fn replica_names_of_disk(&self) -> Result<Vec<String>, VolumeError> {
+        Ok(entries_if_exists(&self.dir.join(REPLICAS))?
+            .into_iter()
+            .filter(|name| is_volume_name(name))
+            .collect())
     }
 
     /// Creates or grows a replica. One with another disk or backing, or without its data, is replaced by an empty one.
@@ -62,10 +75,9 @@ impl Volumes {
         for other in self.available_disks().iter().filter(|other| other.dir != disk.dir) {
             other.remove_replica(&spec.name)?;
         }
-        match disk.read_replica(&spec.name).filter(|existing| existing.can_become(spec)) {
-            Some(existing) if existing.spec == *spec => {}
-            Some(existing) => existing.update(spec)?,
-            None => {
+        match disk.read_replica(&spec.name)? {
+            Some(existing) if existing.can_become(spec)? => existing.update(spec)?,
+            _ => {
                 disk.remove_replica(&spec.name)?;
                 if let Err(error) = disk.create_replica(&dir, spec) {
                     disk.remove_replica(&spec.name)?;
@@ -89,9 +101,14 @@ impl Volumes {
         self.volume_dir(name).map(|_| self.dir.join(REPLICAS).join(name))
     }
 
-    fn read_replica(&self, name: &str) -> Option<Replica> {
-        let dir = is_volume_name(name).then(|| self.dir.join(REPLICAS).join(name))?;
-        Some(Replica { spec: record::read(&dir)?, disk: self.clone(), dir })
+    pub(crate) fn read_replica(&self, name: &str) -> Result<Option<Replica>, VolumeError> {
+        let dir = self.replica_dir(name)?;
+        let spec = match record::read(&dir)? {
+            Stored::Intact(spec) => Some(spec),
+            _ if state::read(&dir)?.captured_at.is_none() || stored::exists(&dir.join(RESIZING))? => None,
+            _ => self.record_in(&dir, name)?,
+        };
+        Ok(spec.map(|spec| Replica { spec, disk: self.clone(), dir }))
     }
 
     fn create_replica(&self, dir: &Path, spec: &VolumeSpec) -> Result<(), VolumeError> {
@@ -107,6 +124,7 @@ impl Volumes {
     fn remove_replica(&self, name: &str) -> Result<(), VolumeError> {
         let dir = self.replica_dir(name)?;
         self.close_image(name, &dir)?;
+        state::remove(&dir)?;
         remove_record(&dir)?;
         tear_down(&dir)
     }
@@ -162,20 +180,38 @@ impl Replica {
         let live = self.disk.target_disk(&self.spec)?.volume_dir(&self.spec.name)?;
         self.data_path()?;
         self.disk.close_image(&self.spec.name, &self.dir)?;
+        positions::set_head(&self.dir, self.state()?.point)?;
         rename_no_replace(&self.dir, &live).map_err(VolumeError::io("rename", &self.dir))?;
         sync(&self.disk.dir)?;
         sync(&self.disk.dir.join(REPLICAS))?;
+        // The state has no effect in a volume.
+        let _ = state::remove(&live);
         Ok(live)
     }
 
-    fn can_become(&self, spec: &VolumeSpec) -> bool {
+    /// Removes its sync mark if that is damaged.
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn remove_damaged_mark(&self) -> Result<(), VolumeError> {
+        if received_mark(&self.dir)? == Stored::Damaged {
+            stored::remove(&self.dir.join(RECEIVED))?;
+        }
+        Ok(())
+    }
+
+    fn can_become(&self, spec: &VolumeSpec) -> Result<bool, VolumeError> {
         let storage = |spec: &VolumeSpec| (spec.backing, spec.fs_type, spec.enforce_size);
         let content = if spec.backing == Backing::Image { IMAGE } else { DATA };
-        storage(&self.spec) == storage(spec) && self.dir.join(content).exists()
+        Ok(storage(&self.spec) == storage(spec) && stored::exists(&self.dir.join(content))?)
     }
 
     fn update(&self, spec: &VolumeSpec) -> Result<(), VolumeError> {
         let Self { disk, dir, .. } = self;
+        if record::read(dir)?.intact().as_ref() == Some(spec) {
+            return Ok(());
+        }
         let image = self.dir.join(IMAGE);
         if spec.backing == Backing::Image && spec.capacity_bytes > self.spec.capacity_bytes {
             disk.grow_image(&spec.name, &image, whole_pages(spec.capacity_bytes))?;
@@ -188,9 +224,11 @@ impl Replica {
                     if !matches!(LoopDevice::find(&image), Ok(None)) {
                         return Err(VolumeError::InUse { name: spec.name.clone() });
                     }
+                    stored::write_link(&dir.join(RESIZING), IMAGE)?;
                     remove_record(dir)?;
                     fs_tools::run(&E2FSPROGS, "resize2fs", &["-f"], &image)?;
                     sync(&image)?;
+                    stored::remove(&dir.join(RESIZING))?;
                 }
                 result => result?,
             }
@@ -200,10 +238,5 @@ impl Replica {
 }
 
 fn remove_record(dir: &Path) -> Result<(), VolumeError> {
-    let path = dir.join(record::RECORD_FILE);
-    match fs::remove_file(&path) {
-        Ok(()) => sync(dir),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(VolumeError::io("remove", &path)(error)),
-    }
+    if stored::remove(&dir.join(record::RECORD_FILE))? { sync(dir) } else { Ok(()) }
 }

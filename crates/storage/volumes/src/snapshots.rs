@@ -92,7 +92,7 @@ impl Volumes {
     /// Fails if it is damaged, or on an I/O error.
     pub fn open_snapshot(&self, name: &str) -> Result<Option<Box<dyn StoredTree>>, VolumeError> {
         let dir = self.find_dir(name)?;
-        let is_snapshot = record::read(&dir).is_some_and(|spec| spec.snapshot.is_some());
+        let is_snapshot = self.record_in(&dir, name)?.is_some_and(|spec| spec.snapshot.is_some());
         let open = || -> io::Result<Option<Box<dyn StoredTree>>> {
             // A pod may start on a PV at any time, so its data must be the real one.
             Ok(match is_packed(&dir) {
@@ -116,7 +116,7 @@ impl Volumes {
             // Reading the records of all other volumes' snapshots would make each snapshot cost as much as all.
             if let Some(other) = known.get(&name).filter(|source| *source != volume) {
                 sources.insert(name, other.clone());
-            } else if let Some(source) = record::read(&dir).and_then(|spec| spec.snapshot) {
+            } else if let Some(source) = record::peek(&dir).and_then(|spec| spec.snapshot) {
                 if source.volume == volume {
                     found.push((source.taken_at, dir));
                 }

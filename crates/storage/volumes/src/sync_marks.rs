@@ -8,15 +8,14 @@ use std::time::UNIX_EPOCH;
 
 use storage_plan::placement::reverts::{SentMarks, SyncMark, SyncMarks};
 
-use crate::files::{entries, sync};
+use crate::files::{entries_if_exists, sync};
 use crate::image::{IMAGE, MOUNT};
 use crate::persistent::DATA;
+use crate::stored::{self, Stored};
 use crate::{Replica, VolumeError, Volumes, sector_file};
 
 const SENT_PREFIX: &str = "synced-to.";
-const RECEIVED: &str = "synced.json";
-/// The link in which releases up to 0.4 keep a replica's mark.
-const RECEIVED_LINK: &str = "synced";
+pub(crate) const RECEIVED: &str = "synced.json";
 /// The number of top-level entries that a mark considers.
 const SAMPLE_SIZE: usize = 256;
 /// The creation time that no entry exceeds.
@@ -38,16 +37,20 @@ impl Volumes {
         write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
     }
 
-    /// Returns the readable marks. `replaced` has the directories of the data that restores replaced. Mounts nothing.
-    pub(crate) fn sync_marks(&self, name: &str, replaced: &[&Path]) -> SyncMarks {
-        let mut replaced: Vec<_> = replaced.iter().flat_map(|dir| sent_marks(dir)).collect();
-        // The map keeps the last mark of each target.
-        replaced.sort_by_key(|(_, (mark, _))| mark.time);
-        SyncMarks {
-            sent: self.find_dir(name).map(|dir| sent_marks(&dir)).unwrap_or_default(),
-            replaced: replaced.into_iter().collect(),
-            received: self.replica(name).and_then(|replica| replica.sync_mark()),
+    /// Returns the intact marks. `replaced` has the directories of the data that restores replaced. Mounts nothing.
+    pub(crate) fn sync_marks(&self, name: &str, replaced: &[&Path]) -> Result<SyncMarks, VolumeError> {
+        let mut replaced_marks = Vec::new();
+        for dir in replaced {
+            replaced_marks.extend(sent_marks(dir)?);
         }
+        // The map keeps the last mark of each target.
+        replaced_marks.sort_by_key(|(_, (mark, _))| mark.time);
+        let received = self.replica(name)?.map(|replica| received_mark(&replica.dir)).transpose()?;
+        Ok(SyncMarks {
+            sent: sent_marks(&self.find_dir(name)?)?,
+            replaced: replaced_marks.into_iter().collect(),
+            received: received.and_then(Stored::intact),
+        })
     }
 }
 
@@ -58,25 +61,26 @@ impl Replica {
     ///
     /// Fails on an I/O error.
     pub fn set_sync_mark(&self, mark: SyncMark) -> Result<(), VolumeError> {
-        let path = self.dir.join(RECEIVED);
-        sector_file::write(&path, &mark).map_err(VolumeError::io("write", &path))
-    }
-
-    /// Returns the latest mark of any release.
-    fn sync_mark(&self) -> Option<SyncMark> {
-        let own = sector_file::read(&self.dir.join(RECEIVED)).ok().flatten();
-        let linked = read(&self.dir.join(RECEIVED_LINK)).map(|(mark, _)| mark);
-        linked.into_iter().chain(own).max_by_key(|mark| mark.time)
+        sector_file::write(&self.dir.join(RECEIVED), &mark)
     }
 }
 
-fn sent_marks(dir: &Path) -> SentMarks {
-    let marks = entries(dir).unwrap_or_default().into_iter().filter_map(|link| {
-        let target = link.strip_prefix(SENT_PREFIX)?;
-        let (mark, newest) = read(&dir.join(&link))?;
-        Some((target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(dir, newest)))))
-    });
-    marks.collect()
+/// Returns the mark of the replica in `dir`.
+pub(crate) fn received_mark(dir: &Path) -> Result<Stored<SyncMark>, VolumeError> {
+    sector_file::read(&dir.join(RECEIVED))
+}
+
+/// A damaged mark is omitted. The volume then counts as reverted, and its replica is kept.
+fn sent_marks(dir: &Path) -> Result<SentMarks, VolumeError> {
+    let mut marks = SentMarks::new();
+    for link in entries_if_exists(dir)? {
+        if let Some(target) = link.strip_prefix(SENT_PREFIX)
+            && let Stored::Intact((mark, newest)) = read_link_mark(&dir.join(&link))?
+        {
+            marks.insert(target.to_owned(), (mark, newest.is_some_and(|newest| is_emptied(dir, newest))));
+        }
+    }
+    Ok(marks)
 }
 
 /// Returns whether no top-level entry is left that was created until `newest`.
@@ -99,9 +103,12 @@ fn created(entry: &Metadata) -> Option<u64> {
     entry.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
 
-fn read(link: &Path) -> Option<(SyncMark, Option<u64>)> {
-    let (generation, time, newest) = serde_json::from_str(fs::read_link(link).ok()?.to_str()?).ok()?;
-    Some((SyncMark { generation, time }, newest))
+/// Returns the mark in a link, and the creation time of the newest top-level entry.
+pub(crate) fn read_link_mark(link: &Path) -> Result<Stored<(SyncMark, Option<u64>)>, VolumeError> {
+    stored::read_link(link, |target| {
+        let (generation, time, newest) = serde_json::from_str(target).ok()?;
+        Some((SyncMark { generation, time }, newest))
+    })
 }
 
 /// The link is short enough to need no data block on a full disk.
@@ -121,21 +128,6 @@ mod tests {
     use crate::persistent::tests::{open, spec};
 
     #[test]
-    fn replica_has_the_latest_mark_of_any_release() {
-        let (_dir, volumes) = open();
-        let replica = volumes.ensure_replica(&spec("v")).unwrap();
-        for (time, is_older_release) in [(1, true), (2, false), (3, true)] {
-            let mark = SyncMark { generation: 1, time };
-            if is_older_release {
-                write(&replica.dir, RECEIVED_LINK, mark, None).unwrap();
-            } else {
-                replica.set_sync_mark(mark).unwrap();
-            }
-            assert_eq!(volumes.sync_marks("v", &[]).received, Some(mark));
-        }
-    }
-
-    #[test]
     fn deleting_all_files_empties_a_volume_and_replacing_them_does_not() {
         let (_dir, volumes) = open();
         let mark = SyncMark { generation: 1, time: 2 };
@@ -143,7 +135,7 @@ mod tests {
         let check = |change: &dyn Fn() -> io::Result<()>, is_emptied| {
             volumes.set_sync_mark("v", "b", mark).unwrap();
             change().unwrap();
-            assert_eq!(volumes.sync_marks("v", &[]).sent["b"], (mark, is_emptied));
+            assert_eq!(volumes.sync_marks("v", &[]).unwrap().sent["b"], (mark, is_emptied));
         };
         let save =
             || fs::write(data.join("new"), "").and_then(|()| fs::rename(data.join("new"), data.join("dump")));

@@ -161,7 +161,7 @@ impl Volumes {
     }
 }
 
-/// The mount is beside the run directory, because older releases could not remove it from there.
+/// Returns the mount point of the pinned objects, which outlive an upgrade.
 fn pins(run_dir: &Path) -> PathBuf {
     run_dir.with_extension("bpf")
 }

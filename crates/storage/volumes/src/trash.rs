@@ -1,7 +1,7 @@
 //! The trash, which keeps deleted volumes so that they can be restored.
 //!
 //! An entry is the volume's directory, renamed to `<volume>@<seconds>[.<nanoseconds>]`. The fraction orders the volumes
-//! that a PVC had within one second; release 0.4 wrote a count there. Emptying and restoring may run in different
+//! that a PVC had within one second. Emptying and restoring may run in different
 //! processes, so a lock on the directory prevents one from removing what the other has just restored.
 
 use std::fs::File;
@@ -15,10 +15,10 @@ use rustix::io::Errno;
 use storage_plan::copies::volume_of_copy;
 
 use crate::error::VolumeError;
-use crate::files::{ensure_dir, entries, sync};
+use crate::files::{ensure_dir, entries, entries_if_exists, sync};
 use crate::persistent::{Volumes, is_volume_name};
 use crate::record::{self, VolumeSpec};
-use crate::tree;
+use crate::{stored, tree};
 
 /// The trash directory. It cannot collide with a volume, whose name begins with a letter or digit. It is inside the
 /// volumes directory, so that deletion is a rename.
@@ -48,14 +48,13 @@ pub struct TrashedVolume {
 
 impl TrashedVolume {
     /// Returns whether the entry is exempt from expiry.
-    pub fn is_held(&self) -> bool {
-        self.dir.join(HELD).exists()
+    pub(crate) fn is_held(&self) -> Result<bool, VolumeError> {
+        stored::exists(&self.dir.join(HELD))
     }
 
     /// Returns the time after which nothing has written to it.
-    pub(crate) fn first_deleted_at(&self) -> SystemTime {
-        let target = std::fs::read_link(self.dir.join(FIRST_DELETION)).ok();
-        target.and_then(|target| parse_time(target.to_str()?)).unwrap_or(self.deleted_at)
+    pub(crate) fn first_deleted_at(&self) -> Result<SystemTime, VolumeError> {
+        Ok(stored::read_link(&self.dir.join(FIRST_DELETION), parse_time)?.intact().unwrap_or(self.deleted_at))
     }
 }
 
@@ -143,6 +142,7 @@ impl Volumes {
                 Err(errno) => return Err(VolumeError::io("move to the trash", &directory)(errno)),
             }
         }
+        self.end_branch(name);
         sync(&trash)?;
         sync(&disk.dir)?;
         Ok(true)
@@ -164,9 +164,10 @@ impl Volumes {
     /// Fails on an I/O error.
     pub fn hold_trashed(&self, name: &str, is_held: bool) -> Result<(), VolumeError> {
         let _locks = self.available_disks().iter().map(Self::lock_trash).collect::<Result<Vec<_>, _>>()?;
-        for entry in
-            self.trash_where(&|entry| entry == name)?.iter().filter(|entry| entry.is_held() != is_held)
-        {
+        for entry in self.trash_where(&|entry| entry == name)? {
+            if entry.is_held()? == is_held {
+                continue;
+            }
             let path = entry.dir.join(HELD);
             let changed = if is_held { File::create(&path).map(drop) } else { std::fs::remove_file(&path) };
             changed.map_err(VolumeError::io("write", &path))?;
@@ -179,20 +180,14 @@ impl Volumes {
         &self,
         matches: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<TrashedVolume>, VolumeError> {
-        let mut all = Vec::new();
-        for disk in self.available_disks() {
-            all.extend(disk.trash_of_disk(matches)?);
-        }
+        let mut all = self.read_disks(|disk| disk.trash_of_disk(matches))?;
         all.sort_by(|a, b| (&a.name, a.deleted_at, &a.dir).cmp(&(&b.name, b.deleted_at, &b.dir)));
         Ok(all)
     }
 
     fn trash_of_disk(&self, matches: &dyn Fn(&str) -> bool) -> Result<Vec<TrashedVolume>, VolumeError> {
         let trash = self.trash_dir();
-        if !trash.exists() {
-            return Ok(Vec::new());
-        }
-        let all = entries(&trash)?
+        let all = entries_if_exists(&trash)?
             .into_iter()
             .filter_map(|entry| {
                 let (name, deleted_at) = parse(&entry).filter(|(name, _)| matches(name))?;
@@ -200,7 +195,7 @@ impl Volumes {
                 Some(TrashedVolume {
                     name: name.to_owned(),
                     deleted_at,
-                    spec: record::read(&directory),
+                    spec: record::peek(&directory),
                     dir: directory,
                 })
             })
@@ -284,6 +279,7 @@ impl Volumes {
         &self,
         is_due: &dyn Fn(&str, SystemTime) -> bool,
     ) -> Result<Vec<String>, VolumeError> {
+        self.migrate();
         let mut removed = Vec::new();
         for disk in self.available_disks() {
             removed.extend(disk.empty_trash_of_disk(is_due)?);
@@ -304,7 +300,8 @@ impl Volumes {
         let mut removed = Vec::new();
         for name in entries(&trash)? {
             let Some((volume, deleted_at)) = parse(&name) else { continue };
-            if is_due(volume, deleted_at) && !trash.join(&name).join(HELD).exists() {
+            let may_expire = || matches!(stored::exists(&trash.join(&name).join(HELD)), Ok(false));
+            if is_due(volume, deleted_at) && may_expire() {
                 match tree::reclaim(directory.as_fd(), name.as_ref(), &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "cannot remove a deleted volume from the trash"),
@@ -442,7 +439,7 @@ mod tests {
             volumes.provision(&spec(name)).unwrap();
             volumes.delete(name, at(5) + Duration::from_millis(milliseconds)).unwrap();
         }
-        // As release 0.4 named the second deletion within a second.
+        // A fraction need not be padded.
         fs::create_dir(dir.path().join("volumes/.trash/pvc-3@5.1")).unwrap();
         let mut copies: Vec<_> = volumes.trash().unwrap().iter().map(TrashedVolume::to_copy).collect();
         copies.sort_by_key(|copy| copy.version.time);
@@ -457,7 +454,7 @@ mod tests {
         volumes.borrow_trashed("pvc-1").unwrap();
         volumes.set_end_of_writes("pvc-1", at(50)).unwrap();
         volumes.delete("pvc-1", at(60)).unwrap();
-        assert_eq!(volumes.trash().unwrap()[0].first_deleted_at(), at(5));
+        assert_eq!(volumes.trash().unwrap()[0].first_deleted_at().unwrap(), at(5));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use blocks::hash::{Hash, hash};
 use fs_tree::scrub::PERIOD_SECONDS;
 use fs_tree::{Listing, Root};
 use jiff::Timestamp;
+use storage_plan::copies::Position;
 
 use crate::packed::{self, is_packed};
 use crate::{VolumeError, Volumes, record};
@@ -40,6 +41,12 @@ fn has_recorded_listing(dir: &Path, taken_at: Timestamp, root: &Root) -> io::Res
     Ok(recorded == digest(&root.scan(true)?))
 }
 
+/// Returns whether a volume has come from its snapshot without giving up any writes.
+fn continues(live: Option<&Position>, snapshot: Option<&Position>) -> bool {
+    let Some(snapshot) = snapshot else { return live.is_none_or(|live| live.discarded.is_empty()) };
+    live.is_some_and(|live| live.includes(snapshot) && live.discarded == snapshot.discarded)
+}
+
 impl Volumes {
     /// Returns true only if the volume, at the time of this call, has not changed since its snapshot. It also scrubs
     /// the share of a packed snapshot that is due. A new snapshot repairs and reports whatever that finds.
@@ -56,18 +63,21 @@ impl Volumes {
         let disk = self.locate(volume)?;
         let volume_dir = disk.volume_dir(volume)?;
         let snapshot_dir = disk.volume_dir(snapshot)?;
-        let Some((live, stored)) = record::read(&volume_dir).zip(record::read(&snapshot_dir)) else {
+        let Some((live, stored)) = disk.read_record(volume)?.zip(record::read(&snapshot_dir)?.intact())
+        else {
             return Ok(false);
         };
         // After a rollback or an expansion, this snapshot would be restored with the wrong lineage or size.
         let is_same_volume = stored.snapshot.as_ref().is_some_and(|source| source.volume == volume)
             && stored.lineage == live.lineage
+            && continues(live.position_in(&volume_dir, volume)?.as_ref(), stored.position.as_ref())
             && stored.capacity_bytes == live.capacity_bytes;
         let damage = self.findings().damage(volume);
         let is_damaged = damage.is_some_and(|damage| damage.copy == snapshot && !damage.is_repaired);
         if !is_same_volume || is_damaged || is_packed(&volume_dir) {
             return Ok(false);
         }
+        disk.check_writable(volume)?;
         let data = disk.open_data(&volume_dir, &live)?;
         // The cache of a block device can have writes that its image lacks.
         disk.flush_device(volume)?;

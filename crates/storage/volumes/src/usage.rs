@@ -126,7 +126,7 @@ impl Volumes {
     /// missing or its image is not mounted.
     pub fn usage(&self, name: &str) -> Option<VolumeUsage> {
         let dir = self.volume_dir(name).ok()?;
-        let spec = record::read(&dir)?;
+        let spec = record::peek(&dir)?;
         let data = dir.join(DATA);
         if spec.backing == Backing::Image {
             return FsStats::for_mount(&dir.join(MOUNT)).map(VolumeUsage::FileSystem);

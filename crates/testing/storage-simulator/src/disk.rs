@@ -91,7 +91,7 @@ pub(crate) fn survey(node: &'static str, volumes: &Volumes) -> anyhow::Result<Ve
     }
     dirs.extend(volumes.trash()?.into_iter().map(|entry| (entry.name, Role::Trash, entry.dir.join("data"))));
     for state in volume_sync::replica::list(volumes)? {
-        let replica = state.captured_at.and_then(|_| volumes.replica(&state.spec.name));
+        let replica = state.captured_at.and(volumes.replica(&state.spec.name)?);
         dirs.extend(replica.map(|replica| (state.spec.name, Role::Standby, replica.dir.join("data"))));
     }
     let read = |(name, role, data): (String, Role, PathBuf)| {

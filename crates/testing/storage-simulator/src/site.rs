@@ -149,7 +149,10 @@ impl Site {
         if machine.agent.is_some() {
             return;
         }
-        let Some(volumes) = machine.disk.clone() else { return };
+        let Some(disk) = &mut machine.disk else { return };
+        // A new process knows only what is on the disk.
+        *disk = Volumes::open(disk.dir()).expect("the volumes can be opened");
+        let volumes = disk.clone();
         let link = Link { site: Arc::clone(self), process: CancellationToken::new() };
         if node == self.leader() {
             link.spawn(serve(link.clone()));

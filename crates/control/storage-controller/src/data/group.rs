@@ -74,7 +74,7 @@ impl Member {
             }));
         }
         let entry = StoredVolume {
-            version: Version { lineage: spec.lineage.clone(), time, position: None },
+            version: Version { time, ..spec.version() },
             size: tree.size(),
             is_blank: tree.is_blank() && !matches!(self.source, Source::Volume(_)),
             root: tree.spec.as_ref().and_then(|root| Root::deserialize(root).ok()),

@@ -156,9 +156,9 @@ impl Job {
             Data::Backup { contents, volume, .. } => {
                 let reader = Arc::clone(contents);
                 let name = volume.clone();
-                let VolumeSpec { lineage, time: stored, .. } =
+                let VolumeSpec { lineage, position, time: stored, .. } =
                     blocking(move || read_spec(&reader, &name)).await?;
-                let staged = VolumeSpec { lineage, time: stored.or(time), ..target.staged.clone() };
+                let staged = VolumeSpec { lineage, position, time: stored.or(time), ..target.staged.clone() };
                 let restored =
                     restore_volume(&self.cx, Arc::clone(contents), volume, &target.node, &staged, transfer);
                 return restored.await.map(drop).context(&context);

@@ -248,10 +248,7 @@ async fn start(cx: &Context, source: &Source, target: &str) -> Result<Transfer> 
     let nodes = BTreeSet::from([source.node.clone(), target.to_owned()]);
     let mut placement = placement::Session::open(cx, &source.replica.name, &nodes).await;
     for node in &nodes {
-        // The transfer itself reports a release that lacks both services.
-        if !placement.copies.contains_key(node) {
-            placement.require(node)?;
-        }
+        placement.require(node)?;
     }
     placement.preserve_replica(target).await?;
     let lineage = placement.copies[&source.node].history.volume.clone();

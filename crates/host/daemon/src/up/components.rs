@@ -328,6 +328,7 @@ async fn start_node(
     images.set_disk_reserve(store::release_reserve, instance.state());
     let volumes = Volumes::open(&volumes_dir)?;
     volumes.allow_disks(&settings.volume_path)?;
+    volumes.migrate();
     volumes.persist_tracking(&instance.run_dir());
     components.clients.spawn_until_stop(maintain_tracking(volumes.clone()));
     let deps = node::Dependencies {

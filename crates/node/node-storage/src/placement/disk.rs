@@ -20,18 +20,29 @@ pub(super) fn names(volumes: &Volumes) -> Result<BTreeSet<String>> {
     let is_snapshot =
         |volume: &volumes::Volume| volume.spec.as_ref().is_some_and(|spec| spec.snapshot.is_some());
     names.extend(volumes.list()?.into_iter().filter(|volume| !is_snapshot(volume)).map(|volume| volume.name));
-    names.extend(replica::list(volumes)?.into_iter().map(|replica| replica.spec.name));
+    names.extend(volumes.replica_names()?);
     Ok(names)
 }
 
 /// Returns the data and the record that the node has of a volume.
 pub(super) fn read(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
+    // A disk may have been mounted since the last request.
+    volumes.migrate();
+    let placement = volumes.placement(name)?;
+    match read_data(volumes, name) {
+        // The data on a disk that has failed is unavailable, and the promotion that replaces it needs a response.
+        Err(_) if volumes.locate(name)?.has_failed() => Ok(LocalCopy { placement, ..LocalCopy::default() }),
+        copy => Ok(LocalCopy { placement, ..copy? }),
+    }
+}
+
+fn read_data(volumes: &Volumes, name: &str) -> Result<LocalCopy> {
     let replica = replica::state(volumes, name)?;
     // A replica whose creation or removal was interrupted has no state.
-    let remains = volumes.replica_names()?.iter().any(|replica| replica == name).then(Replica::default);
+    let remains = volumes.replica_names()?.contains(name).then(Replica::default);
     Ok(LocalCopy {
-        placement: volumes.placement(name)?,
-        has_volume: volumes.has_data(name),
+        placement: None,
+        has_volume: volumes.has_data(name)?,
         replica: replica
             .map(|state| Replica { committed: state.captured_at, prepared: state.prepared_at })
             .or(remains),
@@ -45,7 +56,7 @@ pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Resu
     let mut time = volumes.placement(name)?.and_then(|record| record.replica);
     for step in steps {
         if matches!(step, DiskStep::Trash(_) | DiskStep::SetAside(_)) {
-            volumes.record_time(name, time.map_or_else(Timestamp::now, from_nanoseconds));
+            volumes.record_end(name, time.map_or_else(Timestamp::now, from_nanoseconds), time.is_some());
         }
         match step {
             DiskStep::Record(placement) => volumes.set_placement(name, placement)?,
@@ -62,20 +73,18 @@ pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Resu
             DiskStep::SetAside(new_name) => {
                 // Generations can repeat after a disaster recovery.
                 let mut free = new_name.clone();
-                while volumes.has_data(&free) {
+                while volumes.has_data(&free)? {
                     free += "-1";
                 }
                 volumes.rename(name, &free)?;
             }
-            DiskStep::ForkReplica(lineage) => {
-                volumes.replica(name).map(|mut replica| replica.set_lineage(lineage)).transpose()?;
-            }
+            DiskStep::ForkReplica(lineage) => replica::fork(volumes, name, lineage)?,
             DiskStep::HoldTrashed(entry, is_held) => volumes.hold_trashed(entry, *is_held)?,
             DiskStep::Undelete(entry) => volumes.undelete_as(name, entry)?,
             DiskStep::ForkVolume(lineage) => {
                 volumes.reassign(&VolumeSpec { lineage: lineage.clone(), ..volumes.describe(name)? })?;
             }
-            DiskStep::Diverge(_) => {}
+            DiskStep::Diverge(kept) => volumes.diverge(name, *kept)?,
             DiskStep::MarkVolume(target, mark) => {
                 if let Err(error) = volumes.set_sync_mark(name, target, *mark) {
                     // The leader learns of a failure only seconds later, and must not commit what it has read since.
@@ -88,7 +97,7 @@ pub(super) fn execute(volumes: &Volumes, name: &str, steps: &[DiskStep]) -> Resu
                 continue;
             }
             DiskStep::MarkReplica(mark) => {
-                volumes.replica(name).map(|replica| replica.set_sync_mark(*mark)).transpose()?;
+                volumes.replica(name)?.map(|replica| replica.set_sync_mark(*mark)).transpose()?;
                 continue;
             }
         }

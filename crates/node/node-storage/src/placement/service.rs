@@ -7,7 +7,6 @@ use std::time::Duration;
 use node_rpc::receive;
 use plan_core::Key;
 use plan_core::storage::inventory::bound_claim;
-use storage_plan::copies::StoredCopy;
 use storage_plan::placement::protocol::{Command, Listed, Request};
 use storage_plan::placement::{DiskStep, LocalCopy};
 use tunnel::service::ServiceStream;
@@ -67,14 +66,8 @@ pub async fn serve(
 /// Fails if the stream is closed early.
 pub async fn serve_copies(storage: &Storage, mut stream: ServiceStream) -> io::Result<()> {
     let (namespace, claim): (String, String) = receive(&mut stream).await?;
-    let list = move |volumes: &Volumes| {
-        let mut copies = volumes.copies()?;
-        // Without a PVC, the request is for the volumes of the whole namespace, but not for their many snapshots.
-        let is_selected =
-            |copy: &StoredCopy| if claim.is_empty() { copy.name == copy.volume } else { copy.claim == claim };
-        copies.retain(|copy| copy.namespace == namespace && is_selected(copy));
-        Ok(copies)
-    };
+    let list =
+        move |volumes: &Volumes| Ok(volumes.copies_of(&namespace, (!claim.is_empty()).then_some(&claim))?);
     respond(&mut stream, storage.on_disk(list).await).await
 }
 

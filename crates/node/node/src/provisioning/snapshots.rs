@@ -46,12 +46,13 @@ pub(super) async fn snapshot(
             blocking(move || volumes.describe(&handle)).await.map(|spec| ready(&content, &spec))
         }
         SnapshotStep::Take { volume } => {
-            let spec = snapshot_spec(host, &content, handle, &volume);
+            let is_device = content.spec.source_volume_mode.as_deref() == Some("Block");
             let writers =
                 PodWriters::new(Arc::clone(host) as _, &volume, snapshot_ref(&content), cancellation);
             let is_scheduled = label(&content.metadata, SCHEDULE_LABEL).is_some();
             let copy = if is_scheduled { Volumes::copy_on_schedule } else { Volumes::copy };
             let taken = blocking(move || {
+                let spec = snapshot_spec(volumes.describe(&volume)?, handle, is_device);
                 let take = |writers: &dyn Writers| {
                     copy(&volumes, &spec, &volume, writers).and_then(|_| volumes.describe(&spec.name))
                 };
@@ -109,11 +110,9 @@ fn snapshot_ref(content: &VolumeSnapshotContent) -> ObjectRef {
 }
 
 /// Returns the metadata to store with a snapshot: its source volume and that volume's properties.
-fn snapshot_spec(host: &Host, content: &VolumeSnapshotContent, name: String, volume: &str) -> VolumeSpec {
-    let source_spec = host.volumes.describe(volume).unwrap_or_default();
-    let is_device = content.spec.source_volume_mode.as_deref() == Some("Block");
+fn snapshot_spec(source_spec: VolumeSpec, name: String, is_device: bool) -> VolumeSpec {
     let backing = if is_device { volumes::Backing::Image } else { volumes::Backing::Directory };
-    let snapshot = Some(SnapshotSource { volume: volume.to_owned(), taken_at: 0 });
+    let snapshot = Some(SnapshotSource { volume: source_spec.name.clone(), taken_at: 0 });
     VolumeSpec {
         name,
         backing,

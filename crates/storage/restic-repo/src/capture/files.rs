@@ -26,7 +26,7 @@ pub(super) struct FileState {
     pub(super) mark: Option<Mark>,
     pub(super) xattrs: Vec<Attribute>,
     pub(super) content: Content,
-    /// Whether the lengths of the chunks are unknown, as with a leader of 0.2.0.
+    /// Whether the lengths of the chunks are unknown, because the parent has no layout.
     pub(super) is_opaque: bool,
     /// The file as it was during the freeze, if `content` lacks those changes.
     pub(super) clone: Option<Box<Reflink>>,

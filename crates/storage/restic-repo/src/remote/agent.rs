@@ -34,6 +34,9 @@ pub type Resume<'a> = &'a dyn Fn(&Path, u64, Option<&Path>) -> Result<(), Error>
 /// The content of a snapshot, and its record.
 pub type Snapshot = (Box<dyn StoredTree>, Option<Value>);
 
+/// Returns the record of a captured volume, with the position of the capture. It is called after the thaw.
+pub type CapturedRecord = Box<dyn FnOnce() -> Result<Value, Error> + Send>;
+
 /// A node's volumes and images. Errors are reported to the user as text.
 pub trait NodeStorage: Sync {
     /// Returns the names of the volumes and snapshots.
@@ -49,6 +52,10 @@ pub trait NodeStorage: Sync {
     /// Returns the tracker for a source at `path`.
     fn tracker(&self, _source: &Source, _path: &Path) -> Arc<dyn Tracker> {
         Arc::new(FullScan)
+    }
+    /// Numbers the capture of a source whose writers are frozen, if it has positions.
+    fn begin_capture(&self, _source: &Source) -> Result<Option<CapturedRecord>, Error> {
+        Ok(None)
     }
     /// Makes all completed writes visible at the source's path.
     fn flush(&self, source: &Source) -> Result<(), Error>;
@@ -69,8 +76,8 @@ pub fn serve(connection: &Connection, storage: &dyn NodeStorage) {
     let reply = connection.receive_request().and_then(|(request, _)| match request {
         Request::ListVolumes => storage.list_volumes().map(Reply::Volumes),
         Request::ListImages => storage.list_images().map(Reply::Images),
-        Request::Capture { polynomial, sources, has_layouts } => {
-            Agent::new(connection, storage, polynomial)?.capture(&sources, has_layouts)
+        Request::Capture { polynomial, sources, .. } => {
+            Agent::new(connection, storage, polynomial)?.capture(&sources)
         }
         Request::Restore { spec, content } => with_progress(connection, |progress| {
             let fill: Resume<'_> =
@@ -129,6 +136,8 @@ struct OpenSource<'a> {
     source: &'a Source,
     device_id: u64,
     spec: Option<Value>,
+    /// The record of the last freeze, which replaces `spec`.
+    record: Option<CapturedRecord>,
     /// `None` for a snapshot, and once it is finished.
     capture: Option<Capture>,
     /// It stays open, because the identities of its blocks are valid only that long.
@@ -153,7 +162,7 @@ impl<'a> Agent<'a> {
     }
 
     /// Runs steps on request, and returns the reply to the last one.
-    fn capture(&self, sources: &[(Source, u64)], has_layouts: bool) -> Result<Reply, Error> {
+    fn capture(&self, sources: &[(Source, u64)]) -> Result<Reply, Error> {
         let opened = sources.iter().enumerate().map(|(number, (source, device_id))| {
             let device_id = *device_id;
             let closed = OpenSource {
@@ -161,6 +170,7 @@ impl<'a> Agent<'a> {
                 source,
                 device_id,
                 spec: None,
+                record: None,
                 capture: None,
                 snapshot: None,
                 stored: None,
@@ -170,11 +180,7 @@ impl<'a> Agent<'a> {
             }
             let (path, spec) = self.storage.locate(source)?;
             let root = Root::open(&path)?.with_tracker(self.storage.tracker(source, &path));
-            Ok(OpenSource {
-                spec,
-                capture: Some(Capture::new(root, &self.scratch_dir, has_layouts)),
-                ..closed
-            })
+            Ok(OpenSource { spec, capture: Some(Capture::new(root, &self.scratch_dir, true)), ..closed })
         });
         let mut sources: Vec<_> = opened.map(|open| open.map_err(|error: Error| error.to_string())).collect();
         let mut is_first = true;
@@ -255,6 +261,7 @@ impl<'a> Agent<'a> {
                     .map(Outcome::Changed)
             }
             Step::Frozen { may_postpone } => {
+                open.record = self.storage.begin_capture(open.source)?;
                 self.storage.flush(open.source)?;
                 let is_staged =
                     open.capture.insert(capture).copy_frozen(&pipeline, &self.stage, may_postpone)?;
@@ -262,7 +269,8 @@ impl<'a> Agent<'a> {
             }
             Step::Finish => {
                 let tree = Box::new(capture.finish(&pipeline, &self.stage, open.device_id)?);
-                Ok(Outcome::Finished { tree, spec: open.spec.take() })
+                let record = open.record.take().map(|record| record()).transpose()?;
+                Ok(Outcome::Finished { tree, spec: record.or(open.spec.take()) })
             }
         }
     }

@@ -45,7 +45,7 @@ pub(super) enum Request {
     Capture {
         polynomial: u64,
         sources: Vec<(Source, u64)>,
-        /// Whether the leader sends layouts and accepts `Stored`, unlike one of 0.2.0.
+        /// Always true. Without it, a node of release 0.5 would take the leader for an older one.
         #[serde(default)]
         has_layouts: bool,
     },
@@ -55,14 +55,10 @@ pub(super) enum Request {
     },
     /// The node responds with `Stepped`.
     Step(Step),
-    /// The response to `Fetch`, with the blob as its payload.
-    Blob {
-        uncompressed_length: Option<u32>,
-    },
     /// Starts the restore of a new volume.
     Restore {
         spec: Value,
-        /// Identifies the content and the numbers of its chunks, if the leader accepts `Resumed`.
+        /// Identifies the content and the numbers of its chunks.
         content: Option<Id>,
     },
     Create(Box<Entry>),
@@ -102,8 +98,6 @@ pub(super) enum Reply {
     },
     /// An earlier attempt at the restore has written this many chunks.
     Resumed(u64),
-    /// Requests a data blob. Only nodes of 0.2.0 send it.
-    Fetch(Id),
     /// The result of a step for each source.
     Stepped(Vec<Result<Outcome, String>>),
     /// The data path of the new volume.
@@ -111,7 +105,7 @@ pub(super) enum Reply {
     Failed(String),
 }
 
-/// The payload of a [`Reply::Failed`] that no retry fixes. Older releases ignore it.
+/// The payload of a [`Reply::Failed`] that no retry fixes.
 pub(super) const DOES_NOT_FIT: &[u8] = b"doesNotFit";
 
 /// The result of a step for one source.

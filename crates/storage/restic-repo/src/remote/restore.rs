@@ -33,7 +33,7 @@ impl Contents {
         progress.add_total(self.size(from, &connection.closed)?);
         let content = self.content_id(from, &spec).parse().ok();
         connection.send(&Request::Restore { spec, content }, &[])?;
-        // A node of 0.2.0 never reports this, so sending starts at once. Writing a chunk twice does no harm.
+        // Only a node that resumes reports this, so sending starts at once. Writing a chunk twice does no harm.
         let resumed = AtomicU64::new(0);
         let skip = |number, size| (number < resumed.load(Relaxed)).then(|| progress.add_done(size)).is_some();
         std::thread::scope(|scope| {

@@ -28,11 +28,11 @@ pub struct Session {
     connection: Connection,
     /// Whether the node runs in this process, so that its blobs need no second check.
     is_trusted: bool,
-    /// Nodes choose the paths of images, so the parent's blobs at those paths may be another node's.
-    may_fetch: bool,
+    /// Nodes choose the paths of images, so a later backup at those paths may be another node's.
+    may_resume: bool,
     /// The path of each source in the backup.
     paths: Vec<PathBuf>,
-    /// The blobs that the node may read and refer to.
+    /// The blobs that the node may refer to.
     accessible: BlobSet,
 }
 
@@ -100,8 +100,8 @@ impl Session {
             }
         }
         let paths = sources.iter().map(|(_, path)| path.clone()).collect();
-        let may_fetch = !sources.iter().any(|(source, _)| matches!(source, Source::Image(_)));
-        Ok(Self { writer, connection, is_trusted, may_fetch, paths, accessible })
+        let may_resume = !sources.iter().any(|(source, _)| matches!(source, Source::Image(_)));
+        Ok(Self { writer, connection, is_trusted, may_resume, paths, accessible })
     }
 
     /// Copies the changes while the writers run. Returns their size in bytes.
@@ -149,16 +149,9 @@ impl Session {
                 }
                 (Reply::Stored { source, file }, _) if source < self.paths.len() => {
                     // This is no error otherwise, because another thread of the node may still be sending a chunk.
-                    if self.may_fetch && self.are_accessible(Kind::Data, &file.content)? {
+                    if self.may_resume && self.are_accessible(Kind::Data, &file.content)? {
                         self.writer.journal.append(&self.paths[source], &file);
                     }
-                }
-                (Reply::Fetch(id), _) if self.may_fetch && self.accessible.contains(Kind::Data, &id)? => {
-                    let Encoded { bytes, uncompressed_length } = self.writer.packer.read(&id)?;
-                    self.connection.send(&Request::Blob { uncompressed_length }, &bytes)?;
-                }
-                (Reply::Fetch(_), _) => {
-                    return Err(Error::node("the node requested data that is not in its volumes"));
                 }
                 (Reply::Stepped(outcomes), _) if outcomes.len() == self.paths.len() => return Ok(outcomes),
                 _ => return Err(Error::unexpected_message()),

@@ -53,7 +53,7 @@ pub(crate) struct Entry {
     pub(super) node: Node,
     /// The first name of the file, if this is a further hard link.
     pub(super) link_to: Option<RelativePath>,
-    /// The size of the holes, if the leader counts them as progress, as releases up to 0.4 do.
+    /// Always 0. A node of release 0.5 requires the field.
     pub(super) hole_bytes: u64,
 }
 
@@ -215,7 +215,6 @@ impl Target for Extractor<'_> {
             None => self.create_entry(&entry.path.0, &to_kind(&entry.node)).map(drop),
         };
         created.map_err(Error::file("create", &path))?;
-        self.progress.add_done(entry.hole_bytes);
         let mut unfinished = self.unfinished.lock();
         let start = unfinished.size();
         unfinished.push(&serde_json::to_vec(&entry).map_err(Error::node)?);

@@ -1,4 +1,4 @@
-//! The records in which the target describes its replica. Release 0.2.0 knows only entries and fingerprints.
+//! The records in which the target describes its replica.
 
 use std::io;
 

@@ -1,8 +1,8 @@
 //! Keeps a replica's checksums current. A change of their database writes far more than a small pass does, so such
 //! passes are collected in `backlog/` once they are applied, and share one change.
 //!
-//! The database is in that directory for as long as it lags behind. An older release therefore finds no checksums
-//! instead of outdated ones, and a database at its usual place makes a backlog obsolete.
+//! The database is in that directory for as long as it lags behind, so one at its usual place makes a backlog
+//! obsolete.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -1,4 +1,4 @@
-//! A replica's state, in `replica.json`, and its redo journal, with one file per pass in `journal/`.
+//! A replica's redo journal, with one file per pass in `journal/`.
 //!
 //! Writing the [`State`] is the commit point. Each pass is then applied, synced and removed before the next one,
 //! because only a single pass can be repeated safely.
@@ -10,31 +10,15 @@ use std::path::{Path, PathBuf};
 use blocks::hash::Hash;
 use fs_tree::Root;
 use move_agent::change::Decoder;
-use serde::{Deserialize, Serialize};
-use volumes::{Replica, sector_file};
+use storage_plan::copies::Position;
+use volumes::{Replica, SyncState as State};
 
 use super::differences::Keeper;
 use super::writer::Writer;
 use super::{checksums, origins};
 use crate::{Error, tree};
 
-const STATE_FILE: &str = "replica.json";
-const JOURNAL_DIR: &str = "journal";
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct State {
-    pub(crate) captured_at: Option<i64>,
-    pub(crate) prepared_at: Option<i64>,
-    /// Whether the journal is committed, and the data is inconsistent without it.
-    is_replaying: bool,
-    /// The source's digest of the tree that the journal yields.
-    digest: Hash,
-    /// The scrub's cursor.
-    pub(crate) scrubbed_until: u64,
-    /// Whether the data has been checked for an activation, in or after the last session.
-    pub(crate) is_checked: bool,
-}
+pub(super) const JOURNAL_DIR: &str = "journal";
 
 pub(crate) struct Journal {
     pub(crate) replica: Replica,
@@ -43,9 +27,25 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn open(replica: Replica) -> Result<Self, Error> {
-        // A replica without a valid state is incomplete, and the next session repairs it.
-        let state = sector_file::read(&replica.dir.join(STATE_FILE))?.unwrap_or_default();
-        Ok(Self { replica, state })
+        Ok(Self { state: replica.state()?, replica })
+    }
+
+    /// Makes the records intact for a session, and has it compare all content.
+    pub(crate) fn rebuild(&mut self) -> Result<(), Error> {
+        origins::remove(&self.replica.dir)?;
+        if self.state.is_lost {
+            let captured_at = if self.may_be_partly_applied()? { None } else { self.state.captured_at };
+            if captured_at.is_none() {
+                checksums::discard(&self.replica.dir)?;
+            }
+            self.save(State { captured_at, ..State::default() })?;
+        }
+        Ok(self.replica.remove_damaged_mark()?)
+    }
+
+    /// Returns whether the state is lost, and the data may be between two instants.
+    pub(crate) fn may_be_partly_applied(&self) -> io::Result<bool> {
+        Ok(self.state.is_lost && !self.passes()?.is_empty())
     }
 
     /// Creates the file for the next pass.
@@ -57,13 +57,22 @@ impl Journal {
     }
 
     /// Records that the data and the journal, whose files are synced, yield this instant.
-    pub(crate) fn prepare(&mut self, captured_at: i64, digest: Hash) -> Result<(), Error> {
+    pub(crate) fn prepare(
+        &mut self,
+        captured_at: i64,
+        position: Option<&Position>,
+        digest: Hash,
+    ) -> Result<(), Error> {
         if self.passes()?.is_empty() {
             self.verify(digest)?;
         } else {
             self.sync_dir()?;
         }
-        self.save(State { prepared_at: Some(captured_at), digest, ..self.state })
+        // The entry of an instant that is still prepared must not be removed.
+        self.unprepare()?;
+        let prepared_point =
+            position.map(|position| self.replica.add_position(&self.state, position)).transpose()?;
+        self.save(State { prepared_at: Some(captured_at), prepared_point, digest, ..self.state })
     }
 
     /// Saves the pages that the journal will replace.
@@ -85,24 +94,45 @@ impl Journal {
 
     /// Withdraws the prepared instant, before the data or the journal changes.
     pub(crate) fn unprepare(&mut self) -> Result<(), Error> {
-        self.save(State { prepared_at: None, ..self.state })
+        self.save(State { prepared_at: None, prepared_point: None, ..self.state })
     }
 
     pub(crate) fn commit(&mut self) -> Result<(), Error> {
         if let captured_at @ Some(_) = self.state.prepared_at {
             let is_replaying = !self.passes()?.is_empty();
-            self.save(State { captured_at, prepared_at: None, is_replaying, ..self.state })?;
+            self.save(State {
+                captured_at,
+                point: self.state.prepared_point,
+                prepared_at: None,
+                prepared_point: None,
+                is_replaying,
+                is_promoted: false,
+                ..self.state
+            })?;
         }
         self.replay()
     }
 
-    /// Commits a journal that has only origins, and the scrub's cursor. The instant stays the same.
-    pub(crate) fn confirm(&mut self, digest: Hash, scrubbed_until: u64) -> Result<(), Error> {
+    /// Commits a journal that has only origins, and the scrub's cursor. The instant stays the same, and
+    /// equals any later capture that the source has made of its unchanged volume, of which `last` is the latest.
+    pub(crate) fn confirm(
+        &mut self,
+        digest: Hash,
+        last: Option<&Position>,
+        scrubbed_until: u64,
+    ) -> Result<(), Error> {
+        let mut point = self.state.point;
+        if let Some(last) = last
+            && self.state.prepared_at.is_none()
+            && self.replica.position(&self.state)?.is_some_and(|own| last.includes(&own))
+        {
+            point = Some(self.replica.add_position(&self.state, last)?);
+        }
         let is_replaying = !self.passes()?.is_empty();
         if is_replaying {
             self.sync_dir()?;
         }
-        self.save(State { is_replaying, digest, scrubbed_until, ..self.state })?;
+        self.save(State { point, is_replaying, digest, scrubbed_until, ..self.state })?;
         self.replay()
     }
 
@@ -145,9 +175,9 @@ impl Journal {
     /// Removes the passes, unless they are prepared or committed.
     pub(crate) fn remove_unused(&self) -> Result<(), Error> {
         // A write of the state that has failed may still have taken effect.
-        let state = Self::open(self.replica.clone())?.state;
+        let state = self.replica.state()?;
         let passes = self.passes()?;
-        if !passes.is_empty() && state.prepared_at.is_none() && !state.is_replaying {
+        if !passes.is_empty() && state.prepared_at.is_none() && !state.is_replaying && !state.is_lost {
             passes.iter().try_for_each(fs::remove_file)?;
             self.sync_dir()?;
         }
@@ -174,8 +204,9 @@ impl Journal {
     }
 
     fn save(&mut self, state: State) -> Result<(), Error> {
-        if state != self.state {
-            sector_file::write(&self.replica.dir.join(STATE_FILE), &state)?;
+        // Only a rebuild replaces a lost state, so the damage stays visible until the leader has decided.
+        if state != self.state && !state.is_lost {
+            self.replica.set_state(&state)?;
             self.state = state;
         }
         Ok(())
@@ -210,9 +241,8 @@ fn is_damage(error: &io::Error) -> bool {
     matches!(error.kind(), InvalidData | InvalidFilename | InvalidInput | NotFound | UnexpectedEof)
 }
 
-/// Removes the state and the journal from an activated replica. They have no effect there, so errors are ignored.
+/// Removes the journal and the caches from an activated replica. They have no effect there, so errors are ignored.
 pub(super) fn clean_up(volume_dir: &Path) {
-    let _ = fs::remove_file(volume_dir.join(STATE_FILE));
     let _ = origins::remove(volume_dir);
     let _ = checksums::discard(volume_dir);
     let _ = fs::remove_dir_all(volume_dir.join(JOURNAL_DIR));

@@ -1,7 +1,7 @@
 //! The log of the [`Origin`] of each file in a replica. It is a cache: a file without a valid record is compared.
 //!
 //! A record is appended once the file's data is durable. Its key has the version of the replica's file, so any other
-//! writer, such as an older release, invalidates it. A file that is still being written has only its inode as the key,
+//! writer invalidates it. A file that is still being written has only its inode as the key,
 //! which counts only in the last record.
 
 use std::fs::{self, File, Metadata};

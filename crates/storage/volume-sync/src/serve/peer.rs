@@ -70,8 +70,6 @@ impl Peer {
 
     /// Ends the current request, and completes its outcome.
     pub(super) fn finish(&self, outcome: &mut Outcome) -> Result<(), Error> {
-        outcome.can_connect = true;
-        outcome.can_verify = true;
         outcome.received_bytes = std::mem::take(&mut *self.received_bytes.lock());
         let role = std::mem::replace(&mut *self.role.lock(), Role::None);
         if role == Role::Sender {

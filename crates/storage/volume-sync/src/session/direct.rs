@@ -23,9 +23,6 @@ impl Session {
     ///
     /// Fails if a node is unavailable.
     pub async fn connect(&mut self, address_of: impl Fn(&str) -> Option<SocketAddr>) -> Result<Route, Error> {
-        if let Some(old) = [&self.source, &self.target].into_iter().find(|node| !node.can_connect) {
-            return Ok(Route::Relayed(format!("node {} runs an older release", old.name)));
-        }
         let phase = std::mem::replace(&mut self.phase, Phase::Broken);
         if phase == Phase::Broken {
             return Err(Error::aborted());

@@ -64,8 +64,6 @@ pub(super) struct Output<'a> {
     pub(super) leader: &'a Leader,
     /// Whether there has been a record other than an origin.
     pub(super) has_changes: bool,
-    /// Whether the target stores origins, and sends fingerprints on request.
-    has_origins: bool,
     format: Format,
     spool: Option<Spool>,
     frame: Vec<u8>,
@@ -76,12 +74,11 @@ pub(super) struct Output<'a> {
 }
 
 impl<'a> Output<'a> {
-    pub(super) fn new(leader: &'a Leader, format: Format, has_origins: bool, stage: Option<Stage>) -> Self {
+    pub(super) fn new(leader: &'a Leader, format: Format, stage: Option<Stage>) -> Self {
         let spool = stage.map(|stage| Spool { stage, parts: Vec::new(), has_changes: false });
         Self {
             leader,
             has_changes: false,
-            has_origins,
             format,
             spool,
             frame: Vec::new(),
@@ -167,7 +164,7 @@ impl<'a> Output<'a> {
     fn write_origin(&mut self, path: &[u8], origin: &Origin) -> Result<(), Error> {
         let mut note = Vec::new();
         origin.encode(&mut note);
-        if self.has_origins { self.push(|out| write_note(out, path, &note)) } else { Ok(()) }
+        self.push(|out| write_note(out, path, &note))
     }
 
     /// Writes the changes within ranges of the visited file.
@@ -181,12 +178,10 @@ impl<'a> Output<'a> {
     ) -> Result<(), Error> {
         let limit = if self.spool.is_some() { MAX_CAPTURE_THREADS } else { MAX_LIVE_THREADS };
         let threads = if total_bytes(ranges) < PARALLEL_FILE_BYTES { 1 } else { threads(limit) };
-        // Reading part of a block forgets its fingerprint, which an older target cannot send again.
-        let unit = if self.has_origins { 1 } else { blocks.block_bytes() as u64 };
         let leader = self.leader;
         let format = self.format;
         let output = Mutex::new(self);
-        blocks.update_pages(file, &fs_tree::align(ranges, unit, file.size), old_size, threads, |segment| {
+        blocks.update_pages(file, &fs_tree::align(ranges, 1, file.size), old_size, threads, |segment| {
             if !segment.changed.is_empty() {
                 let mut records =
                     Vec::with_capacity(segment.changed.iter().map(|(_, run)| run.len() + 256).sum());

@@ -45,7 +45,7 @@ impl Source {
 
     /// Returns whether a difference has been found since everything was last compared. It is rarely the only one.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.has_origins && self.latest_difference().is_some_and(|time| Some(time) != self.compared_after)
+        self.latest_difference().is_some_and(|time| Some(time) != self.compared_after)
     }
 
     pub(super) fn pass(
@@ -100,8 +100,7 @@ impl Source {
             damage: None,
         };
         let removed = difference.as_ref().map(|difference| &difference.removed[..]);
-        let may_request = self.has_origins && !has_fingerprints;
-        let summary = diff.run(removed, may_request, *request == Message::TryCapture)?;
+        let summary = diff.run(removed, !has_fingerprints, *request == Message::TryCapture)?;
         let Diff { unproven, damage, .. } = diff;
         if let Some((path, offset)) = damage {
             self.report_damage(&path, offset);

@@ -69,13 +69,8 @@ fn scrub_interval(usage: Usage) -> u64 {
 }
 
 impl Target {
-    /// Discards the uncommitted changes, and sends the index. Without a `detail`, the source knows no origins.
-    pub(super) fn send_index(
-        &mut self,
-        leader: &Leader,
-        seed: u64,
-        detail: Option<Detail>,
-    ) -> Result<(), Error> {
+    /// Discards the uncommitted changes, and sends the index.
+    pub(super) fn send_index(&mut self, leader: &Leader, seed: u64, detail: Detail) -> Result<(), Error> {
         self.journal.unprepare()?;
         self.journal.remove_unused()?;
         self.scrubbed_until = match self.journal.state.scrubbed_until {
@@ -96,9 +91,9 @@ impl Target {
         self.replay_bytes = 0;
         self.reserve.reset();
         checksums::catch_up(&self.journal.replica)?;
-        self.is_compared = detail == Some(Detail::Content);
-        // A replica of an older release gets its checksums as it is compared.
-        if detail.is_none() || self.is_committed() && !Checksums::exist(dir) {
+        self.is_compared = detail == Detail::Content;
+        // A replica without checksums gets them as it is compared.
+        if self.is_committed() && !Checksums::exist(dir) {
             origins::remove(dir)?;
         }
         let mut origins = origins::compact(dir, &listing)?;
@@ -113,10 +108,8 @@ impl Target {
             let file = root.open_file(item.listed)?;
             let origin = origins.next().unwrap_or_default();
             records::write_entry(frames.open()?, &item.file_entry(&file)?, apparent_bytes)?;
-            if detail.is_some() {
-                records::write_origin(frames.open()?, &origin);
-            }
-            let unproven = if detail == Some(Detail::Origins) { origin.proven_bytes() } else { 0 }..file.size;
+            records::write_origin(frames.open()?, &origin);
+            let unproven = if detail == Detail::Origins { origin.proven_bytes() } else { 0 }..file.size;
             if unproven.is_empty() {
                 continue;
             }

@@ -110,7 +110,7 @@ fn oversized_attribute_is_copied_or_named() {
     });
 }
 
-/// A move retries all errors but `NoSpace` and `Unsupported`.
+/// A move retries all errors but `NoSpace`.
 #[tokio::test]
 #[ignore = "needs root"]
 async fn oversized_attributes_are_a_permanent_error_and_keep_the_last_commit() {
@@ -130,7 +130,6 @@ async fn replica_without_an_attribute_keeps_syncing_and_gets_it_in_the_next_sess
     let nodes = Nodes::new();
     set_xattr(&nodes.source, "security.NTACL", b"acl");
     let mut session = nodes.synced().await;
-    // A target of release 0.2.0 ignores the attribute.
     rustix::fs::removexattr(nodes.copy(), "security.NTACL").unwrap();
     assert_eq!(sync(&mut session, 2).await, Ok(0));
     nodes.synced().await;

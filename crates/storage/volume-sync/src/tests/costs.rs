@@ -171,10 +171,9 @@ async fn origins_are_not_trusted_after_another_writer_or_damage() {
     nodes.write("small", 0, 100);
     round(&mut nodes.session().await).await;
     let log = nodes.copy().with_file_name("origins");
-    for case in ["older peer", "log", "writer"] {
+    for case in ["log", "writer"] {
         let mut session = nodes.session().await;
         match case {
-            "older peer" => session.has_origins = false,
             "log" => write(&log, 20, 1000, 1).unwrap(),
             _ => write(&nodes.copy().join("table"), 0, 8, 1).unwrap(),
         }
@@ -185,7 +184,7 @@ async fn origins_are_not_trusted_after_another_writer_or_damage() {
         // Settling lets the clock tick, so that the next write to the copy changes its version.
         nodes.write("small", 0, 100);
         round(&mut session).await;
-        assert_eq!((describe(&nodes.copy()), log.exists()), (describe(&nodes.source), case != "older peer"));
+        assert_eq!((describe(&nodes.copy()), log.exists()), (describe(&nodes.source), true));
     }
 }
 

@@ -106,7 +106,7 @@ async fn verification_repairs_a_replica_before_it_becomes_the_volume() {
         }
         corrupt(&nodes, &nodes.copy().join("table"));
         let mut session = nodes.session().await;
-        // The first sync to a replica of an older release compares everything by itself.
+        // The first sync to a replica without checksums compares everything by itself.
         let first = session.precopy().await.unwrap().sent_bytes;
         assert_eq!(first == 0, has_checksums, "{first}");
         assert!((1..MIB).contains(&session.verify().await.unwrap().sent_bytes));

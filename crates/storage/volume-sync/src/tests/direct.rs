@@ -92,17 +92,6 @@ async fn leader_relays_only_until_either_node_reaches_the_other() {
 
 #[tokio::test]
 #[ignore = "needs root"]
-async fn older_node_gets_no_new_request() {
-    let nodes = Nodes::new();
-    let (near, mut far) = duplex(1024);
-    *nodes.fake.lock().unwrap() = Some(Box::pin(near));
-    Frame::Message(serde_json::from_str(r#"{"Done":{}}"#).unwrap()).write(&mut far).await.unwrap();
-    let route = nodes.session().await.connect(|_| unreachable!()).await;
-    assert_eq!(route, Ok(Route::Relayed("node a runs an older release".into())));
-}
-
-#[tokio::test]
-#[ignore = "needs root"]
 async fn error_of_the_target_is_not_reported_as_a_lost_connection() {
     let mut nodes = Limited(Nodes::new(), MIB);
     nodes.0.b = Volumes::open(&nodes.0.disk(FsType::Ext4, 16 * MIB)).unwrap();

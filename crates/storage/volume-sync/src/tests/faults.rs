@@ -177,7 +177,10 @@ async fn journal_that_does_not_match_the_data_does_not_block_later_sessions() {
 async fn partly_removed_replica_is_listed_but_not_activated() {
     let nodes = Nodes::new();
     nodes.synced().await;
-    fs::remove_file(nodes.copy().with_file_name("volume.json")).unwrap();
+    let data = nodes.copy();
+    for name in ["committed", "replica.json", "volume.json"] {
+        fs::remove_file(data.with_file_name(name)).unwrap();
+    }
     assert_eq!(replica::list(&nodes.b).unwrap()[0].captured_at, None);
     assert_eq!(replica::activate(&nodes.b, NAME), Err(Error::NoReplica { name: NAME.into() }));
     replica::discard(&nodes.b, NAME).unwrap();

@@ -87,7 +87,7 @@ impl Nodes {
     }
 
     pub(super) fn copy(&self) -> PathBuf {
-        self.b.replica(NAME).unwrap().data_path().unwrap()
+        self.b.replica(NAME).unwrap().unwrap().data_path().unwrap()
     }
 
     /// Returns the replica's committed and prepared instants.

@@ -99,7 +99,7 @@ fn assert_same_bytes(copy: &Path, source: &Path) {
 
 /// Leaves a prepared replica as a kill does after the commit point and `steps` records.
 fn kill_during_commit(nodes: &Nodes, mut steps: u32) {
-    let replica = nodes.b.replica(NAME).unwrap();
+    let replica = nodes.b.replica(NAME).unwrap().unwrap();
     let path = replica.dir.join("replica.json");
     let mut state: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
     state["capturedAt"] = state["preparedAt"].take();

@@ -86,14 +86,14 @@ async fn small_syncs_share_the_update_of_their_checksums() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn backlog_never_yields_outdated_checksums() {
-    for case in ["rename", "new session", "damaged backlog", "older release"] {
+    for case in ["rename", "new session", "damaged backlog", "obsolete backlog"] {
         let nodes = Nodes::new();
-        let dir = || nodes.b.replica(NAME).unwrap().dir;
+        let dir = || nodes.b.replica(NAME).unwrap().unwrap().dir;
         nodes.write("log", 0, 100);
         let mut session = nodes.synced().await;
         nodes.write("log", 0, 200);
         sync(&mut session, 2).await.unwrap();
-        assert!(!Checksums::exist(&dir()), "an older release must not find them");
+        assert!(!Checksums::exist(&dir()), "they lag behind");
         match case {
             "rename" => {
                 fs::rename(nodes.source.join("log"), nodes.source.join("log.1")).unwrap();

@@ -129,7 +129,10 @@ async fn image_frees_space_first_and_grows_with_its_spec() {
     let mut session = nodes.session().await;
     assert_eq!(nodes.instants(), (Some(2), None));
     assert!(sync(&mut session, 3).await.unwrap() < 9 * MIB);
-    assert!(nodes.b.replica(NAME).unwrap().dir.join("image").metadata().unwrap().blocks() * 512 >= 32 * MIB);
+    assert!(
+        nodes.b.replica(NAME).unwrap().unwrap().dir.join("image").metadata().unwrap().blocks() * 512
+            >= 32 * MIB
+    );
     assert_eq!(nodes.activate(), describe(&nodes.source));
 }
 

@@ -23,7 +23,7 @@ use crate::loop_device::LoopDevice;
 use crate::mount_options::MountOptions;
 use crate::packed::{MAP, is_packed};
 use crate::persistent::DATA;
-use crate::{Backing, FsType, VolumeError, VolumeSpec, Volumes, mounts, usage};
+use crate::{Backing, Capture, FsType, VolumeError, VolumeSpec, Volumes, mounts, usage};
 
 /// The directory for a point-in-time reflink of the image while its contents are copied.
 const FROZEN_DIR: &str = "still";
@@ -60,22 +60,27 @@ pub(super) struct CopyJob<'a> {
     pub(super) schedule_reserve: Option<u64>,
     /// The point in time that the copy captures.
     pub(super) taken_at: Cell<SystemTime>,
+    /// The number of the last freeze.
+    pub(super) capture: Cell<Option<Capture>>,
 }
 
 impl CopyJob<'_> {
     /// Returns the record to store for the copy.
-    pub(super) fn final_spec(&self) -> VolumeSpec {
-        let mut spec = self.spec.clone();
+    pub(super) fn final_spec(&self) -> Result<VolumeSpec, VolumeError> {
+        // A packed source needs no freeze.
+        let capture = self.capture.take().map_or_else(|| self.volumes.begin_capture(self.source_name), Ok)?;
+        let mut spec = VolumeSpec { position: capture.record(), ..self.spec.clone() };
         if let Some(snapshot) = &mut spec.snapshot {
             let since = self.taken_at.get().duration_since(UNIX_EPOCH).unwrap_or_default();
             snapshot.taken_at = i64::try_from(since.as_nanos()).unwrap_or(i64::MAX);
         }
-        spec
+        Ok(spec)
     }
 
     fn freeze(&self) -> Result<FreezeGuard<'_>, VolumeError> {
         let guard = FreezeGuard::new(self.writers)?;
         self.taken_at.set(SystemTime::now());
+        self.capture.set(Some(self.volumes.begin_capture(self.source_name)?));
         Ok(guard)
     }
 
@@ -278,9 +283,9 @@ impl CopyJob<'_> {
     /// Keeps the last snapshot from before an unexplained difference, because the volume may be the damaged one.
     fn hold_if_different(&self, base: &Path) -> Result<(), VolumeError> {
         let missed = self.volumes.findings().missed_write(self.source_name);
-        let taken_at = crate::record::read(base).map(|spec| spec.version().time);
-        match missed.zip(taken_at) {
-            Some((missed, taken_at)) if taken_at < missed.time => crate::trash::hold(base),
+        let taken_at = crate::record::peek(base).map(|spec| spec.version().time);
+        match missed {
+            Some(missed) if taken_at.is_none_or(|time| time < missed.time) => crate::trash::hold(base),
             _ => Ok(()),
         }
     }

@@ -127,11 +127,11 @@ impl Volumes {
     ) -> Result<PathBuf, VolumeError> {
         let disk = self.target_disk(spec)?;
         let dir = disk.volume_dir(&spec.name)?;
-        if record::read(&dir).is_some() {
+        if disk.record_in(&dir, &spec.name)?.is_some() {
             return disk.open_copy(spec);
         }
         let source = disk.find_dir(source_name)?;
-        let Some(source_spec) = record::read(&source) else {
+        let Some(source_spec) = disk.record_in(&source, source_name)? else {
             return Err(VolumeError::Missing { name: source_name.to_owned(), path: source });
         };
         if source_spec.is_device() != spec.is_device() {
@@ -141,6 +141,7 @@ impl Volumes {
             });
         }
         disk.check_total(spec)?;
+        disk.check_writable(source_name)?;
         disk.ensure_unpacked(source_name)?;
         let staging = Staging::new(&disk, &spec.name)?;
         let taken_at = Cell::new(SystemTime::now());
@@ -154,13 +155,14 @@ impl Volumes {
             source_spec: &source_spec,
             writers,
             taken_at,
+            capture: Cell::new(None),
         };
         let create = || {
             copy.run()?;
             if spec.snapshot.is_some() && !is_packed(&staging.dir) {
                 disk.record_checksums(&staging.dir, source_name, writers)?;
             }
-            disk.finish(&copy.final_spec(), &staging.dir, &staging.fd, &dir)
+            disk.finish(&copy.final_spec()?, &staging.dir, &staging.fd, &dir)
         };
         let result = create().map_err(|error| copy.explain_error(error));
         drop(staging);
@@ -203,14 +205,14 @@ impl Volumes {
         VolumeError::NoSpaceForCopy { from: from.to_owned(), headroom, path: self.dir.clone() }
     }
 
-    /// Returns the record of a volume or snapshot.
+    /// Returns the record of a volume or snapshot. A damaged one is rebuilt, with a lineage that covers no other.
     ///
     /// # Errors
     ///
     /// Fails if it is missing or unreadable.
     pub fn describe(&self, name: &str) -> Result<VolumeSpec, VolumeError> {
         let disk = self.locate(name)?;
-        disk.read_record(name)
+        disk.read_record(name)?
             .ok_or_else(|| VolumeError::Missing { name: name.to_owned(), path: disk.dir.join(name) })
     }
 
@@ -224,7 +226,12 @@ impl Volumes {
     ) -> Result<(), VolumeError> {
         self.sync_image(staging)?;
         self.close_image(&spec.name, staging)?;
-        record::write(staging, spec)?;
+        let mut record = spec.clone();
+        if !spec.is_fixed(&spec.name) {
+            // Its writes are not those of its source, nor those of another volume from the same source.
+            record.position = spec.position.as_ref().map(|source| source.child(rand::random()));
+        }
+        record::write(staging, &record)?;
         syncfs(staging_fd).map_err(VolumeError::io("sync", staging))?;
         renameat_with(CWD, staging, CWD, dir, RenameFlags::NOREPLACE)
             .map_err(VolumeError::io("rename", staging))?;

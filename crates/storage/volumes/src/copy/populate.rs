@@ -8,7 +8,7 @@ use crate::error::VolumeError;
 use crate::files::ensure_data_dir;
 use crate::image::IMAGE;
 use crate::persistent::Volumes;
-use crate::record::{self, Backing, VolumeSpec};
+use crate::record::{Backing, VolumeSpec};
 
 impl Volumes {
     /// Creates a volume that exists only once `fill` has succeeded and its data is durable. `fill` gets an empty
@@ -24,7 +24,7 @@ impl Volumes {
     ) -> Result<PathBuf, E> {
         let disk = self.target_disk(spec)?;
         let dir = disk.volume_dir(&spec.name)?;
-        if record::read(&dir).is_some() {
+        if disk.record_in(&dir, &spec.name)?.is_some() {
             return Ok(disk.open_copy(spec)?);
         }
         disk.check_total(spec)?;

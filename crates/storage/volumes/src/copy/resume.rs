@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use super::STAGING_DIR;
 use crate::files::{ensure_dir, entries};
-use crate::{VolumeError, VolumeSpec, Volumes, mounts, record};
+use crate::{VolumeError, VolumeSpec, Volumes, mounts};
 
 /// A staging directory is kept while it has this file, for a limited time after the last write to it.
 const PROGRESS_FILE: &str = "progress";
@@ -60,7 +60,9 @@ impl Volumes {
             other.starts_with(&prefix(&spec.name)) && (other != name || !is_resumable(dir, SystemTime::now()))
         })?;
         let mut locked = None;
-        if record::read(&dir).is_none() && (!staging.exists() || is_resumable(&staging, SystemTime::now())) {
+        if disk.record_in(&dir, &spec.name)?.is_none()
+            && (!staging.exists() || is_resumable(&staging, SystemTime::now()))
+        {
             disk.check_total(spec)?;
             ensure_dir(&disk.dir.join(STAGING_DIR), 0o700)?;
             ensure_dir(&staging, 0o700)?;

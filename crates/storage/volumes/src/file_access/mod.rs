@@ -29,7 +29,7 @@ use storage_plan::copies::volume_of_copy;
 use crate::integrity::PlainSnapshot;
 use crate::packed::is_packed;
 use crate::persistent::DATA;
-use crate::{Backing, TrashedVolume, VolumeError, VolumeSpec, Volumes, record};
+use crate::{Backing, TrashedVolume, VolumeError, VolumeSpec, Volumes};
 pub use changes::FileChange;
 use read_stored::Stored;
 pub use stage::Purpose;
@@ -58,7 +58,7 @@ impl Volumes {
         }
         let name = &request.volume;
         let dir = self.find_dir(name)?;
-        let spec = record::read(&dir).unwrap_or_default();
+        let spec = self.record_in(&dir, name)?.unwrap_or_default();
         check_has_files(&spec)?;
         // A pod may start on a PV at any time, which unpacks it.
         let is_copy = place == CopyKind::Stored && (spec.snapshot.is_some() || volume_of_copy(name) != name);
@@ -90,7 +90,7 @@ impl Volumes {
         selection: Selection<'_>,
         sink: Sink<'_>,
     ) -> Result<Outcome, Failure> {
-        let spec = trashed.spec.clone().unwrap_or_default();
+        let spec = self.record_in(&trashed.dir, &trashed.name)?.unwrap_or_default();
         check_has_files(&spec)?;
         let outcome = match self.open_stored(&trashed.dir, &spec)? {
             Some(stored) => stored.send(selection, sink)?,

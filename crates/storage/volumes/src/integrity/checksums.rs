@@ -97,9 +97,14 @@ impl Checksums {
         Self { dir: dir.to_owned(), open }
     }
 
-    /// Returns whether a directory has checksums. Those of releases up to 0.3 have none.
+    /// Returns whether a directory has checksums.
     pub fn exist(dir: &Path) -> bool {
         dir.join(FILE).exists()
+    }
+
+    /// Returns whether the database has been read without an error so far.
+    pub fn is_readable(&self) -> bool {
+        self.open.is_ok()
     }
 
     /// Durably removes the checksums of a directory.

@@ -101,7 +101,7 @@ fn unshared_ranges(previous: &Target, path: &[u8], file: &OpenFile) -> Option<Ve
     Some(ranges)
 }
 
-/// An open plain snapshot. One of a release up to 0.3 has no checksums, so only read errors count as damage.
+/// An open plain snapshot. If it has no checksums, as those that release 0.3 took, only read errors count as damage.
 pub(crate) struct PlainSnapshot {
     data: PathBuf,
     checksums: Option<(ReadOnlyTable<Key, &'static [u8]>, ReadOnlyDatabase)>,

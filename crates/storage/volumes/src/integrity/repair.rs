@@ -55,7 +55,7 @@ pub(crate) struct Repair {
 
 impl Repair {
     pub(crate) fn new(dir: &Path, findings: Findings) -> Self {
-        let spec = record::read(dir).unwrap_or_default();
+        let spec = record::peek(dir).unwrap_or_default();
         let is_device = spec.is_device();
         let volume =
             spec.snapshot.map_or_else(|| volume_of_copy(&spec.name).to_owned(), |source| source.volume);

@@ -15,7 +15,7 @@ const BYTES: u64 = size_of::<u64>() as u64;
 /// The number of checksums that are read at once.
 const BATCH: u64 = 8192;
 
-/// Has no file for a pool of release 0.3.
+/// A pool without the file can still be read, as `stead volume extract` does on any disk.
 pub(super) struct BlockChecksums(pub(super) Option<File>);
 
 impl BlockChecksums {

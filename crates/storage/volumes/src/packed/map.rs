@@ -30,7 +30,7 @@ pub(super) struct Map {
     /// The size of the files without their holes.
     #[prost(uint64, tag = "3")]
     pub(super) data_bytes: u64,
-    /// Whether each of its blocks has a checksum. Release 0.3 ignores this field, and drops it from the maps it writes.
+    /// Whether each of its blocks has a checksum. Those of snapshots that release 0.3 took have none.
     #[prost(bool, tag = "4")]
     pub(super) has_checksums: bool,
 }

@@ -1,6 +1,6 @@
 //! Copies that share their unchanged blocks without reflinks: snapshots, and the data that a rollback replaced.
 //!
-//! A *packed* copy has neither `data` nor `image`, so older releases report it as missing. It has `blocks`, a hard link
+//! A *packed* copy has neither `data` nor `image`. It has `blocks`, a hard link
 //! to the [`pool`] of its volume, one to their [`checksums`], and a complete [`map`] of its own, so it depends on no
 //! other directory. A packed volume is unpacked when its data is needed; a snapshot stays packed.
 //!
@@ -34,17 +34,18 @@ use crate::copy::{Staging, copy_error};
 use crate::files::sync;
 use crate::image::IMAGE;
 use crate::integrity::Repair;
-use crate::persistent::DATA;
+use crate::persistent::{DATA, has_plain_content};
 use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
 use capture::Capture;
 pub(crate) use collect::KnownPools;
 use map::{Index, Map};
 use pool::{Pool, PoolId};
+pub(crate) use pool::{create_checksums, id as pool_id};
 pub(crate) use read::Packed;
 pub(crate) use unchanged::is_unchanged;
 
 const POOL: &str = "blocks";
-const CHECKSUMS: &str = "checksums";
+pub(crate) const CHECKSUMS: &str = "checksums";
 pub(crate) const MAP: &str = "map";
 /// In the staged volume of a rollback, a recent map of the data to replace.
 const BASE_MAP: &str = "base-map";
@@ -117,19 +118,6 @@ impl Volumes {
         self.snapshots_of(volume).filter(|(_, dir)| is_usable(dir)).max().map(|(_, dir)| dir)
     }
 
-    /// Opens a pool, after giving one of release 0.3 its checksums. All of its directories share those.
-    fn open_pool_to_write(&self, dir: &Path) -> io::Result<Pool> {
-        if !dir.join(CHECKSUMS).exists() {
-            let id = pool::id(dir);
-            match self.copy_dirs().find(|other| pool::id(other) == id && other.join(CHECKSUMS).exists()) {
-                Some(other) => fs::hard_link(other.join(CHECKSUMS), dir.join(CHECKSUMS))?,
-                None => pool::create_checksums(dir)?,
-            }
-            File::open(dir)?.sync_all()?;
-        }
-        Pool::open(dir)
-    }
-
     /// Starts a snapshot in `dir`. If its `base` is unreadable, it shares nothing.
     pub(crate) fn start_capture<'a>(
         &self,
@@ -138,7 +126,7 @@ impl Volumes {
         limits: Limits<'a>,
     ) -> io::Result<Capture<'a>> {
         let open = |base: &Path| {
-            let pool = self.open_pool_to_write(base)?;
+            let pool = Pool::open_to_write(base)?;
             let index = Map::read(&base.join(MAP)).and_then(|map| Index::new(&pool, map));
             if index.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::InvalidData) {
                 self.repair(base).fail_entries()?;
@@ -199,8 +187,10 @@ impl Volumes {
     /// The packed copy is given up only after its plain data has been read back.
     fn unpack_locked(&self, name: &str, reserve: u64, requester: &dyn Writers) -> Result<(), VolumeError> {
         let dir = self.volume_dir(name)?;
-        let Some(spec) = self.read_record(name).filter(|spec| spec.snapshot.is_none()) else { return Ok(()) };
-        if !is_packed(&dir) {
+        let Some(spec) = self.read_record(name)?.filter(|spec| spec.snapshot.is_none()) else {
+            return Ok(());
+        };
+        if has_plain_content(&dir)? {
             return remove_packed(&dir);
         }
         let error = self.unpack_error(name);
@@ -211,7 +201,7 @@ impl Volumes {
             packed.verify_written(data).map_err(&error)?;
             self.install(from, &spec, &dir)
         };
-        if self.is_being_patched(name) {
+        if self.is_being_patched(name)? {
             let from = self.patching_dir(name);
             let from_fd = File::open(&from).map_err(VolumeError::io("open", &from))?;
             let data = self.open_data(&from, &spec)?;

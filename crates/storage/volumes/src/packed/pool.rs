@@ -27,14 +27,14 @@ use crate::integrity::{UNKNOWN, checksum};
 const HEADER: &[u8] = b"stead snapshot blocks 1\n";
 
 /// The device and inode numbers of a pool.
-pub(super) type PoolId = (u64, u64);
+pub(crate) type PoolId = (u64, u64);
 
 /// For each pool, the link count at which it has no unused blocks, if that is known. The inner lock is also held from
 /// finding a hole until it is filled; only the node's process adds blocks.
 static CLEAN_LINKS: Mutex<BTreeMap<PoolId, Arc<Mutex<Option<u64>>>>> = Mutex::new(BTreeMap::new());
 
 /// Identifies the pool to which a directory links.
-pub(super) fn id(dir: &Path) -> Option<PoolId> {
+pub(crate) fn id(dir: &Path) -> Option<PoolId> {
     fs::metadata(dir.join(POOL)).ok().map(|found| (found.dev(), found.ino()))
 }
 
@@ -61,8 +61,8 @@ fn create(path: &Path) -> io::Result<File> {
     File::options().read(true).write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Gives a directory with a pool of release 0.3 an empty file of checksums.
-pub(super) fn create_checksums(dir: &Path) -> io::Result<()> {
+/// Creates an empty file of checksums.
+pub(crate) fn create_checksums(dir: &Path) -> io::Result<()> {
     create(&dir.join(CHECKSUMS)).map(drop)
 }
 
@@ -102,6 +102,11 @@ impl Pool {
         let pool = Self::new(open(&dir.join(POOL))?, dir)?;
         pool.file.lock_shared()?;
         Ok(pool)
+    }
+
+    /// Like [`Pool::open`], but fails if new blocks could not get checksums.
+    pub(super) fn open_to_write(dir: &Path) -> io::Result<Self> {
+        dir.join(CHECKSUMS).metadata().and_then(|_| Self::open(dir))
     }
 
     /// Locks a pool exclusively, if it may have unused blocks and is not in use.

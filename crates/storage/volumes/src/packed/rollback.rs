@@ -19,10 +19,12 @@ use fs_tree::Root;
 
 use super::capture::Capture;
 use super::map::{Index, Map};
+use super::pool::Pool;
 use super::{BASE_MAP, MAP, ORIGIN, data_name, is_packed, remove_packed};
 use crate::copy::Staging;
 use crate::copy::round::{Limits, Round};
 use crate::files::{ensure_dir, entries, sync};
+use crate::persistent::{has_content, has_plain_content};
 use crate::{Backing, NoWriters, VolumeError, VolumeSpec, Volumes, Writers};
 
 /// The directory with the files of the volumes that are being patched.
@@ -133,7 +135,7 @@ impl Volumes {
 
     /// Gives a staged volume its plain data, or else patches the files of `volume`, which the caller has locked.
     pub(crate) fn unpack_or_patch(&self, volume: &str, staged: &str) -> Result<Option<Patched>, VolumeError> {
-        if self.is_being_patched(volume) {
+        if self.is_being_patched(volume)? {
             self.unpack_locked(volume, 0, &NoWriters)?;
         }
         let is_prepared = || {
@@ -165,9 +167,9 @@ impl Volumes {
         self.dir.join(PATCHING_DIR).join(volume)
     }
 
-    pub(super) fn is_being_patched(&self, volume: &str) -> bool {
-        let has_files = |spec: VolumeSpec| self.patching_dir(volume).join(data_name(&spec)).exists();
-        is_packed(&self.dir.join(volume)) && self.read_record(volume).is_some_and(has_files)
+    pub(super) fn is_being_patched(&self, volume: &str) -> Result<bool, VolumeError> {
+        let dir = self.dir.join(volume);
+        Ok(has_content(&dir)? && !has_plain_content(&dir)? && has_plain_content(&self.patching_dir(volume))?)
     }
 
     pub(super) fn remove_patching_dir(&self, volume: &str) -> Result<(), VolumeError> {
@@ -181,7 +183,7 @@ impl Volumes {
         for volume in entries(&self.dir.join(PATCHING_DIR)).unwrap_or_default() {
             let dir = File::open(self.dir.join(&volume));
             let is_in_use = dir.as_ref().is_ok_and(|dir| dir.try_lock().is_err());
-            if !is_in_use && !self.is_being_patched(&volume) {
+            if !is_in_use && self.is_being_patched(&volume).is_ok_and(|is_patched| !is_patched) {
                 self.remove_patching_dir(&volume)?;
             }
         }
@@ -193,7 +195,7 @@ impl Volumes {
             (spec.fs_type, spec.enforce_size, (spec.backing == Backing::Image).then_some(spec.capacity_bytes))
         };
         is_packed(&self.dir.join(staged))
-            && self.read_record(volume).zip(self.read_record(staged)).is_some_and(|(live, staged)| {
+            && self.describe(volume).ok().zip(self.describe(staged).ok()).is_some_and(|(live, staged)| {
                 storage(&live) == storage(&staged) && self.dir.join(volume).join(data_name(&live)).exists()
             })
     }
@@ -205,7 +207,7 @@ impl Volumes {
 
     /// Starts to pack a volume into the pool of the staged volume.
     fn start_undo<'a>(&self, volume: &str, staged_dir: &Path, limits: Limits<'a>) -> io::Result<Capture<'a>> {
-        let pool = self.open_pool_to_write(staged_dir)?;
+        let pool = Pool::open_to_write(staged_dir)?;
         let latest = self.latest_snapshot(volume, Some(pool.id));
         let read = |dir: &Path, name| Ok((dir.to_owned(), Index::new(&pool, Map::read(&dir.join(name))?)?));
         let (dir, base) = read(staged_dir, BASE_MAP)
@@ -246,7 +248,7 @@ impl Volumes {
         let limits = Limits::new(self.headroom()?, &NoWriters);
         let pack = || {
             let mut capture = self.start_undo(volume, &staged_dir, limits)?;
-            self.open_pool_to_write(&staged_dir)?.link(&live_dir)?;
+            Pool::open_to_write(&staged_dir)?.link(&live_dir)?;
             capture.round(&Round::new(&root, false))?;
             capture.finish_verified(&live_dir.join(MAP))?;
             Map::read(&live_dir.join(MAP))

@@ -12,7 +12,9 @@ use node_rpc::{receive, send, services};
 use node_storage::{ExternalData, FrozenPod, Machine, Storage, Workers, placement};
 use plan_core::{Key, ObjectRef};
 use restic_repo::Error;
-use restic_repo::remote::{self, Connection, Fill, ImportedImages, NodeStorage, Snapshot, Source};
+use restic_repo::remote::{
+    self, CapturedRecord, Connection, Fill, ImportedImages, NodeStorage, Snapshot, Source,
+};
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -149,6 +151,15 @@ impl NodeStorage for Agent {
     fn locate(&self, source: &Source) -> Result<(PathBuf, Option<Value>), Error> {
         let name = volume_name(source);
         Ok((self.volumes.data_path(name).map_err(Error::node)?, self.record(name)))
+    }
+
+    fn begin_capture(&self, source: &Source) -> Result<Option<CapturedRecord>, Error> {
+        let name = volume_name(source);
+        let spec = self.volumes.describe(name).map_err(Error::node)?;
+        let capture = self.volumes.begin_capture(name).map_err(Error::node)?;
+        Ok(Some(Box::new(move || {
+            serde_json::to_value(VolumeSpec { position: capture.record(), ..spec }).map_err(Error::node)
+        })))
     }
 
     fn flush(&self, _source: &Source) -> Result<(), Error> {

@@ -38,7 +38,6 @@ fn node_cannot_read_reference_or_replace_other_data() {
     let tree = Box::new(Captured { node: file("", b"key"), totals: Totals::default() });
     let oversized = vec![1; 9 << 20];
     for ((reply, payload), expected) in [
-        ((Reply::Fetch(Id::digest(b"key")), Vec::new()), "not in its volumes"),
         (blob(Kind::Data, b"key", b"other"), "does not match its checksum"),
         (blob(Kind::Data, &oversized, &oversized), "size limit"),
         (dir(&[file("a", b"key")]), "invalid directory listing"),
@@ -177,15 +176,16 @@ fn node_gains_no_access_through_an_interrupted_backup() {
     let fixture = Fixture::new("tmpfs");
     let key = crate::Part { path: "/pki".into(), content: Content::Bytes(b"key".to_vec()) };
     fixture.repository.store("node", "", [Ok(key)]).unwrap();
-    let file = serde_json::json!({"key": {"device": 0, "inode": 1}, "version": {"size": 3, "mtime": 0, "ctime": 0},
+    let claimed = serde_json::json!({"key": {"device": 0, "inode": 1}, "version": {"size": 3, "mtime": 0, "ctime": 0},
         "xattrs": [], "content": [Id::digest(b"key")], "layout": {"path": 0, "lengths": [], "is_settled": true}});
     for _ in 0..2 {
         let [leader, node] = fixture.connection_pair();
         let mut run = fixture.begin_with(leader, Transfer::default());
-        let stored = Reply::Stored { source: 0, file: serde_json::from_value(file.clone()).unwrap() };
-        for reply in [stored, Reply::Fetch(Id::digest(b"key")), Reply::Stepped(Vec::new())] {
+        let stored = Reply::Stored { source: 0, file: serde_json::from_value(claimed.clone()).unwrap() };
+        let tree = Box::new(Captured { node: file("", b"key"), totals: Totals::default() });
+        for reply in [stored, Reply::Stepped(vec![Ok(Outcome::Finished { tree, spec: None })])] {
             node.send(&reply, &[]).unwrap();
         }
-        assert!(run.session.copy_live().unwrap_err().to_string().contains("not in its volumes"));
+        assert!(run.session.finish().unwrap_err().to_string().contains("invalid directory listing"));
     }
 }

@@ -1,10 +1,7 @@
-//! An interrupted restore continues, and peers of 0.2.0 are understood.
-
-use serde_json::json;
+//! An interrupted restore continues.
 
 use super::*;
-use crate::format::id::Id;
-use crate::remote::message::{Reply, Request};
+use crate::remote::message::Request;
 
 #[test]
 #[ignore = "needs root"]
@@ -56,37 +53,4 @@ fn interrupted_restore_skips_its_durable_chunks() {
         &fixture.dir,
         "diff -r --no-dereference volume resumed; test ! -e progress; test resumed/b -ef resumed/a/small",
     );
-}
-
-#[test]
-#[ignore = "needs root"]
-fn node_keeps_the_chunks_and_messages_of_an_older_leader() {
-    let fixture = Fixture::new("ext4").tracked();
-    fixture.create("new", &noise(5 << 20));
-    fixture.create("old", &noise(1 << 20));
-    let node = fixture.connect();
-    let listing = Root::open(&fixture.path("old")).unwrap().scan(false).unwrap();
-    let inode = listing.root().key.inode;
-    let version = listing.root().version;
-    let id = Id::digest(b"old");
-    let file = json!({"key": {"device": 0, "inode": inode}, "xattrs": [], "content": [id, id],
-        "version": {"size": version.size, "mtime": version.mtime, "ctime": version.ctime}});
-    let polynomial = fixture.repository.chunker.polynomial();
-    for request in [
-        json!({"capture": {"polynomial": polynomial, "sources": [[{"path": fixture.path("")}, 1]]}}),
-        json!({"parent": {"source": 0, "batch": {"files": [file], "other_blobs": []}}}),
-        json!({"step": "live"}),
-    ] {
-        node.send(&request, &[]).unwrap();
-    }
-    let mut lengths = Vec::new();
-    loop {
-        match node.receive_reply().unwrap().0 {
-            Reply::Blob { uncompressed_length, .. } => lengths.extend(uncompressed_length),
-            Reply::Progress(_) => {}
-            Reply::Stepped(_) => break,
-            other => panic!("{other:?}"),
-        }
-    }
-    assert!(lengths.len() <= 10 && lengths.iter().sum::<u32>() == 5 << 20, "{lengths:?}");
 }

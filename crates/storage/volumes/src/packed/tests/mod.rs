@@ -153,7 +153,7 @@ fn with_snapshot() -> (Disk, PathBuf) {
 #[ignore = "needs root"]
 fn blocks_stay_while_a_map_is_elsewhere_damaged_or_being_read() {
     let (disk, dir) = with_snapshot();
-    assert!(!has_plain_data(&dir), "older releases must find no data");
+    assert!(!has_plain_data(&dir));
     let first = disk.contents("live");
     let out = disk.dir.path().join("out");
     disk.table().write_all_at(&vec![2; MIB as usize], 0).unwrap();

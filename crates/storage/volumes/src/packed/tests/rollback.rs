@@ -78,7 +78,7 @@ fn rollback_that_is_killed_while_patching_loses_neither_state() {
         assert!(disk.volumes.unpack_or_patch("live", STAGED).unwrap().is_some());
         assert!(!disk.volumes.dir.join("live/data").exists());
         disk.volumes.remove_unfinished_copies().unwrap();
-        assert!(disk.volumes.has_data("live"));
+        assert!(disk.volumes.has_data("live").unwrap());
         if is_resumed { disk.commit(STAGED, "1") } else { disk.step(STAGED, ReplaceStep::Purge) }.unwrap();
         let data = disk.volumes.provision(&disk.spec).unwrap();
         assert_eq!(contents(&data), if is_resumed { old } else { new });

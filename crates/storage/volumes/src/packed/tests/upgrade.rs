@@ -15,6 +15,7 @@ fn with_old_snapshots() -> Disk {
     shell(&disk.volumes.dir, &script);
     let scratch = disk.dir.path().join("second");
     extract(&disk.volumes.dir.join("second"), &scratch, OnDamage::Fail).unwrap();
+    disk.volumes.migrate();
     // The archive omits the volume's largest file, and its checksums are for later content.
     fs::copy(scratch.join("big"), disk.data().join("big")).unwrap();
     shell(&disk.data(), "md5sum big v > sums");
