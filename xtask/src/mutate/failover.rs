@@ -87,6 +87,26 @@ const BREAKAGES: &[Breakage] = &[
         )],
     },
     Breakage {
+        rule: "NewestCopy",
+        description: "copies are ranked by their times",
+        edits: &[edit(
+            "storage-plan",
+            "placement/newest.rs",
+            "self.history.replica_position.clone()",
+            "None",
+        )],
+    },
+    Breakage {
+        rule: "FailedRead",
+        description: "a replica with a damaged record counts as redundant",
+        edits: &[edit(
+            "storage-plan",
+            "placement/newest.rs",
+            "copy.history.damaged_record.is_some()",
+            "false",
+        )],
+    },
+    Breakage {
         rule: "KeepsState",
         description: "a state with a higher epoch counts as a descendant",
         edits: &[edit(

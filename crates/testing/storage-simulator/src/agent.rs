@@ -10,7 +10,7 @@ mod snapshots;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use apimachinery::meta::ObjectExt;
@@ -31,7 +31,6 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use volumes::{VolumeSpec, Volumes};
 
-use crate::clock;
 use crate::network::Link;
 use crate::script::{SERVER, Set};
 
@@ -58,8 +57,8 @@ pub(crate) struct Agent {
 impl Agent {
     pub(crate) fn start(link: Link, name: &'static str, volumes: Volumes) -> Arc<Self> {
         let client = link.admin();
-        let informers = Informers::for_node(client.clone(), clock::wall(), name, |_| Vec::new());
-        let recorder = Recorder::new(client.clone(), "kubelet", name, clock::wall());
+        let informers = Informers::for_node(client.clone(), link.site.clock(name), name, |_| Vec::new());
+        let recorder = Recorder::new(client.clone(), "kubelet", name, link.site.clock(name));
         link.spawn(Arc::clone(&informers).run(pending()));
         let agent = Arc::new(Self {
             executor: Executor::new(client.clone(), Arc::clone(&informers), recorder.clone()),
@@ -81,6 +80,10 @@ impl Agent {
 
     pub(crate) fn is_registered(&self) -> bool {
         self.is_registered.load(Ordering::Relaxed)
+    }
+
+    fn now(&self) -> Timestamp {
+        self.link.site.clock(self.name).now()
     }
 
     async fn run(self: Arc<Self>) {
@@ -135,7 +138,7 @@ impl Agent {
         }
         if !self.is_registered() || node.is_none_or(|node| !plan_core::nodes::is_ready(&node)) {
             let (now, resources) =
-                (format_seconds(Timestamp::now()), json!({"cpu": "8", "memory": "8Gi", "pods": "9"}));
+                (format_seconds(self.now()), json!({"cpu": "8", "memory": "8Gi", "pods": "9"}));
             let ready = json!({"type": "Ready", "status": "True", "lastHeartbeatTime": now, "lastTransitionTime": now});
             let status = json!({"capacity": resources, "allocatable": resources, "conditions": [ready],
                 "nodeInfo": {"kubeletVersion": "simulated", "containerRuntimeVersion": "stead://simulated"}});
@@ -152,7 +155,7 @@ impl Agent {
             if is_worker { json!({FENCE_AFTER: FENCE_TIMEOUT.as_secs().to_string()}) } else { json!({}) };
         let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
             "metadata": {"name": self.name, "annotations": policy},
-            "spec": {"holderIdentity": self.name, "renewTime": format_micros(Timestamp::now())}});
+            "spec": {"holderIdentity": self.name, "renewTime": format_micros(self.now())}});
         let renewed = match send_json(&self.client, Method::PATCH, &path, &lease).await {
             Ok(renewed) => renewed,
             Err(_) => send_json(&self.client, Method::POST, LEASES, &lease).await?,
@@ -181,7 +184,7 @@ impl Agent {
                 Ok(Some(Action::Create(to_value(&*volume))))
             }
             VolumeAction::DeleteVolume { volume, .. } => {
-                self.volumes.delete(&volume.name, SystemTime::now())?;
+                self.volumes.delete(&volume.name, self.now().into())?;
                 Ok(Some(Action::Delete { target: volume, resource_version: None, grace_period: None }))
             }
             VolumeAction::Snapshot(work) => self.delete_snapshot(work),

@@ -3,6 +3,7 @@
 //! tokio's paused clock cannot decide that: it ignores the threads of transfers, and stands still while a blocking
 //! task waits for a message. The [`host`] knows all threads.
 
+use std::path::PathBuf;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use crate::host;
 /// The resolution of all timers.
 pub(crate) const TICK: Duration = Duration::from_millis(500);
 
-/// Returns the simulated wall clock.
-pub(crate) fn wall() -> Clock {
-    Clock::new(jiff::Timestamp::now)
+/// Returns the wall clock of the machine with this data directory.
+pub(crate) fn wall(dir: PathBuf) -> Clock {
+    Clock::new(move || host::time_on(&dir))
 }
 
 /// Runs `main` on simulated time, and calls `on_idle` before each tick.

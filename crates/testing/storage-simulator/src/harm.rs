@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::FutureExt;
+use jiff::SignedDuration;
 use tokio::time::sleep;
 
 use crate::disk::{self, BLOCK, Role};
@@ -47,7 +48,19 @@ impl Site {
         host::with_disks(|disks| disks.read_only.insert(self.data_dir(node)));
     }
 
+    /// Has a machine's disk fail every read of the records whose names begin with `record`.
+    pub(crate) fn fail_reads(&self, node: &str, record: &'static str) {
+        host::with_disks(|disks| disks.unreadable_records.insert(self.data_dir(node), record));
+        self.sim.oracle().has_damage = true;
+    }
+
+    /// Steps a machine's clock, so that it is off by this many hours.
+    pub(crate) fn set_clock(&self, node: &str, hours: i64) {
+        host::set_clock_error(self.data_dir(node), SignedDuration::from_hours(hours));
+    }
+
     pub(crate) fn repair_disks(&self) {
+        host::with_disks(|disks| disks.unreadable_records.clear());
         for node in NODES {
             host::with_disks(|disks| disks.read_only.remove(&self.data_dir(node)));
         }

@@ -3,6 +3,7 @@
 //! [`sys`] defines functions of libc in this executable. For the threads of a run they call the [`Host`], and for all
 //! others libc. Only one thread of a run executes at a time, until it blocks, and the seed chooses the next.
 
+mod clocks;
 mod disks;
 mod sys;
 mod threads;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+pub(crate) use clocks::{set_clock_error, time_on};
 pub(crate) use disks::{Disks, Space};
 use threads::{Thread, Threads, Wait};
 
@@ -33,6 +35,7 @@ pub(crate) struct Host {
     wall_elapsed: AtomicU64,
     /// The sum of the wall clock's steps, in nanoseconds.
     wall_steps: AtomicU64,
+    clocks: Mutex<clocks::Clocks>,
     threads: Mutex<Threads>,
     disks: Mutex<Disks>,
 }
@@ -46,10 +49,12 @@ pub(crate) fn run<T: Send>(seed: u64, main: impl FnOnce() -> T + Send) -> T {
         wall_elapsed: AtomicU64::new(0),
         wall_steps: AtomicU64::new(0),
         threads: Mutex::new(Threads::new(seed)),
+        clocks: Mutex::default(),
         disks: Mutex::default(),
     }));
     let first = || {
         CURRENT.set(Some((host, host.add_thread())));
+        clocks::use_true_time();
         let result = main();
         run_other_threads();
         CURRENT.set(None);
@@ -103,7 +108,9 @@ impl Host {
 
     fn read_wall_clock(&self) -> Duration {
         let elapsed = self.wall_elapsed.fetch_add(1000, Ordering::SeqCst);
-        EPOCH + Duration::from_nanos(elapsed + self.wall_steps.load(Ordering::SeqCst))
+        let time = EPOCH + Duration::from_nanos(elapsed + self.wall_steps.load(Ordering::SeqCst));
+        let error = clocks::thread_error();
+        if error.is_negative() { time - error.unsigned_abs() } else { time + error.unsigned_abs() }
     }
 }
 

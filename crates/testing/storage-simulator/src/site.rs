@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::Result;
+use apimachinery::inject::Clock;
 use apiserver::{ApiServer, UserInfo};
 use futures::FutureExt;
 use informers::{Clients, Informers};
@@ -126,6 +127,10 @@ impl Site {
         self.sim.dir.join(if self.is_drill { "drill" } else { node })
     }
 
+    pub(crate) fn clock(&self, node: &str) -> Clock {
+        clock::wall(self.data_dir(node))
+    }
+
     /// Returns the node on which a set's pod runs.
     pub(crate) fn node_of(&self, set: Set) -> Option<&'static str> {
         NODES.into_iter().find(|node| self.machine(node).pods.contains_key(&set))
@@ -139,6 +144,7 @@ impl Site {
     /// Adds a machine, which keeps any data in its directory.
     pub(crate) fn install(&self, node: &str) -> Result<()> {
         std::fs::create_dir_all(self.data_dir(node).join("pki"))?;
+        self.set_clock(node, 0);
         self.machine(node).disk = Some(Volumes::open(&self.data_dir(node).join("volumes"))?);
         Ok(())
     }
@@ -231,7 +237,7 @@ async fn serve(link: Link) {
         service_cidr: "10.43.0.0/16".to_owned(),
         streams: Arc::new(apiserver::node_streams::NoStreams),
         tokens: Arc::new(apiserver::TokenKey::generate().expect("a key")),
-        clock: clock::wall(),
+        clock: site.clock(site.leader()),
         random: site.sim.random.clone(),
     });
     site.sim.require(api.bootstrap().await.map(drop).map_err(|status| anyhow::anyhow!("{}", status.message)));
@@ -247,7 +253,7 @@ async fn serve(link: Link) {
 
 async fn lead(term: Link) {
     let node = term.site.leader();
-    let informers = Informers::new(term.admin(), clock::wall());
+    let informers = Informers::new(term.admin(), term.site.clock(node));
     term.spawn(Arc::clone(&informers).run(pending()));
     let clients = |has_steps| {
         let term = term.clone();
@@ -260,7 +266,7 @@ async fn lead(term: Link) {
         term.site.data_dir(node),
         node.to_owned(),
         Box::new(|| "{}".to_owned()),
-        clock::wall(),
+        term.site.clock(node),
     );
     // Blocking threads end through this token, after the tasks have been dropped.
     let stop = CancellationToken::new();
@@ -277,7 +283,7 @@ async fn lead(term: Link) {
         &clients,
         Arc::clone(&informers),
         node,
-        clock::wall(),
+        term.site.clock(node),
         &metrics,
         pending(),
     );

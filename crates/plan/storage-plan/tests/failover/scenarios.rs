@@ -112,9 +112,9 @@ fn takeover_does_not_resume_a_promotion_that_the_others_have_given_up() {
 
 #[test]
 fn former_owner_waits_for_the_node_that_was_promoted_without_the_survivor() {
-    let promoted = [Move(D), PowerOff(B), PowerOff(D), PowerOff(A), PowerOff(C)];
+    let promoted = [Move(B), Move(D), PowerOff(B), PowerOff(D), PowerOff(A), PowerOff(C)];
     let returned = [&promoted[..], &[Boot(B), TakeOver(B), Boot(D)]].concat();
-    check("ssvw", &at_rest(&promoted[..3]), &[A]);
+    check("ssvw", &at_rest(&promoted[..4]), &[A]);
     check("ssvw", &at_rest(&returned), &[]);
     check("ssvw", &at_rest(&[&returned[..], &[Boot(A)]].concat()), &[A]);
 }

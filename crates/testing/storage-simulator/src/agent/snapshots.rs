@@ -1,7 +1,6 @@
 //! Takes and deletes the snapshots of a group ([`tunnel::group_copy`]).
 
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use node_rpc::receive;
@@ -49,7 +48,7 @@ impl Agent {
             SnapshotStep::Delete { on_success }
                 if self.link.site.sim.bug != Some(Bug::SnapshotIsNeverDeleted) =>
             {
-                self.volumes.delete(&work.handle, SystemTime::now())?;
+                self.volumes.delete(&work.handle, self.now().into())?;
                 let content = self.informers.world().snapshot_contents.get("", &work.content.name).cloned();
                 if content
                     .is_some_and(|content| annotation(&content.metadata, SKIP_TRASH_ANNOTATION).is_some())

@@ -24,6 +24,8 @@ pub(crate) enum Space {
 pub(crate) struct Disks {
     /// The blocks that cannot be read until they are written, by inode and offset.
     pub(crate) unreadable: BTreeSet<(u64, u64)>,
+    /// The names of the records that cannot be read, or their beginnings, by the directory of their disk.
+    pub(crate) unreadable_records: BTreeMap<PathBuf, &'static str>,
     pub(crate) space: BTreeMap<PathBuf, Space>,
     /// The disks that have failed.
     pub(crate) read_only: BTreeSet<PathBuf>,
@@ -38,6 +40,12 @@ impl Disks {
 
     pub(super) fn is_unreadable(&self, inode: u64, bytes: &Range<u64>) -> bool {
         self.unreadable.range(Self::blocks(inode, bytes)).next().is_some()
+    }
+
+    pub(super) fn is_unreadable_record(&self, path: &Path) -> bool {
+        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let matches = |(dir, record): (&PathBuf, &&str)| path.starts_with(dir) && name.starts_with(record);
+        !self.is_exempt && self.unreadable_records.iter().any(matches)
     }
 
     pub(super) fn on_written(&mut self, inode: u64, bytes: &Range<u64>) {

@@ -278,26 +278,46 @@ fn is_full(fd: c_int) -> bool {
 
 /// # Safety
 ///
-/// The path must end with a zero.
-unsafe fn is_read_only(path: *const c_char) -> bool {
-    // SAFETY: the caller guarantees the zero.
-    let path = || Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
-    disks().is_some_and(|disks| !disks.read_only.is_empty() && disks.is_read_only(path()))
+/// The path must end with a zero, and outlive the result.
+unsafe fn to_path<'a>(path: *const c_char) -> &'a Path {
+    // SAFETY: the caller guarantees both.
+    Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()))
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int {
     // SAFETY: the path ends with a zero.
-    if flags & libc::O_ACCMODE != libc::O_RDONLY && unsafe { is_read_only(path) } {
+    let file = unsafe { to_path(path) };
+    if let Some(clocks) = CURRENT.get().and_then(|(host, _)| host.clocks.try_lock()) {
+        clocks.on_open(file);
+    }
+    let is_read = flags & libc::O_ACCMODE == libc::O_RDONLY;
+    if !is_read && disks().is_some_and(|disks| disks.is_read_only(file)) {
         return fail(libc::EROFS);
     }
-    libc_call!(open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int)
+    let result = libc_call!(open64(path: *const c_char, flags: c_int, mode: c_uint) -> c_int);
+    if is_read && result >= 0 && disks().is_some_and(|disks| disks.is_unreadable_record(file)) {
+        // SAFETY: nothing else has the new descriptor.
+        unsafe { libc::close(result) };
+        return fail(libc::EIO);
+    }
+    result
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn readlink(path: *const c_char, buffer: *mut c_char, size: size_t) -> ssize_t {
+    let result = libc_call!(readlink(path: *const c_char, buffer: *mut c_char, size: size_t) -> ssize_t);
+    // SAFETY: the path ends with a zero.
+    if result >= 0 && disks().is_some_and(|disks| disks.is_unreadable_record(unsafe { to_path(path) })) {
+        return fail(libc::EIO);
+    }
+    result
 }
 
 #[unsafe(no_mangle)]
 unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
     // SAFETY: the path ends with a zero.
-    if unsafe { is_read_only(to) } {
+    if disks().is_some_and(|disks| disks.is_read_only(unsafe { to_path(to) })) {
         return fail(libc::EROFS);
     }
     libc_call!(rename(from: *const c_char, to: *const c_char) -> c_int)
@@ -338,7 +358,7 @@ unsafe extern "C" fn write(fd: c_int, buffer: *const c_void, length: size_t) -> 
 unsafe extern "C" fn statvfs(path: *const c_char, stat: *mut libc::statvfs) -> c_int {
     let result = libc_call!(statvfs(path: *const c_char, stat: *mut libc::statvfs) -> c_int);
     // SAFETY: the path ends with a zero.
-    let path = Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(path) }.to_bytes()));
+    let path = unsafe { to_path(path) };
     if let Some((total, available)) =
         disks().and_then(|disks| disks.reported_space(path)).filter(|_| result == 0)
     {
