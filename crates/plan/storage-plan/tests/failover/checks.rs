@@ -24,6 +24,8 @@ pub(crate) enum Rule {
     KeepsWrites,
     /// No copy is promoted or mounted while a connected node that could run the pod has a newer one.
     NewestCopy,
+    /// A pod starts only on volumes from one instant.
+    OneInstant,
     /// A record that cannot be read permits no step that its content would forbid.
     FailedRead,
     /// Some server has every object that the user created, unless the user has chosen another state.
@@ -98,9 +100,14 @@ impl Site {
         require(writers.len() <= 1 || self.facts.has_taken_over, Rule::OneWriter, || {
             format!("pods run on {writers:?}")
         })?;
-        for run in &self.facts.acknowledged.runs {
-            let mut copies =
-                self.machines.iter().flat_map(|machine| machine.disk.usable().chain(&machine.disk.set_aside));
+        for (run, index) in self
+            .facts
+            .acknowledged
+            .runs
+            .iter()
+            .flat_map(|run| (0..self.layout.volumes).map(move |index| (run, index)))
+        {
+            let mut copies = self.machines.iter().flat_map(|machine| machine.disk.slots[index].copies());
             require(copies.any(|data| data.end_of(*run) == run.until), Rule::KeepsWrites, || {
                 format!("no disk has the last writes on {} any more", run.node)
             })?;
@@ -139,7 +146,7 @@ impl Site {
     }
 
     fn volume_on(&self, node: usize) -> &Data {
-        self.machines[node].disk.volume.as_ref().expect("a volume")
+        self.machines[node].disk.slots[0].volume.as_ref().expect("a volume")
     }
 
     /// Returns whether a leader could know of every takeover. Otherwise, and after the user has chosen its state, it
@@ -148,12 +155,17 @@ impl Site {
         self.epoch(leader) == self.facts.latest_epoch
     }
 
+    /// Returns the data with which a promotion continues. A volume may have reached the node already.
     fn replica_on(&self, node: usize) -> &Data {
-        &self.machines[node].disk.replica.as_ref().expect("a replica").data
+        let mut replicas = self.machines[node].disk.slots.iter().filter_map(|slot| slot.replica.as_ref());
+        &replicas.next().expect("a replica").data
     }
 
     /// Checks a pod that is about to start.
     pub(crate) fn check_start(&self, leader: usize, node: usize) -> Result<(), Violation> {
+        require(self.machines[node].disk.volume().is_some(), Rule::OneInstant, || {
+            format!("the pod starts on {node} with volumes from different instants")
+        })?;
         self.check_is_newest(leader, node, self.volume_on(node))
     }
 
@@ -168,9 +180,10 @@ impl Site {
             let disk = &self.machines[id].disk;
             let other = self.objects(leader).nodes[id];
             // The source of a move is on its way to the trash, and only a user takes it from there.
-            let has_handed_over = disk.record.as_ref().is_some_and(|record| record.replica.is_some());
+            let has_handed_over =
+                disk.slots.iter().flat_map(|slot| &slot.record).any(|record| record.replica.is_some());
             let is_available = !other.is_cordoned && other.disk_failure.is_none() && !disk.has_failed;
-            is_available && !has_handed_over && disk.usable().any(is_newer)
+            is_available && !has_handed_over && disk.volume().into_iter().chain(disk.replica()).any(is_newer)
         });
         require(newer.is_empty() || !self.has_latest_state(leader), Rule::NewestCopy, || {
             format!("the volume continues on {node}, but {newer:?} has a newer copy")
@@ -184,9 +197,9 @@ impl Site {
         target: usize,
     ) -> Result<(), Violation> {
         let objects = self.objects(leader);
-        let source = objects.home;
+        let source = objects.homes.iter().copied().find(|home| *home != target).expect("a source");
         let replica = self.replica_on(target);
-        let volume = self.machines[source].disk.volume.as_ref();
+        let volume = self.machines[source].disk.volume();
         let Some(lost) = volume.and_then(|volume| volume.missing_from(replica)) else { return Ok(()) };
         let message = || format!("a promotion on {target} loses {} s", lost.seconds());
         let has_failed_disk = objects.nodes[source].disk_failure.is_some();

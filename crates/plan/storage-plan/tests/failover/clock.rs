@@ -104,7 +104,9 @@ impl Site {
             for node in self.writers().filter(|node| !self.machines[node].disk.has_failed) {
                 let machine = &mut self.machines[node];
                 let run = Run { node, from: machine.pod.expect("a pod").started, until };
-                machine.disk.volume.as_mut().expect("a running pod has its volume").write(run);
+                for slot in &mut machine.disk.slots {
+                    slot.volume.as_mut().expect("a running pod has its volume").write(run);
+                }
                 self.facts.acknowledged.write(run);
             }
             self.extend_deadlines(until);

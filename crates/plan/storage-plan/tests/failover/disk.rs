@@ -1,4 +1,4 @@
-//! A node's copies of the volume, and the writes that they have.
+//! A node's copies of the volumes, and the writes that they have.
 
 use std::hash::Hash;
 
@@ -72,26 +72,76 @@ pub(crate) struct Replica {
     pub(crate) stamp: i64,
 }
 
+/// The copies of one volume.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Disk {
+pub(crate) struct Slot {
     pub(crate) record: Option<Placement>,
     pub(crate) volume: Option<Data>,
     pub(crate) replica: Option<Replica>,
+    /// The durable changes of a sync that the replica has not applied.
+    pub(crate) prepared: Option<Replica>,
     pub(crate) set_aside: Vec<Data>,
-    /// Whether it rejects all writes. Its data stays readable.
-    pub(crate) has_failed: bool,
-    /// The time at which that last changed.
-    pub(crate) changed: i64,
     /// The ID of the last branch that began here.
-    pub(crate) last_branch: u64,
+    last_branch: u64,
     /// Whether the running process has begun the volume's branch.
     pub(crate) owns_branch: bool,
 }
 
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Disk {
+    /// One for each volume of the pod.
+    pub(crate) slots: Vec<Slot>,
+    /// Whether it rejects all writes. Its data stays readable.
+    pub(crate) has_failed: bool,
+    /// The time at which that last changed.
+    pub(crate) changed: i64,
+}
+
 impl Disk {
-    /// Returns the volume and the replica.
-    pub(crate) fn usable(&self) -> impl Iterator<Item = &Data> {
-        self.volume.iter().chain(self.replica.iter().map(|replica| &replica.data))
+    pub(crate) fn new(machine: usize, volumes: usize) -> Self {
+        let slot =
+            |volume| Slot { last_branch: ((machine * volumes + volume) as u64) << 32, ..Slot::default() };
+        Self { slots: (0..volumes).map(slot).collect(), ..Self::default() }
+    }
+
+    /// Returns the writes of the volumes, if it has all and they are from one instant.
+    pub(crate) fn volume(&self) -> Option<&Data> {
+        self.instant(|slot| slot.volume.as_ref())
+    }
+
+    /// The same for the replicas.
+    pub(crate) fn replica(&self) -> Option<&Data> {
+        self.instant(|slot| Some(&slot.replica.as_ref()?.data))
+    }
+
+    fn instant<'d>(&'d self, select: impl Fn(&'d Slot) -> Option<&'d Data>) -> Option<&'d Data> {
+        let first = select(&self.slots[0])?;
+        self.slots
+            .iter()
+            .all(|slot| select(slot).is_some_and(|data| data.runs == first.runs))
+            .then_some(first)
+    }
+
+    /// Returns all that [`Slot::report`] and the outcome of a write depend on.
+    pub(crate) fn report_key(&self) -> impl Hash {
+        let slots = self.slots.iter().map(|slot| {
+            (
+                slot.record.as_ref().map(|record| (record.generation, &record.node, record.replica)),
+                slot.volume.as_ref().map(|data| (&data.forks, &data.position)),
+                slot.replica
+                    .as_ref()
+                    .map(|replica| (&replica.data.forks, &replica.data.position, replica.stamp)),
+                slot.prepared.as_ref().map(|prepared| prepared.stamp),
+            )
+        });
+        (self.has_failed, Vec::from_iter(slots))
+    }
+}
+
+impl Slot {
+    /// Returns all copies.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = &Data> {
+        self.volume.iter().chain(self.replica.iter().map(|replica| &replica.data)).chain(&self.set_aside)
     }
 
     pub(crate) fn report(&self) -> LocalCopy {
@@ -102,23 +152,14 @@ impl Disk {
             replica_position: self.replica.as_ref().and_then(|replica| replica.data.position.clone()),
             ..History::default()
         };
-        let replica = self.replica.as_ref().map(|replica| replica.stamp * NANOSECONDS);
+        let [committed, prepared] =
+            [&self.replica, &self.prepared].map(|replica| Some(replica.as_ref()?.stamp * NANOSECONDS));
         LocalCopy {
             placement: self.record.clone(),
             has_volume: self.volume.is_some(),
-            replica: replica.map(|time| placement::Replica { committed: Some(time), prepared: None }),
+            replica: committed.or(prepared).map(|_| placement::Replica { committed, prepared }),
             history,
         }
-    }
-
-    /// Returns all that [`Disk::report`] and the outcome of a write depend on.
-    pub(crate) fn report_key(&self) -> impl Hash {
-        (
-            self.has_failed,
-            self.record.as_ref().map(|record| (record.generation, &record.node, record.replica)),
-            self.volume.as_ref().map(|data| (&data.forks, &data.position)),
-            self.replica.as_ref().map(|replica| (&replica.data.forks, &replica.data.position, replica.stamp)),
-        )
     }
 
     /// Returns a copy of the volume. Any increasing number will do for its sequence.
@@ -133,24 +174,32 @@ impl Disk {
         volume.clone()
     }
 
+    pub(crate) fn commit(&mut self) {
+        self.replica = self.prepared.take().or(self.replica.take());
+    }
+
     pub(crate) fn execute(&mut self, step: DiskStep) {
         self.owns_branch = false;
         match step {
             DiskStep::Record(placement) => self.record = Some(placement),
+            DiskStep::CommitReplica => self.commit(),
             DiskStep::ActivateReplica(_) => {
                 assert_eq!(self.volume, None);
                 self.volume = self.replica.take().map(|replica| replica.data);
+                self.prepared = None;
             }
-            DiskStep::DiscardReplica => self.replica = None,
+            DiskStep::DiscardReplica => {
+                self.replica = None;
+                self.prepared = None;
+            }
             // The trash expires.
             DiskStep::Trash(_) => self.volume = None,
             DiskStep::SetAside(_) => self.set_aside.extend(self.volume.take()),
             DiskStep::ForkReplica(lineage) => {
-                let replica = self.replica.as_mut().expect("a replica");
-                replica.data.forks = lineage.0.iter().map(|fork| (fork.from, fork.at)).collect();
+                let data = &mut self.replica.as_mut().expect("a replica").data;
+                data.forks = lineage.0.iter().map(|fork| (fork.from, fork.at)).collect();
                 self.last_branch += 1;
-                replica.data.position =
-                    replica.data.position.take().map(|synced| synced.promoted(self.last_branch));
+                data.position = data.position.take().map(|synced| synced.promoted(self.last_branch));
             }
             other => panic!("unexpected {other:?}"),
         }

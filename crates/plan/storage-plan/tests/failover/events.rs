@@ -71,7 +71,7 @@ impl Site {
             let objects = self.objects(leader);
             for id in self.connected(leader).filter(|id| !objects.nodes[id].is_cordoned) {
                 events.push(Event::Drain(id));
-                events.extend((objects.home != id).then_some(Event::Move(id)));
+                events.extend((objects.home() != id).then_some(Event::Move(id)));
             }
             events.extend(self.machines[leader].process.term.periodic.is_some().then_some(Event::Sync));
         }
@@ -125,7 +125,7 @@ impl Site {
         let machine = &mut self.machines[id];
         machine.status = status;
         machine.process = Process::default();
-        machine.disk.owns_branch = false;
+        machine.disk.slots.iter_mut().for_each(|slot| slot.owns_branch = false);
         if status == Status::Off {
             machine.pod = None;
             machine.deadline = None;
@@ -147,14 +147,14 @@ impl Site {
 
     fn request_move(&mut self, spec: VolumeMoveSpec) {
         let now = self.clock.now;
-        self.objects_mut(self.first_leader()).request_move(spec, now);
+        self.objects_mut(self.first_leader()).request_move(0, spec, now);
     }
 
     /// The node stays cordoned even if its volume cannot leave, as after an interrupted command.
     fn drain(&mut self, id: usize) {
         let objects = self.objects_mut(self.first_leader());
         objects.nodes[id].is_cordoned = true;
-        if objects.home == id {
+        if objects.home() == id {
             self.request_move(VolumeMoveSpec {
                 from_node: Some(NAMES[id].to_owned()),
                 ..VolumeMoveSpec::default()

@@ -26,7 +26,8 @@ impl Site {
     pub(crate) fn report_disk(&mut self, leader: usize, id: usize) -> Option<Step> {
         let objects = self.objects(leader);
         let node = objects.nodes[id];
-        let request = if objects.home == id { Location::of(objects.volume()).stop_request } else { None };
+        let mut own = objects.indexes().filter(|index| objects.homes[*index] == id);
+        let request = own.find_map(|index| Location::of(objects.volume(index)).stop_request);
         if request.is_some() && self.machines[id].pod.take().is_some() {
             return Some(Step::StopPod(id));
         }

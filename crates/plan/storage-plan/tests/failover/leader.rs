@@ -31,7 +31,7 @@ pub(crate) struct Sync {
 
 #[derive(Clone)]
 enum Unfinished {
-    Captured(Job, Replica),
+    Captured(Job, Vec<Replica>),
     Committed(Sync),
 }
 
@@ -69,7 +69,9 @@ impl Site {
                 self.store_mut(leader).objects = Rc::clone(objects);
                 Some(*step)
             }
-            Some(Work::Disk(node, steps)) => self.send_steps(*node, steps.clone()),
+            Some(Work::Disk(node, index, steps)) => {
+                self.send_steps(*node, steps.iter().map(|step| (*index, step.clone())).collect())
+            }
             Some(Work::Transfer(target, objects)) => {
                 self.store_mut(leader).objects = Rc::clone(objects);
                 Some(self.transfer(leader, *target))
@@ -83,26 +85,53 @@ impl Site {
         Ok(self.update_pod(leader, &decisions)?.or_else(|| self.start_sync(leader, &decisions)))
     }
 
-    fn send_steps(&mut self, node: usize, steps: Vec<DiskStep>) -> Option<Step> {
+    fn send_steps(&mut self, node: usize, steps: Vec<(usize, DiskStep)>) -> Option<Step> {
         self.machines[node].process.disk_steps = steps;
         self.change_disks()
     }
 
-    fn capture(&mut self, leader: usize, source: usize) -> Replica {
+    fn capture(&mut self, leader: usize, source: usize, index: usize) -> Replica {
         let time = self.clock.now;
-        let data = self.machines[source].disk.capture(time.unsigned_abs());
+        let data = self.machines[source].disk.slots[index].capture(time.unsigned_abs());
         Replica { data, time, stamp: self.clock.wrong_time(leader) }
     }
 
+    fn capture_job(&mut self, leader: usize, job: &Job) -> Vec<Replica> {
+        job.volumes.iter().map(|index| self.capture(leader, job.source, *index)).collect()
+    }
+
+    /// Makes the changes of a sync durable, and commits those of the first volume.
+    fn begin_commit(&mut self, job: &Job, replicas: Vec<Replica>) {
+        let slots = &mut self.machines[job.target].disk.slots;
+        for (index, replica) in job.volumes.iter().zip(replicas) {
+            slots[*index].prepared = Some(replica);
+        }
+        slots[job.volumes[0]].commit();
+    }
+
+    /// Commits the other volumes. Returns whether there were any.
+    fn end_commit(&mut self, job: &Job) -> bool {
+        let slots = &mut self.machines[job.target].disk.slots;
+        let is_needed = job.volumes.iter().any(|index| slots[*index].prepared.is_some());
+        job.volumes.iter().for_each(|index| slots[*index].commit());
+        is_needed
+    }
+
     fn transfer(&mut self, leader: usize, target: usize) -> Step {
-        self.machines[target].disk.replica = Some(self.capture(leader, self.objects(leader).home));
+        for (index, source) in self.objects(leader).volumes_away_from(target) {
+            let replica = self.capture(leader, source, index);
+            let slot = &mut self.machines[target].disk.slots[index];
+            slot.prepared = Some(replica);
+            slot.commit();
+        }
         self.pass_second();
         Step::Transfer(target)
     }
 
     fn switch(&mut self, leader: usize, target: usize, has_last_changes: bool) -> Option<Step> {
         let objects = self.objects(leader);
-        let source = objects.home;
+        let remaining = objects.volumes_away_from(target);
+        let (_, source) = *remaining.first()?;
         // The lock on the source waits for its pod.
         if self.machines[source].pod.is_some() {
             return None;
@@ -111,11 +140,18 @@ impl Site {
             self.term(leader).has_last_changes = true;
             return Some(self.transfer(leader, target));
         }
-        let copies = self.copies(leader);
-        let replica = copies[NAMES[target]].replica_time().expect("a replica");
-        let handoff =
-            Placement::handoff(&objects.world(), objects.volume(), &copies, (NAMES[target], replica));
-        self.send_steps(source, vec![DiskStep::Record(handoff)])
+        let handoffs = remaining.iter().filter(|(_, home)| *home == source).map(|&(index, _)| {
+            let copies = self.copies(leader, index);
+            let replica = copies[NAMES[target]].replica_time().expect("a replica");
+            let handoff = Placement::handoff(
+                &objects.world(),
+                objects.volume(index),
+                &copies,
+                (NAMES[target], replica),
+            );
+            (index, DiskStep::Record(handoff))
+        });
+        self.send_steps(source, handoffs.collect())
     }
 
     fn start_sync(&mut self, leader: usize, decisions: &Decisions) -> Option<Step> {
@@ -124,21 +160,32 @@ impl Site {
             return None;
         }
         let job = decisions.sync.as_ref()?;
-        let replica = self.capture(leader, job.source);
-        self.term(leader).unfinished = Some(Unfinished::Captured(job.clone(), replica));
+        let replicas = self.capture_job(leader, job);
+        self.term(leader).unfinished = Some(Unfinished::Captured(job.clone(), replicas));
         self.pass_second();
         Some(Step::Capture(job.target))
     }
 
     fn finish_sync(&mut self, leader: usize, decisions: &Decisions) -> Option<Step> {
         match self.term(leader).unfinished.take()? {
-            Unfinished::Captured(job, replica) if decisions.sync.as_ref() == Some(&job) => {
+            Unfinished::Captured(job, replicas) if decisions.sync.as_ref() == Some(&job) => {
                 let target = job.target;
-                self.term(leader).unfinished = Some(Unfinished::Committed(Sync { job, time: replica.time }));
-                self.machines[target].disk.replica = Some(replica);
+                let time = replicas[0].time;
+                self.begin_commit(&job, replicas);
+                self.term(leader).unfinished = Some(Unfinished::Committed(Sync { job, time }));
                 Some(Step::Commit(target))
             }
             Unfinished::Captured(..) => None,
+            Unfinished::Committed(sync)
+                if sync.job.volumes.len() > 1 && !self.connected(leader).contains(sync.job.target) =>
+            {
+                None
+            }
+            Unfinished::Committed(sync) if self.end_commit(&sync.job) => {
+                let target = sync.job.target;
+                self.term(leader).unfinished = Some(Unfinished::Committed(sync));
+                Some(Step::Commit(target))
+            }
             Unfinished::Committed(sync) => {
                 self.record_sync(leader, sync);
                 Some(Step::RecordSync)
@@ -147,7 +194,9 @@ impl Site {
     }
 
     fn record_sync(&mut self, leader: usize, mut sync: Sync) {
-        self.objects_mut(leader).record_sync(sync.time, sync.job.shutdown.as_deref());
+        for index in &sync.job.volumes {
+            self.objects_mut(leader).record_sync(*index, sync.time, sync.job.shutdown.as_deref());
+        }
         sync.job.is_recorded = true;
         self.term(leader).periodic = Some(sync);
     }
@@ -158,7 +207,9 @@ impl Site {
 
     pub(crate) fn repeat_sync(&mut self, leader: usize) {
         let Sync { job, .. } = self.term(leader).periodic.take().expect("a sync");
-        self.machines[job.target].disk.replica = Some(self.capture(leader, job.source));
+        let replicas = self.capture_job(leader, &job);
+        self.begin_commit(&job, replicas);
+        self.end_commit(&job);
         self.record_sync(leader, Sync { job, time: self.clock.now });
     }
 }

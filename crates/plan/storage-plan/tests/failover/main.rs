@@ -35,7 +35,9 @@ const WITNESS_AND_OWN_DISK: Layout = Layout::deployment("ssv").with_own_disk();
 const WORKER: Layout = Layout::deployment("ssw");
 const THREE_SERVERS: Layout = Layout::set("sss").with_own_disk();
 const WITNESS_AND_WORKER: Layout = Layout::deployment("ssvw");
-const LAYOUTS: [Layout; 6] = [PAIR, WITNESS, WITNESS_AND_OWN_DISK, WORKER, THREE_SERVERS, WITNESS_AND_WORKER];
+const GROUP: Layout = WITNESS.with_two_volumes();
+const LAYOUTS: [Layout; 7] =
+    [GROUP, PAIR, WITNESS, WITNESS_AND_OWN_DISK, WORKER, THREE_SERVERS, WITNESS_AND_WORKER];
 
 /// The second event follows any step of the first.
 const TWO_EVENTS: Bounds = Bounds { events: 2, interruptions: 1 };
@@ -60,7 +62,7 @@ fn full_size_two_events_with_a_witness_violate_no_rule() {
 #[test]
 #[ignore = "needs several minutes"]
 fn nightly_two_events_in_the_other_clusters_violate_no_rule() {
-    for layout in [WITNESS_AND_OWN_DISK, WORKER, THREE_SERVERS, WITNESS_AND_WORKER] {
+    for layout in [GROUP, WITNESS_AND_OWN_DISK, WORKER, THREE_SERVERS, WITNESS_AND_WORKER] {
         search(layout, TWO_EVENTS);
     }
 }

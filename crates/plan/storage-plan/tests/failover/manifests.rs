@@ -25,12 +25,22 @@ use crate::site::{Kind, Layout, Workload};
 
 pub(crate) const NAMESPACE: &str = "ns";
 pub(crate) const WORKLOAD: &str = "db";
-/// The name of the PVC and of its PV.
+/// The names of the PVCs and of their PVs.
+pub(crate) const VOLUMES: [&str; 2] = [VOLUME, "wal-db-0"];
+/// The one that commands name.
 pub(crate) const VOLUME: &str = "data-db-0";
 const CLASS: &str = "standby";
 
 fn annotations<const N: usize>(entries: [(&str, Option<String>); N]) -> Map<String, Value> {
     entries.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?.into()))).collect()
+}
+
+fn names(layout: Layout) -> impl Iterator<Item = &'static str> {
+    VOLUMES.into_iter().take(layout.volumes)
+}
+
+fn template_name(claim: &str) -> &str {
+    claim.trim_end_matches("-db-0")
 }
 
 fn flag(is_set: bool) -> Option<String> {
@@ -47,8 +57,7 @@ fn storage_report(layout: Layout, node: &Node) -> StorageReport {
     disks.extend(layout.disk.is_some().then_some(healthy));
     let confirmation =
         node.stop.map(|stop| StopConfirmation { request: stop.request, time: timestamp(stop.time) });
-    let stopped_volumes =
-        confirmation.into_iter().map(|confirmation| (VOLUME.to_owned(), confirmation)).collect();
+    let stopped_volumes = names(layout).filter_map(|name| Some((name.to_owned(), confirmation?))).collect();
     StorageReport { disks, stopped_volumes, ..StorageReport::default() }
 }
 
@@ -108,11 +117,11 @@ fn node_affinity(id: usize) -> Value {
     json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}})
 }
 
-pub(crate) fn volume(layout: Layout, home: usize) -> Value {
+pub(crate) fn volume(layout: Layout, name: &str, home: usize) -> Value {
     let annotations =
         annotations([(PROVISIONED_BY, Some(PROVISIONER.to_owned())), (DISK, layout.disk.map(str::to_owned))]);
-    json!({"kind": "PersistentVolume", "metadata": {"name": VOLUME, "annotations": annotations},
-        "spec": {"claimRef": {"namespace": NAMESPACE, "name": VOLUME, "uid": VOLUME}, "storageClassName": CLASS,
+    json!({"kind": "PersistentVolume", "metadata": {"name": name, "annotations": annotations},
+        "spec": {"claimRef": {"namespace": NAMESPACE, "name": name, "uid": name}, "storageClassName": CLASS,
             "local": {"path": "/volume"}, "nodeAffinity": node_affinity(home)},
         "status": {"phase": "Bound"}})
 }
@@ -122,21 +131,22 @@ fn owner(kind: &str) -> Value {
         "blockOwnerDeletion": true}])
 }
 
-fn template() -> Value {
+fn template(layout: Layout) -> Value {
+    let volumes = names(layout)
+        .map(|name| json!({"name": template_name(name), "persistentVolumeClaim": {"claimName": name}}));
     json!({"metadata": {"labels": {"app": WORKLOAD}},
-        "spec": {"containers": [{"name": "main", "image": WORKLOAD}],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": VOLUME}}]}})
+        "spec": {"containers": [{"name": "main", "image": WORKLOAD}], "volumes": Vec::from_iter(volumes)}})
 }
 
-pub(crate) fn pod(workload: Workload, pod: &Pod, is_ready: bool) -> Value {
-    let mut object = template();
+pub(crate) fn pod(layout: Layout, pod: &Pod, is_ready: bool) -> Value {
+    let mut object = template(layout);
     object["kind"] = "Pod".into();
     object["spec"]["nodeName"] = NAMES[pod.id.node].into();
     let metadata = &mut object["metadata"];
     metadata["name"] = format!("{WORKLOAD}-0").into();
     metadata["namespace"] = NAMESPACE.into();
     metadata["creationTimestamp"] = json!(timestamp(pod.id.created));
-    metadata["ownerReferences"] = match workload {
+    metadata["ownerReferences"] = match layout.workload {
         Workload::StatefulSet => owner("StatefulSet"),
         Workload::Deployment => owner("ReplicaSet"),
     };
@@ -157,21 +167,24 @@ pub(crate) fn constant(layout: Layout) -> Vec<Value> {
     }
     let class = json!({"kind": "StorageClass", "metadata": {"name": CLASS}, "provisioner": PROVISIONER,
         "parameters": parameters});
-    let claim = json!({"kind": "PersistentVolumeClaim",
-        "metadata": {"name": VOLUME, "namespace": NAMESPACE, "annotations": {BIND_COMPLETED: "yes"}},
-        "spec": {"volumeName": VOLUME, "storageClassName": CLASS}, "status": {"phase": "Bound"}});
+    let claims = names(layout).map(|name| {
+        json!({"kind": "PersistentVolumeClaim",
+            "metadata": {"name": name, "namespace": NAMESPACE, "annotations": {BIND_COMPLETED: "yes"}},
+            "spec": {"volumeName": name, "storageClassName": CLASS}, "status": {"phase": "Bound"}})
+    });
     let mut workload = json!({"metadata": {"name": WORKLOAD, "namespace": NAMESPACE},
-        "spec": {"replicas": 1, "selector": {"matchLabels": {"app": WORKLOAD}}, "template": template()}});
+        "spec": {"replicas": 1, "selector": {"matchLabels": {"app": WORKLOAD}}, "template": template(layout)}});
     // Servers alone have no witness that would turn promotions on.
     if layout.kinds().all(|kind| kind == Kind::Server) {
         workload["metadata"]["annotations"][WHEN_NODE_LOST] = PROMOTE.into();
     }
-    let mut objects = vec![class, claim];
+    let mut objects = Vec::from_iter(claims.chain([class]));
     match layout.workload {
         Workload::StatefulSet => {
             workload["kind"] = "StatefulSet".into();
             workload["spec"]["template"]["spec"]["volumes"] = json!([]);
-            workload["spec"]["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}}]);
+            let templates = names(layout).map(|name| json!({"metadata": {"name": template_name(name)}}));
+            workload["spec"]["volumeClaimTemplates"] = templates.collect();
             // The pod has no revision, so `risks` would expect an update.
             workload["spec"]["updateStrategy"] = json!({"type": "OnDelete"});
         }

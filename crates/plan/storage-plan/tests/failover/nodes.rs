@@ -110,7 +110,7 @@ impl Site {
         };
         let node = pod.id.node;
         // Only a StatefulSet waits for the end of a pod that its volume has left.
-        let is_replaced = self.layout.workload == Workload::Deployment && node != objects.home;
+        let is_replaced = self.layout.workload == Workload::Deployment && node != objects.home();
         if pod.is_terminating && (connected.contains(node) || is_replaced) {
             self.objects_mut(leader).pod = None;
             return Ok(Some(Step::DeletePod));
@@ -138,7 +138,7 @@ impl Site {
 
     fn create_pod(&mut self, leader: usize) -> Step {
         let id =
-            PodId { created: self.clock.now, node: self.objects(leader).home, epoch: self.epoch(leader) };
+            PodId { created: self.clock.now, node: self.objects(leader).home(), epoch: self.epoch(leader) };
         self.objects_mut(leader).pod = Some(Pod { id, phase: PodPhase::Pending, is_terminating: false });
         Step::CreatePod
     }
@@ -147,8 +147,9 @@ impl Site {
     pub(crate) fn change_disks(&mut self) -> Option<Step> {
         let id = self.machines.iter().position(|machine| !machine.process.disk_steps.is_empty())?;
         let machine = &mut self.machines[id];
-        machine.disk.execute(machine.process.disk_steps.remove(0));
-        if machine.disk.volume.is_none() {
+        let (index, step) = machine.process.disk_steps.remove(0);
+        machine.disk.slots[index].execute(step);
+        if machine.disk.slots[index].volume.is_none() {
             // The node has waited for the pod, which the placement planner deletes.
             machine.pod = None;
         }

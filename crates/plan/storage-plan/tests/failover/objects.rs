@@ -17,7 +17,7 @@ use storage_plan::volume_move::{VolumeMove, VolumeMoveSpec};
 
 use crate::clock::timestamp;
 use crate::ids::{A, Ids, id_of};
-use crate::manifests::{self, NAMESPACE, VOLUME, WORKLOAD};
+use crate::manifests::{self, NAMESPACE, VOLUMES, WORKLOAD};
 use crate::memo::{fingerprint, memoize};
 use crate::site::{Kind, Layout};
 
@@ -111,6 +111,10 @@ pub(crate) struct Pod {
     pub(crate) is_terminating: bool,
 }
 
+pub(crate) fn index_of(volume: &str) -> usize {
+    VOLUMES.iter().position(|name| *name == volume).expect("a volume")
+}
+
 fn decode(mut json: Value) -> Object {
     json["metadata"]["uid"] = json["metadata"]["name"].clone();
     let kind = World::KINDS.iter().find(|known| json["kind"] == known.1).expect("a kind");
@@ -161,10 +165,10 @@ pub(crate) struct Objects {
     pub(crate) nodes: Vec<Node>,
     pub(crate) leases: Vec<Lease>,
     pub(crate) pod: Option<Pod>,
-    /// The node of the PV.
-    pub(crate) home: usize,
-    volume: Rc<Stored>,
-    standby: Option<Rc<Stored>>,
+    /// The node of each PV.
+    pub(crate) homes: Vec<usize>,
+    volumes: Vec<Rc<Stored>>,
+    standbys: Vec<Option<Rc<Stored>>>,
     moves: Vec<Rc<Stored>>,
 }
 
@@ -175,21 +179,39 @@ impl Objects {
             nodes: layout.kinds().map(|kind| Node { kind, ..Node::default() }).collect(),
             leases: vec![Lease::default(); layout.machines.len()],
             pod: None,
-            home: A,
-            volume: Stored::new(manifests::volume(layout, A)),
-            standby: None,
+            homes: vec![A; layout.volumes],
+            volumes: VOLUMES[..layout.volumes]
+                .iter()
+                .map(|name| Stored::new(manifests::volume(layout, name, A)))
+                .collect(),
+            standbys: vec![None; layout.volumes],
             moves: Vec::new(),
         }
     }
 
-    pub(crate) fn volume(&self) -> &PersistentVolume {
-        let Object::PersistentVolume(volume) = &self.volume.object else { unreachable!() };
+    /// Returns the indexes of the volumes.
+    pub(crate) fn indexes(&self) -> std::ops::Range<usize> {
+        0..self.homes.len()
+    }
+
+    /// Returns the node of the PV that commands name.
+    pub(crate) fn home(&self) -> usize {
+        self.homes[0]
+    }
+
+    pub(crate) fn volume(&self, index: usize) -> &PersistentVolume {
+        let Object::PersistentVolume(volume) = &self.volumes[index].object else { unreachable!() };
         volume
     }
 
-    pub(crate) fn standby(&self) -> Option<&StandbyCopy> {
-        let Object::StandbyCopy(copy) = &self.standby.as_ref()?.object else { unreachable!() };
+    pub(crate) fn standby(&self, index: usize) -> Option<&StandbyCopy> {
+        let Object::StandbyCopy(copy) = &self.standbys[index].as_ref()?.object else { unreachable!() };
         Some(copy)
+    }
+
+    /// Returns the index and the node of each volume that is not on `node`.
+    pub(crate) fn volumes_away_from(&self, node: usize) -> Vec<(usize, usize)> {
+        self.homes.iter().copied().enumerate().filter(|(_, home)| *home != node).collect()
     }
 
     pub(crate) fn moves(&self) -> impl Iterator<Item = &VolumeMove> {
@@ -223,13 +245,12 @@ impl Objects {
             world.apply_object(self.leases[id].object(id));
         }
         if let Some(pod) = &self.pod {
-            let workload = self.layout.workload;
             let is_ready =
                 pod.phase == PodPhase::Ready && self.nodes[pod.id.node].condition == Condition::Ready;
-            let input = ("Pod", workload, pod, is_ready);
-            world.apply_object(memoize(&input, || decode(manifests::pod(workload, pod, is_ready))));
+            let input = ("Pod", self.layout, pod, is_ready);
+            world.apply_object(memoize(&input, || decode(manifests::pod(self.layout, pod, is_ready))));
         }
-        for stored in [&self.volume].into_iter().chain(&self.standby).chain(&self.moves) {
+        for stored in self.volumes.iter().chain(self.standbys.iter().flatten()).chain(&self.moves) {
             world.apply_object(stored.object.clone());
         }
         world
@@ -242,8 +263,8 @@ impl Objects {
             Action::Create(json) => self.create(json.clone(), now),
             Action::Patch { target, patch } | Action::PatchStatus { target, patch } => {
                 let stored = match &*target.kind {
-                    "PersistentVolume" => Some(&mut self.volume),
-                    "StandbyCopy" => self.standby.as_mut(),
+                    "PersistentVolume" => Some(&mut self.volumes[index_of(&target.name)]),
+                    "StandbyCopy" => self.standbys[index_of(&target.name)].as_mut(),
                     "VolumeMove" => self.moves.iter_mut().find(|stored| stored.is_named(&target.name)),
                     _ => None,
                 };
@@ -252,7 +273,7 @@ impl Objects {
                 }
             }
             Action::Delete { target, .. } => match &*target.kind {
-                "StandbyCopy" => self.standby = None,
+                "StandbyCopy" => self.standbys[index_of(&target.name)] = None,
                 "VolumeMove" => self.moves.retain(|stored| !stored.is_named(&target.name)),
                 "Pod" => self.pod = self.pod.map(|pod| Pod { is_terminating: true, ..pod }),
                 other => panic!("unexpected deletion of a {other}"),
@@ -263,7 +284,8 @@ impl Objects {
 
     fn create(&mut self, mut json: Value, now: i64) {
         if json["kind"] == "StandbyCopy" {
-            self.standby = Some(Stored::new(json));
+            let index = index_of(json["metadata"]["name"].as_str().expect("a name"));
+            self.standbys[index] = Some(Stored::new(json));
         } else {
             json["metadata"]["creationTimestamp"] = json!(timestamp(now));
             self.moves.push(Stored::new(json));
@@ -271,35 +293,38 @@ impl Objects {
     }
 
     /// Creates a move of the volume, as a command does.
-    pub(crate) fn request_move(&mut self, spec: VolumeMoveSpec, now: i64) {
-        let mut json = VolumeMoveSpec { claim_name: VOLUME.to_owned(), ..spec }.manifest(NAMESPACE);
+    pub(crate) fn request_move(&mut self, index: usize, spec: VolumeMoveSpec, now: i64) {
+        let mut json = VolumeMoveSpec { claim_name: VOLUMES[index].to_owned(), ..spec }.manifest(NAMESPACE);
         json["metadata"]["name"] = format!("request-{now}-{}", self.moves.len()).into();
         self.create(json, now);
     }
 
     /// The model's copies have no path or backing to describe, so the write for a lost owner suits all.
-    pub(crate) fn point_at(&mut self, world: &World, owner: &Placement, now: i64) {
+    pub(crate) fn point_at(&mut self, index: usize, world: &World, owner: &Placement, now: i64) {
         let node = world.nodes.get("", &owner.node).expect("a node");
-        self.execute(&point_at_lost(self.volume(), node, owner.generation, timestamp(now)), now);
-        self.home = id_of(&owner.node);
+        self.execute(&point_at_lost(self.volume(index), node, owner.generation, timestamp(now)), now);
+        self.homes[index] = id_of(&owner.node);
     }
 
     pub(crate) fn doubt_volume(&mut self) {
-        let mut json = self.volume.json.clone();
-        mark_after_reset(&mut json);
-        self.volume = Stored::new(json);
+        for volume in &mut self.volumes {
+            let mut json = volume.json.clone();
+            mark_after_reset(&mut json);
+            *volume = Stored::new(json);
+        }
         self.moves
             .retain(|stored| !matches!(&stored.object, Object::VolumeMove(found) if ends_with_reset(found)));
     }
 
     /// Chooses the copy on a node, as `stead why` advises.
-    pub(crate) fn choose_copy(&mut self, node: &str) {
-        self.volume = self.volume.patched(&json!({"metadata": {"annotations": {CHOSEN_NODE: node}}}));
+    pub(crate) fn choose_copy(&mut self, index: usize, node: &str) {
+        self.volumes[index] =
+            self.volumes[index].patched(&json!({"metadata": {"annotations": {CHOSEN_NODE: node}}}));
     }
 
     /// Records a sync, which is the final one of `shutdown`.
-    pub(crate) fn record_sync(&mut self, time: i64, shutdown: Option<&str>) {
-        let Some(copy) = &mut self.standby else { return };
+    pub(crate) fn record_sync(&mut self, index: usize, time: i64, shutdown: Option<&str>) {
+        let Some(copy) = &mut self.standbys[index] else { return };
         *copy = memoize(&(&copy, time, shutdown), || {
             let time = apimachinery::time::format_micros(timestamp(time));
             let status =

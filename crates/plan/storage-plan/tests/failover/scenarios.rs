@@ -118,3 +118,10 @@ fn former_owner_waits_for_the_node_that_was_promoted_without_the_survivor() {
     check("ssvw", &at_rest(&returned), &[]);
     check("ssvw", &at_rest(&[&returned[..], &[Boot(A)]].concat()), &[A]);
 }
+
+#[test]
+fn group_is_promoted_from_one_instant_after_half_a_commit() {
+    let interrupted = [Do(Sync), Until(Step::Commit(B)), Do(PowerOff(A)), Rest];
+    let site = play(Layout::set("ssv").with_two_volumes(), &interrupted);
+    assert_eq!(Vec::from_iter(site.writers()), [B]);
+}

@@ -40,19 +40,25 @@ pub(crate) struct Layout {
     pub(crate) workload: Workload,
     /// The `--volume-path` of the volume. Without one, etcd and the nodes' records fail together with its disk.
     pub(crate) disk: Option<&'static str>,
+    /// The number of the pod's volumes, which form a group.
+    pub(crate) volumes: usize,
 }
 
 impl Layout {
     pub(crate) const fn set(machines: &'static str) -> Self {
-        Self { machines, workload: Workload::StatefulSet, disk: None }
+        Self { machines, workload: Workload::StatefulSet, disk: None, volumes: 1 }
     }
 
     pub(crate) const fn deployment(machines: &'static str) -> Self {
-        Self { machines, workload: Workload::Deployment, disk: None }
+        Self { machines, workload: Workload::Deployment, disk: None, volumes: 1 }
     }
 
     pub(crate) const fn with_own_disk(self) -> Self {
         Self { disk: Some("/disk"), ..self }
+    }
+
+    pub(crate) const fn with_two_volumes(self) -> Self {
+        Self { volumes: 2, ..self }
     }
 
     pub(crate) fn kinds(self) -> impl Iterator<Item = Kind> {
@@ -150,8 +156,8 @@ pub(crate) struct Process {
     pub(crate) witnesses: Ids,
     /// The contacts with it as a witness.
     pub(crate) contacts: Contacts,
-    /// The rest of the leader's last command.
-    pub(crate) disk_steps: Vec<DiskStep>,
+    /// The rest of the leader's last commands, each step after the index of its volume.
+    pub(crate) disk_steps: Vec<(usize, DiskStep)>,
     pub(crate) shutdown: Option<Shutdown>,
     /// The time since which a server could lead.
     pub(crate) candidate_since: Option<i64>,
@@ -220,9 +226,13 @@ impl Site {
         for id in members {
             site.machines[id].store = Some(store.clone());
         }
-        site.machines[A].disk.volume = Some(Data::default());
         for id in site.ids() {
-            site.machines[id].disk.last_branch = (id as u64) << 32;
+            site.machines[id].disk = Disk::new(id, layout.volumes);
+        }
+        for slot in &mut site.machines[A].disk.slots {
+            slot.volume = Some(Data::default());
+        }
+        for id in site.ids() {
             site.boot(id);
         }
         site.update_links();

@@ -11,7 +11,7 @@ use storage_plan::volume_move::VolumeMoveSpec;
 use crate::checks::Violation;
 use crate::clock::timestamp;
 use crate::ids::{Ids, NAMES};
-use crate::manifests::{NAMESPACE, VOLUME};
+use crate::manifests::{NAMESPACE, VOLUMES};
 use crate::objects::Condition;
 use crate::site::{Site, Status, Step};
 
@@ -167,20 +167,23 @@ impl Site {
     fn request_promotion(&mut self, leader: usize, command: Command, since: i64) -> Option<Step> {
         let now = self.clock.now;
         let objects = self.objects(leader);
-        if !command.lost.contains(objects.home) {
+        let Some(index) = objects.indexes().find(|index| command.lost.contains(objects.homes[*index])) else {
             self.command = None;
             return None;
-        }
+        };
         let world = objects.world();
-        let group = Group::of(&world, NAMESPACE, VOLUME).expect("a group");
+        let group = Group::of(&world, NAMESPACE, VOLUMES[index]).expect("a group");
         let decision = decide(&world, &group, Trigger::Takeover, timestamp(now));
         let is_blocked = matches!(decision, Decision::Promote { obstacle: Some(_), .. });
         if decision != Decision::AwaitNodes && (!is_blocked || self.clock.is_due(since + OBSTACLE_TIMEOUT)) {
             self.command = None;
         }
         let Decision::Promote { obstacle: None, .. } = decision else { return None };
-        self.objects_mut(leader)
-            .request_move(VolumeMoveSpec { promote: true, ..VolumeMoveSpec::default() }, now);
+        self.objects_mut(leader).request_move(
+            index,
+            VolumeMoveSpec { promote: true, ..VolumeMoveSpec::default() },
+            now,
+        );
         Some(Step::RequestPromotion)
     }
 

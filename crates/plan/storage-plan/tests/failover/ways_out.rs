@@ -4,7 +4,7 @@ use std::hash::Hash;
 
 use storage_plan::placement::{Location, Obstacle, Promotion, Repair, diverged_nodes, next_repair};
 
-use crate::manifests::VOLUME;
+use crate::manifests::VOLUMES;
 use storage_plan::standby::is_found;
 
 use crate::checks::{Rule, Violation, require};
@@ -16,9 +16,16 @@ use crate::site::{Kind, Machine, Site, Status, Store};
 /// Returns a store without its times.
 fn store_outline(store: &Store) -> impl Hash {
     let objects = &store.objects;
-    let location = Location::of(objects.volume());
-    let standby =
-        objects.standby().map(|copy| (&copy.spec.node_name, copy.sync_time().is_some(), is_found(copy)));
+    let volumes = objects.indexes().map(|index| {
+        let location = Location::of(objects.volume(index));
+        let standby = objects.standby(index);
+        (
+            objects.homes[index],
+            location.doubt.map(|doubt| doubt.as_str()),
+            [location.promotion.is_some(), location.is_provisional, location.stop_request.is_some()],
+            standby.map(|copy| (&copy.spec.node_name, copy.sync_time().is_some(), is_found(copy))),
+        )
+    });
     let moves = objects.moves().map(|current| (current.status.phase as u8, current.spec.promote));
     let nodes = objects.nodes.iter().zip(&objects.leases);
     let nodes = nodes.map(|(node, lease)| {
@@ -26,29 +33,18 @@ fn store_outline(store: &Store) -> impl Hash {
     });
     (
         (objects.layout, store.members, store.voters, store.user_objects, store.competitor.is_some()),
-        (
-            objects.home,
-            location.doubt.map(|doubt| doubt.as_str()),
-            location.promotion.is_some(),
-            location.is_provisional,
-            location.stop_request.is_some(),
-        ),
-        (standby, Vec::from_iter(moves), Vec::from_iter(nodes)),
+        (Vec::from_iter(volumes), Vec::from_iter(moves), Vec::from_iter(nodes)),
         objects.pod.map(|pod| (pod.id.node, pod.is_terminating)),
     )
 }
 
 /// Returns a machine without its times and its process.
 fn outline(machine: &Machine) -> impl Hash {
-    let disk = &machine.disk;
-    let record = disk.record.as_ref().map(|record| (&record.node, record.replica.is_some()));
-    (
-        machine.pod.is_some(),
-        record,
-        disk.volume.is_some(),
-        disk.replica.is_some(),
-        machine.store.as_ref().map(store_outline),
-    )
+    let slots = machine.disk.slots.iter().map(|slot| {
+        let record = slot.record.as_ref().map(|record| (&record.node, record.replica.is_some()));
+        (record, [slot.volume.is_some(), slot.replica.is_some(), slot.prepared.is_some()])
+    });
+    (machine.pod.is_some(), Vec::from_iter(slots), machine.store.as_ref().map(store_outline))
 }
 
 impl Site {
@@ -87,18 +83,21 @@ impl Site {
 
     /// Chooses a copy if the volume waits for that.
     fn answer_question(&mut self) -> Result<(), Violation> {
-        let Some(leader) = self.leaders().first() else { return Ok(()) };
-        let objects = self.objects(leader);
-        let node = match next_repair(&objects.world(), VOLUME, &self.copies(leader)) {
-            Some(Repair::Wait(Obstacle::MayHaveContinued(_))) => NAMES[objects.home].to_owned(),
-            Some(Repair::Wait(diverged @ Obstacle::Diverged(_))) => {
-                diverged_nodes(&diverged.to_string())[0].to_owned()
-            }
-            _ => return Ok(()),
-        };
-        self.objects_mut(leader).choose_copy(&node);
-        self.end_event();
-        self.settle()
+        for index in 0..self.layout.volumes {
+            let Some(leader) = self.leaders().first() else { return Ok(()) };
+            let objects = self.objects(leader);
+            let node = match next_repair(&objects.world(), VOLUMES[index], &self.copies(leader, index)) {
+                Some(Repair::Wait(Obstacle::MayHaveContinued(_))) => NAMES[objects.homes[index]].to_owned(),
+                Some(Repair::Wait(diverged @ Obstacle::Diverged(_))) => {
+                    diverged_nodes(&diverged.to_string())[0].to_owned()
+                }
+                _ => continue,
+            };
+            self.objects_mut(leader).choose_copy(index, &node);
+            self.end_event();
+            self.settle()?;
+        }
+        Ok(())
     }
 
     fn uncordon(&mut self) -> Result<(), Violation> {
@@ -129,7 +128,11 @@ impl Site {
         require(self.writers().len() == 1, Rule::Recovers, || {
             "after a repair, the pod does not run".to_owned()
         })?;
-        let mut replicas = self.machines.iter().filter_map(|machine| machine.disk.replica.as_ref());
+        let mut replicas = self
+            .machines
+            .iter()
+            .filter(|machine| machine.disk.replica().is_some())
+            .flat_map(|machine| &machine.disk.slots[0].replica);
         require(replicas.any(|replica| replica.time + INTERVAL >= self.clock.now), Rule::Recovers, || {
             "after a repair, no standby copy is synced".to_owned()
         })
@@ -158,11 +161,17 @@ impl Site {
         let objects = self.objects(server);
         let disk = &self.machines[server].disk;
         // A promotion is never taken back, so one to a lost node waits for that node.
-        let is_promoting_other = matches!(Location::of(objects.volume()).promotion,
-            Some(Promotion::To(handoff)) if handoff.node != NAMES[server]);
-        let is_owner = objects.home == server
-            && disk.record.as_ref().is_none_or(|record| record.is_owned_by(NAMES[server]));
-        let has_copy = disk.replica.is_some() || (disk.volume.is_some() && is_owner);
+        let is_promoting_other = objects.indexes().any(|index| {
+            let promotion = Location::of(objects.volume(index)).promotion;
+            matches!(promotion, Some(Promotion::To(handoff)) if handoff.node != NAMES[server])
+        });
+        let is_owner = objects.homes.iter().all(|home| *home == server)
+            && disk
+                .slots
+                .iter()
+                .flat_map(|slot| &slot.record)
+                .all(|record| record.is_owned_by(NAMES[server]));
+        let has_copy = disk.replica().is_some() || (disk.volume().is_some() && is_owner);
         has_copy && !is_promoting_other && !objects.nodes[server].is_cordoned
     }
 }
