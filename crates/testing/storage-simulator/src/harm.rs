@@ -42,6 +42,19 @@ impl Site {
         Ok(())
     }
 
+    /// Overwrites a record of the standby copies of a set's first volume with zeros.
+    pub(crate) fn damage_record(&self, set: Set, record: &str) -> Result<()> {
+        let copies = self.sim.oracle().copies.clone();
+        for copy in copies.iter().filter(|copy| copy.role == Role::Standby && copy.claim == set.claims()[0]) {
+            let path = copy.dir.join(record);
+            let Ok(before) = path.metadata() else { continue };
+            exempt(|| fs::write(&path, vec![0; before.len() as usize]))?;
+            self.sim.report().trace(&format!("  damaged {record} of {} on {}", copy.name, copy.node));
+            self.sim.oracle().has_damage = true;
+        }
+        Ok(())
+    }
+
     /// Makes a machine's disk read-only.
     pub(crate) fn fail_disk(&self, node: &str) {
         self.machine(node).has_suspect_disk = true;

@@ -16,6 +16,12 @@ pub(crate) const FIRST_SEED_WITH_TAKEOVERS: u64 = 1000;
 /// The scripts of this seed and the following ones let the controller choose among copies of several lineages.
 pub(crate) const FIRST_SEED_WITH_CHOICES: u64 = 2000;
 
+/// The scripts of this seed and the following ones step the clocks, and damage records or fail their reads.
+pub(crate) const FIRST_SEED_WITH_CLOCKS: u64 = 3000;
+
+/// The beginnings of the names of a copy's records.
+pub(crate) const RECORDS: [&str; 4] = ["volume.json", "replica.json", "synced", ".placement."];
+
 /// A StatefulSet with one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Set {
@@ -201,7 +207,13 @@ pub(crate) enum Event {
     FailDisk(NodeOrSet),
     /// Like `FailDisk`, and compares the outcome with the prediction for the loss of the machine.
     PredictFailedDisk(NodeOrSet),
-    /// Makes all disks writable again.
+    /// Has a machine's disk fail every read of the records whose names begin with this text.
+    FailReads(NodeOrSet, &'static str),
+    /// Overwrites this record of the standby copy of a set's first volume with zeros.
+    DamageRecord(Set, &'static str),
+    /// Steps a machine's clock, so that it is off by this many hours.
+    SetClock(NodeOrSet, i64),
+    /// Makes all disks readable and writable again.
     RepairDisks,
     /// Recreates the StorageClass of [`Set::Db`] without standby copies.
     WithdrawStandby,
@@ -246,6 +258,9 @@ impl Script {
     /// Returns the script of a seed.
     pub(crate) fn random(seed: u64) -> Self {
         let random = Random::seeded(seed);
+        if seed >= FIRST_SEED_WITH_CLOCKS {
+            return Self { seed, events: with_wrong_clocks(seed, &random), ..Self::default() };
+        }
         if seed >= FIRST_SEED_WITH_CHOICES {
             return Self { seed, events: random_history(&random), ..Self::default() };
         }
@@ -266,6 +281,28 @@ impl Script {
         events.push(Event::Return);
         Self { seed, events, ..Self::default() }
     }
+}
+
+/// Returns the events of an earlier seed of each kind in turn, with faults of clocks and records in between.
+fn with_wrong_clocks(seed: u64, random: &Random) -> Vec<Event> {
+    let first = [0, FIRST_SEED_WITH_TAKEOVERS, FIRST_SEED_WITH_CHOICES][(seed % 3) as usize];
+    let mut events = Vec::new();
+    for event in Script::random(first + seed % FIRST_SEED_WITH_DISK_FAULTS).events {
+        events.push(event);
+        let node = pick(random, &NODES);
+        match random.below(12) {
+            _ if !matches!(event, Event::Write(_)) => {}
+            0..5 => events.push(Event::SetClock(node, pick(random, &[-72, -8, 0, 0, 2, 8, 72]))),
+            5 => events.push(Event::DamageRecord(Set::Db, pick(random, &RECORDS[..2]))),
+            6 | 7 => events.extend([
+                Event::FailReads(node, pick(random, &RECORDS)),
+                Event::Write(40),
+                Event::RepairDisks,
+            ]),
+            _ => {}
+        }
+    }
+    events
 }
 
 /// Returns the history of one set, whose operations do not overlap.

@@ -4,11 +4,13 @@ mod damage;
 mod failed_disks;
 mod groups;
 mod predictions;
+mod records;
 mod scenarios;
 mod standby;
 mod steps;
 mod takeovers;
 mod undo;
+mod wrong_clocks;
 mod year;
 
 use std::ops::Range;
@@ -16,7 +18,8 @@ use std::process::Command;
 
 use crate::report::Report;
 use crate::script::{
-    Event, FIRST_SEED_WITH_CHOICES, FIRST_SEED_WITH_DISK_FAULTS, FIRST_SEED_WITH_TAKEOVERS, Script,
+    Event, FIRST_SEED_WITH_CHOICES, FIRST_SEED_WITH_CLOCKS, FIRST_SEED_WITH_DISK_FAULTS,
+    FIRST_SEED_WITH_TAKEOVERS, Script,
 };
 use crate::sim;
 
@@ -80,4 +83,10 @@ fn nightly_random_scripts_with_takeovers_violate_no_rule() {
 #[ignore = "needs /dev/shm"]
 fn nightly_random_histories_are_restored_to_an_earlier_state() {
     check_seeds(FIRST_SEED_WITH_CHOICES..FIRST_SEED_WITH_CHOICES + 100);
+}
+
+#[test]
+#[ignore = "needs /dev/shm"]
+fn nightly_random_scripts_with_wrong_clocks_and_records_violate_no_rule() {
+    check_seeds(FIRST_SEED_WITH_CLOCKS..FIRST_SEED_WITH_CLOCKS + 100);
 }
