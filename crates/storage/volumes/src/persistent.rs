@@ -277,6 +277,12 @@ impl Volumes {
         match record::read(&volume_dir)? {
             // Skip the redundant write, which would fail on a full disk.
             Stored::Intact(recorded) if recorded == spec => return Ok(()),
+            // A PVC that adopts a copy continues from it, as after a promotion.
+            Stored::Intact(recorded) if recorded.is_fixed(&spec.name) && !spec.is_fixed(&spec.name) => {
+                if let Some(position) = recorded.position_in(&volume_dir, &spec.name)? {
+                    crate::positions::write(&volume_dir, &position.promoted(rand::random()))?;
+                }
+            }
             Stored::Intact(_) => {}
             Stored::Absent | Stored::Damaged => {
                 // The user names only the PVC and the size of a volume without a record.

@@ -30,6 +30,9 @@ const HELD: &str = "held";
 /// block of a full disk.
 const FIRST_DELETION: &str = "first-deletion";
 
+/// The suffix of an entry whose removal has begun. It is no longer listed, because it may lack any of its files.
+const REMOVING: &str = ".removing";
+
 /// The file with the metadata of the PVC whose deletion has moved the volume to the trash.
 pub(crate) const CLAIM_RECORD: &str = "claim.json";
 
@@ -299,10 +302,10 @@ impl Volumes {
         let Some(directory) = self.lock_trash()? else { return Ok(Vec::new()) };
         let mut removed = Vec::new();
         for name in entries(&trash)? {
-            let Some((volume, deleted_at)) = parse(&name) else { continue };
+            let is_due = parse(&name).is_some_and(|(volume, deleted_at)| is_due(volume, deleted_at));
             let may_expire = || matches!(stored::exists(&trash.join(&name).join(HELD)), Ok(false));
-            if is_due(volume, deleted_at) && may_expire() {
-                match tree::reclaim(directory.as_fd(), name.as_ref(), &trash.join(&name)) {
+            if name.strip_suffix(REMOVING).and_then(parse).is_some() || (is_due && may_expire()) {
+                match remove_entry(&directory, &trash.join(&name)) {
                     Ok(()) => removed.push(name),
                     Err(error) => tracing::warn!(%error, "cannot remove a deleted volume from the trash"),
                 }
@@ -324,7 +327,7 @@ impl Volumes {
         if !self.trash()?.contains(trashed) {
             return Err(missing());
         }
-        tree::reclaim(directory.as_fd(), trashed.dir.file_name().unwrap_or_default(), &trashed.dir)?;
+        remove_entry(&directory, &trashed.dir)?;
         disk.free_unused_blocks();
         Ok(())
     }
@@ -351,6 +354,20 @@ impl Volumes {
         directory.lock().map_err(VolumeError::io("lock", &trash))?;
         Ok(Some(directory))
     }
+}
+
+/// Permanently removes an entry of the open `trash`.
+fn remove_entry(trash: &File, dir: &Path) -> Result<(), VolumeError> {
+    let mut removing = dir.as_os_str().to_owned();
+    removing.push(REMOVING);
+    let is_renamed = dir.to_string_lossy().ends_with(REMOVING);
+    // A full disk may have no space for the new name, and needs the removal most.
+    let path = if is_renamed || rename_no_replace(dir, removing.as_ref()).is_err() {
+        dir
+    } else {
+        removing.as_ref()
+    };
+    tree::reclaim(trash.as_fd(), path.file_name().unwrap_or_default(), path)
 }
 
 /// Exempts a copy from expiry, now or once it is in the trash.

@@ -113,7 +113,11 @@ fn a_mount_in_the_trash_is_not_emptied() {
         let removed = volumes.empty_trash(std::time::SystemTime::now(), std::time::Duration::ZERO).unwrap();
         assert_eq!(removed, [""; 0]);
         assert_eq!(fs::read_to_string(outside_dir.join("row")).unwrap(), "1");
-        assert!(trashed_dir.exists());
+        assert_eq!(volumes.trash().unwrap(), [], "a partly removed entry is not offered");
+        let remaining = dir.join("volumes/.trash/pvc-1@0.removing/data/sub");
+        rustix::mount::unmount(&remaining, rustix::mount::UnmountFlags::DETACH).unwrap();
+        volumes.empty_trash(long_ago, std::time::Duration::MAX).unwrap();
+        assert!(!remaining.exists() && outside_dir.join("row").exists());
     });
 }
 

@@ -124,6 +124,17 @@ fn copy_that_was_set_aside_keeps_its_position_when_it_is_captured() {
 }
 
 #[test]
+fn adopted_copy_follows_the_later_captures_of_its_source() {
+    let (_dir, volumes) = with_volume();
+    let kept = capture(&volumes);
+    volumes.record_end("v", Timestamp::now(), true);
+    volumes.rename("v", "v-standby-1").unwrap();
+    volumes.reassign(&VolumeSpec { time: None, ..volumes.describe("v-standby-1").unwrap() }).unwrap();
+    let adopted = head(&volumes, "v-standby-1");
+    assert!(adopted.is_open && adopted.includes(&kept) && adopted.follows(&kept.at(9)));
+}
+
+#[test]
 fn snapshot_is_not_reused_after_a_divergence() {
     let (_dir, volumes) = with_volume();
     let source = Some(SnapshotSource { volume: "v".into(), taken_at: 0 });

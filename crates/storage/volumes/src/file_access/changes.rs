@@ -47,7 +47,7 @@ impl Volumes {
         purpose: Purpose,
         id: Option<&str>,
     ) -> Result<FileChange, Failure> {
-        check_has_files(&self.describe(volume).unwrap_or_default())?;
+        check_has_files(&self.describe(volume)?)?;
         let data = self.path(volume)?;
         let parent = data.with_file_name(CHANGES);
         ensure_dir(&parent, 0o700)?;

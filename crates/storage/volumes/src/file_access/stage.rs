@@ -69,7 +69,7 @@ impl Volumes {
             return Err(unexpected(path.as_bytes()));
         }
         let mut change = self.begin_change(volume, path, purpose, id)?;
-        let spec = self.describe(volume).unwrap_or_default();
+        let spec = self.describe(volume)?;
         let mut receiver = Receiver {
             change: &mut change,
             disk: if spec.backing == Backing::Image { None } else { Some(self.locate(volume)?) },
