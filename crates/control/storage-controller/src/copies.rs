@@ -51,7 +51,7 @@ impl Context {
         Inventory::open(self, namespace, scope).await.list(claim).await
     }
 
-    /// Returns the volumes of a namespace that are in the trash of a Ready node. Nodes of release 0.4 report none.
+    /// Returns the volumes of a namespace that are in the trash of a Ready node.
     pub(crate) async fn trashed_volumes(&self, namespace: &str, timeout: Duration) -> Vec<StoredCopy> {
         let nodes = Vec::from_iter(
             workload_nodes(&self.informers.world())
@@ -145,10 +145,9 @@ impl<'a> Inventory<'a> {
         let namespace = world.namespaces.get("", self.namespace);
         let created = namespace.and_then(|namespace| namespace.metadata.creation_timestamp.as_ref());
         let bound = world.claims.get(self.namespace, claim).and_then(|claim| volume_of(&world, claim));
-        list.items.retain(|ListedCopy { copy, .. }| {
-            let is_bound = bound.is_some_and(|volume| name(&volume.metadata) == copy.volume);
-            is_bound || created.is_none_or(|created| created.0 <= copy.version.time)
-        });
+        if let Some(created) = created {
+            list.retain_since(created.0, bound.map(|volume| name(&volume.metadata)));
+        }
     }
 }
 

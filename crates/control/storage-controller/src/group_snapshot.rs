@@ -82,10 +82,9 @@ async fn attempt(cx: &Context, group: &Arc<GroupSnapshot>, claims: &[(String, St
         operator_state::read(cx, namespace, &claims.iter().map(|(_, claim)| &**claim).collect()).await;
     let mut versions = BTreeMap::new();
     for mut copy in copies {
-        // The node sends this once the copy is on disk. One of release 0.2 only closes the stream.
-        if let Ok(version) = receive(&mut copy.stream).await {
-            versions.insert(copy.snapshot.clone(), version);
-        }
+        // The node sends this once the copy is on disk. Expiry ranks the snapshot by it.
+        let version = receive(&mut copy.stream).await.map_err(|_| copy.interrupted())?;
+        versions.insert(copy.snapshot.clone(), version);
         wait_for_status(cx, namespace, &copy.snapshot, |status| status.ready_to_use.filter(|ready| *ready))
             .await?;
     }

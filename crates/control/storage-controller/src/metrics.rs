@@ -102,7 +102,7 @@ impl Gauges {
 /// Encodes the metrics as OpenMetrics text, without the `# EOF` marker.
 pub fn encode_metrics(world: &World, now: Timestamp) -> String {
     let mut gauges = Gauges::default();
-    let catalog = Catalog::new(world);
+    let catalog = Catalog::new(world, now);
     // A backup that never found its repository counts only until a later one finishes.
     let is_relevant =
         |backup: &&Backup| !backup.status.repository.is_empty() || backup.needs_attention(world);

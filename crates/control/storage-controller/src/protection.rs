@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
 use informers::{ExecuteError, Executor, Recorder};
+use jiff::{SignedDuration, Timestamp};
 use plan_core::{Action, Object};
+use storage_plan::backup::retention::MAX_CLOCK_STEP;
 use storage_plan::protection::{self, Round, Usage};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -30,6 +32,7 @@ pub async fn run(cx: Arc<Context>, mut usage: watch::Receiver<Usage>) {
     cx.informers.synced().await;
     let mut measured_at = Instant::now();
     let mut reclaimed_at = measured_at;
+    let mut steady = SteadyClock { since: measured_at, showed: cx.now() };
     let mut writer = Writer { cx: &cx, executor: None };
     loop {
         let mut current = usage.borrow().clone();
@@ -37,7 +40,8 @@ pub async fn run(cx: Arc<Context>, mut usage: watch::Receiver<Usage>) {
             current.disks.iter_mut().for_each(|disk| disk.is_stale = true);
         }
         let now = cx.now();
-        let round = cx.informers.scan(move |world| protection::plan(world, &current, now)).await;
+        let steady_for = steady.observe(Instant::now(), now);
+        let round = cx.informers.scan(move |world| protection::plan(world, &current, now, steady_for)).await;
         writer.execute(&round).await;
         if !round.deletions.is_empty() {
             reclaimed_at = Instant::now() + RECLAIM_TIME;
@@ -50,6 +54,24 @@ pub async fn run(cx: Arc<Context>, mut usage: watch::Receiver<Usage>) {
             },
             () = changed.notified() => {}
         }
+    }
+}
+
+/// The instant since which the wall clock has not stepped, and the time that it showed then.
+struct SteadyClock {
+    since: Instant,
+    showed: Timestamp,
+}
+
+impl SteadyClock {
+    /// Returns the time since the last step, or since the start.
+    fn observe(&mut self, instant: Instant, now: Timestamp) -> SignedDuration {
+        let elapsed = SignedDuration::try_from(instant - self.since).unwrap_or_default();
+        if (now.duration_since(self.showed) - elapsed).abs() <= MAX_CLOCK_STEP {
+            return elapsed;
+        }
+        *self = Self { since: instant, showed: now };
+        SignedDuration::ZERO
     }
 }
 

@@ -134,7 +134,7 @@ impl Explainer<'_> {
 
     /// Returns the last complete backup of a workload, and the problems of the backups that cover it.
     pub(crate) fn backups_of(&mut self, workload: Workload<'_>) -> Vec<Cause> {
-        let last = self.last_backup(&Catalog::new(self.world), workload);
+        let last = self.last_backup(&Catalog::new(self.world, self.now), workload);
         self.with_backup_problems(workload.namespace(), last)
     }
 

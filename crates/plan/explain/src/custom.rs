@@ -82,7 +82,7 @@ impl Explainer<'_> {
         claims.extend(of_kind(CLAIM).filter_map(|claim| Some(&**world.claims.get(ns, name(claim))?)));
         claims.retain(|claim| !is_excluded(world, claim));
         if !claims.is_empty() {
-            let coverage = Catalog::new(world).of_owner(owner.metadata(), claims.into_iter());
+            let coverage = Catalog::new(world, self.now).of_owner(owner.metadata(), claims.into_iter());
             causes.extend(self.with_backup_problems(ns, self.describe_backup(&display_name, coverage)));
         }
         causes

@@ -94,7 +94,7 @@ pub fn survey(
     // The backups of the whole cluster concern every namespace.
     let covering =
         if kind.is_none() { namespace.map(|namespace| explainer.backup_problems(namespace)) } else { None };
-    let catalog = storage_plan::backup::coverage::Catalog::new(world);
+    let catalog = storage_plan::backup::coverage::Catalog::new(world, now);
     for kind in kinds {
         let scope = if world.is_cluster_scoped(kind) { None } else { namespace };
         let mut objects = world.list(kind, scope);

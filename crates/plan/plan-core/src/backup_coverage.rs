@@ -50,7 +50,7 @@ pub enum Reason {
     StoresRepository,
     /// The repository cannot be read.
     Unavailable,
-    /// The backups are damaged or have been removed. The reasons of later releases also read as this.
+    /// The backups are damaged, removed or dated in the future. The reasons of later releases also read as this.
     #[serde(other)]
     Lost,
 }

@@ -26,8 +26,8 @@ pub(crate) const SCHEDULE: &str =
     "schedule backups to storage outside the cluster, with `stead protect --backup-to`";
 
 /// Reports whether each workload and PVC in the scope is backed up, before any loss.
-pub fn backup_states(world: &World, scope: Scope<'_>) -> Report {
-    let catalog = Catalog::new(world);
+pub fn backup_states(world: &World, scope: Scope<'_>, now: Timestamp) -> Report {
+    let catalog = Catalog::new(world, now);
     let mut states = BTreeMap::new();
     for workload in plan_core::workload::Workload::all(world) {
         let reference = workload.reference();
@@ -53,8 +53,8 @@ pub fn backup_states(world: &World, scope: Scope<'_>) -> Report {
 }
 
 /// Returns the time of the newest backup of the whole cluster that survives, or the reason why there is none.
-pub(crate) fn of_cluster(world: &World, loss: &Loss) -> Result<Timestamp, String> {
-    let catalog = Catalog::new(world);
+pub(crate) fn of_cluster(world: &World, loss: &Loss, now: Timestamp) -> Result<Timestamp, String> {
+    let catalog = Catalog::new(world, now);
     surviving(world, loss, &catalog, catalog.all_of_cluster()).map(|backups| backups[0].time)
 }
 
@@ -64,8 +64,9 @@ pub(crate) fn of_claims(
     world: &World,
     loss: &Loss,
     claims: &[&PersistentVolumeClaim],
+    now: Timestamp,
 ) -> Result<Timestamp, String> {
-    let catalog = Catalog::new(world);
+    let catalog = Catalog::new(world, now);
     let mut by_claim = BTreeMap::new();
     for claim in claims {
         by_claim

@@ -145,7 +145,7 @@ pub(crate) fn risk(world: &World, loss: &Loss, now: Timestamp) -> Option<Risk> {
             let recovery = Recovery::new(Mode::Manual, format!("by hand: {}", takeover(world, loss)?));
             (DataLoss::new(Extent::Unreplicated, "the latest writes"), recovery)
         }
-        ControlPlane::Lost => match backups::of_cluster(world, loss) {
+        ControlPlane::Lost => match backups::of_cluster(world, loss, now) {
             Ok(time) => (
                 DataLoss::after(time, Duration::ZERO, now),
                 Recovery::new(Mode::Restore, "after a disaster recovery"),

@@ -114,7 +114,7 @@ fn replicated(
 fn standby(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Member<'_>) -> Option<DataLoss> {
     // Without a server, only a disaster recovery finds the copies, and only those of the PVCs in its backup.
     let state = match forecast.control_plane {
-        ControlPlane::Lost => backups::of_cluster(forecast.world, forecast.loss).ok()?,
+        ControlPlane::Lost => backups::of_cluster(forecast.world, forecast.loss, forecast.now).ok()?,
         _ => Timestamp::MAX,
     };
     let losses = member.volumes.iter().map(|(claim, volume)| {
@@ -153,7 +153,7 @@ fn restorable(forecast: &Forecast<'_>, workload: &Workload<'_>, member: &Member<
     }
     let lost = member.volumes.iter().filter(|(_, volume)| forecast.destroys(volume));
     let claims: Vec<_> = lost.map(|(claim, _)| *claim).collect();
-    match backups::of_claims(world, loss, &claims) {
+    match backups::of_claims(world, loss, &claims, now) {
         Ok(time) => (Source::Backup, DataLoss::after(time, Duration::ZERO, now)),
         Err(reason) => (Source::Nowhere, DataLoss::everything(&reason)),
     }

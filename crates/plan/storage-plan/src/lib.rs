@@ -5,6 +5,7 @@
 
 pub mod backup;
 pub mod change_tracking;
+mod clock;
 pub mod copies;
 pub mod failover;
 pub mod file_access;

@@ -51,6 +51,8 @@ pub(crate) struct Report {
     pub(crate) steps: DefaultHasher,
     /// The name and the final phase of each operation that has ended.
     pub(crate) ended: Vec<(String, String)>,
+    /// The name of each copy that a restore has chosen.
+    pub(crate) chosen: Vec<String>,
     /// The sets that run at the end, with their nodes.
     pub(crate) running: Vec<(Set, &'static str)>,
     /// The copies that are set aside at the end, and whether `stead why` names each without any event.

@@ -1,8 +1,42 @@
 //! Retention policies, with the meaning of restic's `--keep-*` options. Periods are calendar periods in UTC.
+//!
+//! **Invariant: a step of the clock does not age a backup.** The caller orders the series, and [`ages`] does not count
+//! a jump in its times.
 
-use jiff::Timestamp;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use jiff::{SignedDuration, Timestamp};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// The largest error of a clock that counts as the passing of time.
+pub const MAX_CLOCK_STEP: SignedDuration = SignedDuration::from_hours(1);
+
+/// The time that a copy is known to have taken, or for which it is known to have been current.
+pub type Span = RangeInclusive<Timestamp>;
+
+/// Returns the time from the end of each span to the end of the first.
+///
+/// A step of the clock cannot be told from an outage. So an interval counts as no longer than the one before it, apart
+/// from [`MAX_CLOCK_STEP`], and as zero if it is negative.
+pub fn ages(newest_first: &[Span]) -> Vec<SignedDuration> {
+    let between =
+        |earlier: &Timestamp, later: &Timestamp| later.duration_since(*earlier).max(SignedDuration::ZERO);
+    let intervals: Vec<_> =
+        newest_first.windows(2).map(|pair| between(pair[1].end(), pair[0].start())).collect();
+    let mut ages = Vec::new();
+    let mut age = SignedDuration::ZERO;
+    for (index, span) in newest_first.iter().enumerate() {
+        ages.push(age);
+        let Some(interval) = intervals.get(index) else { break };
+        // The oldest interval has none before it.
+        let usual = intervals.get(index + 1).or_else(|| intervals.get(index.checked_sub(1)?));
+        let limit = usual.copied().unwrap_or_default() + MAX_CLOCK_STEP;
+        age += between(span.start(), span.end()) + limit.min(*interval);
+    }
+    ages
+}
 
 /// The backups to keep. A backup is kept if any rule selects it, and a policy without rules keeps all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -37,19 +71,18 @@ impl Retention {
         *self == Self::default()
     }
 
-    /// Returns whether `keepWithin` selects `time`. A malformed duration selects every time.
-    pub fn is_within(&self, time: Timestamp, newest: Timestamp) -> bool {
+    /// Returns for each backup whether `keepWithin` selects it. A malformed duration selects all.
+    pub fn keeps_within(&self, newest_first: &[Span]) -> Vec<bool> {
         let within = self.keep_within.as_deref().map(apimachinery::duration::parse);
-        within.is_some_and(|limit| limit.is_none_or(|limit| newest.duration_since(time) <= limit))
+        let is_recent = |age| within.is_some_and(|limit| limit.is_none_or(|limit| age <= limit));
+        ages(newest_first).into_iter().map(is_recent).collect()
     }
 
-    /// Returns for each time whether its backup is kept. The newest always is.
+    /// Returns for each time whether one of the other rules keeps its backup. The newest always is kept.
     pub fn keeps(&self, newest_first: &[Timestamp]) -> Vec<bool> {
         let last = self.keep_last.unwrap_or(0).max(1) as usize;
-        let is_recent = |time| self.is_within(time, newest_first[0]);
-        let times = || newest_first.iter().copied().enumerate();
         let mut kept: Vec<bool> =
-            times().map(|(index, time)| self.is_empty() || index < last || is_recent(time)).collect();
+            (0..newest_first.len()).map(|index| self.is_empty() || index < last).collect();
         for (count, period) in [
             (self.keep_hourly, "%F %H"),
             (self.keep_daily, "%F"),
@@ -58,9 +91,12 @@ impl Retention {
             (self.keep_yearly, "%Y"),
         ] {
             let Some(count) = count else { continue };
-            let mut periods: Vec<_> = times().collect();
-            periods.dedup_by_key(|(_, time)| time.strftime(period).to_string());
-            periods.iter().take(count as usize).for_each(|(index, _)| kept[*index] = true);
+            // After a step of the clock, a period can occur twice in the series.
+            let mut periods = BTreeMap::new();
+            for (index, time) in newest_first.iter().enumerate() {
+                periods.entry(time.strftime(period).to_string()).or_insert(index);
+            }
+            periods.values().rev().take(count as usize).for_each(|index| kept[*index] = true);
         }
         kept
     }
@@ -97,9 +133,32 @@ mod tests {
             (json!({"keepWithin": "2h30m"}), "xxx...."),
             (json!({"keepWithin": "soon"}), "xxxxxxx"),
         ] {
-            let kept = Retention::deserialize(&policy).unwrap().keeps(&times);
-            let kept: String = kept.into_iter().map(|is_kept| if is_kept { 'x' } else { '.' }).collect();
-            assert_eq!(kept, expected, "{policy}");
+            assert_eq!(kept(&policy, &times), expected, "{policy}");
+        }
+    }
+
+    fn kept(policy: &serde_json::Value, times: &[Timestamp]) -> String {
+        let retention = Retention::deserialize(policy).unwrap();
+        let spans: Vec<Span> = times.iter().map(|time| *time..=*time).collect();
+        let rules = retention.keeps(times).into_iter().zip(retention.keeps_within(&spans));
+        rules.map(|(by_count, by_age)| if by_count || by_age { 'x' } else { '.' }).collect()
+    }
+
+    #[test]
+    fn step_of_the_clock_ages_no_backup() {
+        let within = json!({"keepWithin": "4h"});
+        for (policy, hours, expected) in [
+            (&within, &[106, 105, 104, 103, 102, 101][..], "xxxxx."),
+            (&within, &[177, 104, 103, 102, 101], "xxxx."),
+            (&within, &[177, 104], "xx"),
+            (&within, &[178, 177, 104], "xxx"),
+            // The clock was behind, and then ahead, for one backup.
+            (&within, &[106, 0, 104, 103, 102, 101], "xxxxxx"),
+            (&within, &[106, 177, 104, 103], "xxxx"),
+            (&json!({"keepDaily": 3}), &[100, 0, 99, 75, 50, 25], "x..xx."),
+        ] {
+            let times = hours.iter().map(|hour| Timestamp::from_second(hour * 3600).unwrap());
+            assert_eq!(kept(policy, &Vec::from_iter(times)), expected, "{policy} {hours:?}");
         }
     }
 }

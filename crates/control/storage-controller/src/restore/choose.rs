@@ -138,7 +138,8 @@ impl Job {
         }
     }
 
-    /// Returns a warning for each copy that may be better than the source.
+    /// Returns a warning for each copy that may be better than the source. Fails if that is a backup which the user has
+    /// not selected by its name or time, and which is not the newest copy.
     pub(super) async fn find_better(&self, source: &Source) -> Result<Vec<String>> {
         let restore = self.current();
         if !restore.status.choices.is_empty() {
@@ -170,8 +171,17 @@ impl Job {
         let scope =
             Scope { is_admin: self.is_admin().await?, has_other_clusters: false, timeout: ADVICE_TIMEOUT };
         let mut warnings = Vec::new();
+        let request = self.request_of(&names);
+        let is_default = matches!(restore.spec.source(), RestoreSource::Backup)
+            && self.restore.spec.backup.is_none()
+            && request.at.is_none();
+        let claims = Vec::from_iter(source.data.keys().map(String::as_str));
         for (_, subject) in self.list_subjects(&groups, scope).await {
-            warnings.extend(choice::warn_of_better(&subject, &self.request_of(&names), time));
+            if let Some(backup) = backup.filter(|_| is_default) {
+                choice::check_backup(&subject, request.purpose, &backup.id, &claims)
+                    .map_err(|refusal| Error::Rejected(refusal.to_string()))?;
+            }
+            warnings.extend(choice::warn_of_better(&subject, &request, time));
         }
         Ok(warnings)
     }

@@ -1,9 +1,13 @@
 //! Finds the consistency groups that a Restore selects, also if they have been deleted.
 
+use std::cmp::Reverse;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::objects::is_terminating;
 use plan_core::workload::{Workload, WorkloadRef};
 use restic_repo::Backup;
+use serde::Deserialize;
+use storage_plan::backup::stored::{StoredVolume, newest_first};
 use storage_plan::operation::Reason;
 use storage_plan::restore::choice::Members;
 use storage_plan::restore::choice::source::BackupRef;
@@ -26,6 +30,7 @@ struct LatestBackup {
     reference: BackupRef,
     backup: Backup,
     objects: Vec<serde_json::Value>,
+    volumes: Vec<StoredVolume>,
 }
 
 impl Job {
@@ -44,10 +49,11 @@ impl Job {
             )));
         }
         let ancestry = self.cx.ancestry();
-        let rank = |found: &&LatestBackup| {
-            (provenance(&ancestry, &found.backup).is_ancestor(), found.backup.started_at)
-        };
-        let latest = found.iter().max_by_key(rank);
+        let mut by_time = Vec::from_iter(&found);
+        by_time.sort_by_key(|found| Reverse(found.backup.started_at));
+        let ranked = newest_first(by_time, |found| &found.volumes);
+        let latest =
+            ranked.into_iter().min_by_key(|found| !provenance(&ancestry, &found.backup).is_ancestor());
         let saved = selection::world_of(latest.iter().flat_map(|latest| &latest.objects));
         let world = self.cx.informers.world();
         let mut all = Members::of_backup(&world, &saved, ns);
@@ -110,7 +116,8 @@ impl Job {
             match self.find_selection(&repository, at.clone()).await {
                 Ok((backup, objects)) => {
                     let reference = BackupRef { repository, id: backup.id.clone() };
-                    found.push(LatestBackup { reference, backup, objects });
+                    let volumes = Vec::deserialize(&backup.catalog).unwrap_or_default();
+                    found.push(LatestBackup { reference, backup, objects, volumes });
                 }
                 // The step is repeated after the prune.
                 Err(error) if matches!(error.reason(), Reason::Locked) => return Err(error),

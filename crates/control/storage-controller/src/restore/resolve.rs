@@ -53,7 +53,7 @@ impl Source {
 impl Job {
     pub(super) async fn resolve(&self, source: &Source) -> Result<()> {
         self.check_is_recovered(source)?;
-        self.check_is_newest(source).await?;
+        let better = self.find_better(source).await?;
         let (volumes, planned) = check::plan(&self.cx.informers.world(), &self.restore, &source.selected())?;
         let mut warnings = [source.warnings.clone(), planned].concat();
         warnings.extend(self.check_operators(source).await?);
@@ -70,7 +70,7 @@ impl Job {
         warnings.extend(self.check_capacity(source, &sizes)?);
         warnings.extend(self.check_gitops(source).await?);
         warnings.extend(self.check_imports(source).await?);
-        for warning in self.find_better(source).await? {
+        for warning in better {
             // Several groups report the same unreadable place.
             if !warnings.contains(&warning) {
                 warnings.push(warning);

@@ -12,7 +12,7 @@ use restic_repo::{Backup, Contents, Lock, Repository};
 use serde_json::Value;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::ancestry::{Ancestry, Provenance};
-use storage_plan::backup::stored::{StoredVolume, supersedes};
+use storage_plan::backup::stored::{StoredVolume, newest_first};
 use storage_plan::operation::restore::unopened_repository;
 use storage_plan::restore::adapt::{self, CLAIM, id, kind};
 use storage_plan::restore::application::rehearsal::with_stateless;
@@ -162,33 +162,35 @@ impl Search {
         )))
     }
 
-    /// Returns the backup with the newest data among those that have all of the selection.
+    /// Returns the newest backup that has all of the selection. `backups` are ordered by time, the latest first.
     fn latest(
         &self,
         repository: &Repository,
-        newest_first: &[Backup],
+        backups: &[Backup],
         any_uid: bool,
     ) -> Result<Option<SelectedBackup>> {
-        let mut latest = None;
         let mut copies = Vec::new();
+        for backup in backups {
+            let mut volumes = recorded_volumes(repository, backup)?;
+            volumes.retain(|volume| volume.namespace == self.restore.source_namespace());
+            copies.push(volumes);
+        }
         // The selected PVCs that later backups lacked, so that a long outage does not have all its backups read.
         let mut lacked = BTreeSet::new();
-        for backup in newest_first {
-            let missing = backup.missing();
-            let is_newer = latest.is_none() || supersedes(&recorded_volumes(repository, backup)?, &copies);
-            if is_newer
-                && !missing.iter().any(|name| lacked.contains(*name))
-                && let Some(found) = self.read(repository, backup.clone(), any_uid)?
+        for index in newest_first((0..backups.len()).collect(), |index| &copies[*index]) {
+            let missing = backups[index].missing();
+            if !missing.iter().any(|name| lacked.contains(*name))
+                && let Some(found) = self.read(repository, backups[index].clone(), any_uid)?
             {
                 let absent: Vec<String> =
                     found.claims().filter(|claim| missing.contains(&&**claim)).collect();
                 if absent.is_empty() {
-                    copies = latest.insert(found).copies(repository)?;
+                    return Ok(Some(found));
                 }
                 lacked.extend(absent);
             }
         }
-        Ok(latest)
+        Ok(None)
     }
 
     /// Reads a backup if it has the selection. A namespace with the same name but another uid may have had another
@@ -259,9 +261,9 @@ impl SelectedBackup {
     }
 
     /// Warns of the last of these backups of other clusters that has a later copy of a selected volume.
-    fn warn_of_later(&mut self, repository: &Repository, newest_first: &[Backup]) -> Result<()> {
+    fn warn_of_later(&mut self, repository: &Repository, others: &[Backup]) -> Result<()> {
         let chosen = self.copies(repository)?;
-        for backup in newest_first.iter().take_while(|backup| backup.started_at > self.backup.started_at) {
+        for backup in others.iter().take_while(|backup| backup.started_at > self.backup.started_at) {
             let copies = recorded_volumes(repository, backup)?;
             let has_later = |own: &&StoredVolume| {
                 copies.iter().any(|copy| copy.volume == own.volume && !own.covers(copy))

@@ -18,7 +18,6 @@ use super::Job;
 use super::source::{Data, Source};
 use crate::data::restore_volume;
 use crate::layout::read_spec;
-use crate::volume_moves::newer_standby;
 use crate::{Error, ErrorContext, Result, blocking, csi};
 
 /// The number of volumes that are staged at once.
@@ -78,26 +77,6 @@ impl Job {
                 return Err(Error::Other(format!(
                     "stead is still choosing among the copies of pvc/{claim}: \
                      see `stead why pvc/{claim} -n {namespace}`"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Fails if the user has not chosen the backup, and a lost volume has a newer standby copy.
-    pub(super) async fn check_is_newest(&self, source: &Source) -> Result<()> {
-        let is_chosen = self.restore.spec.backup.is_some() || self.restore.spec.at.is_some();
-        // A user who names a backup or a time has accepted the loss of the later writes.
-        if is_chosen {
-            return Ok(());
-        }
-        let Some((backup, _)) = &source.backup else { return Ok(()) };
-        for claim in source.data.keys() {
-            if let Some(copy) = newer_standby(&self.cx, &self.namespace, claim, backup.started_at).await {
-                return Err(Error::Rejected(format!(
-                    "{copy}, which is newer than the backup: run `stead volume promote {claim} -n {}`, or name backup {} \
-                     to restore the older data",
-                    self.namespace, backup.id
                 )));
             }
         }

@@ -6,7 +6,6 @@
 mod execute;
 mod images;
 mod locks;
-mod newest;
 mod placement;
 mod reverts;
 mod standby;
@@ -23,7 +22,6 @@ use storage_plan::operation::milliseconds;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 pub(crate) use images::fetch_for_servers;
-pub(crate) use newest::newer_standby;
 pub(crate) use standby::commit::before_listing as complete_standby_commit;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;

@@ -26,7 +26,7 @@ impl HistorySource for RiskReports {
         let scope = Scope { namespace: &query.namespace, kind: &query.kind, name: &query.name };
         let option = |key: &str| query.options.get(key).map(String::as_str);
         let report = match (option("lose"), option("drain")) {
-            _ if option("backups") == Some("true") => risks::backup_states(&world, scope),
+            _ if option("backups") == Some("true") => risks::backup_states(&world, scope, query.now),
             (None, None) => risks::survey(&world, scope, query.now),
             (Some(loss), None) => {
                 let loss = Loss::parse(&world, loss).map_err(Status::bad_request)?;

@@ -103,7 +103,7 @@ pub fn evaluate(world: &World, events: &[Event], namespace: Option<&str>, now: T
         Workload::all(world).filter(|workload| is_selected(workload.namespace())).collect();
     let with_data: Vec<_> =
         workloads.iter().copied().filter(|workload| is_candidate(world, *workload)).collect();
-    let catalog = Catalog::new(world);
+    let catalog = Catalog::new(world, now);
     let mut advice = protection::findings(world, &catalog, &with_data, now);
     let mut others = OtherData::all(world);
     others.retain(|data| is_selected(data.namespace()));

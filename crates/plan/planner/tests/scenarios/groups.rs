@@ -3,8 +3,10 @@
 use codec::Codec;
 use plan_core::workload::WorkloadRef;
 use serde_json::{Value, json};
+use storage_plan::copies::list::CopyList;
 use storage_plan::group::rollback::{Request, select_for_claim, select_for_workload};
 use storage_plan::group::{self, GroupSnapshotExt, LABEL, MAX_FREEZE_ANNOTATION, snapshot};
+use storage_plan::restore::choice::{Members, Subject};
 
 use crate::script::run_line;
 use crate::sim::Sim;
@@ -52,6 +54,13 @@ pub(crate) fn finish(sim: &mut Sim, phase: &str) -> String {
     }
     sim.settle();
     name
+}
+
+/// Returns the input of a choice for which no node has listed its copies.
+pub(crate) fn subject(sim: &Sim, argument: &str) -> Subject {
+    let members = Members::find(&sim.world, "default", argument).expect("a group");
+    let lists = members.claims.iter().map(|claim| (claim.clone(), CopyList::default())).collect();
+    Subject::new(&sim.world, &members, lists)
 }
 
 #[test]
@@ -140,22 +149,28 @@ fn suspended_or_orphaned_schedule_creates_nothing() {
 fn rollback_selects_only_a_snapshot_of_all_replicas() {
     let mut sim = scheduled();
     let first = run_next(&mut sim, "Completed");
-    let latest = Request { namespace: "default", snapshot: None, at: None };
-    let by_time = Request { at: Some(sim.now), ..latest };
-    let by_name = Request { snapshot: Some(&first), ..latest };
+    let after_first = sim.now;
     let [second, _] = ["Completed", "Failed"].map(|phase| run_next(&mut sim, phase));
-    for (request, expected) in [(latest, &second), (by_time, &first), (by_name, &first)] {
-        let selection = select_for_workload(&sim.world, request, WEB).unwrap();
+    let claim = &sim.names("PersistentVolumeClaim")[0];
+    let subjects = [subject(&sim, "sts/web"), subject(&sim, &format!("pvc/{claim}"))];
+    let [latest, by_time] =
+        [None, Some(after_first)].map(|at| subjects.each_ref().map(|subject| Request::Newest(subject, at)));
+    let by_name = Request::Named(&first);
+    for ([of_set, of_claim], expected) in [(latest, &second), (by_time, &first), ([by_name; 2], &first)] {
+        let selection = select_for_workload(&sim.world, "default", of_set, WEB).unwrap();
         assert_eq!(selection.name, *expected);
-        let claim = &sim.names("PersistentVolumeClaim")[0];
-        assert_eq!(select_for_claim(&sim.world, request, claim).unwrap().name, selection.snapshots[0]);
+        assert_eq!(
+            select_for_claim(&sim.world, "default", of_claim, claim).unwrap().name,
+            selection.snapshots[0]
+        );
     }
     let member = sim.names("VolumeSnapshot").remove(0);
     sim.remove("VolumeSnapshot", &member, &[]);
     run_line(&mut sim, "replicas 3");
     sim.settle();
-    for (request, expected) in [(by_name, "is missing"), (latest, "would be ahead of the other replicas")] {
-        let error = select_for_workload(&sim.world, request, WEB).unwrap_err().to_string();
+    for (request, expected) in [(by_name, "is missing"), (latest[0], "would be ahead of the other replicas")]
+    {
+        let error = select_for_workload(&sim.world, "default", request, WEB).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

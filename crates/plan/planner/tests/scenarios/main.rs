@@ -8,6 +8,7 @@ mod sizes;
 
 mod autoscaling;
 mod backups;
+mod clock_steps;
 mod conditions;
 mod convergence;
 mod creation;

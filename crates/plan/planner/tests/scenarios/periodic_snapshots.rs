@@ -163,6 +163,19 @@ fn snapshots_expire_without_their_schedule_except_the_newest() {
 }
 
 #[test]
+fn snapshots_without_a_schedule_do_not_expire_by_a_step_of_the_clock() {
+    let mut sim = with_snapshots(3);
+    sim.remove("BackupSchedule", "protect", &[]);
+    round(&mut sim, PLENTY);
+    sim.tick(3 * 86_400);
+    let expired_after = |minutes| {
+        let steady_for = jiff::SignedDuration::from_mins(minutes);
+        protection::plan(&sim.world, &usage(&sim, PLENTY), sim.now, steady_for).deletions.len()
+    };
+    assert_eq!([0, 24 * 60 - 20, 24 * 60].map(expired_after), [0, 1, 2]);
+}
+
+#[test]
 fn snapshots_of_a_suspended_or_a_users_schedule_stay() {
     let mut sim = with_snapshots(2);
     sim.edit("SnapshotSchedule", SCHEDULE, |schedule| schedule["spec"]["suspend"] = true.into());

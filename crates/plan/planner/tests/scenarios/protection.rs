@@ -1,5 +1,6 @@
 //! Tests of the copies that `spec.protection` of a BackupSchedule adds, with more or less free space.
 
+use jiff::SignedDuration;
 use serde_json::json;
 use storage_plan::protection::{self, Disk, Round, Usage};
 
@@ -37,7 +38,7 @@ pub(crate) fn usage(sim: &Sim, free: [u64; 2]) -> Usage {
 
 /// Executes one round, and returns the number of snapshots that it has deleted.
 pub(crate) fn run_round(sim: &mut Sim, usage: &Usage) -> usize {
-    let round = protection::plan(&sim.world, usage, sim.now);
+    let round = protection::plan(&sim.world, usage, sim.now, SignedDuration::MAX);
     for action in round.deletions.iter().flat_map(|deletion| &deletion.plan.actions).chain(&round.actions) {
         assert!(sim.apply_action(action).is_ok(), "{action:?}");
     }
@@ -49,7 +50,11 @@ pub(crate) fn run_round(sim: &mut Sim, usage: &Usage) -> usize {
 fn copies(sim: &mut Sim, free: [u64; 2]) -> String {
     let usage = usage(sim, free);
     run_round(sim, &usage);
-    assert_eq!(protection::plan(&sim.world, &usage, sim.now), Round::default(), "the plan is stable");
+    assert_eq!(
+        protection::plan(&sim.world, &usage, sim.now, SignedDuration::MAX),
+        Round::default(),
+        "the plan is stable"
+    );
     let kinds = ["SnapshotSchedule", "StandbyCopy"].into_iter().filter(|kind| !sim.names(kind).is_empty());
     Vec::from_iter(kinds).join(" ")
 }

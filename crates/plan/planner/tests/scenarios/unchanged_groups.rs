@@ -9,7 +9,7 @@ use storage_plan::operation::{HasStatus, Next, Operation};
 use storage_plan::update::history;
 use storage_plan::update::record::{self, Record};
 
-use crate::groups::{WEB, finish, run_next, scheduled};
+use crate::groups::{WEB, finish, run_next, scheduled, subject};
 use crate::script::run_line;
 use crate::sim::Sim;
 use crate::why::why;
@@ -59,7 +59,12 @@ fn execute(sim: &mut Sim, plan: &plan_core::Plan) {
     sim.settle();
 }
 
+/// Advances the time, with a run at least every hour.
 fn run_unchanged(sim: &mut Sim, seconds: i64) {
+    (0..seconds).step_by(3600).for_each(|start| run_once_unchanged(sim, (seconds - start).min(3600)));
+}
+
+fn run_once_unchanged(sim: &mut Sim, seconds: i64) {
     let candidate = start_comparison(sim, seconds);
     let plan = confirm(&sim.world, &schedule(sim), &candidate, sim.now);
     execute(sim, &plan);
@@ -88,8 +93,9 @@ fn unchanged_snapshot_stands_for_the_runs_that_it_replaces() {
     assert_eq!(schedule(&sim).status.last_successful_time.map(|time| time.0), Some(sim.now));
     let second = run_changed(&mut sim, 60);
     let select = |at| {
-        let request = Request { namespace: "default", snapshot: None, at };
-        select_for_workload(&sim.world, request, WEB).ok().map(|found| (found.name, found.time))
+        let found =
+            select_for_workload(&sim.world, "default", Request::Newest(&subject(&sim, "sts/web"), at), WEB);
+        found.ok().map(|found| (found.name, found.time))
     };
     assert_eq!(select(Some(taken_at - jiff::SignedDuration::from_secs(1))), None);
     assert_eq!(select(Some(between)), Some((first, between)));
@@ -109,6 +115,16 @@ fn state_before_a_mistake_is_kept_however_long_it_was_unchanged() {
             assert_eq!(sim.names("GroupSnapshot"), [bad]);
         }
     }
+}
+
+#[test]
+fn snapshot_does_not_stand_for_a_step_of_the_clock() {
+    let (mut sim, first) = with_snapshot();
+    sim.tick(3 * DAY);
+    sim.settle();
+    assert!(!schedule(&sim).has_work());
+    let second = finish(&mut sim, "Completed");
+    assert_eq!(sim.names("GroupSnapshot"), [first, second]);
 }
 
 #[test]

@@ -31,7 +31,7 @@ impl Cluster {
 
     /// Returns the ID of the wiki's backup or the reason why it has none, after comparing all readers.
     fn answer(&self) -> String {
-        let report = backup_states(&self.0, Scope { namespace: "default", ..Scope::default() });
+        let report = backup_states(&self.0, Scope { namespace: "default", ..Scope::default() }, NOW);
         let report: crate::Report = serde_json::from_value(json!(report)).unwrap();
         let state = report.backups.iter().find(|state| state.subject.name == "wiki").unwrap();
         // A namespace's user sees neither repositories nor the cluster's Backups.

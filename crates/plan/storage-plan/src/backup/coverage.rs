@@ -5,7 +5,8 @@
 //!
 //! - it is complete for the PVC's group, and has the PVC's present volume, rather than an earlier one of that name;
 //! - no prune has removed it, and no verification or [check](super::check) has found it damaged or missing;
-//! - its repository can be read, and is not stored on that very volume.
+//! - its repository can be read, and is not stored on that very volume;
+//! - it is not dated in the future, which would make it the newest one, and later than every new PVC, until then.
 //!
 //! A workload needs such a backup for each PVC that is not excluded. If it declares replication, the PVCs of one member
 //! suffice. Whether the repository survives a given loss is a further question, which `risks` answers from its
@@ -16,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::annotations::{PARTITIONS, REPLICATION};
 use apimachinery::replication::Replication;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use plan_core::backup_coverage::{Coverage, Problem, Reason, UsableBackup};
@@ -30,6 +32,7 @@ use super::gaps::GapKind;
 use super::maintenance::MaintenanceExt;
 use super::site::Site;
 use super::{Backup, LastBackup, Phase, selection};
+use crate::clock::is_future;
 use crate::restore::is_ephemeral_claim;
 
 /// The kind under which the leader reports a PVC.
@@ -38,6 +41,7 @@ pub const CLAIM_KIND: &str = "PersistentVolumeClaim";
 /// The backups that the objects of a world record.
 pub struct Catalog<'w> {
     world: &'w World,
+    now: Timestamp,
     /// The repositories inside the cluster, by name.
     sites: BTreeMap<&'w str, Site>,
     /// The IDs that verifications and prunes have reported, which the next check of their repository also finds.
@@ -46,7 +50,7 @@ pub struct Catalog<'w> {
 
 impl<'w> Catalog<'w> {
     /// Examines the repositories once, for any number of questions.
-    pub fn new(world: &'w World) -> Self {
+    pub fn new(world: &'w World, now: Timestamp) -> Self {
         let repositories = world.backup_repositories.iter();
         let sites = repositories.filter_map(|one| Some((name(&one.metadata), Site::of(world, one)?)));
         let mut lost = BTreeSet::new();
@@ -57,7 +61,7 @@ impl<'w> Catalog<'w> {
                 lost.extend(run.status.damaged.iter().map(String::as_str));
             }
         }
-        Self { world, sites: sites.collect(), lost }
+        Self { world, now, sites: sites.collect(), lost }
     }
 
     /// Returns the part of the cluster that stores a repository, or `None` if it is outside.
@@ -228,12 +232,15 @@ impl<'w> Catalog<'w> {
     }
 
     fn obstacle(&self, backup: &UsableBackup) -> Option<Problem> {
-        let UsableBackup { id, repository, .. } = backup;
+        let UsableBackup { id, repository, time } = backup;
         if !self.is_available(repository) {
             return Some(Problem::new(
                 Reason::Unavailable,
                 format!("repository {repository} is unavailable"),
             ));
+        }
+        if is_future(*time, self.now) {
+            return Some(Problem::new(Reason::Lost, format!("backup {id} is dated in the future")));
         }
         let is_lost = self.is_lost(repository, id);
         is_lost.then(|| Problem::new(Reason::Lost, format!("backup {id} is damaged or removed")))

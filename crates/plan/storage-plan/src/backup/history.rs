@@ -187,6 +187,7 @@ fn successors<'w>(backup: &'w Backup, world: &'w World) -> impl Iterator<Item = 
         other.scope() == backup.scope()
             && (repository.is_empty() || other.status.repository == *repository)
             && other.finished_at() > backup.finished_at()
+            && !crate::clock::was_written_before(&other.metadata, &backup.metadata)
     })
 }
 

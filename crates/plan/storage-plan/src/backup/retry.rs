@@ -10,6 +10,7 @@ use plan_core::nodes::is_ready;
 use plan_core::objects::annotation;
 
 use super::gaps::{Gap, GapKind};
+use super::schedule::is_dated_ahead;
 use super::selection::{Source, claim_source};
 use super::{Backup, BackupSchedule, Phase};
 use crate::operation::backup::MAX_ATTEMPTS;
@@ -39,11 +40,13 @@ pub(super) fn next(
     world: &World,
     schedule: &BackupSchedule,
     last_success: Option<Timestamp>,
+    now: Timestamp,
 ) -> Option<Retry> {
     let mut own: Vec<&Backup> = world.backups.owned_by(&schedule.metadata).map(|backup| &**backup).collect();
     if own.iter().any(|backup| !backup.status.phase.is_finished()) {
         return None;
     }
+    own.retain(|backup| !is_dated_ahead(world, backup, now));
     own.sort_by_key(|backup| Reverse(backup.finished_at()));
     let incomplete: Vec<_> =
         own.into_iter().take_while(|backup| backup.status.phase != Phase::Completed).collect();

@@ -19,6 +19,7 @@ use super::{
     reasons, resolve_repository,
 };
 use crate::backup::BackupExt;
+use crate::clock::{is_future, name_suffix, name_time, was_written_before};
 
 /// The longest time after a scheduled time before a backup that is not running counts as overdue.
 const OVERDUE_AFTER: SignedDuration = SignedDuration::from_hours(1);
@@ -62,9 +63,9 @@ impl Planner for BackupSchedulePlanner {
             return plan;
         }
         let mut status = schedule.status.clone();
-        status.last_successful_time = last_success(world, schedule).map(Time);
+        status.last_successful_time = last_success(world, schedule, now).map(Time);
         status.overdue = !schedule.spec.suspend
-            && next_deadline(world, schedule).is_some_and(|(_, deadline)| deadline <= now);
+            && next_deadline(world, schedule, now).is_some_and(|(_, deadline)| deadline <= now);
         let restored_from = annotation(meta, SUSPENDED_BY_RESTORE).map(str::to_owned);
         if schedule.spec.suspend {
             plan.wait(schedule, schedule, reasons::SUSPENDED, BackupWait::Suspended { restored_from });
@@ -74,7 +75,7 @@ impl Planner for BackupSchedulePlanner {
                 let patch = json!({"metadata": {"annotations": {SUSPENDED_BY_RESTORE: null}}});
                 plan.actions.push(guarded_patch(schedule, patch));
             }
-            let retry = retry::next(world, schedule, last_success(world, schedule));
+            let retry = retry::next(world, schedule, last_success(world, schedule, now), now);
             let started = start_due_backup(world, schedule, now, &mut plan)
                 .or_else(|| start_retry(world, schedule, retry?, now, &mut plan));
             if let Some(due) = started {
@@ -93,7 +94,7 @@ impl Planner for BackupSchedulePlanner {
 
     fn status_summary(&self, world: &World, object: &Object, now: Timestamp) -> Option<String> {
         let Object::BackupSchedule(schedule) = object else { return None };
-        let last = last_success(world, schedule).map(|time| human_age(time, now));
+        let last = last_success(world, schedule, now).map(|time| human_age(time, now));
         let last = last.map(|age| format!("; the last complete backup is {age} old")).unwrap_or_default();
         let cron = cron(schedule)?;
         Some(format!("runs next at {}{last}", cron.format_local(cron.next(now)?)))
@@ -121,7 +122,7 @@ fn start_due_backup(
     let spec = &schedule.spec;
     let last = schedule.status.last_schedule_time.as_ref().or(meta.creation_timestamp.as_ref())?.0;
     // A time that was recorded while the clock was far ahead must not stop backups until then.
-    let due = if last.duration_since(now) > OVERDUE_AFTER {
+    let due = if is_future(last, now) {
         Timestamp::from_second(now.as_second()).ok()
     } else if spec.protection.is_some() && schedule.status.last_schedule_time.is_none() {
         Some(last)
@@ -131,7 +132,8 @@ fn start_due_backup(
     if let Some(next) = cron.next(due.unwrap_or(last)) {
         plan.requeue(next.duration_since(now));
     }
-    let backup = scheduled_backup(schedule, &name_suffix(due?));
+    let runs: Vec<_> = world.backups.owned_by(meta).map(|backup| &backup.metadata).collect();
+    let backup = scheduled_backup(schedule, &name_suffix(name_time(due?, &runs)));
     if world.backups.get(namespace(meta), backup.name()).is_none() {
         if is_running(world, schedule) {
             return None;
@@ -167,10 +169,6 @@ fn start_retry(
     Some(time)
 }
 
-fn name_suffix(time: Timestamp) -> String {
-    time.strftime("%Y%m%d-%H%M%S").to_string()
-}
-
 /// Returns the limit of a schedule in bytes per second.
 pub fn bandwidth_limit(schedule: &BackupSchedule) -> Option<u64> {
     Quantity::parse(&schedule.spec.bandwidth_limit.as_ref()?.0).ok()?.value().try_into().ok()
@@ -203,7 +201,7 @@ fn report_problems(
 ) {
     let spec = &schedule.spec;
     let failed = backups(world, schedule).find(|backup| backup.needs_attention(world));
-    if let Some((due, deadline)) = next_deadline(world, schedule) {
+    if let Some((due, deadline)) = next_deadline(world, schedule, now) {
         if deadline > now {
             plan.requeue(deadline.duration_since(now));
         } else {
@@ -248,17 +246,32 @@ fn backups<'w>(world: &'w World, schedule: &'w BackupSchedule) -> impl Iterator<
     })
 }
 
-fn last_success(world: &World, schedule: &BackupSchedule) -> Option<Timestamp> {
-    let complete = backups(world, schedule).filter(|backup| backup.status.phase == Phase::Completed);
+/// Returns whether a backup has finished in the future, or well after one that has really followed it. It would be the
+/// latest one once the clock reaches that time, and so hide the results of new ones.
+pub(super) fn is_dated_ahead(world: &World, backup: &Backup, now: Timestamp) -> bool {
+    let Some(finished) = backup.finished_at() else { return false };
+    let others = world.backups.in_namespace(namespace(&backup.metadata));
+    let later = others.filter(|other| was_written_before(&backup.metadata, &other.metadata));
+    later.filter_map(|other| other.finished_at()).chain([now]).any(|time| is_future(finished, time))
+}
+
+fn last_success(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<Timestamp> {
+    let complete = backups(world, schedule)
+        .filter(|backup| backup.status.phase == Phase::Completed && !is_dated_ahead(world, backup, now));
     let starts = complete.filter_map(|backup| backup.status.start_time.as_ref());
-    starts.chain(&schedule.status.last_successful_time).map(|time| time.0).max()
+    starts
+        .chain(&schedule.status.last_successful_time)
+        .map(|time| time.0)
+        .filter(|time| !is_future(*time, now))
+        .max()
 }
 
 /// Returns the first scheduled time after the last complete backup, and the time at which that backup is overdue.
-fn next_deadline(world: &World, schedule: &BackupSchedule) -> Option<(Timestamp, Timestamp)> {
+fn next_deadline(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<(Timestamp, Timestamp)> {
     let cron = cron(schedule)?;
-    let created = schedule.metadata.creation_timestamp.as_ref()?.0;
-    let due = cron.next(last_success(world, schedule).unwrap_or(created).max(created))?;
+    let created =
+        Some(schedule.metadata.creation_timestamp.as_ref()?.0).filter(|time| !is_future(*time, now));
+    let due = cron.next(last_success(world, schedule, now).max(created)?)?;
     let following = cron.next(due)?;
     let limit = due.checked_add(OVERDUE_AFTER).ok()?;
     Some((due, if is_running(world, schedule) { following } else { following.min(limit) }))

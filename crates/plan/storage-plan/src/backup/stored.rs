@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::gaps::{Gap, GapKind};
 use super::selection::Source;
-use crate::copies::{Relation, Version, compare};
+use crate::copies::{Version, compare, rank};
 
 /// The annotation of a PVC or PV whose directory was replaced on purpose. Its value is the ID of its last backup.
 pub const REPLACED_ANNOTATION: &str = "stead.dev/replaced-since-backup";
@@ -37,7 +37,7 @@ pub struct StoredVolume {
     pub is_ephemeral: bool,
     /// Whether this is a `local` or CSI volume without files.
     pub is_blank: bool,
-    /// The directory of a `local` or CSI volume. Nodes of 0.2.0 do not report it.
+    /// The directory of a `local` or CSI volume. Backups of 0.2.0 lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root: Option<Root>,
 }
@@ -87,8 +87,8 @@ impl StoredVolume {
     /// from `other`.
     pub fn covers(&self, other: &Self) -> bool {
         let is_restored = || {
-            self.version.lineage.0.iter().any(|fork| fork.from == other.version.time)
-                && self.label() == other.label()
+            let has_fork = self.version.lineage.0.iter().any(|fork| fork.from == other.version.time);
+            (has_fork || !self.version.is_compared_by_time(&other.version)) && self.label() == other.label()
         };
         (self.volume == other.volume || is_restored())
             && compare(&self.version, &other.version).covers()
@@ -111,12 +111,17 @@ impl StoredVolume {
     }
 }
 
-/// Returns whether `copies` has all writes of `others`, and a newer copy of one of them.
-pub fn supersedes(copies: &[StoredVolume], others: &[StoredVolume]) -> bool {
-    let relation = |other: &StoredVolume| {
-        copies.iter().find(|copy| copy.covers(other)).map(|copy| compare(&copy.version, &other.version))
+/// Orders backups or snapshots by [`rank`], newest first. Those without a rank keep their order.
+pub fn newest_first<'v, T>(series: Vec<T>, volumes: impl Fn(&T) -> &'v [StoredVolume]) -> Vec<T> {
+    // Only a position shows whether two PVs of one PVC have the same history.
+    let named = |copy: &'v StoredVolume| {
+        let is_of_claim = copy.version.position.is_some() && !copy.claim.is_empty();
+        (if is_of_claim { copy.label() } else { copy.volume.clone() }, &copy.version)
     };
-    others.iter().map(relation).collect::<Option<Vec<_>>>().is_some_and(|all| all.contains(&Relation::Newer))
+    let entries = series.into_iter().map(|entry| (Vec::from_iter(volumes(&entry).iter().map(named)), entry));
+    let ranking =
+        rank(entries, |(copies, _)| copies.iter().map(|(name, version)| (&**name, *version)).collect());
+    ranking.into_vec().into_iter().map(|(_, entry)| entry).collect()
 }
 
 /// Applies the newest-copy rule to a series, newest first, with the volumes of each entry and whether a retention
@@ -200,19 +205,19 @@ mod tests {
     #[test]
     fn lineage_outranks_the_clock_and_links_a_restored_pvc() {
         let time = |second| jiff::Timestamp::from_second(second).unwrap();
-        let copy = |volume: &str, version| {
-            [StoredVolume {
-                claim: "data".to_owned(),
-                volume: volume.to_owned(),
-                version,
-                ..StoredVolume::default()
-            }]
+        let copy = |volume: &str, version| StoredVolume {
+            claim: "data".to_owned(),
+            volume: volume.to_owned(),
+            version,
+            ..StoredVolume::default()
         };
         let [first, second] = [50, 60].map(|at| Version { time: time(at), ..Version::default() });
         let restored = Version { lineage: first.fork(time(20)), time: time(30), position: None };
         let old = copy("old", first);
-        assert!(supersedes(&copy("old", restored.clone()), &old) && supersedes(&copy("new", restored), &old));
-        assert!(!supersedes(&copy("new", second), &old) && !supersedes(&old, &old) && !supersedes(&old, &[]));
+        assert!(copy("old", restored.clone()).covers(&old) && copy("new", restored.clone()).covers(&old));
+        assert!(!copy("new", second).covers(&old));
+        let series = [[old], [copy("old", restored)]];
+        assert_eq!(newest_first(vec![0, 1], |index| &series[*index]), [1, 0]);
     }
 
     #[test]

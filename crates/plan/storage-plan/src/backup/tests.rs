@@ -1,5 +1,7 @@
 //! Runs the planners of a protection together, over days and weeks.
 
+use std::sync::Arc;
+
 use apimachinery::patch::merge;
 use jiff::{SignedDuration, Timestamp};
 use plan_core::cause::{BackupWait, WaitCause};
@@ -20,6 +22,7 @@ struct Run {
     outcome: Value,
     /// The times at which Backups were created.
     created: Vec<String>,
+    revision: u64,
 }
 
 impl Run {
@@ -36,6 +39,7 @@ impl Run {
             now,
             outcome,
             created: Vec::new(),
+            revision: 0,
         };
         run.load();
         run
@@ -62,6 +66,8 @@ impl Run {
                     merge::apply(&mut object["status"], &self.outcome);
                     self.created.push(self.now.strftime("%H:%M").to_string());
                 }
+                self.revision += 1;
+                object["metadata"]["resourceVersion"] = self.revision.to_string().into();
                 self.objects.push(object);
             }
             Action::PatchStatus { patch, .. } => {
@@ -165,4 +171,39 @@ fn weeks_with_outages_leave_few_objects_which_request_nothing() {
     }
     let busy = run.plans().into_iter().filter(|plan| *plan != Plan::default());
     assert_eq!(busy.count(), 1, "only the schedule has a timer");
+}
+
+#[test]
+fn schedule_runs_prunes_and_reports_failures_after_the_clock_was_ahead() {
+    let mut run = Run::new(json!({}));
+    run.advance(12 * 24 * 60 - 60);
+    run.now -= SignedDuration::from_hours(11 * 24);
+    // The backups of the next days have the names of existing ones.
+    assert_eq!(run.advance(2 * 24 * 60), "02:00 03:00 03:00");
+    let is_recent = |time: Timestamp| (0..24).contains(&run.now.duration_since(time).as_hours());
+    let is_recent_prune = |one: &Arc<maintenance::BackupMaintenance>| {
+        one.spec.prune.is_some() && is_recent(one.status.completion_time.as_ref().unwrap().0)
+    };
+    assert!(run.world.backup_maintenances.iter().any(is_recent_prune));
+
+    run.outcome = json!({"phase": "Failed"});
+    assert_eq!(run.advance(65), "03:00 03:01 03:03");
+    assert!(matches!(run.wait(), WaitCause::Backup(BackupWait::RetryScheduled { .. })));
+    run.advance(60);
+    assert_eq!(run.objects[0]["status"]["overdue"], true);
+}
+
+#[test]
+fn backup_that_is_dated_in_the_future_covers_nothing() {
+    let mut run = Run::new(json!({}));
+    let mut newest = |id: &str, hours| {
+        let status = json!({"phase": "Completed", "id": id, "repository": "r", "startTime": run.now + SignedDuration::from_hours(hours)});
+        run.objects.push(json!({"kind": "Backup", "metadata": {"name": id, "namespace": SYSTEM_NAMESPACE},
+            "spec": {"allNamespaces": true}, "status": status}));
+        run.load();
+        let usable = coverage::Catalog::new(&run.world, run.now).all_of_cluster();
+        usable.map_or_else(|problem| problem.message, |mut backups| backups.remove(0).id)
+    };
+    assert_eq!(newest("ahead", 72), "backup ahead is dated in the future");
+    assert_eq!(newest("later", 0), "later");
 }

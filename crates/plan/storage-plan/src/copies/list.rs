@@ -7,7 +7,7 @@ use plan_core::World;
 use plan_core::storage::{claim_record, disk_failure, provisioner};
 use serde::{Deserialize, Serialize};
 
-use super::{Relation, Role, StoredCopy, compare};
+use super::{Relation, Role, StoredCopy, Version, Versions, compare, rank};
 
 /// The copies of one PVC on all nodes and in all repositories.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -56,6 +56,12 @@ impl ListedCopy {
         }
     }
 
+    /// Returns the version by which it is compared. A live volume has all writes of its lineage, whatever the time.
+    pub fn version(&self) -> Version {
+        let version = self.copy.version.clone();
+        if self.copy.role == Role::Live { Version { time: Timestamp::MAX, ..version } } else { version }
+    }
+
     /// Returns whether its time is that of its data. A volume that may be in use reports the current time.
     pub fn is_dated(&self) -> bool {
         self.copy.role != Role::Live || self.is_released
@@ -97,6 +103,18 @@ impl CopyList {
         list.ordered(bound, now)
     }
 
+    /// Keeps the copies of the `bound` PV, those from `time` or later, and those that follow one of the latter.
+    pub fn retain_since(&mut self, time: Timestamp, bound: Option<&str>) {
+        let later = self.items.iter().map(|item| &item.copy.version).filter(|version| version.time >= time);
+        let later: Vec<_> = later.filter_map(|version| version.position.clone()).collect();
+        self.items.retain(|ListedCopy { copy, .. }| {
+            let position = copy.version.position.as_ref();
+            Some(&*copy.volume) == bound
+                || copy.version.time >= time
+                || position.is_some_and(|position| later.iter().any(|other| position.follows(other)))
+        });
+    }
+
     /// Orders and compares the items. Those of the `bound` PV come first.
     #[must_use]
     pub fn ordered(self, bound: Option<&str>, now: Timestamp) -> Self {
@@ -111,18 +129,19 @@ impl CopyList {
                 }
             }
         }
-        let version = |copy: &StoredCopy| match copy.role {
-            Role::Live => copy.version.lineage.head(),
-            _ => copy.version.clone(),
-        };
-        list.items.sort_by_cached_key(|ListedCopy { copy, .. }| {
-            Reverse((Some(&*copy.volume) == bound, copy.version.lineage.forked_at(), version(copy).time))
-        });
-        if let Some(newest) = list.items.first().map(|item| item.copy.clone()) {
-            for item in list.items.iter_mut().filter(|item| item.copy.volume == newest.volume) {
-                item.relation = compare(&version(&item.copy), &version(&newest));
+        let mut items: Vec<_> = list.items.into_iter().map(|item| (item.version(), item)).collect();
+        // The copies of different PVs have no rank.
+        items.sort_by_key(|(version, item)| Reverse((Some(&*item.copy.volume) == bound, version.time)));
+        let mut items =
+            rank(items, |(version, item)| Versions::from([(&*item.copy.volume, version)])).into_vec();
+        items.sort_by_key(|(_, item)| Some(&*item.copy.volume) != bound);
+        if let Some((newest, first)) = items.first().cloned() {
+            for (version, item) in items.iter_mut().filter(|(_, item)| item.copy.volume == first.copy.volume)
+            {
+                item.relation = compare(version, &newest);
             }
         }
+        list.items = items.into_iter().map(|(_, item)| item).collect();
         list
     }
 }
@@ -130,7 +149,30 @@ impl CopyList {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::copies::{Lineage, volume_of_copy};
+    use crate::copies::{Lineage, Position, volume_of_copy};
+
+    #[test]
+    fn copies_are_ordered_and_attributed_to_a_namespace_by_their_positions() {
+        let at = |second| Timestamp::from_second(second).unwrap();
+        let copy = |name: &str, branch, sequence, second| StoredCopy {
+            role: Role::Snapshot,
+            name: name.to_owned(),
+            volume: format!("pv{branch}"),
+            namespace: String::new(),
+            claim: String::new(),
+            version: Version {
+                time: at(second),
+                position: Some(Position::root(branch).at(sequence)),
+                ..Version::default()
+            },
+            deleted_claim: None,
+        };
+        let copies = vec![copy("foreign", 1, 9, 5), copy("first", 2, 1, 30), copy("second", 2, 2, 10)];
+        let mut list = CopyList::new(None, vec![("node/a".to_owned(), Some(copies))], at(40));
+        list.retain_since(at(20), None);
+        let rows: Vec<_> = list.items.iter().map(|item| (&*item.copy.name, item.relation)).collect();
+        assert_eq!(rows, [("second", Relation::Same), ("first", Relation::Older)]);
+    }
 
     #[test]
     fn adopted_copy_is_live_and_newest() {

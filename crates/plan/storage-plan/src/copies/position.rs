@@ -125,6 +125,16 @@ impl Position {
         self.known().any(|point| point.reaches(other.point))
     }
 
+    /// Returns whether both know of a common branch.
+    pub fn is_related(&self, other: &Self) -> bool {
+        self.known().any(|point| other.known().any(|theirs| theirs.branch == point.branch))
+    }
+
+    /// Returns whether it may have had more branches than it keeps.
+    pub fn is_truncated(&self) -> bool {
+        self.ancestors.len().max(self.discarded.len()) >= MAX_BRANCHES
+    }
+
     fn history(&self) -> impl Iterator<Item = Point> {
         std::iter::once(self.point).chain(self.ancestors.iter().copied())
     }

@@ -39,11 +39,7 @@ pub fn rank<C>(candidates: impl IntoIterator<Item = C>, versions: impl Fn(&C) ->
     let states: Vec<Versions<'_>> = candidates.iter().map(versions).collect();
     let relation = |index: usize, other: usize| order(&states[index], &states[other]);
 
-    let mut sorted: Vec<usize> = Vec::new();
-    for index in 0..states.len() {
-        let place = sorted.iter().position(|other| relation(index, *other) == Some(Ordering::Greater));
-        sorted.insert(place.unwrap_or(sorted.len()), index);
-    }
+    let sorted = sort(states.len(), &relation);
     let is_newest =
         |place: usize| sorted[..place].iter().all(|earlier| relation(*earlier, sorted[place]).is_none());
     let is_newest: Vec<bool> = (0..sorted.len()).map(is_newest).collect();
@@ -55,6 +51,28 @@ pub fn rank<C>(candidates: impl IntoIterator<Item = C>, versions: impl Fn(&C) ->
         list.extend(candidates[index].take());
     }
     ranking
+}
+
+/// Sorts indexes topologically, and otherwise keeps their order.
+///
+/// The relation is not transitive: if replicas are rebuilt in turn, only the states in between link the first and the
+/// last.
+fn sort(count: usize, relation: &impl Fn(usize, usize) -> Option<Ordering>) -> Vec<usize> {
+    if (1..count).all(|index| relation(index - 1, index) == Some(Ordering::Greater)) {
+        return (0..count).collect();
+    }
+    let mut sorted = Vec::new();
+    let mut unvisited: Vec<usize> = (0..count).collect();
+    let mut path: Vec<usize> = Vec::new();
+    while sorted.len() < count {
+        let follows_last =
+            |other: &usize| path.last().is_none_or(|last| relation(*other, *last) == Some(Ordering::Greater));
+        match unvisited.iter().position(follows_last) {
+            Some(place) => path.push(unvisited.remove(place)),
+            None => sorted.extend(path.pop()),
+        }
+    }
+    sorted
 }
 
 /// Compares two states by the volumes that both have. Returns `None` if they have no rank.

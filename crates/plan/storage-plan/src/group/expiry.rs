@@ -1,7 +1,7 @@
 //! Decides which GroupSnapshots may be deleted without a user's request.
 //!
 //! **Invariant: a snapshot with writes that no remaining snapshot has does not expire.** That is the last one of a PVC
-//! that was deleted or recreated, or of data that was rolled back.
+//! that was deleted or recreated, or of data that was rolled back. Neither does one that is dated in the future.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -11,23 +11,44 @@ use plan_core::cause::WaitCause;
 use plan_core::objects::{delete, is_terminating, name, namespace};
 use plan_core::snapshots::content_of;
 use plan_core::{Plan, World};
-use stead_api::backup::retention::Retention;
+use stead_api::backup::retention::{Retention, Span};
 
 use super::schedule::snapshots;
 use super::snapshot::{do_plan_expiry, versions};
 use super::{GroupSnapshot, GroupSnapshotExt, SnapshotSchedule, reasons};
 use crate::backup::Phase;
-use crate::backup::stored::{StoredVolume, irreplaceable};
+use crate::backup::stored::{self, StoredVolume, irreplaceable};
 use crate::copies::Lineage;
 
 /// A complete snapshot, and the latest instant that it captures.
 pub(crate) type Dated<'w> = (&'w GroupSnapshot, Timestamp);
 
-/// Returns the complete ones of these snapshots, newest first.
-pub(crate) fn newest_first<'w>(snapshots: impl Iterator<Item = &'w GroupSnapshot>) -> Vec<Dated<'w>> {
+/// Returns the complete ones of these snapshots, by their times, the latest first.
+fn by_time<'w>(snapshots: impl Iterator<Item = &'w GroupSnapshot>) -> Vec<Dated<'w>> {
     let mut complete: Vec<_> = snapshots.filter_map(|group| Some((group, group.taken_at()?))).collect();
     complete.sort_by_key(|(_, time)| Reverse(*time));
     complete
+}
+
+/// Returns the complete ones of these snapshots, newest first. This reads the versions of all.
+pub(crate) fn newest_first<'w>(
+    world: &World,
+    snapshots: impl Iterator<Item = &'w GroupSnapshot>,
+) -> Vec<Dated<'w>> {
+    let series = by_time(snapshots);
+    let volumes = volumes(world, &series);
+    let ranked = stored::newest_first((0..series.len()).collect(), |index| &volumes[*index]);
+    ranked.into_iter().map(|index| series[index]).collect()
+}
+
+/// Returns the period that a snapshot captures.
+pub(crate) fn span((group, last): &Dated<'_>) -> Span {
+    group.first_taken_at().unwrap_or(*last)..=*last
+}
+
+fn volumes(world: &World, series: &[Dated<'_>]) -> Vec<Vec<StoredVolume>> {
+    let mut lineages = BTreeMap::new();
+    series.iter().map(|(group, time)| copies(world, group, *time, &mut lineages)).collect()
 }
 
 /// Returns the snapshots of a series, newest first, that `is_kept` does not select, and whether each has irreplaceable
@@ -41,9 +62,7 @@ pub(crate) fn unselected<'w>(
     if is_kept.iter().all(|is_kept| *is_kept) {
         return Vec::new();
     }
-    let mut lineages = BTreeMap::new();
-    let volumes: Vec<_> =
-        series.iter().map(|(group, time)| copies(world, group, *time, &mut lineages)).collect();
+    let volumes = volumes(world, series);
     let entries: Vec<_> = volumes.iter().map(Vec::as_slice).zip(is_kept.iter().copied()).collect();
     let needed = irreplaceable(&entries);
     (0..series.len())
@@ -81,30 +100,34 @@ fn copies(
 
 /// Returns for each snapshot of a series, newest first, whether a policy keeps it.
 fn kept(retention: &Retention, series: &[Dated<'_>]) -> Vec<bool> {
-    let last: Vec<_> = series.iter().map(|(_, time)| *time).collect();
-    let first: Vec<_> = series.iter().map(|(group, time)| group.first_taken_at().unwrap_or(*time)).collect();
+    let spans: Vec<Span> = series.iter().map(span).collect();
+    let last: Vec<_> = spans.iter().map(|span| *span.end()).collect();
+    let first: Vec<_> = spans.iter().map(|span| *span.start()).collect();
     // A snapshot that stayed current beyond the end of a day is also the last one of that day.
-    let periods = Retention { keep_last: Some(1), keep_within: None, ..retention.clone() };
-    let rules = retention.keeps(&last).into_iter().zip(periods.keeps(&first));
-    rules.map(|(by_last, by_first)| by_last || by_first).collect()
+    let rules = [retention.keeps(&last), retention.keeps(&first), retention.keeps_within(&spans)];
+    (0..series.len()).map(|index| rules.iter().any(|rule| rule[index])).collect()
 }
 
 /// Returns the complete snapshots that the retention policy does not keep, and whether each has irreplaceable data.
 pub(super) fn expired<'w>(
     world: &'w World,
     schedule: &'w SnapshotSchedule,
+    now: Timestamp,
 ) -> Vec<(&'w GroupSnapshot, bool)> {
-    let series = newest_first(snapshots(world, schedule));
-    let is_kept = kept(&schedule.spec.retention, &series);
-    unselected(world, &series, &is_kept)
-        .into_iter()
-        .map(|((group, _), is_needed)| (group, is_needed))
-        .collect()
+    let retention = &schedule.spec.retention;
+    let past = || snapshots(world, schedule).filter(|group| group.taken_at() <= Some(now));
+    // This is the usual case, and it needs no versions. A wrong order can only delay an expiry.
+    if kept(retention, &by_time(past())).into_iter().all(|is_kept| is_kept) {
+        return Vec::new();
+    }
+    let series = newest_first(world, past());
+    let unselected = unselected(world, &series, &kept(retention, &series));
+    unselected.into_iter().map(|((group, _), is_needed)| (group, is_needed)).collect()
 }
 
 /// Deletes the expired snapshots, and all failed ones but the latest.
-pub(super) fn expire(world: &World, schedule: &SnapshotSchedule, plan: &mut Plan) {
-    for (group, is_needed) in expired(world, schedule) {
+pub(super) fn expire(world: &World, schedule: &SnapshotSchedule, now: Timestamp, plan: &mut Plan) {
+    for (group, is_needed) in expired(world, schedule, now) {
         if !is_needed {
             do_plan_expiry(world, group, plan);
         }
@@ -167,7 +190,7 @@ mod tests {
         let schedule =
             json!({"metadata": {"name": "db", "namespace": "shop"}, "spec": {"retention": {"keepLast": 1}}});
         let mut plan = Plan::default();
-        expire(&world, &serde_json::from_value(schedule).unwrap(), &mut plan);
+        expire(&world, &serde_json::from_value(schedule).unwrap(), Timestamp::MAX, &mut plan);
         assert_eq!(
             plan.actions,
             Vec::from_iter(

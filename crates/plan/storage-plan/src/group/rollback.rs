@@ -1,4 +1,5 @@
-//! Selects the VolumeSnapshots to which a workload or a PVC is rolled back.
+//! Selects the VolumeSnapshots to which a workload or a PVC is rolled back. Unless the user names them, they are
+//! the [`choice`] of a restore among snapshots.
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -11,6 +12,7 @@ use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::workload::{Workload, WorkloadRef};
 
 use super::{GroupSnapshot, SNAPSHOT_LABEL};
+use crate::restore::choice::{self, Refusal, State, Subject};
 
 /// The reason why no snapshot is selected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,28 +34,49 @@ pub enum Error {
     MemberMissing { member: String, group: String },
     #[error("pvc/{0} has no such snapshot: write sts/{0} for the StatefulSet")]
     NamesSet(String),
+    #[error("not all snapshots of {target} are earlier states of its current data, so name one:{commands}")]
+    Ambiguous { target: String, commands: String },
 }
 
-/// The user's choice of a snapshot. The latest one that matches is selected.
+/// The user's choice of a snapshot.
 #[derive(Clone, Copy, Debug)]
-pub struct Request<'a> {
-    /// The namespace of all objects.
-    pub namespace: &'a str,
-    /// The name of the snapshot.
-    pub snapshot: Option<&'a str>,
-    /// The latest acceptable time.
-    pub at: Option<Timestamp>,
+pub enum Request<'a> {
+    /// The snapshot with this name.
+    Named(&'a str),
+    /// The newest earlier state among the snapshots of the subject, up to a time.
+    Newest(&'a Subject, Option<Timestamp>),
 }
 
 impl Request<'_> {
-    fn matches(self, name: &str, time: Timestamp) -> bool {
-        self.snapshot.is_none_or(|wanted| wanted == name) && self.at.is_none_or(|at| time <= at)
+    fn not_found(self, namespace: &str, target: String, resource: &'static str) -> Error {
+        let criteria = match self {
+            Self::Named(name) => format!(" named {name}"),
+            Self::Newest(_, at) => at.map(|at| format!(" from {at} or earlier")).unwrap_or_default(),
+        };
+        Error::NotFound { target, criteria, resource, namespace: namespace.to_owned() }
     }
+}
 
-    fn not_found(self, target: String, resource: &'static str) -> Error {
-        let named = self.snapshot.map(|name| format!(" named {name}")).unwrap_or_default();
-        let time = self.at.map(|at| format!(" from {at} or earlier")).unwrap_or_default();
-        Error::NotFound { target, criteria: named + &time, resource, namespace: self.namespace.to_owned() }
+/// Returns the state that a restore would choose among the eligible snapshots, if there are any.
+fn newest(
+    subject: &Subject,
+    at: Option<Timestamp>,
+    is_eligible: impl Fn(&str) -> bool,
+) -> Result<Option<State>, Error> {
+    match choice::choose_snapshot(subject, at, is_eligible) {
+        Ok(state) => Ok(Some(state)),
+        Err(Refusal::Ambiguous { workload, states, .. }) => {
+            let Subject { argument, namespace, .. } = subject;
+            let command = |state: &State| {
+                format!(
+                    "\n  stead volume rollback {argument} {} -n {namespace}  # {}",
+                    state.name,
+                    state.describe()
+                )
+            };
+            Err(Error::Ambiguous { target: workload, commands: states.iter().map(command).collect() })
+        }
+        Err(_) => Ok(None),
     }
 }
 
@@ -66,27 +89,6 @@ pub struct Selection {
     pub time: Timestamp,
     /// The names of the VolumeSnapshots to restore.
     pub snapshots: Vec<String>,
-}
-
-/// Returns the complete GroupSnapshots of a workload and of the others in its group, oldest first. Of the instants that
-/// each captures, it has the one closest to `at`, or else the last.
-fn snapshots_of<'w>(
-    world: &'w World,
-    namespace: &'w str,
-    workload: WorkloadRef<'_>,
-    at: Option<Timestamp>,
-) -> Vec<(&'w GroupSnapshot, Timestamp)> {
-    let at = at.unwrap_or(Timestamp::MAX);
-    let members = super::of_workload(world, namespace, workload).unwrap_or_default();
-    let all = world.group_snapshots.in_namespace(namespace);
-    let mut found: Vec<_> = all
-        .filter(|group| group.workload() == workload || members.contains(group.workload()))
-        // The snapshot before the update of an application without volumes has only its objects.
-        .filter(|group| !group.status.snapshots.is_empty())
-        .filter_map(|group| Some((&**group, at.clamp(group.first_taken_at()?, group.taken_at()?))))
-        .collect();
-    found.sort_by_key(|(group, time)| (*time, group.status.completion_time.clone()));
-    found
 }
 
 /// Returns the bound PVCs of the replicas that were added to a group after its snapshot of the PVCs `covered`.
@@ -130,13 +132,26 @@ fn uncovered_replicas<'w>(
 /// Fails if there is none, or if a rollback to it would leave the replicas inconsistent.
 pub fn select_for_workload(
     world: &World,
+    namespace: &str,
     request: Request<'_>,
     workload: WorkloadRef<'_>,
 ) -> Result<Selection, Error> {
-    let (group, time) = snapshots_of(world, request.namespace, workload, request.at)
-        .into_iter()
-        .rfind(|(group, time)| request.matches(name(&group.metadata), *time))
-        .ok_or_else(|| request.not_found(workload.to_string(), "groupsnapshots"))?;
+    let members = super::of_workload(world, namespace, workload).unwrap_or_default();
+    let find = |name: &str| {
+        let group = world.group_snapshots.get(namespace, name)?;
+        let is_own = group.workload() == workload || members.contains(group.workload());
+        // The snapshot before the update of an application without volumes has only its objects.
+        (is_own && !group.status.snapshots.is_empty()).then_some(group)
+    };
+    let found = match request {
+        Request::Named(name) => find(name).and_then(|group| Some((group, group.taken_at()?))),
+        Request::Newest(subject, at) => {
+            let state = newest(subject, at, |name| find(name).is_some())?;
+            state.and_then(|state| Some((find(&state.name)?, state.time)))
+        }
+    };
+    let (group, time) =
+        found.ok_or_else(|| request.not_found(namespace, workload.to_string(), "groupsnapshots"))?;
     let group_name = name(&group.metadata);
     let covered = covered_claims(world, group)?;
     if let Some(&claim) = newer_replicas(world, group, &covered).first() {
@@ -171,19 +186,31 @@ fn usable_source(snapshot: &VolumeSnapshot) -> Option<&str> {
 ///
 /// # Errors
 ///
-/// Fails if there is none.
-pub fn select_for_claim(world: &World, request: Request<'_>, claim: &str) -> Result<Selection, Error> {
-    let all = world.snapshots.in_namespace(request.namespace);
-    let candidates = all.filter(|snapshot| usable_source(snapshot) == Some(claim)).filter_map(|snapshot| {
-        let time: Timestamp = snapshot.status.as_ref()?.creation_time.as_ref()?.parse().ok()?;
-        let own_name = name(&snapshot.metadata);
-        let mut names = label(&snapshot.metadata, SNAPSHOT_LABEL).into_iter().chain([own_name]);
-        names.any(|name| request.matches(name, time)).then_some((time, own_name))
-    });
-    let (time, name) =
-        candidates.max().ok_or_else(|| match world.stateful_sets.get(request.namespace, claim) {
-            Some(_) => Error::NamesSet(claim.to_owned()),
-            None => request.not_found(format!("pvc/{claim}"), "vs"),
+/// Fails if there is none, or if the user must choose.
+pub fn select_for_claim(
+    world: &World,
+    namespace: &str,
+    request: Request<'_>,
+    claim: &str,
+) -> Result<Selection, Error> {
+    let find = |wanted: &str| {
+        let mut usable =
+            world.snapshots.of_claim(namespace, claim).filter(|one| usable_source(one).is_some());
+        let snapshot = usable.find(|one| {
+            name(&one.metadata) == wanted || label(&one.metadata, SNAPSHOT_LABEL) == Some(wanted)
         })?;
-    Ok(Selection { name: name.to_owned(), time, snapshots: vec![name.to_owned()] })
+        let time = snapshot.status.as_ref()?.creation_time.as_ref()?.parse().ok()?;
+        Some((name(&snapshot.metadata).to_owned(), time))
+    };
+    let found = match request {
+        Request::Named(name) => find(name),
+        Request::Newest(subject, at) => {
+            newest(subject, at, |_| true)?.and_then(|mut state| Some((state.aliases.pop()?, state.time)))
+        }
+    };
+    let (name, time) = found.ok_or_else(|| match world.stateful_sets.get(namespace, claim) {
+        Some(_) => Error::NamesSet(claim.to_owned()),
+        None => request.not_found(namespace, format!("pvc/{claim}"), "vs"),
+    })?;
+    Ok(Selection { snapshots: vec![name.clone()], name, time })
 }

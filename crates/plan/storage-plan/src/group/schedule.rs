@@ -2,7 +2,7 @@
 
 use apimachinery::schedule::Schedule;
 use apimachinery::time::human_age;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::cause::{BackupWait, WaitCause};
 use plan_core::namespaces::is_self_or_namespace_terminating;
@@ -16,11 +16,9 @@ use super::snapshot::sources;
 use super::unchanged::candidate;
 use super::{Comparison, GroupSnapshot, SCHEDULE_LABEL, SnapshotSchedule, SnapshotScheduleStatus, reasons};
 use crate::backup::{API_VERSION, USER};
+use crate::clock::{is_future, name_suffix, name_time};
 use crate::operation::HasStatus;
 use crate::restore::held_by;
-
-/// A last scheduled time further in the future than this was recorded with a wrong clock, and is ignored.
-const MAX_CLOCK_STEP: SignedDuration = SignedDuration::from_hours(1);
 
 /// The planner of SnapshotSchedule objects.
 pub struct SnapshotSchedulePlanner;
@@ -90,14 +88,14 @@ impl Planner for SnapshotSchedulePlanner {
             return plan;
         }
         let mut status = schedule.status.clone();
-        status.last_successful_time =
-            snapshots(world, schedule).filter_map(GroupSnapshot::taken_at).max().map(Time);
+        let times = snapshots(world, schedule).filter_map(GroupSnapshot::taken_at);
+        status.last_successful_time = times.filter(|time| !is_future(*time, now)).max().map(Time);
         if schedule.spec.suspend {
             plan.wait(schedule, schedule, reasons::SUSPENDED, BackupWait::Suspended { restored_from: None });
             plan.suggest_fix(SuggestedFix::Unsuspend);
         } else {
             // Expire first, because a quota may reject the creation, which ends the plan.
-            expire(world, schedule, &mut plan);
+            expire(world, schedule, now, &mut plan);
             start_due_run(world, schedule, now, &mut status, &mut plan);
         }
         // Writing the other fields too could undo the result of a comparison.
@@ -110,7 +108,7 @@ impl Planner for SnapshotSchedulePlanner {
         let age = schedule.status.last_successful_time.as_ref().map(|time| human_age(time.0, now));
         let last = age.map(|age| format!("; the last complete snapshot is {age} old")).unwrap_or_default();
         let cron = cron(schedule)?;
-        let needed = expired(world, schedule).into_iter().filter(|(_, is_needed)| *is_needed);
+        let needed = expired(world, schedule, now).into_iter().filter(|(_, is_needed)| *is_needed);
         let kept = needed.fold(String::new(), |text, (group, _)| {
             let group = name(&group.metadata);
             format!(
@@ -126,7 +124,7 @@ impl Planner for SnapshotSchedulePlanner {
 }
 
 /// Returns the parsed schedule, which the API has validated.
-fn cron(schedule: &SnapshotSchedule) -> Option<Schedule> {
+pub(super) fn cron(schedule: &SnapshotSchedule) -> Option<Schedule> {
     Schedule::parse(&schedule.spec.schedule, schedule.spec.time_zone.as_deref()).ok()
 }
 
@@ -147,7 +145,7 @@ fn due_time(schedule: &SnapshotSchedule, now: Timestamp, plan: &mut Plan) -> Opt
     let cron = cron(schedule)?;
     let last =
         schedule.status.last_schedule_time.as_ref().or(schedule.metadata.creation_timestamp.as_ref())?.0;
-    let due = if last.duration_since(now) > MAX_CLOCK_STEP {
+    let due = if is_future(last, now) {
         Timestamp::from_second(now.as_second()).ok()
     } else {
         cron.latest(last, now)
@@ -180,7 +178,8 @@ fn start_due_run(
         Some(Comparison::Changed) => due.or(status.last_schedule_time.as_ref().map(|time| time.0)),
     };
     let Some(due) = due else { return };
-    let snapshot_name = format!("{}-{}", name(meta), due.strftime("%Y%m%d-%H%M%S"));
+    let runs: Vec<_> = snapshots(world, schedule).map(|group| &group.metadata).collect();
+    let snapshot_name = format!("{}-{}", name(meta), name_suffix(name_time(due, &runs)));
     if world.group_snapshots.get(namespace(meta), &snapshot_name).is_some() {
         status.comparison = None;
     } else if snapshots(world, schedule).any(GroupSnapshot::has_work) {

@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 
 use super::{GroupSnapshot, SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION, SNAPSHOT_LABEL, reasons};
 use crate::backup::{API_VERSION, Phase, USER};
+use crate::clock::was_written_before;
 use crate::copies::Version;
 use crate::placement::Location;
 
@@ -150,7 +151,7 @@ pub fn record_versions(group: &GroupSnapshot, versions: &BTreeMap<String, Versio
 }
 
 /// Returns the recorded versions. Release 0.2 has none.
-pub(super) fn versions(group: &GroupSnapshot) -> BTreeMap<String, Version> {
+pub(crate) fn versions(group: &GroupSnapshot) -> BTreeMap<String, Version> {
     annotation(&group.metadata, VERSIONS_ANNOTATION)
         .and_then(|text| serde_json::from_str(text).ok())
         .unwrap_or_default()
@@ -260,6 +261,10 @@ impl GroupSnapshotExt for GroupSnapshot {
 
     fn is_superseded(&self, world: &World) -> bool {
         let mut all = world.group_snapshots.of_workload(namespace(&self.metadata), self.workload());
-        all.any(|other| other.spec == self.spec && other.status.completion_time > self.status.completion_time)
+        all.any(|other| {
+            other.spec == self.spec
+                && other.status.completion_time > self.status.completion_time
+                && !was_written_before(&other.metadata, &self.metadata)
+        })
     }
 }

@@ -13,9 +13,10 @@ use plan_core::snapshots::{ready_content, work};
 use plan_core::storage::matching::volume_of;
 use plan_core::{Plan, World};
 
-use super::schedule::snapshots;
+use super::schedule::{cron, snapshots};
 use super::snapshot::{sources, versions};
 use super::{Comparison, GroupSnapshot, SnapshotSchedule};
+use crate::clock::is_future;
 use crate::operation::{Failure, HasStatus, Next, Operation, Reason};
 use crate::update::record;
 
@@ -46,9 +47,17 @@ pub struct Member {
 pub(super) fn candidate(world: &World, schedule: &SnapshotSchedule, now: Timestamp) -> Option<Candidate> {
     // Only a new snapshot supersedes one that has failed.
     let latest = snapshots(world, schedule)
+        .filter(|group| {
+            !group.metadata.creation_timestamp.as_ref().is_some_and(|time| is_future(time.0, now))
+        })
         .max_by_key(|group| (&group.metadata.creation_timestamp, &group.metadata.name))?;
-    // After a step of the clock, the time would move backwards. Without versions, expiry infers them from the time.
-    if latest.taken_at()? > now || versions(latest).is_empty() || has_hooks(world, schedule) {
+    // The period that a snapshot captures ages the earlier ones, so it must not include a step of the clock.
+    let taken_at = latest.taken_at()?;
+    if taken_at > now || is_future(now, cron(schedule)?.next(taken_at)?) {
+        return None;
+    }
+    // Without versions, expiry infers them from the time.
+    if versions(latest).is_empty() || has_hooks(world, schedule) {
         return None;
     }
     // Otherwise a restore to a later time would bring back the earlier template or configuration.

@@ -20,7 +20,7 @@ mod thin;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::objects::{annotation, delete, guarded_patch, is_terminating, label, name, namespace};
 use plan_core::workload::{Workload, WorkloadRef};
@@ -147,8 +147,9 @@ fn short_schedule_name(workload: WorkloadRef<'_>) -> String {
     }
 }
 
-/// Returns the writes for all protections of the cluster.
-pub fn plan(world: &World, usage: &Usage, now: Timestamp) -> Round {
+/// Returns the writes for all protections of the cluster. `steady_for` is the time for which the clock is known not to
+/// have stepped.
+pub fn plan(world: &World, usage: &Usage, now: Timestamp, steady_for: SignedDuration) -> Round {
     let snapshots = Snapshots::new(world, usage);
     let mut budget = Budget::new(usage);
     let mut desired = Desired::default();
@@ -166,7 +167,7 @@ pub fn plan(world: &World, usage: &Usage, now: Timestamp) -> Round {
         }
     }
     plan.actions.extend(report::record_entries(world, usage, &snapshots, &desired.entries));
-    Round { deletions: deletions(world, usage, &snapshots, &budget, now), actions: plan.actions }
+    Round { deletions: deletions(world, usage, &snapshots, &budget, now, steady_for), actions: plan.actions }
 }
 
 fn deletions(
@@ -175,8 +176,9 @@ fn deletions(
     snapshots: &Snapshots<'_>,
     budget: &Budget<'_>,
     now: Timestamp,
+    steady_for: SignedDuration,
 ) -> Vec<Deletion> {
-    let expired = periodic::expired(world, now).into_iter();
+    let expired = periodic::expired(world, now, steady_for).into_iter();
     let mut deletions: Vec<_> =
         expired.map(|snapshot| Deletion::new(world, snapshot, "it has expired".to_owned())).collect();
     for (index, disk) in usage.disks.iter().enumerate() {

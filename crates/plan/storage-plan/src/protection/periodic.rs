@@ -15,7 +15,8 @@ use plan_core::workload::WorkloadRef;
 
 use super::{LABEL, schedule_key, short_schedule_name};
 use crate::backup::Phase;
-use crate::group::expiry::{Dated, newest_first, unselected};
+use crate::backup::retention::ages;
+use crate::group::expiry::{Dated, newest_first, span, unselected};
 use crate::group::snapshot::is_being_restored;
 use crate::group::{GroupSnapshot, SCHEDULE_LABEL};
 
@@ -99,7 +100,7 @@ struct Series<'w> {
 impl<'w> Series<'w> {
     fn new(world: &'w World, namespace: &str, workload: WorkloadRef<'_>) -> Self {
         let all = world.group_snapshots.of_workload(namespace, workload);
-        let snapshots = newest_first(all.filter(|snapshot| !precedes_update(snapshot)));
+        let snapshots = newest_first(world, all.filter(|snapshot| !precedes_update(snapshot)));
         let origins = snapshots.iter().map(|(snapshot, _)| origin(world, snapshot)).collect();
         Self { snapshots, origins }
     }
@@ -157,8 +158,9 @@ pub(super) fn classify(world: &World) -> Vec<Classified<'_>> {
     world.group_snapshots.workloads().map(classify).collect()
 }
 
-/// Returns the periodic snapshots without a schedule that have failed or expired.
-pub(super) fn expired(world: &World, now: Timestamp) -> Vec<&GroupSnapshot> {
+/// Returns the periodic snapshots without a schedule that have failed or expired. `steady_for` is the time for which
+/// the clock is known not to have stepped.
+pub(super) fn expired(world: &World, now: Timestamp, steady_for: SignedDuration) -> Vec<&GroupSnapshot> {
     let is_unscheduled = |snapshot: &GroupSnapshot| origin(world, snapshot) == Origin::Unscheduled;
     let failed = world.group_snapshots.unsettled().filter(|snapshot| {
         snapshot.status.phase == Phase::Failed
@@ -173,8 +175,12 @@ pub(super) fn expired(world: &World, now: Timestamp) -> Vec<&GroupSnapshot> {
             continue;
         }
         let series = Series::new(world, namespace, workload);
+        let ages = ages(&Vec::from_iter(series.snapshots.iter().map(span)));
+        let since_newest =
+            series.snapshots.first().map(|(_, time)| now.duration_since(*time).min(steady_for));
         let is_kept = |(index, (_, time)): (usize, &Dated<'_>)| {
-            series.origins[index] != Origin::Unscheduled || series.pinned(index).is_some() || !is_old(*time)
+            let has_expired = is_old(*time) && ages[index] + since_newest.unwrap_or_default() > RETENTION;
+            series.origins[index] != Origin::Unscheduled || series.pinned(index).is_some() || !has_expired
         };
         let is_kept: Vec<bool> = series.snapshots.iter().enumerate().map(is_kept).collect();
         for ((snapshot, _), is_needed) in unselected(world, &series.snapshots, &is_kept) {

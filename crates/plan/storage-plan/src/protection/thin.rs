@@ -147,7 +147,8 @@ impl<'w> Candidates<'w> {
         let age = |index: usize| now.duration_since(self.snapshots[index].1).as_secs_f64().max(1.0);
         let relative_gap = |index: usize| {
             let newer = index.checked_sub(1).map_or(0.0, age);
-            (age(index + 1) - newer) / age(index)
+            // The times are out of order where the clock has stepped.
+            (age(index + 1) - newer).abs() / age(index)
         };
         let densest = (0..oldest).min_by(|a, b| relative_gap(*a).total_cmp(&relative_gap(*b)));
         Some(self.snapshots.remove(densest.unwrap_or(oldest)).0)

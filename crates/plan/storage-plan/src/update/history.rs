@@ -1,5 +1,6 @@
 //! The snapshots from before a workload's updates: which ones are kept, and which one an undo returns to.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use apimachinery::annotations::SKIP_SNAPSHOT;
@@ -12,6 +13,7 @@ use plan_core::update_hold::has_served;
 use plan_core::workload::{Revision, Workload};
 
 use super::is_automatic;
+use crate::group::expiry::newest_first;
 use crate::group::{Group, GroupSnapshot, SnapshotRevision};
 
 /// The number of latest updates whose snapshots are kept, besides the last good states.
@@ -72,6 +74,16 @@ fn complete<'w>(world: &'w World, workload: Workload<'w>) -> Vec<Entry<'w>> {
             (entry.revision.workload_uid == uid(workload.metadata())).then_some(entry.revision.number);
         (number, entry.snapshot.status.completion_time.clone())
     });
+    let is_same_revision = |one: &Entry<'_>, other: &Entry<'_>| {
+        (one.revision.number, &one.revision.workload_uid)
+            == (other.revision.number, &other.revision.workload_uid)
+    };
+    for revision in entries.chunk_by_mut(is_same_revision).filter(|revision| revision.len() > 1) {
+        let ranked = newest_first(world, revision.iter().rev().map(|entry| entry.snapshot));
+        revision.sort_by_key(|entry| {
+            Reverse(ranked.iter().position(|(one, _)| std::ptr::eq(*one, entry.snapshot)))
+        });
+    }
     entries
 }
 
@@ -204,7 +216,7 @@ pub(super) fn expired<'w>(world: &'w World, workload: Workload<'w>) -> Vec<&'w G
 pub(super) fn all_of_revision<'w>(entries: &[Entry<'w>], number: i64) -> Vec<Entry<'w>> {
     let mut own: Vec<_> = entries.iter().copied().filter(|entry| entry.revision.number == number).collect();
     if let Some(last) = own.last().map(|entry| entry.time) {
-        own.retain(|entry| last.duration_since(entry.time) <= ATTEMPT_WINDOW);
+        own.retain(|entry| last.duration_since(entry.time).abs() <= ATTEMPT_WINDOW);
     }
     own
 }

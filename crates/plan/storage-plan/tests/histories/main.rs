@@ -1,8 +1,10 @@
 //! Checks the choice of a restore on histories of a replicated StatefulSet: scripted ones, and random ones.
 //!
 //! [`model`] keeps the copies that nodes and repositories would report, and the write at which each really ends. The
-//! [`oracle`] judges a choice by those writes alone. The storage simulator runs the same choice in the real controller.
+//! [`oracle`] judges a choice by those writes alone, and [`clocks`] repeats histories with wrong clocks. The storage
+//! simulator runs the same choice in the real controller.
 
+mod clocks;
 mod model;
 mod objects;
 mod oracle;
@@ -40,6 +42,7 @@ fn run(seed: u64, hides_lineages: bool) -> Result<(), String> {
     let replicas = usize::try_from(random.below(3)).unwrap() + 1;
     let mut model = Model::new(replicas);
     model.hides_lineages = hides_lineages;
+    model.lacks_positions = seed.is_multiple_of(2);
     let mut events = Vec::new();
     for _ in 0..12 {
         let event = random_event(&random);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
-use storage_plan::copies::{Lineage, Role, StoredCopy, Version};
+use storage_plan::copies::{Lineage, Position, Role, StoredCopy, Version};
 use storage_plan::restore::choice::{self, Decision, Request, State};
 
 /// The time between two events.
@@ -37,6 +37,10 @@ pub(crate) enum Event {
     Restore,
     EmptyTrash,
     ExpireSnapshot,
+    /// Restarts all nodes with a clock that is this many hours ahead.
+    Boot(i64),
+    /// Returns the disk of a single replica to a snapshot or backup, counted from the latest, without a record of that.
+    Revert(usize),
 }
 
 #[derive(Clone, Debug)]
@@ -46,6 +50,8 @@ pub(crate) struct Volume {
     pub(crate) was_restored: bool,
     node: usize,
     lineage: Lineage,
+    /// The last capture.
+    position: Position,
     last: Write,
 }
 
@@ -61,7 +67,13 @@ pub(crate) struct Kept {
 
 #[derive(Default)]
 pub(crate) struct Model {
+    /// The time that the clocks show.
     pub(crate) now: Timestamp,
+    /// The hours by which they are ahead.
+    skew: i64,
+    /// Whether nodes report no positions, as for the copies that release 0.5 has made.
+    pub(crate) lacks_positions: bool,
+    branches: u64,
     /// The number of replicas, or 0 while the workload is deleted.
     pub(crate) replicas: usize,
     pub(crate) volumes: BTreeMap<usize, Volume>,
@@ -90,14 +102,20 @@ pub(crate) fn claim_name(ordinal: usize) -> String {
 }
 
 impl Volume {
+    fn capture(&mut self) {
+        self.position = self.position.at(self.position.point.sequence + 1);
+    }
+
     fn copy(&self, ordinal: usize, role: Role, name: String, time: Timestamp) -> Kept {
+        let is_open = !matches!(role, Role::Snapshot | Role::Backup | Role::Standby);
+        let position = Some(Position { is_open, ..self.position.clone() });
         let copy = StoredCopy {
             role,
             name,
             volume: self.name.clone(),
             namespace: "shop".to_owned(),
             claim: claim_name(ordinal),
-            version: Version { lineage: self.lineage.clone(), time, position: None },
+            version: Version { lineage: self.lineage.clone(), time, position },
             deleted_claim: None,
         };
         Kept { location: NODES[self.node], copy, state: None, last: self.last }
@@ -156,12 +174,13 @@ impl Model {
             }
             Event::Move(ordinal) => self.relocate(ordinal),
             Event::Sync if self.volumes.len() == 1 => {
-                let volume = &self.volumes[&0];
-                self.standby = Some((
-                    Version { lineage: volume.lineage.clone(), time: self.now, position: None },
-                    volume.last,
-                ));
+                let volume = self.volumes.get_mut(&0).unwrap();
+                volume.capture();
+                let standby = volume.copy(0, Role::Standby, String::new(), self.now);
+                self.standby = Some((standby.copy.version, standby.last));
             }
+            Event::Boot(skew) => self.boot(skew),
+            Event::Revert(age) if self.volumes.len() == 1 => self.revert(age),
             Event::Promote if self.volumes.len() == 1 => self.promote(),
             Event::Delete => self.delete(),
             Event::Recreate => {
@@ -199,6 +218,28 @@ impl Model {
         }
     }
 
+    fn new_branch(&mut self) -> u64 {
+        self.branches += 1;
+        self.branches
+    }
+
+    fn boot(&mut self, skew: i64) {
+        self.now += SignedDuration::from_hours(skew - std::mem::replace(&mut self.skew, skew));
+        for volume in self.volumes.values_mut() {
+            self.branches += 1;
+            volume.position = volume.position.child(self.branches);
+        }
+    }
+
+    fn revert(&mut self, age: usize) {
+        let branch = self.new_branch();
+        let Some(image) = self.kept.iter().rev().filter(|kept| kept.state.is_some()).nth(age) else { return };
+        let volume = self.volumes.get_mut(&0).unwrap();
+        volume.lineage.clone_from(&image.copy.version.lineage);
+        volume.position = image.copy.version.position.as_ref().unwrap().child(branch);
+        self.head = image.last;
+    }
+
     fn new_name(&mut self, prefix: &str) -> String {
         self.names += 1;
         format!("{prefix}{:03}", self.names)
@@ -225,6 +266,7 @@ impl Model {
                 was_restored: false,
                 node: ordinal,
                 lineage,
+                position: Position::root(self.new_branch()),
                 last: self.head,
             };
             self.volumes.insert(ordinal, volume);
@@ -245,7 +287,8 @@ impl Model {
 
     fn capture(&mut self, role: Role) {
         let state = self.new_name(if role == Role::Backup { "b" } else { "s" });
-        for (ordinal, volume) in &self.volumes {
+        for (ordinal, volume) in &mut self.volumes {
+            volume.capture();
             let name =
                 if role == Role::Backup { state.clone() } else { format!("snapshot-{state}-{ordinal}") };
             let mut kept = volume.copy(*ordinal, role, name, self.now);
@@ -262,18 +305,23 @@ impl Model {
 
     fn relocate(&mut self, ordinal: usize) {
         let suffix = self.new_name("-moved-");
+        let branch = self.new_branch();
         let Some(volume) = self.volumes.get_mut(&ordinal) else { return };
+        volume.capture();
         self.kept.push(volume.copy(ordinal, Role::Trash, format!("{}{suffix}", volume.name), self.now));
         volume.node = (volume.node + 1) % NODES.len();
+        volume.position = volume.position.child(branch);
     }
 
     fn promote(&mut self) {
         let Some((version, last)) = self.standby.take() else { return };
         let suffix = self.new_name("-superseded-");
+        let branch = self.new_branch();
         let volume = self.volumes.get_mut(&0).unwrap();
         self.kept.push(volume.copy(0, Role::Superseded, format!("{}{suffix}", volume.name), self.now));
         volume.node = (volume.node + 1) % NODES.len();
         volume.lineage = version.fork(self.now);
+        volume.position = version.position.unwrap().promoted(branch);
         self.head = last;
         self.forks.push(self.now);
     }
@@ -296,9 +344,12 @@ impl Model {
             };
             let last = self.last_write(&state, ordinal).or(self.last_write(&state, 0)).unwrap();
             self.create_claim(ordinal);
+            let branch = self.new_branch();
             let volume = self.volumes.get_mut(&ordinal).unwrap();
             self.kept.push(volume.copy(ordinal, Role::Trash, format!("{}{suffix}", volume.name), self.now));
             volume.lineage = version.fork(self.now);
+            let start = version.position.map_or(Position::root(branch), |source| source.child(branch));
+            volume.position = start.replacing(&volume.position);
             volume.last = last;
             volume.was_restored = true;
         }

@@ -58,6 +58,9 @@ impl Model {
         let bound = bound.map(|(_, volume)| volume.name.as_str());
         let mut all = self.copies();
         all.retain(|kept| kept.copy.claim == claim);
+        if self.lacks_positions || self.hides_lineages {
+            all.iter_mut().for_each(|kept| kept.copy.version.position = None);
+        }
         if self.hides_lineages
             && let Some(bound) = bound
         {
@@ -73,7 +76,7 @@ impl Model {
         CopyList::new(bound, locations.collect(), self.now)
     }
 
-    fn world(&self) -> World {
+    pub(crate) fn world(&self) -> World {
         let mut world = World::default();
         if self.replicas > 0 {
             add_set(&mut world, self.replicas);
@@ -96,7 +99,8 @@ impl Model {
         let mut groups = BTreeMap::<_, Vec<&str>>::new();
         for Kept { copy, state, .. } in self.kept.iter().filter(|kept| kept.copy.role == Role::Snapshot) {
             let name = copy.name.trim_start_matches("snapshot-");
-            let part = json!({"metadata": {"labels": {SNAPSHOT_LABEL: state}}, "status": {"readyToUse": true},
+            let owner = json!({"apiVersion": "stead.dev/v1", "kind": "GroupSnapshot", "name": state, "uid": state, "controller": true});
+            let part = json!({"metadata": {"labels": {SNAPSHOT_LABEL: state}, "ownerReferences": [owner]}, "status": {"readyToUse": true},
                 "spec": {"source": {"persistentVolumeClaimName": copy.claim}}});
             add(&mut world, "VolumeSnapshot", name, part);
             groups.entry((state.clone().unwrap(), copy.version.time)).or_default().push(name);

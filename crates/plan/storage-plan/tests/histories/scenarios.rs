@@ -9,7 +9,7 @@ use crate::model::Event::*;
 use crate::model::{Model, NODES, REPOSITORY};
 
 /// Returns the name of the chosen state, or those that the user must choose among, and then those that are named.
-fn outcome(model: &Model, request: &Request<'_>) -> String {
+pub(crate) fn outcome(model: &Model, request: &Request<'_>) -> String {
     let decision = model.choose(request).unwrap();
     let chosen = match &decision.chosen {
         Ok(state) => state.name.clone(),
@@ -22,7 +22,7 @@ fn outcome(model: &Model, request: &Request<'_>) -> String {
     passed_over.fold(chosen, |text, warning| format!("{text}, not {}", warning.split(' ').nth(1).unwrap()))
 }
 
-fn proposal(model: &Model) -> String {
+pub(crate) fn proposal(model: &Model) -> String {
     outcome(model, &Request::default())
 }
 

@@ -42,6 +42,7 @@ impl Operator {
         let path = format!("/apis/stead.dev/v1/namespaces/default/restores/restore-{}", self.started);
         self.settle().await?;
         let status = self.send(Method::GET, &path, Value::Null).await?["status"].take();
+        self.sim.report().chosen.extend(status["choices"][0]["chosen"]["name"].as_str().map(str::to_owned));
         let result = expected.check(&status);
         self.sim.check(result.map_err(|error| (Rule::PassedOver, format!("{error}: {status}"))));
         Ok(())

@@ -1,6 +1,7 @@
 //! The controller chooses the copy.
 
 use super::check;
+use crate::disk::is_volume;
 use crate::report::Report;
 use crate::script::Event::{self, *};
 use crate::script::Fault;
@@ -9,6 +10,15 @@ use crate::script::Set::{Db, Queue};
 fn restores(report: &Report) -> Vec<&str> {
     let ended = report.ended.iter().filter(|(name, _)| name.starts_with("restore-"));
     ended.map(|(_, phase)| phase.as_str()).collect()
+}
+
+fn snapshots(report: &Report) -> Vec<&str> {
+    report
+        .ended
+        .iter()
+        .map(|(name, _)| name.as_str())
+        .filter(|name| name.starts_with("groupsnapshot-"))
+        .collect()
 }
 
 fn after_move(events: &[Event]) -> Report {
@@ -21,6 +31,7 @@ fn after_move(events: &[Event]) -> Report {
 fn snapshot_on_the_old_node_is_restored() {
     let report = after_move(&[RestoreNewest(Queue), Write(2), RollBack(Queue), Settle, Undo(Queue)]);
     assert_eq!(restores(&report), ["Completed"; 3], "\n{report}");
+    assert_eq!(report.chosen, snapshots(&report), "\n{report}");
     assert_eq!(report.kept, [], "\n{report}");
 }
 
@@ -38,6 +49,7 @@ fn snapshot_on_the_former_node_is_restored_after_a_promotion() {
     ];
     let report = check(&events);
     assert_eq!(restores(&report), ["Completed"], "\n{report}");
+    assert_eq!(report.chosen, snapshots(&report), "\n{report}");
 }
 
 #[test]
@@ -45,6 +57,10 @@ fn recreated_set_gets_its_former_volume_unless_it_has_copies_of_its_own() {
     let recreated = [Deploy(Queue, "a"), BackUp, Settle, Write(2), Recreate(Queue, "b"), Write(2)];
     let report = check(&[&recreated[..], &[RestoreNewest(Queue), Write(2), RestoreNewest(Queue)]].concat());
     assert_eq!(restores(&report), ["Completed"; 2], "\n{report}");
+    assert!(
+        matches!(&report.chosen[..], [first, second] if is_volume(first) && first == second),
+        "\n{report}"
+    );
     let report = check(&[&recreated[..], &[Snapshot(Queue), RestoreNewest(Queue)]].concat());
     assert_eq!(restores(&report), ["Failed"], "\n{report}");
 }

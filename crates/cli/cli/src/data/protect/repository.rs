@@ -61,7 +61,7 @@ pub(super) async fn covers(
     world.hide((storage_plan::backup::API_VERSION, "BackupRepository"));
     let namespace = (!scope.namespace.is_empty()).then_some(&*scope.namespace);
     add_coverage(scope, namespace, &mut world).await.map_err(|error| anyhow!("{error}"))?;
-    let catalog = Catalog::new(&world);
+    let catalog = Catalog::new(&world, jiff::Timestamp::now());
     // A namespace's user may have named the repository by its URL, or not at all.
     let reference = &schedule.spec.repository;
     let is_name = !reference.is_empty() && !reference.contains([':', '/']);

@@ -6,15 +6,18 @@ mod undo;
 
 use anyhow::Result;
 use apimachinery::time::human_age;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use storage_plan::restore::RestoreSpec;
 
 use super::Env;
 use super::files::restore_path::PathRestore;
 pub use target::warn_of_better;
 pub(crate) use target::{
-    KINDS as TARGET_KINDS, find_any, find_workload, parse_workload, subject, warn_of_better_in,
+    KINDS as TARGET_KINDS, find_any, find_workload, list_copies, parse_workload, subject, warn_of_better_in,
 };
+
+/// The time by which the clock of a node may be ahead of the client's.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(5);
 
 /// Flags of `stead restore`.
 #[derive(Clone, Debug, clap::Args)]
@@ -54,12 +57,17 @@ pub struct Restore {
 
 /// States the cost of returning to a copy from `time`.
 pub(super) fn lost_writes(time: Timestamp) -> String {
-    let now = Timestamp::now();
-    format!(
-        "the writes since {} ({} ago) are lost",
-        time.strftime("%Y-%m-%d %H:%M:%S UTC"),
-        human_age(time.min(now), now)
-    )
+    describe_loss(time, Timestamp::now())
+}
+
+fn describe_loss(time: Timestamp, now: Timestamp) -> String {
+    let date = time.strftime("%Y-%m-%d %H:%M:%S UTC");
+    if time.duration_since(now) > MAX_CLOCK_SKEW {
+        return format!(
+            "the writes since that copy are lost; its date, {date}, is in the future, so its age is unknown"
+        );
+    }
+    format!("the writes since {date} ({} ago) are lost", human_age(time.min(now), now))
 }
 
 impl Restore {
@@ -105,5 +113,18 @@ impl Restore {
             dry_run: self.dry_run,
             ..RestoreSpec::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copy_that_is_dated_in_the_future_has_no_age() {
+        let now = Timestamp::UNIX_EPOCH;
+        let text = |hours| describe_loss(now + SignedDuration::from_hours(hours), now);
+        assert!(text(-8).ends_with("(8h ago) are lost"), "{}", text(-8));
+        assert!(text(8).ends_with("is in the future, so its age is unknown"), "{}", text(8));
     }
 }

@@ -113,7 +113,7 @@ pub(crate) async fn subject(session: &Session, text: &str) -> Result<Subject> {
     list_copies(session, &world, &members).await
 }
 
-pub(super) async fn list_copies(session: &Session, world: &World, members: &Members) -> Result<Subject> {
+pub(crate) async fn list_copies(session: &Session, world: &World, members: &Members) -> Result<Subject> {
     let mut lists = BTreeMap::new();
     loop {
         let claims = members.unlisted_claims(&lists);

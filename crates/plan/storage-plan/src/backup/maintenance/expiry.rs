@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use super::PruneSpec;
 use crate::backup::SYSTEM_NAMESPACE;
 use crate::backup::retention::Retention;
-use crate::backup::stored::{StoredVolume, irreplaceable};
+use crate::backup::stored::{self, StoredVolume, irreplaceable};
 
 /// The cluster ID of the backups of earlier releases, which recorded none.
 pub const UNKNOWN_CLUSTER: &str = "unknown";
@@ -114,6 +114,7 @@ pub fn decide(
         let (diverged, own): (Vec<usize>, Vec<usize>) =
             scope.iter().partition(|index| backups[**index].is_diverged);
         for indices in [diverged, own] {
+            let indices = stored::newest_first(indices, |index| &backups[*index].volumes);
             let series: Vec<_> = indices.iter().map(|index| &backups[*index]).collect();
             for (index, verdict) in indices.into_iter().zip(expire(&series, &spec.retention)) {
                 let is_spared = verdict == Verdict::Remove && shared.contains(&index);
@@ -157,14 +158,19 @@ fn expire(newest_first: &[&Candidate], retention: &Retention) -> Vec<Verdict> {
             by_member.entry(volume.label()).and_modify(|indices| indices.push(index));
         }
     }
-    // Counted from its start, a backup that took days would expire as soon as it was stored.
-    let is_recent = |backup: &Candidate| retention.is_within(backup.finished_at, newest.time);
-    let mut series: Vec<_> =
-        newest_first.iter().map(|backup| (&*backup.volumes, is_recent(backup))).collect();
+    let mut series: Vec<_> = newest_first.iter().map(|backup| (&*backup.volumes, false)).collect();
     for indices in by_member.into_values().chain([all, complete]) {
-        let times: Vec<Timestamp> = indices.iter().map(|index| newest_first[*index].time).collect();
-        for (index, is_kept) in indices.into_iter().zip(retention.keeps(&times)) {
-            series[index].1 |= is_kept;
+        let backups = || indices.iter().map(|index| newest_first[*index]);
+        let times: Vec<Timestamp> = backups().map(|backup| backup.time).collect();
+        // Counted from its start, a backup that took days would expire as soon as it was stored.
+        let mut spans: Vec<_> =
+            backups().map(|backup| backup.time..=backup.finished_at.max(backup.time)).collect();
+        if let Some(newest) = spans.first_mut() {
+            *newest = times[0]..=times[0];
+        }
+        let rules = retention.keeps(&times).into_iter().zip(retention.keeps_within(&spans));
+        for (index, (by_count, by_age)) in indices.iter().zip(rules) {
+            series[*index].1 |= by_count || by_age;
         }
     }
     let verdicts = series.iter().zip(irreplaceable(&series)).map(|((_, is_kept), needed)| match is_kept {
@@ -180,7 +186,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::copies::Version;
+    use crate::copies::{Position, Version};
 
     /// Backups are `c`omplete, `p`artial, `s`cheduled, of the `n`amespace shop, of an`o`ther cluster, of an `e`arlier
     /// release, `d`iverged, `u`nstamped, or from the `f`uture. Returns those that remain.
@@ -268,6 +274,33 @@ mod tests {
         let spec = serde_json::from_value(json!({"retention": {"keepWithin": "48h"}})).unwrap();
         let verdicts = decide(&backups, &spec, (UNKNOWN_CLUSTER, SYSTEM_NAMESPACE), hour(101)).unwrap();
         assert_eq!(verdicts, [Verdict::Remove, Verdict::Keep, Verdict::Keep, Verdict::Keep]);
+    }
+
+    /// Prunes backups that were made in this order, when the clock showed these hours. Returns those that remain.
+    fn prune_at(hours: &[i64], now: i64, retention: &Value) -> Vec<i64> {
+        let time = |hour: i64| Timestamp::from_second(hour * 3600).unwrap();
+        let candidate = |(sequence, hour): (u64, &i64)| {
+            let position = Some(Position::root(1).at(sequence));
+            let version = Version { time: time(*hour), position, ..Version::default() };
+            let volume = StoredVolume { claim: "a".to_owned(), version, ..StoredVolume::default() };
+            Candidate { time: time(*hour), volumes: vec![volume], ..Candidate::default() }
+        };
+        let mut backups: Vec<_> = (1..).zip(hours).map(candidate).collect();
+        backups.sort_by_key(|backup| backup.time);
+        let spec = serde_json::from_value(json!({"retention": retention})).unwrap();
+        let verdicts = decide(&backups, &spec, (UNKNOWN_CLUSTER, SYSTEM_NAMESPACE), time(now)).unwrap();
+        let kept = backups.iter().zip(verdicts).filter(|(_, verdict)| *verdict != Verdict::Remove);
+        kept.map(|(backup, _)| backup.time.as_second() / 3600).collect()
+    }
+
+    #[test]
+    fn step_of_the_clock_costs_no_backup() {
+        let within = json!({"keepWithin": "24h"});
+        assert_eq!(prune_at(&[101, 102, 103, 176], 176, &within), [101, 102, 103, 176]);
+        assert_eq!(prune_at(&[101, 102, 175, 104], 104, &within), [101, 102, 104, 175]);
+        assert_eq!(prune_at(&[101, 102, 3, 4, 105], 105, &within), [3, 4, 101, 102, 105]);
+        // The clock has caught up with the backup that it had dated ahead.
+        assert_eq!(prune_at(&[101, 110, 103, 104], 111, &json!({"keepLast": 2})), [103, 104]);
     }
 
     #[test]

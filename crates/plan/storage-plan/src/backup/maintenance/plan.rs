@@ -10,9 +10,11 @@ use serde_json::{Value, json};
 use super::BackupMaintenance;
 use super::reasons::{DAMAGED, FAILED, IN_PROGRESS};
 use crate::backup::recovery::TEMPORARY_ANNOTATION;
+use crate::backup::schedule::is_dated_ahead;
 use crate::backup::{
     API_VERSION, BackupSchedule, Phase, SCHEDULE_LABEL, SYSTEM_NAMESPACE, USER, resolve_repository,
 };
+use crate::clock::{is_future, was_written_before};
 
 /// The number of finished objects that are kept of each operation and schedule.
 const HISTORY_LIMIT: usize = 3;
@@ -48,7 +50,7 @@ impl Planner for MaintenancePlanner {
     fn plan(&self, world: &World, key: &Key, now: Timestamp) -> Plan {
         let mut plan = Plan::default();
         if let Some(schedule) = world.backup_schedules.get(&key.namespace, &key.name) {
-            plan.actions.extend(next_run(world, schedule).map(Action::Create));
+            plan.actions.extend(next_run(world, schedule, now).map(Action::Create));
         }
         let Some(run) = world.backup_maintenances.get(&key.namespace, &key.name) else { return plan };
         plan.actions.extend(remove_temporary_repository(world, run));
@@ -95,7 +97,7 @@ fn remove_temporary_repository(world: &World, run: &BackupMaintenance) -> Option
 
 /// Returns the object to create for a schedule. Verification comes first, because the damage that it finds stops a
 /// prune from removing the older backups.
-fn next_run(world: &World, schedule: &BackupSchedule) -> Option<Value> {
+fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<Value> {
     let meta = &schedule.metadata;
     let spec = &schedule.spec;
     let runs = || world.backup_maintenances.owned_by(meta);
@@ -124,17 +126,20 @@ fn next_run(world: &World, schedule: &BackupSchedule) -> Option<Value> {
     let stored = world
         .backups
         .owned_by(meta)
-        .filter(|backup| matches!(backup.status.phase, Phase::Completed | Phase::Partial));
+        .filter(|backup| matches!(backup.status.phase, Phase::Completed | Phase::Partial))
+        .filter(|backup| !is_dated_ahead(world, backup, now));
     let latest = name(&stored.max_by_key(|backup| backup.finished_at())?.metadata);
     if spec.verify == Some(false) {
         return prune(latest);
     }
-    let verifications = || runs().filter(|run| run.spec.verify.is_some());
+    let is_past = |run: &BackupMaintenance| !finished_at(run).is_some_and(|(time, _)| is_future(time, now));
+    let verifications = || runs().filter(|run| run.spec.verify.is_some() && is_past(run));
     let verified = verifications().max_by_key(|run| finished_at(run));
     verified.and_then(|run| prune(name(&run.metadata).strip_suffix("-verify")?)).or_else(|| {
         let starts =
             verifications().filter(|run| ran_to_end(run)).filter_map(|run| run.status.start_time.as_ref());
-        object(latest, "verify", json!({"since": starts.chain(&meta.creation_timestamp).max()}))
+        let since = starts.chain(&meta.creation_timestamp).filter(|time| !is_future(time.0, now)).max();
+        object(latest, "verify", json!({"since": since}))
     })
 }
 
@@ -182,7 +187,10 @@ fn successors<'w>(
         )
     };
     world.backup_maintenances.in_namespace(namespace).map(|run| &**run).filter(move |run| {
-        !run.spec.is_query() && finished_at(run) > finished_at(current) && series(run) == series(current)
+        !run.spec.is_query()
+            && finished_at(run) > finished_at(current)
+            && !was_written_before(&run.metadata, &current.metadata)
+            && series(run) == series(current)
     })
 }
 

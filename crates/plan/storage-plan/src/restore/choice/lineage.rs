@@ -10,7 +10,7 @@ use jiff::Timestamp;
 
 use super::subject::DELETION_SPREAD;
 use super::{Claim, State, Subject};
-use crate::copies::{StoredCopy, Version, compare};
+use crate::copies::{Position, Role, StoredCopy, Version, compare};
 
 /// The relation of a state to the group's current data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,11 +19,18 @@ pub(super) struct Standing {
     pub(super) lineage: usize,
     /// Whether its lineage has continued from earlier data, and so lacks some of its writes.
     pub(super) is_discarded: bool,
+    /// Whether its lineage lacks some of its writes, although no restore or promotion has given them up.
+    pub(super) is_diverged: bool,
 }
 
 impl Standing {
     /// An ancestor of the current data.
-    pub(super) const OWN: Self = Self { lineage: 0, is_discarded: false };
+    pub(super) const OWN: Self = Self::of(0, Kinship::Ancestor);
+
+    const fn of(lineage: usize, kinship: Kinship) -> Self {
+        let is_discarded = matches!(kinship, Kinship::Discarded);
+        Self { lineage, is_discarded, is_diverged: matches!(kinship, Kinship::Diverged) }
+    }
 
     pub(super) fn is_former(self) -> bool {
         self.lineage > 0
@@ -34,6 +41,7 @@ impl Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kinship {
     Ancestor,
+    Diverged,
     Discarded,
     Unrelated,
 }
@@ -41,7 +49,10 @@ enum Kinship {
 /// The latest known version of a volume in a lineage.
 struct Tip {
     volume: String,
+    /// Its time is the maximum if the volume has had no later data in this lineage.
     version: Version,
+    /// Whether a node has the volume itself.
+    is_live: bool,
     /// The time at which its PVC was created, if that still exists.
     created: Option<Timestamp>,
 }
@@ -51,13 +62,46 @@ type Tips = BTreeMap<String, Vec<Tip>>;
 
 impl Tip {
     fn kinship(&self, claim: &Claim, copy: &StoredCopy) -> Kinship {
-        if self.volume != copy.volume && !self.was_filled_from_before(claim.last_time_of(&copy.volume)) {
+        if let Some(kinship) = self.kinship_by_position(copy) {
+            kinship
+        } else if self.volume == copy.volume && has_lost_version(copy) {
+            Kinship::Diverged
+        } else if self.volume != copy.volume && !self.was_filled_from_before(claim.last_time_of(&copy.volume))
+        {
             Kinship::Unrelated
-        } else if compare(&self.version, &copy.version).covers() {
+        } else if compare(&Version { position: None, ..self.version.clone() }, &copy.version).covers() {
             Kinship::Ancestor
         } else {
             Kinship::Discarded
         }
+    }
+
+    /// Returns `None` if a position is missing, or does not reach back far enough.
+    fn kinship_by_position(&self, copy: &StoredCopy) -> Option<Kinship> {
+        let (own, theirs) = self.version.position.as_ref().zip(copy.version.position.as_ref())?;
+        if !own.is_related(theirs) {
+            return (self.volume != copy.volume && !own.is_truncated()).then_some(Kinship::Unrelated);
+        }
+        let capture = |position: &Position| position.at(position.point.sequence);
+        let mut later_forks =
+            self.version.lineage.0.iter().filter(|fork| !copy.version.lineage.0.contains(fork));
+        let next_fork = later_forks.next();
+        Some(if own.includes(theirs) {
+            Kinship::Ancestor
+        } else if own.includes(&capture(theirs)) {
+            // Pods wrote to the copy after that capture, so only the fork shows from which of the two data continued.
+            let is_source = next_fork.is_none_or(|fork| fork.from == copy.version.time);
+            if is_source { Kinship::Ancestor } else { Kinship::Discarded }
+        } else if own.follows(theirs)
+            || self.version.time != Timestamp::MAX
+            || (self.is_live && next_fork.is_some())
+        {
+            Kinship::Discarded
+        } else if theirs.includes(&capture(own)) {
+            Kinship::Ancestor
+        } else {
+            Kinship::Diverged
+        })
     }
 
     /// Returns whether a restore has given the volume data from the time of an earlier one, whose last copy is from
@@ -65,6 +109,13 @@ impl Tip {
     fn was_filled_from_before(&self, end: Option<Timestamp>) -> bool {
         self.version.lineage.0.iter().any(|fork| Some(fork.from) <= end || Some(fork.from) < self.created)
     }
+}
+
+/// Returns whether a damaged record has left a standby copy with neither a position nor a time.
+pub(super) fn has_lost_version(copy: &StoredCopy) -> bool {
+    copy.role == Role::Standby
+        && copy.version.position.is_none()
+        && copy.version.time == Timestamp::UNIX_EPOCH
 }
 
 /// Sets the standing of each state. They must be ordered newest first.
@@ -75,9 +126,9 @@ pub(super) fn classify(subject: &Subject, states: &mut [State]) {
         lineage += 1;
         // A state with only some of the PVCs would not identify the volumes of the others.
         let seed = unrelated.iter().copied().find(|index| states[*index].is_proposable()).unwrap_or(first);
-        states[seed].standing = Standing { lineage, is_discarded: false };
+        states[seed].standing = Standing::of(lineage, Kinship::Ancestor);
         let mut tips = Tips::new();
-        add_tips(&mut tips, &states[seed], |version| version.lineage.head());
+        add_tips(&mut tips, &states[seed], as_last);
         unrelated.retain(|index| *index != seed);
         // Clusters can share a repository and the names of static PVs, so each has its own lineages.
         let (same_cluster, others): (Vec<usize>, Vec<usize>) =
@@ -98,19 +149,23 @@ fn follow(
     let mut unrelated = Vec::new();
     for index in indexes {
         let state = &mut states[index];
-        match kinship(subject, &tips, state) {
-            Kinship::Unrelated => unrelated.push(index),
-            Kinship::Discarded => state.standing = Standing { lineage, is_discarded: true },
-            Kinship::Ancestor => {
-                state.standing = Standing { lineage, is_discarded: false };
-                // The volumes that ran beside a known one belong to the lineage, also if all were rebuilt in turn.
-                if state.is_proposable() {
-                    add_tips(&mut tips, state, Version::clone);
-                }
-            }
+        let kinship = kinship(subject, &tips, state);
+        if kinship == Kinship::Unrelated {
+            unrelated.push(index);
+            continue;
+        }
+        state.standing = Standing::of(lineage, kinship);
+        // The volumes that ran beside a known one belong to the lineage, also if all were rebuilt in turn.
+        if kinship == Kinship::Ancestor && state.is_proposable() {
+            add_tips(&mut tips, state, Version::clone);
         }
     }
     unrelated
+}
+
+/// Returns the version as that of a tip after which the volume has had no data.
+fn as_last(version: &Version) -> Version {
+    Version { time: Timestamp::MAX, ..version.clone() }
 }
 
 fn add_tips(tips: &mut Tips, state: &State, version: impl Fn(&Version) -> Version) {
@@ -118,7 +173,7 @@ fn add_tips(tips: &mut Tips, state: &State, version: impl Fn(&Version) -> Versio
         let known = tips.entry(claim.clone()).or_default();
         if known.iter().all(|tip| tip.volume != item.copy.volume) {
             let volume = item.copy.volume.clone();
-            known.push(Tip { volume, version: version(&item.copy.version), created: None });
+            known.push(Tip { volume, version: version(&item.copy.version), is_live: false, created: None });
         }
     }
 }
@@ -145,8 +200,13 @@ fn current_tips(subject: &Subject) -> Tips {
         if let Some(volume) = claim.last_volume()
             && !siblings.any(|other| has_outlived(other, claim))
         {
-            let version = claim.lineage_of(volume).head();
-            tips.insert(name.clone(), vec![Tip { volume: volume.clone(), version, created: claim.created }]);
+            let newest = claim.newest_of(volume).map(|item| &item.copy);
+            let version = as_last(newest.map_or(&Version::default(), |copy| &copy.version));
+            let is_live = newest.is_some_and(|copy| copy.role == Role::Live);
+            tips.insert(
+                name.clone(),
+                vec![Tip { volume: volume.clone(), version, is_live, created: claim.created }],
+            );
         }
     }
     tips

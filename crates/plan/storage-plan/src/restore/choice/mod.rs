@@ -3,10 +3,10 @@
 //! The choice has three steps. [`Subject`] collects the copies of the group's PVCs. `states` combines them into
 //! [`State`]s, each of which has the whole group at one time. `lineage` relates each state to the group's current data:
 //! it is an ancestor, a restore or a promotion has discarded it, or it belongs to other volumes that had the same PVC
-//! names. [`choose`] then takes the newest ancestor.
+//! names. [`choose`] then takes the newest ancestor, by [`rank`](crate::copies::rank).
 //!
-//! **Invariant: the result is an earlier state of the group, or a refusal. Only the user chooses between lineages or
-//! clusters, and every better candidate that is passed over is named.** `tests/histories` checks that on
+//! **Invariant: the result is an earlier state of the group, or a refusal. Only the user chooses between lineages, clusters
+//! or diverged copies, and every better candidate that is passed over is named.** `tests/histories` checks that on
 //! random histories.
 
 mod lineage;
@@ -18,9 +18,12 @@ mod state;
 mod states;
 mod subject;
 
+use std::cmp::Ordering;
+
 use jiff::Timestamp;
 
 use super::{CopyKind, GroupChoice};
+use crate::copies::{self, Versions};
 pub use members::Members;
 pub use refusal::Refusal;
 pub use state::State;
@@ -86,7 +89,7 @@ pub fn choose(subject: &Subject, request: &Request<'_>) -> Decision {
     match &chosen {
         Ok(chosen) => {
             let is_older = |state: &&State| {
-                state.is_proposable() && state.standing == chosen.standing && state.order() < chosen.order()
+                state.is_proposable() && state.standing == chosen.standing && chosen.is_newer_than(state)
             };
             older.extend(states.iter().filter(is_older).cloned());
             warnings.extend(passed_over::describe(subject, &states, Some(chosen)));
@@ -105,6 +108,55 @@ pub fn choose_if_lost(subject: &Subject, request: &Request<'_>) -> Decision {
         return Decision { chosen: Ok(current), older: Vec::new(), warnings: Vec::new() };
     }
     choose(subject, request)
+}
+
+/// Like [`choose`], among the snapshots whose names `is_eligible` accepts. It passes over none for being unavailable.
+///
+/// # Errors
+///
+/// Fails if there is none, or if the user must choose.
+pub fn choose_snapshot(
+    subject: &Subject,
+    at: Option<Timestamp>,
+    is_eligible: impl Fn(&str) -> bool,
+) -> Result<State, Refusal> {
+    let request = Request { at, ..Request::default() };
+    let mut states = candidates(subject, &request);
+    states.retain(|state| state.kind == CopyKind::Snapshot && is_eligible(&state.name));
+    states.iter_mut().for_each(|state| state.obstacle = None);
+    newest(subject, &request, &states).cloned()
+}
+
+/// Checks the backup that a restore of these PVCs has selected as the newest one.
+///
+/// # Errors
+///
+/// Fails if another backup has diverged from it, or if a restore in place would pass over the standby copy of a lost
+/// volume.
+pub fn check_backup(subject: &Subject, purpose: Purpose, id: &str, claims: &[&str]) -> Result<(), Refusal> {
+    let request = Request { purpose, ..Request::default() };
+    let mut backups = candidates(subject, &request);
+    backups.retain(|state| state.kind == CopyKind::Backup);
+    let selected = backups.iter().find(|state| state.name == id);
+    for name in claims.iter().filter(|_| purpose == Purpose::InPlace) {
+        let Some(standby) = subject.claims.get(*name).and_then(Claim::standby_if_lost) else { continue };
+        let saved = selected.and_then(|state| state.copies.get(*name)).map(|item| &item.copy.version);
+        let [saved, replica] =
+            [saved, Some(&standby.copy.version)].map(|one| Versions::from_iter(one.map(|one| ("", one))));
+        if copies::order(&saved, &replica).is_none_or(Ordering::is_lt)
+            || lineage::has_lost_version(&standby.copy)
+        {
+            return Err(Refusal::NewerStandby {
+                namespace: subject.namespace.clone(),
+                claim: (*name).to_owned(),
+                standby: Box::new(standby.clone()),
+                backup: id.to_owned(),
+            });
+        }
+    }
+    let mut heads = contenders(subject, &request, &backups);
+    heads.retain(|state| !state.standing.is_former() && !state.standing.is_discarded);
+    if heads.len() > 1 { Err(ambiguous(subject, &heads)) } else { Ok(()) }
 }
 
 /// Returns the warnings for a command that has selected its own copy: the one with one of `request.from` as its name,
@@ -157,22 +209,7 @@ fn propose(subject: &Subject, request: &Request<'_>, states: &[State]) -> Result
     if wants_latest_in_place && subject.is_deleted && subject.has_all_claims() {
         return Ok(State::new(CopyKind::Current, super::CURRENT_COPY.to_owned(), Timestamp::MAX));
     }
-    let chosen = match contenders(subject, request, states)[..] {
-        [] => {
-            let listing = subject.listing();
-            return Err(Refusal::NoCopy { workload: subject.name.clone(), at: request.at, listing });
-        }
-        // Another cluster's backup or a discarded state would silently replace the data with a different history, so
-        // the user must name it, even if it is the only one.
-        [only] if only.cluster.is_none() && !only.standing.is_discarded => only,
-        ref several => {
-            return Err(Refusal::Ambiguous {
-                workload: subject.name.clone(),
-                command: subject.command(),
-                states: several.iter().map(|state| (*state).clone()).collect(),
-            });
-        }
-    };
+    let chosen = newest(subject, request, states)?;
     // The last writes of a lost volume may be in that place, and would be ignored once the group has continued. A
     // promotion has its own checks, and the lost node keeps its volume.
     let is_stored = matches!(chosen.kind, CopyKind::Backup | CopyKind::Snapshot);
@@ -187,11 +224,35 @@ fn propose(subject: &Subject, request: &Request<'_>, states: &[State]) -> Result
     Ok(chosen.clone())
 }
 
+/// Returns the only state that the user can mean.
+fn newest<'s>(subject: &Subject, request: &Request<'_>, states: &'s [State]) -> Result<&'s State, Refusal> {
+    match contenders(subject, request, states)[..] {
+        [] => Err(Refusal::NoCopy {
+            workload: subject.name.clone(),
+            at: request.at,
+            listing: subject.listing(),
+        }),
+        // Another cluster's backup or a discarded state would silently replace the data with a different history, so
+        // the user must name it, even if it is the only one.
+        [only] if only.cluster.is_none() && !only.standing.is_discarded => Ok(only),
+        ref several => Err(ambiguous(subject, several)),
+    }
+}
+
+fn ambiguous(subject: &Subject, states: &[&State]) -> Refusal {
+    let states = states.iter().map(|state| (*state).clone()).collect();
+    Refusal::Ambiguous { workload: subject.name.clone(), command: subject.command(), states }
+}
+
 /// Returns the newest state of each history that the user may mean, that of the current data first.
 fn contenders<'s>(subject: &Subject, request: &Request<'_>, states: &'s [State]) -> Vec<&'s State> {
     let mut newest: Vec<&State> = Vec::new();
     for state in states.iter().filter(|state| state.is_proposable()) {
-        if newest.iter().all(|other| other.standing != state.standing || other.cluster != state.cluster) {
+        let stands_for_it = |other: &&State| {
+            let is_on_other_branch = state.standing.is_diverged && state.has_diverged_from(other);
+            other.standing == state.standing && other.cluster == state.cluster && !is_on_other_branch
+        };
+        if !newest.iter().any(stands_for_it) {
             newest.push(state);
         }
     }
@@ -204,9 +265,13 @@ fn contenders<'s>(subject: &Subject, request: &Request<'_>, states: &'s [State])
             // who has restored it since has seen the former volumes named, and has decided.
             return !state.standing.is_discarded && !subject.was_restored();
         }
+        if state.standing.is_diverged && state.cluster.is_none() {
+            return true;
+        }
         // The group had that state at the requested time, although a later restore has discarded it.
         let was_current = request.at.is_some_and(|at| Some(at) < subject.forked_at());
-        state.standing.is_discarded && state.cluster.is_none() && was_current && state.order() > own.order()
+        let is_later = state.time_key() > own.time_key();
+        state.standing.is_discarded && state.cluster.is_none() && was_current && is_later
     };
     let mut contenders = vec![own];
     contenders.extend(newest.into_iter().filter(is_rival));

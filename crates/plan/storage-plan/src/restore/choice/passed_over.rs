@@ -25,7 +25,7 @@ fn may_be_better(subject: &Subject, state: &State, chosen: &State) -> bool {
     if state.is(chosen) {
         return false;
     }
-    if state.order() > chosen.order() {
+    if state.is_newer_than(chosen) {
         return true;
     }
     // Time does not compare lineages: the later one may have started empty by mistake, or have been discarded.
@@ -47,7 +47,7 @@ fn is_same_sort(state: &State, newer: &State) -> bool {
 }
 
 fn warning(subject: &Subject, state: &State, chosen: Option<&State>) -> String {
-    let is_newer = chosen.is_some_and(|chosen| state.order() > chosen.order());
+    let is_newer = chosen.is_some_and(|chosen| state.is_newer_than(chosen));
     let verdict = if is_newer { "is newer" } else { "is passed over" };
     let conjunction = if is_newer { "but" } else { "because" };
     if let Some(obstacle) = &state.obstacle {

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use apimachinery::time::format_seconds;
 use jiff::Timestamp;
 
 use super::State;
+use crate::copies::list::ListedCopy;
 
 /// The reason why no state is chosen. Its message says what to do.
 #[derive(Clone, Debug)]
@@ -16,6 +18,7 @@ pub enum Refusal {
     Ambiguous { workload: String, command: String, states: Vec<State> },
     Unreadable { location: String, copy: String, name: String },
     NeedsPromotion { command: String },
+    NewerStandby { namespace: String, claim: String, standby: Box<ListedCopy>, backup: String },
     SeveralBackups { first: String, second: String },
     NoObjects { object: String },
 }
@@ -48,6 +51,13 @@ impl fmt::Display for Refusal {
             Self::NeedsPromotion { command } => {
                 write!(f, "the newest state is in a standby copy: promote it with `{command}`")
             }
+            Self::NewerStandby { namespace, claim, standby, backup } => write!(
+                f,
+                "pvc/{claim} has a standby copy of {} on node {}, which is newer than the backup: run `stead volume \
+                 promote {claim} -n {namespace}`, or name backup {backup} to restore the older data",
+                format_seconds(standby.copy.version.time),
+                standby.location.trim_start_matches("node/")
+            ),
             Self::SeveralBackups { first, second } => write!(
                 f,
                 "the newest states are in different backups, {first} and {second}: name one with --from, or restore \

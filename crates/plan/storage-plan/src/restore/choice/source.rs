@@ -139,13 +139,16 @@ fn backup_for_objects(groups: &[Chosen<'_>], objects: &Objects) -> Result<Option
 /// Returns the usable backup that is closest in time, preferably one of the same volumes.
 fn nearest_backup(subject: &Subject, chosen: &State) -> Option<BackupRef> {
     let states = super::states::list(subject, &Request::default());
+    let listed = states.iter().find(|state| state.is(chosen)).unwrap_or(chosen);
     let backups = states.iter().filter(|state| state.kind == CopyKind::Backup);
     let usable = backups.filter(|state| state.is_proposable() && state.cluster.is_none());
-    let nearest = usable.min_by_key(|backup| {
+    let nearest = usable.enumerate().min_by_key(|(index, backup)| {
         let has_volume = |(name, item): (&String, &ListedCopy)| {
             backup.copies.get(name).is_some_and(|saved| saved.copy.volume == item.copy.volume)
         };
-        (!chosen.copies.iter().all(has_volume), backup.time.duration_since(chosen.time).abs())
+        // No time can be closer than the newest backup, if the state follows that.
+        let is_last = *index == 0 && listed.is_newer_than(backup);
+        (!chosen.copies.iter().all(has_volume), !is_last, backup.time.duration_since(chosen.time).abs())
     });
-    BackupRef::of(nearest?)
+    BackupRef::of(nearest?.1)
 }

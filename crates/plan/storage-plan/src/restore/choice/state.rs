@@ -1,5 +1,6 @@
 //! A state of a consistency group: one copy of each PVC.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -8,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::lineage::Standing;
 use crate::copies::list::ListedCopy;
+use crate::copies::{self, Versions};
 use crate::restore::{Candidate, CopyKind};
 
 /// The data of a group at one time.
@@ -24,7 +26,7 @@ pub struct State {
     /// The PVCs of the replicas that were added later. They would be ahead of the others.
     pub(super) emptied: BTreeSet<String>,
     /// The names of its VolumeSnapshots.
-    pub(super) aliases: Vec<String>,
+    pub(crate) aliases: Vec<String>,
     /// Whether [`State::name`] is that of a GroupSnapshot.
     pub(super) is_group_snapshot: bool,
     /// The reason why it cannot be used.
@@ -34,6 +36,8 @@ pub struct State {
     /// The ID of the cluster that made it, if that is another one.
     pub(super) cluster: Option<String>,
     pub(super) standing: Standing,
+    /// Its place among the listed states, from the newest.
+    pub(super) place: Option<usize>,
 }
 
 impl State {
@@ -50,11 +54,35 @@ impl State {
             caveat: None,
             cluster: None,
             standing: Standing::OWN,
+            place: None,
         }
     }
 
-    /// Returns a key by which later states are greater.
-    pub(super) fn order(&self) -> (i64, bool, Timestamp, CopyKind) {
+    /// Returns the versions that have a position. The others cannot be compared across the volumes of a PVC.
+    pub(super) fn versions(&self) -> Versions<'_> {
+        let all = self.copies.iter().map(|(claim, item)| (&**claim, &item.copy.version));
+        all.filter(|(_, version)| version.position.is_some()).collect()
+    }
+
+    /// Returns whether it came after `other`. Times decide only between states that have no rank.
+    pub(super) fn is_newer_than(&self, other: &Self) -> bool {
+        if let Some((own, theirs)) = self.place.zip(other.place) {
+            return own < theirs;
+        }
+        match copies::order(&self.versions(), &other.versions()) {
+            Some(Ordering::Equal) | None => self.time_key() > other.time_key(),
+            Some(order) => order.is_gt(),
+        }
+    }
+
+    /// Returns whether both have positions, and yet no rank.
+    pub(super) fn has_diverged_from(&self, other: &Self) -> bool {
+        let [own, theirs] = [self, other].map(Self::versions);
+        !own.is_empty() && !theirs.is_empty() && copies::order(&own, &theirs).is_none()
+    }
+
+    /// Returns a key by which states with later times are greater.
+    pub(super) fn time_key(&self) -> (i64, bool, Timestamp, CopyKind) {
         let versions = self.copies.values().map(|item| &item.copy.version);
         // A copy is later than the forks in its lineage, whatever the clock showed.
         let forked_at = versions.clone().filter_map(|version| version.lineage.forked_at()).max();
@@ -100,13 +128,15 @@ impl State {
             "is of a former volume with the same PVC name"
         } else if self.standing.is_discarded {
             "has writes that a restore or a promotion has discarded"
+        } else if self.standing.is_diverged {
+            "may have writes that the other copies lack"
         } else {
             "is an earlier state of the current volume"
         }
     }
 
     /// Returns its kind, name and time, and its relation to the current data.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         format!("{self}, which {}", self.origin())
     }
 

@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use super::subject::{Snapshot, SnapshotPart};
 use super::{Claim, Purpose, Request, State, Subject};
 use crate::copies::list::ListedCopy;
-use crate::copies::{Role, StoredCopy};
+use crate::copies::{Role, StoredCopy, Version, rank};
 use crate::restore::CopyKind;
 pub use volumes::before_promotion;
 pub(super) use volumes::named_volume;
@@ -29,8 +29,9 @@ pub(super) fn list(subject: &Subject, request: &Request<'_>) -> Vec<State> {
             }
         }
     }
-    states.sort_by_cached_key(|state| Reverse(state.order()));
-    states
+    states.sort_by_cached_key(|state| Reverse(state.time_key()));
+    let ranked = rank(states, State::versions).into_vec().into_iter().enumerate();
+    ranked.map(|(place, state)| State { place: Some(place), ..state }).collect()
 }
 
 /// Returns the standby copies of the lost volumes, if each has one.
@@ -38,9 +39,7 @@ fn standby(subject: &Subject, purpose: Purpose) -> Option<State> {
     let mut copies = BTreeMap::new();
     for (name, claim) in &subject.claims {
         if claim.volume.is_some() && claim.is_gone() {
-            let item =
-                claim.own_copies().find(|item| item.copy.role == Role::Standby && claim.is_current(item))?;
-            copies.insert(name.clone(), item.clone());
+            copies.insert(name.clone(), claim.standby_if_lost()?.clone());
         }
     }
     let time = copies.values().map(|item| item.copy.version.time).min()?;
@@ -90,7 +89,7 @@ fn unlisted(claim: &Claim, part: &SnapshotPart, time: Timestamp) -> ListedCopy {
     let copy = StoredCopy {
         role: Role::Snapshot,
         name: part.handle.clone(),
-        version: claim.lineage_of(&volume).as_of(time),
+        version: Version { position: part.position.clone(), ..claim.lineage_of(&volume).as_of(time) },
         volume,
         namespace: String::new(),
         claim: String::new(),
@@ -112,18 +111,19 @@ fn backups(subject: &Subject) -> Vec<State> {
         }
     }
     let mut states: Vec<State> = by_id.into_values().collect();
-    let last_with_objects = |state: &State| {
-        let id = subject.last_backups.get(state.repository()?)?;
-        states.iter().find(|other| other.name == *id && other.cluster == state.cluster).map(|last| last.time)
+    let follows_last_with_objects = |state: &State| {
+        let id = state.repository().and_then(|repository| subject.last_backups.get(repository));
+        let last = states.iter().find(|other| Some(&other.name) == id && other.cluster == state.cluster);
+        last.is_some_and(|last| state.is_newer_than(last))
     };
-    let ends: Vec<Option<Timestamp>> = states.iter().map(last_with_objects).collect();
-    for (state, end) in states.iter_mut().zip(ends) {
+    let are_later: Vec<bool> = states.iter().map(follows_last_with_objects).collect();
+    for (state, is_later) in states.iter_mut().zip(are_later) {
         empty_later_replicas(subject, state);
         let repository = state.repository().unwrap_or_default();
         let lacks_objects = subject.is_deleted && !subject.last_backups.contains_key(repository);
         if subject.claims.len() > 1 && state.copies.values().any(|item| item.is_group_partial) {
             state.obstacle = Some("it lacks some PVCs of the group".to_owned());
-        } else if lacks_objects || end.is_some_and(|end| state.time > end) {
+        } else if lacks_objects || is_later {
             state.obstacle = Some("it has only the PVCs: apply the workload's manifest first".to_owned());
         }
         if subject.damaged_backups.contains(&state.name) {

@@ -13,8 +13,9 @@ use plan_core::storage::provisioner::{PROVISIONER, is_provisioned_by_stead};
 
 use super::Members;
 use crate::copies::list::{CopyList, ListedCopy};
-use crate::copies::{CopyName, Lineage, Origin, Role};
+use crate::copies::{CopyName, Lineage, Origin, Position, Role, Version, Versions, rank};
 use crate::group::SNAPSHOT_LABEL;
+use crate::group::snapshot::versions;
 
 /// The time within which the deletions of PVCs count as one event.
 pub(super) const DELETION_SPREAD: SignedDuration = SignedDuration::from_mins(2);
@@ -82,10 +83,12 @@ pub(super) struct SnapshotPart {
     pub(super) handle: String,
     /// Its node, if the reader may see that.
     pub(super) node: Option<String>,
+    /// The position that its GroupSnapshot has recorded, if no node has reported it.
+    pub(super) position: Option<Position>,
 }
 
 impl Claim {
-    /// Returns the copies that this cluster has made.
+    /// Returns the copies that this cluster has made. Those of one volume are ordered newest first.
     pub(super) fn own_copies(&self) -> impl Iterator<Item = &ListedCopy> {
         self.list.items.iter().filter(|item| item.cluster.is_none())
     }
@@ -103,17 +106,27 @@ impl Claim {
         !self.is_external && self.live().is_none_or(|live| live.is_on_failed_disk)
     }
 
+    /// Returns the newest standby copy of the PVC's volume, if that [is gone](Self::is_gone).
+    pub(super) fn standby_if_lost(&self) -> Option<&ListedCopy> {
+        let standby = self.own_copies().find(|item| item.copy.role == Role::Standby && self.is_current(item));
+        standby.filter(|_| self.is_gone())
+    }
+
     /// Returns the time of the last [dated](ListedCopy::is_dated) copy of a volume.
     pub(super) fn last_time_of(&self, volume: &str) -> Option<Timestamp> {
         let dated = self.list.items.iter().filter(|item| item.copy.volume == volume && item.is_dated());
         dated.map(|item| item.copy.version.time).max()
     }
 
+    /// Returns a volume itself, or else its newest copy.
+    pub(super) fn newest_of(&self, volume: &str) -> Option<&ListedCopy> {
+        let copies = || self.own_copies().filter(|item| item.copy.volume == volume);
+        copies().find(|item| item.copy.role == Role::Live).or_else(|| copies().next())
+    }
+
     /// Returns the lineage with which a volume has continued.
     pub(super) fn lineage_of(&self, volume: &str) -> Lineage {
-        let copies = self.own_copies().map(|item| &item.copy).filter(|copy| copy.volume == volume);
-        let latest = copies.max_by_key(|copy| (copy.role == Role::Live, copy.version.lineage.forked_at()));
-        latest.map(|copy| copy.version.lineage.clone()).unwrap_or_default()
+        self.newest_of(volume).map(|item| item.copy.version.lineage.clone()).unwrap_or_default()
     }
 
     /// Returns the volumes that the PVC no longer has, the latest first.
@@ -125,7 +138,13 @@ impl Claim {
             let end = self.last_time_of(volume).max(self.lineage_of(volume).forked_at());
             Reverse(end.unwrap_or(Timestamp::MAX))
         });
-        names
+        let newest = |volume: &str| self.newest_of(volume).map(|item| &item.copy.version);
+        let ends =
+            names.into_iter().map(|name| (name, newest(name).filter(|version| version.position.is_some())));
+        let ranking = rank(ends, |(_, end): &(&String, Option<&Version>)| {
+            Versions::from_iter(end.map(|end| ("", end)))
+        });
+        ranking.into_vec().into_iter().map(|(name, _)| name).collect()
     }
 
     /// Returns the volume that the PVC has, or had last.
@@ -153,7 +172,7 @@ impl Subject {
                 continue;
             }
             for part in world.snapshots.of_claim(&members.namespace, &claim_name) {
-                add_snapshot(&mut snapshots, world, members, &claim_name, part);
+                add_snapshot(&mut snapshots, world, members, (&claim_name, &claim), part);
             }
             subject.claims.insert(claim_name, claim);
         }
@@ -248,7 +267,7 @@ fn add_snapshot(
     found: &mut BTreeMap<(bool, String), Snapshot>,
     world: &World,
     members: &Members,
-    claim: &str,
+    (claim_name, claim): (&str, &Claim),
     part: &VolumeSnapshot,
 ) -> Option<()> {
     let content = snapshots::ready_content(world, part);
@@ -258,13 +277,18 @@ fn add_snapshot(
         return None;
     }
     let snapshot = read_snapshot(world, &members.namespace, part)?;
+    let part_name = name(&part.metadata);
+    let handle = content.map_or_else(|| format!("snapshot-{}", uid(&part.metadata)), work::handle);
+    let is_unlisted = snapshot.is_group && claim.own_copies().all(|item| item.copy.name != handle);
+    let group = world.group_snapshots.get(&members.namespace, &snapshot.name).filter(|_| is_unlisted);
     let part = SnapshotPart {
-        name: name(&part.metadata).to_owned(),
-        handle: content.map_or_else(|| format!("snapshot-{}", uid(&part.metadata)), work::handle),
+        name: part_name.to_owned(),
+        handle,
+        position: group.and_then(|group| versions(group).remove(part_name)?.position),
         node: content.and_then(|content| label(&content.metadata, snapshots::MANAGED_BY)).map(str::to_owned),
     };
     let entry = found.entry((snapshot.is_group, snapshot.name.clone())).or_insert(snapshot);
-    entry.parts.insert(claim.to_owned(), part);
+    entry.parts.insert(claim_name.to_owned(), part);
     Some(())
 }
 

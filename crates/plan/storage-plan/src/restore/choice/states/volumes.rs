@@ -1,13 +1,13 @@
 //! The states that consist of whole volumes: in the trash, retained or set aside.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
 use super::has_only;
 use crate::copies::list::ListedCopy;
-use crate::copies::{CopyName, Origin, Role};
+use crate::copies::{CopyName, Origin, Role, StoredCopy};
 use crate::restore::CopyKind;
 use crate::restore::choice::subject::DELETION_SPREAD;
 use crate::restore::choice::{Claim, State, Subject};
@@ -55,8 +55,9 @@ fn restore_tag(name: &str) -> Option<&str> {
 
 /// Returns the newest copy of the current volume with this origin.
 fn left_behind(claim: &Claim, origin: Origin) -> Option<&ListedCopy> {
-    let copies = claim.own_copies().filter(|item| claim.is_current(item) && item.copy.role != Role::Standby);
-    copies.filter(|item| item.copy.has_origin(origin)).max_by_key(|item| item.copy.version.time)
+    let mut copies =
+        claim.own_copies().filter(|item| claim.is_current(item) && item.copy.role != Role::Standby);
+    copies.find(|item| item.copy.has_origin(origin))
 }
 
 /// Returns the state with the selected copy of each PVC that has one.
@@ -121,13 +122,22 @@ fn deleted(subject: &Subject, mut copies: BTreeMap<String, ListedCopy>) -> Optio
     let outdated = of_earlier_lineage(subject, &copies);
     copies.retain(|name, _| !outdated.contains(name));
     let mut state = from_copies(copies)?;
-    let recreated = state.copies.keys().filter_map(|name| subject.claims[name].created).min();
+    // A PVC was recreated after its own deletion, whatever the clock showed then.
+    let recreated_at = |(name, item): (&String, &ListedCopy)| {
+        Some(subject.claims[name].created?.max(item.copy.version.time))
+    };
+    let recreated = state.copies.iter().filter_map(recreated_at).min();
     let end = recreated.unwrap_or(Timestamp::MAX).min(state.time);
     for (name, claim) in subject.claims.iter().filter(|(name, _)| !state.copies.contains_key(*name)) {
         let has_family = state.copies.keys().any(|other| subject.claims[other].family == claim.family);
         // A PVC that has had another volume may have run beside these, so its data must not be given up or ignored.
-        let is_new = claim.created.is_some_and(|created| created >= end);
-        let is_later = is_new && claim.former_volumes().is_empty();
+        let is_new =
+            claim.created.is_some_and(|created| created >= end) && !has_run_beside(subject, claim, &state);
+        // Replicas are added at the end.
+        let is_last = state.copies.keys().all(|other| {
+            subject.claims[other].family != claim.family || (other.len(), other) < (name.len(), name)
+        });
+        let is_later = is_new && is_last && claim.former_volumes().is_empty();
         let last_time = claim.last_volume().and_then(|volume| claim.last_time_of(volume));
         let has_continued = claim.volume.is_some() || last_time > Some(state.time);
         if claim.volume.is_none() && claim.is_required && outdated.contains(name) {
@@ -157,6 +167,27 @@ fn deleted(subject: &Subject, mut copies: BTreeMap<String, ListedCopy>) -> Optio
     Some(state)
 }
 
+/// Returns whether a snapshot or a backup has both the volume of `claim` and one of `state`.
+fn has_run_beside(subject: &Subject, claim: &Claim, state: &State) -> bool {
+    let captures = |claim: &Claim, volume: Option<&String>| -> BTreeSet<String> {
+        let copies = claim.own_copies().map(|item| &item.copy).filter(|copy| Some(&copy.volume) == volume);
+        let capture = |copy: &StoredCopy| match copy.role {
+            Role::Backup => Some(copy.name.clone()),
+            _ => subject
+                .snapshots
+                .iter()
+                .find(|one| one.parts.values().any(|part| part.handle == copy.name))
+                .map(|one| one.name.clone()),
+        };
+        copies.filter_map(capture).collect()
+    };
+    let own = captures(claim, claim.volume.as_ref());
+    state
+        .copies
+        .iter()
+        .any(|(name, item)| !own.is_disjoint(&captures(&subject.claims[name], Some(&item.copy.volume))))
+}
+
 /// Returns the replicas whose copy ended before a sibling's copy began. A workload that was applied again with fewer
 /// replicas must not get the others from its predecessor.
 fn of_earlier_lineage(subject: &Subject, copies: &BTreeMap<String, ListedCopy>) -> Vec<String> {
@@ -179,11 +210,10 @@ fn of_earlier_lineage(subject: &Subject, copies: &BTreeMap<String, ListedCopy>) 
 
 /// Returns a former volume itself, or else its last standby copy.
 fn last_contents<'c>(claim: &'c Claim, volume: &str) -> Option<&'c ListedCopy> {
-    let copies = claim.own_copies().filter(|item| item.copy.volume == volume);
-    let is_itself = |item: &ListedCopy| item.copy.name == volume && item.copy.role != Role::Standby;
-    let whole =
-        copies.filter(|item| is_itself(item) || matches!(item.copy.role, Role::Superseded | Role::Standby));
-    let last = whole.max_by_key(|item| (is_itself(item), item.copy.version.time))?;
+    let copies = || claim.own_copies().filter(|item| item.copy.volume == volume);
+    let itself = copies().find(|item| item.copy.name == volume && item.copy.role != Role::Standby);
+    let last = itself
+        .or_else(|| copies().find(|item| matches!(item.copy.role, Role::Superseded | Role::Standby)))?;
     if is_retained_source(claim, last) { None } else { Some(last) }
 }
 
