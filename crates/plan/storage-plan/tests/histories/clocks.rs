@@ -126,6 +126,14 @@ fn user_chooses_among_diverged_copies() {
 }
 
 #[test]
+fn backup_that_the_restore_of_a_deleted_volume_has_passed_over_is_discarded() {
+    let mut model = Model::after(1, &[BackUp, Boot(8), BackUp, Boot(0), Delete, RollBack(1), BackUp]);
+    assert!(check_backup(&model.subject().unwrap(), Purpose::InPlace, "b003", &[]).is_err());
+    [Delete, EmptyTrash].into_iter().for_each(|event| model.play(event));
+    assert_eq!(Vec::from_iter(choice(&model)), ["use b006"]);
+}
+
+#[test]
 fn rollback_does_not_default_to_a_discarded_snapshot() {
     let mut model = Model::after(1, &[Snapshot, Snapshot]);
     let before = model.now;

@@ -94,7 +94,7 @@ impl Tip {
             if is_source { Kinship::Ancestor } else { Kinship::Discarded }
         } else if own.follows(theirs)
             || self.version.time != Timestamp::MAX
-            || (self.is_live && next_fork.is_some())
+            || (next_fork.is_some() && self.has_continued_without(copy))
         {
             Kinship::Discarded
         } else if theirs.includes(&capture(own)) {
@@ -102,6 +102,14 @@ impl Tip {
         } else {
             Kinship::Diverged
         })
+    }
+
+    /// Returns whether the volume's own fork is the one with which the group has continued. Two copies that have each
+    /// forked do not show that by themselves.
+    fn has_continued_without(&self, copy: &StoredCopy) -> bool {
+        let has_replaced_its_volume = self.created.is_some() && self.volume != copy.volume;
+        let knows_its_forks = self.version.lineage.0.starts_with(&copy.version.lineage.0);
+        self.is_live || has_replaced_its_volume || knows_its_forks
     }
 
     /// Returns whether a restore has given the volume data from the time of an earlier one, whose last copy is from

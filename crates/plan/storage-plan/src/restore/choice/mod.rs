@@ -156,6 +156,12 @@ pub fn check_backup(subject: &Subject, purpose: Purpose, id: &str, claims: &[&st
     }
     let mut heads = contenders(subject, &request, &backups);
     heads.retain(|state| !state.standing.is_former() && !state.standing.is_discarded);
+    if let (Some(selected), [head]) = (selected, &heads[..])
+        && selected.standing != head.standing
+        && selected.has_diverged_from(head)
+    {
+        heads.push(selected);
+    }
     if heads.len() > 1 { Err(ambiguous(subject, &heads)) } else { Ok(()) }
 }
 
