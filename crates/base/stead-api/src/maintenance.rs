@@ -1,5 +1,7 @@
 //! The BackupMaintenance kind: one run of listing, verifying or pruning a repository, or of recovering a node.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, ObjectMeta, Time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -38,12 +40,17 @@ pub struct BackupMaintenanceSpec {
     /// Restores a node's volumes after a disaster. Only `stead backup restore` creates this operation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recover: Option<RecoverSpec>,
+    /// Compares the PVCs that a takeover holds with their backups. Only `stead takeover` creates this operation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compare: Option<CompareSpec>,
 }
 
 impl BackupMaintenanceSpec {
-    /// Returns whether the operation is a listing or a dry run, whose result matters only to its creator.
+    /// Returns whether the operation is a listing, a comparison or a dry run, whose result matters only to its creator.
     pub fn is_query(&self) -> bool {
-        self.list.is_some() || self.prune.as_ref().is_some_and(|prune| prune.dry_run)
+        self.list.is_some()
+            || self.compare.is_some()
+            || self.prune.as_ref().is_some_and(|prune| prune.dry_run)
     }
 }
 
@@ -57,7 +64,15 @@ pub struct RecoverSpec {
     pub node: String,
     /// The names of the volumes.
     pub volumes: Vec<String>,
+    /// The IDs of the other backups from which volumes come, by the names of the volumes.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub sources: BTreeMap<String, String>,
 }
+
+/// A comparison, which has no options and reads all repositories.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CompareSpec {}
 
 /// A listing, which has no options.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

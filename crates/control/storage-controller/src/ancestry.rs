@@ -1,18 +1,21 @@
 //! Reads and extends the cluster's record of its own backups.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 use apimachinery::hash::fnv1a_32;
-use plan_core::Action;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::identity::object_ref;
 use plan_core::objects::uid;
-use restic_repo::{Backup, Error, Repository};
+use plan_core::{Action, World};
+use restic_repo::{Backup, Contents, Error, Origin};
 use serde_json::json;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::ancestry::{ANNOTATION, Ancestry, Machine, Provenance, Stamp};
+use storage_plan::backup::recovery::choice::{self, Listed};
 
 use crate::Context;
 use crate::layout::catalog::world_of;
@@ -24,26 +27,40 @@ pub fn provenance(ancestry: &Ancestry, backup: &Backup) -> Provenance {
     origin.cluster.map_or(Provenance::Foreign, |cluster| ancestry.provenance(&cluster, stamp))
 }
 
-/// If a restored or cloned cluster made `backup`, returns the last complete backup that its original made since.
+/// Describes a backup for [`choice`].
+pub fn listed(backup: &Backup) -> Listed {
+    let Origin { cluster, namespace, stamp, sequence, .. } = backup.origin();
+    Listed {
+        id: backup.id.clone(),
+        cluster,
+        namespace,
+        stamp: stamp.as_deref().and_then(Stamp::parse),
+        version: choice::version(sequence, backup.started_at),
+        missing: backup.missing().len(),
+    }
+}
+
+/// Orders the backups of a repository.
+pub(crate) fn newest_first(backups: Vec<Backup>) -> Vec<Backup> {
+    let all: Vec<Listed> = backups.iter().rev().map(listed).collect();
+    let mut by_id: BTreeMap<_, _> = backups.into_iter().map(|backup| (backup.id.clone(), backup)).collect();
+    choice::newest_first(&all).into_iter().filter_map(|one| by_id.remove(&one.id)).collect()
+}
+
+/// Returns the record in the objects of a backup of a whole cluster.
 ///
 /// # Errors
 ///
-/// Fails if the backup cannot be read.
-pub fn continued_original<'b>(
-    repository: &Repository,
-    backup: &Backup,
-    oldest_first: &'b [Backup],
-) -> Result<Option<&'b Backup>, Error> {
-    if oldest_first.iter().all(|other| other.origin().cluster == backup.origin().cluster) {
-        return Ok(None);
-    }
-    let world = world_of(&repository.contents(backup)?)?;
-    let Some(system) = world.namespaces.get("", SYSTEM_NAMESPACE) else { return Ok(None) };
-    let ancestry = Ancestry::read(&system.metadata);
-    let last = oldest_first.iter().rfind(|other| {
-        other.is_complete() && other.origin().cluster.is_some_and(|cluster| ancestry.descends_from(&cluster))
-    });
-    Ok(last.filter(|last| !provenance(&ancestry, last).is_ancestor()))
+/// Fails if the repository cannot be read.
+pub fn recorded_in(contents: &Contents, backup: &Backup) -> Result<Ancestry, Error> {
+    let world = match world_of(contents) {
+        // The backup stays a candidate, or a recovery would silently take an older one.
+        Err(Error::Damaged { .. }) => World::default(),
+        world => world?,
+    };
+    let unrecorded = ObjectMeta { uid: backup.origin().cluster, ..ObjectMeta::default() };
+    let system = world.namespaces.get("", SYSTEM_NAMESPACE);
+    Ok(Ancestry::read(system.map_or(&unrecorded, |system| &system.metadata)))
 }
 
 fn machine(data_dir: &Path) -> Option<Machine> {

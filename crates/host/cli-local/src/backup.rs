@@ -93,9 +93,7 @@ impl Host for LocalHost {
     }
 
     fn restore_cluster(&self, args: &RestoreArgs) -> Result<()> {
-        block_in_place(|| {
-            restore::run(&args.repository, args.backup.as_deref(), args.at(), &args.nodes, self)
-        })
+        block_in_place(|| restore::run(args, self))
     }
 }
 

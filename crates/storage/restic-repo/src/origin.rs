@@ -15,18 +15,22 @@ pub struct Origin {
     pub uid: Option<String>,
     /// The position in the cluster's history. Backups of 0.2.0 have none.
     pub stamp: Option<String>,
+    /// A number above those of all backups that the repository had when this one began. Those of 0.5 have none.
+    pub sequence: Option<u64>,
 }
 
 impl Origin {
     /// Returns the tags that record this origin.
     pub fn tags(&self) -> Vec<String> {
-        let Self { cluster, namespace, schedule, uid, stamp } = self;
+        let Self { cluster, namespace, schedule, uid, stamp, sequence } = self;
+        let sequence = &sequence.map(|number| number.to_string());
         let fields = [
             ("cluster", cluster),
             ("namespace", namespace),
             ("schedule", schedule),
             ("uid", uid),
             ("stamp", stamp),
+            ("sequence", sequence),
         ];
         fields.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value.as_ref()?))).collect()
     }
@@ -42,6 +46,7 @@ impl Backup {
             schedule: value("schedule"),
             uid: value("uid"),
             stamp: value("stamp"),
+            sequence: value("sequence").and_then(|text| text.parse().ok()),
         }
     }
 

@@ -14,7 +14,7 @@ use super::checkpoints::Checkpointer;
 use super::manifest::Manifest;
 use super::volumes::find_previous;
 use super::{Job, objects};
-use crate::ancestry::provenance;
+use crate::ancestry::{newest_first, provenance};
 use crate::layout::{BackupMetadata, METADATA_PATH, OBJECTS_PATH, volumes_of};
 use crate::{Result, blocking};
 
@@ -45,11 +45,12 @@ impl Job {
         let mut origin = self.origin();
         let scope = self.backup.scope();
         let repository = self.cx.open_repository(namespace(&self.backup.metadata), &self.repository).await?;
-        let (repository, mut earlier) =
-            blocking(move || repository.list().map(|all| (repository, all))).await?;
+        let (repository, all) = blocking(move || repository.list().map(|all| (repository, all))).await?;
+        let last = all.iter().filter_map(|backup| backup.origin().sequence).max();
+        origin.sequence = Some(last.unwrap_or(0).saturating_add(1));
         let ancestry = self.cx.ancestry();
+        let mut earlier = newest_first(all);
         earlier.retain(|backup| provenance(&ancestry, backup).is_ancestor());
-        earlier.reverse();
         let mut parents = earlier.clone();
         parents.retain(|parent| {
             let Origin { cluster, namespace, .. } = parent.origin();
@@ -81,6 +82,7 @@ impl Job {
             schedule: label(meta, SCHEDULE_LABEL).map(|schedule| format!("{}/{schedule}", namespace(meta))),
             uid: meta.uid.clone(),
             stamp: None,
+            sequence: None,
         }
     }
 }

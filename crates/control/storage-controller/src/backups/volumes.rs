@@ -193,17 +193,9 @@ impl Job {
         for source in group.iter().filter(|source| source.is_csi && restored.is_none()) {
             csi::mount_on(&self.cx, &source.volume, None).await;
         }
-        let data::GroupResult { volumes, frozen, mut lost_node } = result?;
+        let data::GroupResult { volumes, frozen, lost_node } = result?;
         captured.frozen = captured.frozen.max(frozen);
         for (source, outcome) in group.iter().zip(volumes) {
-            // A node of release 0.3 unpacks all snapshots of a group at once, and may have space for only one.
-            if outcome.is_err() && source.is_snapshot() && group.len() > 1 && lost_node.is_none() {
-                let alone = std::slice::from_ref(source);
-                lost_node = Box::pin(self.capture_group(writer, listed, previous, alone, captured))
-                    .await?
-                    .map(|_| source.node.clone());
-                continue;
-            }
             let read = outcome.as_ref().map(drop).map_err(ToString::to_string);
             match source.check(&self.cx.informers.world(), restored.clone().map_or(read, Err)) {
                 Ok(()) => {

@@ -1,6 +1,6 @@
 //! The second half of a disaster recovery: restores a node's volumes once it has joined.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use plan_core::world::to_value;
@@ -99,18 +99,23 @@ async fn restore_decided(
     transfer: &Transfer,
 ) -> Result<Result<()>> {
     let repository = cx.open_repository(SYSTEM_NAMESPACE, &run.spec.repository).await?;
-    let id = spec.backup.clone();
+    let source = |volume: &str| spec.sources.get(volume).unwrap_or(&spec.backup);
+    let ids: BTreeSet<String> = volumes.keys().map(|volume| source(volume).clone()).collect();
     let open = move || {
         let lock = repository.lock_for_reading()?;
-        let contents = repository.contents(&repository.find(Some(&id))?)?;
-        Ok::<_, Error>((lock, Arc::new(contents)))
+        let mut backups = BTreeMap::new();
+        for id in ids {
+            let contents = repository.contents(&repository.find(Some(&id))?)?;
+            backups.insert(id, Arc::new(contents));
+        }
+        Ok::<_, Error>((lock, backups))
     };
-    let (lock, contents) = blocking(open).await?;
+    let (lock, backups) = blocking(open).await?;
     let mut outcome = Ok(());
     for (volume, is_needed) in volumes {
         // One damaged volume must not hold back the others.
         let restored = if is_needed {
-            restore_volume(cx, &contents, volume, &spec.node, transfer).await
+            restore_volume(cx, &backups[source(volume)], volume, &spec.node, transfer).await
         } else {
             Ok(())
         };

@@ -3,6 +3,7 @@
 mod disks;
 mod report;
 mod repository;
+mod select;
 mod state;
 
 use std::io::IsTerminal;
@@ -10,17 +11,16 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
-use cli::data::backup::{NodeFlags, RepositoryArgs, absolute_url};
+use cli::data::backup::{NodeFlags, RestoreArgs, absolute_url};
 use cluster::dual_stack;
 use datadir::Instance;
 use jiff::Timestamp;
 use plan_core::overlay::addresses::POD_CIDR;
 use restic_repo::settings::{RETRY_SECONDS, Settings};
-use restic_repo::{Backup, Contents, Error, Repository};
+use restic_repo::{Contents, Error};
 use serde_json::Value;
 use storage_controller::layout::{
-    BackupMetadata, CONFIG_DIRS, FORMAT_VERSION, IMAGES_PATH, METADATA_PATH, OBJECTS_PATH, PKI_PATH,
-    SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
+    CONFIG_DIRS, IMAGES_PATH, PKI_PATH, SETTINGS_FILE, SETTINGS_PATH, SPEC_FILE, VOLUMES_PATH,
 };
 use storage_plan::backup::gaps::{Gap, GapKind};
 use storage_plan::backup::recovery::{NodeChoice, Recovery};
@@ -29,17 +29,13 @@ use volumes::{Backing, VolumeSpec};
 
 use self::report::{Failed, Report};
 use self::repository::Source;
+use self::select::{Opened, Selected, select};
 use self::state::populate_store;
 use super::{LocalHost, gaps};
 
 /// Restores a backup. The data directory cannot be used until it is complete.
-pub(super) fn run(
-    args: &RepositoryArgs,
-    id: Option<&str>,
-    at: Option<Timestamp>,
-    flags: &NodeFlags,
-    host: &LocalHost,
-) -> Result<()> {
+pub(super) fn run(request: &RestoreArgs, host: &LocalHost) -> Result<()> {
+    let RestoreArgs { repository: args, nodes: flags, .. } = request;
     let location = args.repository.as_deref().context(
         "specify --only KIND/NAME to restore into the running cluster, or a repository to restore a whole cluster from",
     )?;
@@ -52,33 +48,26 @@ pub(super) fn run(
         host.open_with_password(args, &data_dir, Settings::from_iter(retry_period))?;
     let source = Source { url: absolute_url(location)?, password, settings: args.settings(location)? };
     let _repository_lock = repository.lock_for_reading()?;
-    let backup = select(&repository, id, at)?;
-    let contents = repository.contents(&backup)?;
-    let metadata: BackupMetadata = serde_json::from_slice(&contents.read(METADATA_PATH.as_ref())?)
-        .with_context(|| format!("backup {} was not made by stead", backup.id))?;
-    if metadata.format != FORMAT_VERSION {
-        bail!(
-            "backup {} has format {}, but this version supports format {FORMAT_VERSION}: restore it with \
-             stead {}",
-            backup.id,
-            metadata.format,
-            metadata.version
-        );
-    }
+    let selected = select(&repository, request)?;
+    let backup = &selected.base.backup;
     // The flags determine which volumes belong on this machine.
     let identity = serde_json::json!([backup.full_id(), flags.node_name, flags.keep_nodes, flags.map_node]);
     let (instance, _lock) = Instance::begin_restore(&data_dir, &identity.to_string())?;
-    let restored =
-        restore_files(&instance, &contents, (&backup, &metadata), &source, flags).and_then(|report| {
-            host.runtime.block_on(populate_store(&instance, &report.recovered.objects, metadata.revision))?;
-            instance.end_restore().map(|()| report)
-        });
+    let restored = restore_files(&instance, &selected, &source, flags).and_then(|report| {
+        host.runtime.block_on(populate_store(
+            &instance,
+            &report.recovered.objects,
+            selected.metadata.revision,
+        ))?;
+        instance.end_restore().map(|()| report)
+    });
     if let Err(error) = &restored {
         if is_outage(error) {
-            bail!(
-                "{error:#}; the finished volumes are kept: to resume, restore backup {} again with the same flags",
-                backup.id
-            );
+            let again = match selected.assembly.sources.is_empty() {
+                true => format!("restore backup {} again with the same flags", backup.id),
+                false => "run the same command again".to_owned(),
+            };
+            bail!("{error:#}; the finished volumes are kept: to resume, {again}");
         }
         instance.purge().context("cannot remove the incomplete restore")?;
     }
@@ -92,77 +81,33 @@ fn is_outage(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(Error::Unavailable { .. } | Error::Repository { .. }))
 }
 
-fn select(repository: &Repository, id: Option<&str>, at: Option<Timestamp>) -> Result<Backup> {
-    let mut all = repository.list()?;
-    all.retain(|backup| backup.origin().namespace.is_none());
-    let backup = match at {
-        None => repository.find(id)?,
-        Some(at) => {
-            // Listings show whole seconds.
-            all.retain(|backup| backup.started_at.as_second() <= at.as_second());
-            let latest = all.iter().rfind(|backup| backup.is_complete()).cloned();
-            latest.with_context(|| format!("no complete backup was made by {at}: see `stead backup ls`"))?
-        }
-    };
-    let origin = backup.origin();
-    if let Some(namespace) = origin.namespace {
-        bail!(
-            "backup {} has only one namespace: start a cluster, then restore it with --only ns/{namespace}",
-            backup.id
-        );
-    }
-    if id.is_none() {
-        if let Some(other) = storage_controller::ancestry::continued_original(repository, &backup, &all)? {
-            bail!(
-                "the latest backup, {}, is of a restored or cloned cluster, and lacks the writes in backup {} of the \
-                 original: name the backup to restore",
-                backup.id,
-                other.id
-            );
-        }
-        if all.iter().filter_map(|other| other.origin().cluster).any(|other| Some(other) != origin.cluster) {
-            eprintln!(
-                "warning: several clusters use this repository; restoring {}, which node {} wrote",
-                backup.id, backup.host
-            );
-        }
-        if let Some(newer) =
-            all.iter().rfind(|other| !other.is_complete() && other.started_at > backup.started_at)
-        {
-            eprintln!("warning: backup {} is newer than {}, but partial", newer.id, backup.id);
-        }
-    }
-    Ok(backup)
-}
-
 /// Restores everything but the store, and returns its objects in the report.
 fn restore_files(
     instance: &Instance,
-    contents: &Contents,
-    (backup, metadata): (&Backup, &BackupMetadata),
+    selected: &Selected,
     source: &Source,
     flags: &NodeFlags,
 ) -> Result<Report> {
     let node = datadir::node_name(flags.node_name.as_deref(), instance)?;
-    let lines = contents.read(OBJECTS_PATH.as_ref())?;
-    let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-    let objects = lines.map(serde_json::from_slice).collect::<Result<Vec<Value>, _>>()?;
-    let (mut specs, mut failed) = volume_specs(contents)?;
+    let Selected { base, metadata, assembly, volumes } = selected;
+    let Opened { backup, contents } = &**base;
+    let objects = assembly.objects.clone();
+    let (mut specs, mut failed) = volume_specs(selected)?;
     let unreadable =
         failed.keys().map(|volume| Gap { kind: GapKind::Missing, volume: volume.clone(), ..Gap::default() });
     let version = |spec: &VolumeSpec| Version {
-        position: None,
-        lineage: spec.lineage.clone(),
-        time: spec.time.unwrap_or(backup.started_at),
+        time: spec.time.unwrap_or(volumes[&spec.name].backup.started_at),
+        ..spec.version()
     };
     let recovery = Recovery {
         backup: backup.id.clone(),
+        sources: assembly.sources.clone(),
         leader: metadata.node.clone(),
         is_single_node: backup.origin().cluster.is_none(),
         volumes: specs.iter().map(|spec| (spec.name.clone(), data_path(instance, spec))).collect(),
         versions: specs.iter().map(|spec| (spec.name.clone(), version(spec))).collect(),
         now: Timestamp::now(),
-        gaps: metadata.gaps.iter().cloned().chain(unreadable).collect(),
+        gaps: assembly.gaps.iter().cloned().chain(unreadable).collect(),
         repository: source.name(&objects),
         cluster: new_uid(),
         nodes: NodeChoice {
@@ -171,7 +116,7 @@ fn restore_files(
             keep: flags.keep_nodes,
         },
     };
-    let mut gaps = metadata.gaps.clone();
+    let mut gaps = assembly.gaps.clone();
     if recovery.is_single_node {
         // The earliest releases recorded no gaps of volumes.
         gaps.retain(|gap| gap.volume.is_empty() && gap.kind == GapKind::Skipped);
@@ -197,12 +142,18 @@ fn restore_files(
         (spec.lineage, spec.time) = (version(spec).fork(recovery.now), None);
     }
     let local = specs.iter().filter(|spec| recovered.local_volumes.contains(&spec.name));
-    failed.extend(disks::restore_volumes(instance, contents, local, &mut recovered.objects)?);
+    failed.extend(disks::restore_volumes(instance, selected, local, &mut recovered.objects)?);
     recovered.local_volumes.retain(|volume| !failed.contains_key(volume));
     omitted.append(&mut recovered.floating_addresses);
     omitted.sort();
     omitted.dedup();
-    Ok(Report { flags: [applied, omitted], recovered, gaps, failed })
+    Ok(Report {
+        flags: [applied, omitted],
+        recovered,
+        gaps,
+        failed,
+        sources: report::describe_sources(selected, &specs),
+    })
 }
 
 /// Saves the node's name and address ranges. They come from the objects, which the backups of all releases have.
@@ -271,13 +222,13 @@ fn mark_unready(pod: &mut Value) {
     containers.into_iter().flatten().for_each(|container| container["ready"] = false.into());
 }
 
-fn volume_specs(contents: &Contents) -> Result<(Vec<VolumeSpec>, Failed)> {
-    let read = |name: &str| -> Result<VolumeSpec> {
+fn volume_specs(selected: &Selected) -> Result<(Vec<VolumeSpec>, Failed)> {
+    let read = |name: &str, contents: &Contents| -> Result<VolumeSpec> {
         Ok(serde_json::from_slice(&contents.read(&Path::new(VOLUMES_PATH).join(name).join(SPEC_FILE))?)?)
     };
     let (mut specs, mut failed) = (Vec::new(), Failed::new());
-    for name in contents.list_dir(VOLUMES_PATH.as_ref())? {
-        match read(&name) {
+    for (name, opened) in selected.volumes.clone() {
+        match read(&name, &opened.contents) {
             Ok(spec) => specs.push(VolumeSpec { name, ..spec }),
             Err(error) if is_outage(&error) => return Err(error),
             Err(error) => drop(failed.insert(name, error)),

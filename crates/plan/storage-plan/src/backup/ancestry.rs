@@ -159,11 +159,21 @@ impl Ancestry {
         self.originals.contains(cluster)
     }
 
+    /// Returns the IDs of this cluster and of those from which it was restored or cloned.
+    pub fn clusters(&self) -> impl Iterator<Item = &str> {
+        self.originals.iter().chain([&self.cluster]).map(String::as_str)
+    }
+
+    /// Returns the place of a backup among those that the state has counted.
+    pub fn ordinal(&self, stamp: Stamp) -> Option<u64> {
+        let index =
+            self.terms.iter().position(|(term, count)| *term == stamp.term && stamp.number <= *count)?;
+        Some(self.terms[..index].iter().map(|(_, count)| count).sum::<u64>() + stamp.number)
+    }
+
     /// Classifies a backup. Those of 0.2.0 have no stamp.
     pub fn provenance(&self, cluster: &str, stamp: Option<Stamp>) -> Provenance {
-        let is_counted = |stamp: Stamp| {
-            self.terms.iter().any(|(term, count)| *term == stamp.term && stamp.number <= *count)
-        };
+        let is_counted = |stamp: Stamp| self.ordinal(stamp).is_some();
         if cluster == self.cluster {
             // A restore of the state loses the latest counts.
             let is_own = stamp.is_none_or(|stamp| is_counted(stamp) || stamp.epoch < self.epoch);

@@ -3,6 +3,8 @@
 //! The volumes of the first machine are restored before it starts. Every other node gets a BackupMaintenance that fills
 //! its volumes once it has joined, and that holds their PVCs until then.
 
+pub mod assembly;
+pub mod choice;
 mod csi;
 mod nodes;
 mod outside;
@@ -23,6 +25,7 @@ use plan_core::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE};
 use serde_json::{Value, json};
 
 use super::gaps::{Gap, GapKind};
+use super::maintenance::RecoverSpec;
 use super::{API_VERSION, SUSPENDED_BY_RESTORE, SYSTEM_NAMESPACE};
 use crate::copies::Version;
 use crate::placement;
@@ -38,6 +41,8 @@ pub const TEMPORARY_ANNOTATION: &str = "stead.dev/only-for-recovery";
 pub struct Recovery {
     /// The ID of the backup.
     pub backup: String,
+    /// The IDs of the other backups from which volumes come, by the names of the volumes.
+    pub sources: BTreeMap<String, String>,
     /// The node that wrote the backup.
     pub leader: String,
     /// Whether the backup is from a release that read only the leader's volumes.
@@ -190,10 +195,18 @@ impl Recovery {
     }
 
     fn run(&self, node: &str, volumes: &[String]) -> Value {
+        let mut sources = self.sources.clone();
+        sources.retain(|volume, _| volumes.contains(volume));
+        let recover = RecoverSpec {
+            backup: self.backup.clone(),
+            sources,
+            node: node.to_owned(),
+            volumes: volumes.to_vec(),
+        };
         json!({
             "apiVersion": API_VERSION, "kind": "BackupMaintenance",
             "metadata": {"name": run_name(node), "namespace": SYSTEM_NAMESPACE},
-            "spec": {"repository": self.repository, "recover": {"backup": self.backup, "node": node, "volumes": volumes}},
+            "spec": {"repository": self.repository, "recover": recover},
         })
     }
 

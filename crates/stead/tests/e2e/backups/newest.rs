@@ -91,7 +91,11 @@ fn drill_and_clone_do_not_affect_the_backups_of_the_original() {
     assert_contains(&drill.run(PRUNE), "removed 0 backups");
     assert_default_backup(&stead, &production);
     let recover = offsite.backup_command("restore", &format!("--data-dir {}", offsite.path("new").display()));
-    assert_contains(&stead.expect_failure(&recover), &format!("backup {production} of the original"));
+    let refusal = stead.expect_failure(&recover);
+    assert_contains(&refusal, &format!("backup {production} of an original cluster"));
+    let advice = refusal.lines().find(|line| line.contains(&format!("{production} --cluster-id ")));
+    let advice = advice.and_then(|line| line.trim().strip_prefix("stead ")).expect("a command");
+    assert_contains(&stead.run(advice), &format!("backup {production} is restored"));
 
     stead.stop();
     stead.run(&format!("store restore {state} --yes"));

@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
 ];
 
 fn operations(spec: &Value) -> Vec<&'static str> {
-    ["list", "verify", "prune", "recover"]
+    ["list", "verify", "prune", "recover", "compare"]
         .into_iter()
         .filter(|operation| !spec[*operation].is_null())
         .collect()
@@ -35,8 +35,10 @@ fn validate(errors: &mut Errors, path: &Path, maintenance: &Value) {
     if operations(&maintenance["spec"]).len() != 1 {
         errors.add(FieldError::required(path, "exactly one of list, verify and prune must be set"));
     }
-    if !maintenance["spec"]["recover"].is_null() {
-        super::require_system_namespace(errors, &path.child("recover"), maintenance);
+    for operation in ["recover", "compare"] {
+        if !maintenance["spec"][operation].is_null() {
+            super::require_system_namespace(errors, &path.child(operation), maintenance);
+        }
     }
     let (prune, path) = (&maintenance["spec"]["prune"], path.child("prune"));
     super::check_retention(errors, &path.child("retention"), &prune["retention"]);

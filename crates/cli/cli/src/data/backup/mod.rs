@@ -11,6 +11,7 @@ pub(super) mod registration;
 pub(super) mod schedule;
 pub(crate) mod selective;
 pub(super) mod storage;
+mod takeover;
 
 use anyhow::{Context, Result};
 use jiff::Timestamp;
@@ -19,6 +20,7 @@ pub use self::flags::RepositoryArgs;
 pub(crate) use self::flags::{CredentialArgs, RetentionArgs, parse_cron, parse_time_zone};
 pub use self::host::{DirectRepository, Host, LocalInstance, OpenError};
 pub use self::registration::absolute_url;
+pub use self::takeover::{compare_held_claims, restore_in_place};
 use super::Env;
 
 /// Flags of `stead backup`.
@@ -52,6 +54,9 @@ pub struct RestoreArgs {
     pub repository: RepositoryArgs,
     /// Backup to restore (default: the latest)
     pub backup: Option<String>,
+    /// Cluster to rebuild if several use the repository, by an ID that it or a cluster that it has replaced had
+    #[arg(long, value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new(), conflicts_with = "selective")]
+    pub cluster_id: Option<String>,
     #[command(flatten)]
     selective: selective::Flags,
     /// The nodes of a new cluster.

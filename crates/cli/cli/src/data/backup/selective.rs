@@ -132,7 +132,7 @@ fn is_rejected(restore: &Restore) -> bool {
     status.phase == RestorePhase::Failed && status.volumes.is_empty() && !status.replaced
 }
 
-fn progress(object: &Value) -> ControlFlow<serde_json::Result<Restore>, String> {
+pub(super) fn progress(object: &Value) -> ControlFlow<serde_json::Result<Restore>, String> {
     let status = match serde_json::from_value::<Restore>(object.clone()) {
         Ok(restore) if restore.has_work() => restore.status,
         finished => return ControlFlow::Break(finished),

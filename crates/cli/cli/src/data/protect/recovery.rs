@@ -41,12 +41,19 @@ struct Needs {
     flags: String,
 }
 
-/// Returns the instructions for the backups of the cluster, or `only` of one namespace. `settings` is `None` if the
-/// user may not read the repository's Secret.
+/// The objects that the backups have.
+#[derive(Clone, Copy)]
+pub(super) enum Subject<'a> {
+    /// The cluster, with its ID unless the user may not read that.
+    Cluster(Option<&'a str>),
+    Namespace(&'a str),
+}
+
+/// Returns the instructions. `settings` is `None` if the user may not read the repository's Secret.
 pub(super) fn describe(
     repository: &BackupRepository,
     settings: Option<&Settings>,
-    only: Option<&str>,
+    subject: Subject<'_>,
     program: &str,
 ) -> String {
     let url = &repository.spec.url;
@@ -70,9 +77,11 @@ pub(super) fn describe(
     if settings::ssh_host(url).is_some() {
         lines.push(format!("  the file {SSH_KEY}, from the same Secret"));
     }
-    let (place, selection) = match only {
-        None => ("an empty host", String::new()),
-        Some(namespace) => ("a new cluster", format!(" --only ns/{namespace}")),
+    let (place, selection) = match subject {
+        Subject::Cluster(id) => {
+            ("an empty host", id.map(|id| format!(" --cluster-id {id}")).unwrap_or_default())
+        }
+        Subject::Namespace(namespace) => ("a new cluster", format!(" --only ns/{namespace}")),
     };
     lines.push(format!(
         "  these commands, to run on {place} with the above, and the password in the file `password`:"
@@ -164,7 +173,7 @@ fn may_match(line: &str, host: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn instructions(url: &str, only: Option<&str>) -> String {
+    fn instructions(url: &str, subject: Subject<'_>) -> String {
         let pem =
             "-----BEGIN CERTIFICATE-----\nAB+c\n-----END CERTIFICATE-----\n-----BEGIN PRIVATE KEY-----\nhush";
         let settings = [
@@ -183,7 +192,7 @@ mod tests {
         let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let mut repository = BackupRepository::default();
         url.clone_into(&mut repository.spec.url);
-        describe(&repository, Some(&settings), only, "stead")
+        describe(&repository, Some(&settings), subject, "stead")
     }
 
     #[test]
@@ -195,9 +204,10 @@ mod tests {
             ("sftp://me@nas:23/x", "'[nas]:23 ssh-ed25519 AAAA' \\\n      >known_hosts\n", "ca.crt"),
             ("/mnt/my disk", "    stead backup restore '/mnt/my disk' --password-file password\n", "export"),
         ] {
-            let text = instructions(url, None);
+            let text = instructions(url, Subject::Cluster(None));
             assert!(text.contains(expected) && !text.contains(absent) && !text.contains("hush"), "{text}");
         }
-        assert!(instructions("/mnt", Some("shop")).ends_with(" --only ns/shop\n"));
+        assert!(instructions("/mnt", Subject::Namespace("shop")).ends_with(" --only ns/shop\n"));
+        assert!(instructions("/mnt", Subject::Cluster(Some("1f"))).ends_with(" password --cluster-id 1f\n"));
     }
 }

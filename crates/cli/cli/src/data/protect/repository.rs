@@ -10,7 +10,7 @@ use storage_plan::backup::maintenance::ListedBackup;
 use storage_plan::backup::site::{self, Site};
 use storage_plan::backup::{BackupRepository, BackupSchedule, SYSTEM_NAMESPACE};
 
-use super::recovery;
+use super::recovery::{self, Subject};
 use crate::data::backup::access;
 use crate::session::Session;
 use crate::verbs::risks::add_coverage;
@@ -57,7 +57,7 @@ pub(super) async fn covers(
     workloads: &[Workload<'_>],
 ) -> Result<bool> {
     let mut world = world.clone();
-    // Without the leader's answers, as from an earlier release, the records of the workloads decide.
+    // Without the leader's answers, the records of the workloads decide.
     world.hide((storage_plan::backup::API_VERSION, "BackupRepository"));
     let namespace = (!scope.namespace.is_empty()).then_some(&*scope.namespace);
     add_coverage(scope, namespace, &mut world).await.map_err(|error| anyhow!("{error}"))?;
@@ -81,11 +81,16 @@ pub(super) async fn print_recovery(session: &Session, schedule: &BackupSchedule)
         return Ok(());
     };
     let settings = session.settings_of(repository).await;
-    let only = (!schedule.spec.all_namespaces).then(|| namespace(&schedule.metadata));
+    let world = session.world(&["Namespace"]).await?;
+    let ancestry = world.namespaces.get("", SYSTEM_NAMESPACE).map(|system| Ancestry::read(&system.metadata));
+    let subject = match schedule.spec.all_namespaces {
+        true => Subject::Cluster(ancestry.as_ref().map(|ancestry| &*ancestry.cluster)),
+        false => Subject::Namespace(namespace(&schedule.metadata)),
+    };
     write!(
         session.out,
         "{}",
-        recovery::describe(repository, settings.as_ref(), only, &session.flags.program())
+        recovery::describe(repository, settings.as_ref(), subject, &session.flags.program())
     );
     warn_if_local(session, repository).await
 }

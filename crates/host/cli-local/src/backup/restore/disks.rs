@@ -7,12 +7,12 @@ use apimachinery::meta::ObjectExt;
 use cluster::settings::{EffectiveSettings, RawSettings};
 use datadir::Instance;
 use plan_core::storage::provisioner::{DISK, ENFORCE_SIZE};
-use restic_repo::Contents;
 use serde_json::Value;
 use storage_controller::layout::VOLUMES_PATH;
 use storage_plan::placement::mark_backup_unusable;
 use volumes::{VolumeSpec, Volumes};
 
+use super::select::Selected;
 use super::{Failed, is_core, is_outage};
 use crate::backup::print_progress;
 
@@ -20,7 +20,7 @@ use crate::backup::print_progress;
 /// The complete volumes of an interrupted restore are kept. Only an outage of the repository stops the others.
 pub(super) fn restore_volumes<'s>(
     instance: &Instance,
-    contents: &Contents,
+    selected: &Selected,
     mut specs: impl Iterator<Item = &'s VolumeSpec>,
     objects: &mut [Value],
 ) -> Result<Failed> {
@@ -35,6 +35,7 @@ pub(super) fn restore_volumes<'s>(
         let spec = adapt(&volumes, spec.clone())?;
         let from =
             Path::new(VOLUMES_PATH).join(&spec.name).join(if spec.is_device() { "image" } else { "data" });
+        let contents = &selected.volumes[&spec.name].contents;
         let content = contents.content_id(&from, &serde_json::json!(spec));
         let path = volumes.populate_resumable(&spec, &content, |to, progress| -> Result<()> {
             contents.resume(&from, to, progress)?;

@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::time::format_seconds;
 use cli::data::backup::format_volume_count;
 use datadir::Instance;
 use stead_console::outln;
 use storage_plan::backup::gaps::{self, Gap};
 use storage_plan::backup::recovery::Recovered;
+use volumes::VolumeSpec;
+
+use super::select::Selected;
 
 /// The volumes that could not be restored, with the reasons.
 pub(super) type Failed = BTreeMap<String, anyhow::Error>;
@@ -15,8 +19,22 @@ pub(super) struct Report {
     pub(super) failed: Failed,
     pub(super) recovered: Recovered,
     pub(super) gaps: Vec<Gap>,
+    /// A line for each volume that comes from another backup.
+    pub(super) sources: Vec<String>,
     /// The old flags that were applied, and those that were not.
     pub(super) flags: [Vec<String>; 2],
+}
+
+/// Names the volumes that do not come from the last backup of the whole cluster.
+pub(super) fn describe_sources(selected: &Selected, specs: &[VolumeSpec]) -> Vec<String> {
+    let others = specs.iter().filter(|spec| selected.assembly.sources.contains_key(&spec.name));
+    let describe = |spec: &VolumeSpec| {
+        let backup = &selected.volumes[&spec.name].backup;
+        let kind = if spec.snapshot.is_some() { "a snapshot of PVC" } else { "PVC" };
+        let time = format_seconds(backup.started_at);
+        format!("{kind} {}/{} comes from backup {} of {time}", spec.namespace, spec.claim, backup.id)
+    };
+    others.map(describe).collect()
 }
 
 impl Report {
@@ -30,6 +48,7 @@ impl Report {
             recovered.objects.len(),
             instance.command("up --detach")
         );
+        self.sources.iter().for_each(|line| outln!("{line}"));
         for (label, items, separator) in [
             ("saved flags", applied, " "),
             ("old flags to add if they fit this machine and the original is gone", omitted, " "),

@@ -62,6 +62,17 @@ fn volumes_follow_their_nodes() {
 }
 
 #[test]
+fn node_that_joins_later_gets_each_volume_from_its_own_backup() {
+    let (mut recovery, objects) = backup("a");
+    recovery.nodes.keep = true;
+    recovery.sources.insert("c".to_owned(), "older".to_owned());
+    let objects = recovery.plan(objects).unwrap().objects;
+    let runs = objects.iter().filter(|object| object["kind"] == "BackupMaintenance");
+    let sources: Vec<_> = runs.map(|run| &run["spec"]["recover"]["sources"]).collect();
+    assert_eq!(sources, [&Value::Null, &json!({"c": "older"})]);
+}
+
+#[test]
 fn only_an_excluded_volume_starts_empty() {
     for (kind, name, expected) in [
         (GapKind::Skipped, "c", "x x - on x"),
