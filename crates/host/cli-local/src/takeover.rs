@@ -1,8 +1,10 @@
 //! `stead takeover`: resets the state if no other server is left, declares the lost nodes off, and promotes the standby
-//! copies of their volumes. Each step is skipped once it is done, so an interrupted command can be repeated.
+//! copies of their volumes. It restores the backups that are newer than those. Each step is skipped once it is done, so
+//! an interrupted command can be repeated.
 //!
 //! All steps but those of [`Survivor`] need only the API, so the storage simulator runs the same sequence.
 
+mod backups;
 mod survivor;
 
 use std::collections::BTreeSet;
@@ -10,26 +12,38 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use apimachinery::time::human_age;
 use cli::data::volume::{PromoteArgs, find_standby, promote};
 use cluster::state::recovery::confirm;
 use cluster::state::recovery::takeover::skip_unconnected;
 use datadir::Instance;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use jiff::Timestamp;
 use plan_core::World;
 use plan_core::nodes::{is_ready, is_silent, workload_nodes};
 use plan_core::objects::name;
 use plan_core::takeover::Method;
 use stead_console::{format_error, outln};
+use storage_plan::backup::missed::{self, Verdict};
 use storage_plan::failover::{Decision, Group, Refusal, Trigger, decide};
+use storage_plan::standby::describe_age;
 use tokio::time::{Instant, sleep};
 
 use crate::volume::ClusterView;
 pub use survivor::Survivor;
 
-/// The kinds that the decision about promotions reads, besides those of volumes.
-const KINDS: [&str; 6] = ["ConfigMap", "CronJob", "Deployment", "Lease", "ReplicaSet", "Secret"];
+/// The kinds that the decisions about promotions and backups read, besides those of volumes.
+const KINDS: [&str; 10] = [
+    "Backup",
+    "BackupRepository",
+    "BackupSchedule",
+    "ConfigMap",
+    "CustomResourceDefinition",
+    "CronJob",
+    "Deployment",
+    "Lease",
+    "ReplicaSet",
+    "Secret",
+];
 /// The time for the remaining nodes to stop outdated pods and to report their copies.
 const SURVEY_TIMEOUT: Duration = Duration::from_mins(5);
 /// The time for the obstacles to end that a reset itself causes, such as the taints of a node that reconnects.
@@ -48,6 +62,9 @@ pub struct Takeover {
     /// Promote standby copies even if they fail their checksums
     #[arg(long)]
     accept_damage: bool,
+    /// Continue with the copies on the nodes, even if a backup is newer or its repository does not respond
+    #[arg(long)]
+    skip_backups: bool,
     /// Do not ask for confirmation, whatever the age of the standby copies
     #[arg(long, short = 'y')]
     yes: bool,
@@ -67,6 +84,10 @@ fn session(survivor: &dyn Survivor, client: &kube::Client, namespace: &str) -> c
     cli::Session::local(client.clone(), namespace, survivor.command("up"))
 }
 
+fn verdict(group: &Group<'_>) -> Option<Verdict> {
+    missed::verdict(group.unit.volumes[group.claim].0)
+}
+
 impl Takeover {
     fn lost(&self) -> BTreeSet<String> {
         self.nodes.iter().cloned().collect()
@@ -84,7 +105,8 @@ impl Takeover {
             "This server takes over from {lost}, which must be powered off: on a machine that is only disconnected, \
              pods keep running, and would then run twice. Volumes lose the writes since their last standby sync."
         );
-        if survivor.may_be_outdated() {
+        let is_outdated = survivor.may_be_outdated();
+        if is_outdated {
             outln!(
                 "warning: this server has not reached {lost} since it started, so it lacks everything that was written \
                  there while it was down"
@@ -96,7 +118,7 @@ impl Takeover {
             method = self.check(survivor).await?;
         }
         if method == Method::Reset {
-            survivor.reset().await?;
+            survivor.reset(is_outdated).await?;
         }
         // Without a reset, an earlier attempt may have been interrupted after its own.
         skip_unconnected(survivor.client().await?).await?;
@@ -104,6 +126,7 @@ impl Takeover {
         if method == Method::Reset && !self.lost().is_subset(&survivor.known_nodes()?) {
             self.check(survivor).await?;
         }
+        self.hold_claims(survivor, method == Method::Reset).await?;
         for node in &self.nodes {
             cli::declare_off(&session(survivor, &survivor.client().await?, "default"), node).await?;
         }
@@ -185,10 +208,20 @@ impl Takeover {
             let subject = |claim: &str| format!("pvc/{claim} in namespace {namespace}");
             match decide(world, group, Trigger::Takeover, now) {
                 Decision::Promote { synced, obstacle: None, .. } => {
-                    let age = human_age(synced.min(now), now);
-                    for claim in unit.volumes.keys() {
-                        outln!("{} continues from a standby copy that is {age} old", subject(claim));
-                    }
+                    let age = describe_age(synced, now);
+                    let source = match verdict(group) {
+                        None => format!("continues from a standby copy that is {age}"),
+                        Some(Verdict::Newer { backup, .. }) => {
+                            format!(
+                                "continues from backup {}, which is newer than its standby copy",
+                                backup.id
+                            )
+                        }
+                        Some(Verdict::Diverged(_)) => {
+                            "has a standby copy and a backup that have diverged".to_owned()
+                        }
+                    };
+                    unit.volumes.keys().for_each(|claim| outln!("{} {source}", subject(claim)));
                     return true;
                 }
                 Decision::Promote { node, obstacle: Some(obstacle), .. } => {
@@ -229,25 +262,65 @@ impl Takeover {
         groups
     }
 
+    /// Promotes the standby copies of a group. If a backup replaces them, its pod starts only later.
+    async fn promote_group(
+        &self,
+        survivor: &dyn Survivor,
+        view: &ClusterView,
+        group: &Group<'_>,
+    ) -> Result<()> {
+        let verdict = verdict(group);
+        let accept_damage = self.accept_damage || matches!(verdict, Some(Verdict::Newer { .. }));
+        let args = PromoteArgs { accept_damage, claim: group.claim.to_owned(), to: None, yes: true };
+        let session = session(survivor, &view.client, group.namespace);
+        let claims: BTreeSet<String> = group.unit.volumes.keys().map(|claim| (*claim).to_owned()).collect();
+        tokio::select! {
+            biased;
+            result = promote(&session, &args) => result,
+            present = self.wait_until_present(survivor, group.namespace, &claims), if verdict.is_some() => present.map(drop),
+        }
+    }
+
+    /// Restores the backups that are newer, once the promotions of their volumes have ended.
+    async fn restore_all(&self, survivor: &dyn Survivor) -> Result<Vec<String>> {
+        let behind = self.find_behind(&load(survivor).await?.world);
+        let results = join_all(behind.iter().map(|one| self.restore(survivor, one))).await;
+        Ok(results.iter().filter_map(|result| result.as_ref().err()).map(format_error).collect())
+    }
+
     /// Promotes all copies at once, because one pod may need another to become Ready.
     async fn promote(&self, survivor: &dyn Survivor) -> Result<()> {
-        let view = self.wait_for_survey(survivor).await?;
+        self.wait_for_survey(survivor).await?;
+        self.compare_backups(survivor).await?;
+        let view = load(survivor).await?;
         let mut failures = Vec::new();
         let selected = self.select(&view.world, &mut failures);
-        let confirmed = confirm("Promote these copies?", self.yes || selected.is_empty());
+        let question = if self.find_behind(&view.world).is_empty() {
+            (!selected.is_empty()).then_some("Promote these copies?")
+        } else {
+            Some("Promote these copies, and replace the outdated volumes with their backups?")
+        };
+        let confirmed = question.map_or(Ok(()), |question| confirm(question, self.yes));
         confirmed.ok().context("no copy was promoted: run this command again, or start the lost node")?;
-        let promotions = selected.iter().map(async |group| {
-            let args = PromoteArgs {
-                accept_damage: self.accept_damage,
-                claim: group.claim.to_owned(),
-                to: None,
-                yes: true,
-            };
-            promote(&session(survivor, &view.client, group.namespace), &args).await
+        // A volume that stays on its node is newer than its backups.
+        let mut staying = Group::all_on(&view.world, &self.lost());
+        staying.retain(|group| {
+            matches!(decide(&view.world, group, Trigger::Takeover, Timestamp::now()), Decision::Refuse(_))
         });
-        let results = join_all(promotions).await;
+        let claims = staying.iter().flat_map(|group| group.unit.volumes.values()).map(|(claim, _)| *claim);
+        backups::release(&view, claims.collect()).await?;
+        let (behind, current): (Vec<_>, Vec<_>) =
+            selected.into_iter().partition(|group| verdict(group).is_some());
+        let promote_all = async |groups: &[Group<'_>]| {
+            join_all(groups.iter().map(|group| self.promote_group(survivor, &view, group))).await
+        };
+        let restoring = async { (promote_all(&behind).await, self.restore_all(survivor).await) };
+        let ((promoted, restored), others) = join(restoring, promote_all(&current)).await;
+        failures.extend(restored?);
         let world = load(survivor).await?.world;
-        for (Group { namespace, claim, source, .. }, result) in selected.iter().zip(results) {
+        for (Group { namespace, claim, source, .. }, result) in
+            behind.iter().zip(promoted).chain(current.iter().zip(others))
+        {
             // An automatic promotion, or that of an interrupted command, may have come first.
             let is_stranded =
                 Group::of(&world, namespace, claim).is_some_and(|group| group.source == *source);

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::Key;
 use plan_core::cause::Sentence::{self, Predicate};
 use plan_core::objects::{name, namespace};
+use storage_plan::backup::missed;
 use storage_plan::restore::{HOLD, RestorePhase, RestoreWait};
 
 use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
@@ -32,6 +33,15 @@ impl Explainer<'_> {
     /// Explains a PVC that no pod may use until it is restored.
     pub(crate) fn held_claim(&mut self, claim: &PersistentVolumeClaim, holder: &Key) -> Cause {
         let (ns, claim_name) = (namespace(&claim.metadata), name(&claim.metadata));
+        if missed::is_held(claim) {
+            let text =
+                format!("pvc/{claim_name} is held by a takeover, because a backup may have newer data");
+            return Cause::new(text).fix(Fix::run(
+                Remedy::UseUnrestoredClaim,
+                "run `stead takeover` again unless it is still running, or let pods use the PVC although it may be outdated",
+                format!("stead annotate pvc {claim_name}{} {HOLD}-", namespace_flag(ns)),
+            ));
+        }
         let phase =
             self.world.restores.get(&holder.namespace, &holder.name).map(|restore| restore.status.phase);
         let held = Cause::new(format!("pvc/{claim_name} cannot be used until it is completely restored"));

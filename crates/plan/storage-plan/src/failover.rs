@@ -22,6 +22,7 @@ use plan_core::pods::node_name;
 use plan_core::storage::inventory::pods_using_claim;
 use plan_core::workload::Workload;
 
+use crate::backup::missed;
 use crate::placement::{Doubt, Location, home};
 use crate::restore::held_by;
 use crate::standby::{self, StandbyCopy, shutdown};
@@ -191,6 +192,11 @@ pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Ti
     // The surviving server may have missed a move or a later sync. Its StandbyCopy would then name an older copy than
     // the newest.
     if unit.volumes.values().any(|(_, volume)| Location::of(volume).doubt == Some(Doubt::Reset)) {
+        return Decision::AwaitNodes;
+    }
+    // A promoted copy would outrank the backups with which a takeover has yet to compare it.
+    let is_uncompared = |claim| missed::is_held(claim) && missed::verdict(claim).is_none();
+    if trigger == Trigger::Automatic && unit.volumes.values().any(|(claim, _)| is_uncompared(*claim)) {
         return Decision::AwaitNodes;
     }
     let copy =

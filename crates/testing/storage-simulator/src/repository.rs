@@ -52,7 +52,9 @@ pub(crate) fn survey(dir: &Path, known: &[Stored], is_drill: bool) -> Result<Vec
             Some(old) if is_intact => Ok(old.clone()),
             old => read(&repository, &backup, old.map_or(is_drill, |old| old.is_from_drill)),
         };
-        repository.list()?.into_iter().map(update).collect()
+        let mut backups = repository.list()?;
+        backups.sort_by_key(|backup| backup.origin().sequence);
+        backups.into_iter().map(update).collect()
     };
     // A repository cannot be used from the runtime's thread.
     std::thread::scope(|scope| scope.spawn(list).join().expect("reading a repository does not panic"))

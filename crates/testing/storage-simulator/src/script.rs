@@ -234,6 +234,16 @@ pub(crate) enum Event {
     TakeOverWithout(NodeOrSet),
     /// Like `TakeOver`, but the survivor's etcd has received nothing since the last `SaveState`.
     TakeOverFromSavedState,
+    /// Like `TakeOver`, but the user kills the first command once it has connected this many times, and waits.
+    InterruptTakeOver(usize),
+    /// Has another node than the first server mount the repository.
+    KeepBackupsOn(NodeOrSet),
+    /// Boots a destroyed machine with an empty disk.
+    Reinstall(NodeOrSet),
+    /// Checks that a set runs with the writes of its newest backup, and has started on older data this many times.
+    ExpectBackedUp(Set, usize),
+    /// Checks the number of volumes in the leader's trash that do not expire.
+    ExpectHeldInTrash(usize),
     /// Destroys the server, and runs `stead backup restore --keep-nodes` on its replacement.
     LoseServer,
     /// Restores a second cluster from the repository, which then writes and makes a backup.

@@ -5,6 +5,7 @@ mod failed_disks;
 mod groups;
 mod predictions;
 mod records;
+mod recoveries;
 mod scenarios;
 mod standby;
 mod steps;

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use node_rpc::{receive, send};
 use plan_core::objects::{name, uid};
 use restic_repo::Transfer;
-use storage_plan::backup::Progress;
 use storage_plan::backup::csi::RESTORE_NODE;
+use storage_plan::backup::{Progress, missed};
 use storage_plan::copies::{CopyName, Origin};
 use storage_plan::placement::Location;
 use storage_plan::restore::{RestoredVolume, placement};
@@ -174,6 +174,15 @@ impl Job {
             result
                 .map_err(Error::Other)
                 .context(format!("cannot replace the data of pvc/{}", volume.claim))?;
+            if plan_core::objects::annotation(&self.restore.metadata, missed::KEEP_REPLACED).is_some() {
+                crate::volume_moves::keep_trashed(
+                    &self.cx,
+                    &target.node,
+                    &target.volume,
+                    &target.staged.name,
+                )
+                .await?;
+            }
         }
         Ok(())
     }

@@ -5,6 +5,7 @@
 
 mod execute;
 mod images;
+mod kept;
 mod locks;
 mod placement;
 mod reverts;
@@ -22,6 +23,7 @@ use storage_plan::operation::milliseconds;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
 pub(crate) use images::fetch_for_servers;
+pub(crate) use kept::keep_trashed;
 pub(crate) use standby::commit::before_listing as complete_standby_commit;
 pub(crate) use standby::run as run_standby;
 pub(crate) use survey::run as run_surveys;

@@ -20,8 +20,8 @@ pub trait Survivor {
     /// Returns the nodes that [`Survivor::check`] can probe without the API.
     fn known_nodes(&self) -> Result<BTreeSet<String>>;
 
-    /// Makes it the only server, and waits for its API.
-    fn reset(&self) -> LocalBoxFuture<'_, Result<()>>;
+    /// Makes it the only server, and waits for its API. If it `is_outdated`, the new state holds all PVCs.
+    fn reset(&self, is_outdated: bool) -> LocalBoxFuture<'_, Result<()>>;
 
     /// Returns an administrator's client. Fails if stead is stopped.
     fn client(&self) -> LocalBoxFuture<'_, Result<Client>>;
@@ -43,8 +43,8 @@ impl Survivor for Instance {
         Ok(self.node_addresses()?.into_keys().collect())
     }
 
-    fn reset(&self) -> LocalBoxFuture<'_, Result<()>> {
-        Box::pin(takeover::reset_state(self))
+    fn reset(&self, is_outdated: bool) -> LocalBoxFuture<'_, Result<()>> {
+        Box::pin(takeover::reset_state(self, is_outdated))
     }
 
     fn client(&self) -> LocalBoxFuture<'_, Result<Client>> {

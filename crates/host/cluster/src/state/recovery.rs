@@ -36,12 +36,16 @@ pub fn taken_over(
     copy: store::Page,
     survivor: &str,
     running: &BTreeSet<String>,
+    is_outdated: bool,
     now: jiff::Timestamp,
 ) -> Vec<(String, bytes::Bytes)> {
     let epoch = copy.revision + plan_core::state_restore::REVISION_BUMP;
     let mut contents = copy.into();
     plan::involve_nodes(&mut contents, survivor, running, epoch, now);
     plan::doubt_volumes(&mut contents);
+    if is_outdated {
+        plan::hold_claims(&mut contents);
+    }
     plan::make_only_server(&mut contents, survivor);
     contents.values.into_iter().collect()
 }

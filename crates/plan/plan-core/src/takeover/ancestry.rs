@@ -22,7 +22,7 @@ pub struct Ancestry {
     /// The name of the store, which also changes with a migration.
     pub name: String,
     /// The revision at which the state was last reset or restored, or 0. It has a random part, and so is that event's
-    /// ID. Releases up to 0.3 keep it, but drop the ancestors.
+    /// ID.
     pub epoch: u64,
     /// The epochs of the states that this one replaced, in ascending order.
     pub ancestors: Vec<u64>,
@@ -122,7 +122,7 @@ pub fn next_step(local: &Ancestry, status: Status, served: &[Ancestry]) -> Step 
         Status::Starting => highest(Relation::Same).is_some(),
         Status::Suspended => false,
     };
-    // If both are served, both sides must come to the same result. Releases up to 0.3 use the same order.
+    // If both are served, both sides must come to the same result.
     if is_served && rank(local) > rank(&served[competitor]) {
         Step::Continue
     } else {

@@ -9,6 +9,7 @@ pub mod coverage;
 pub mod csi;
 mod history;
 pub mod maintenance;
+pub mod missed;
 pub mod recovery;
 mod repository;
 mod retry;

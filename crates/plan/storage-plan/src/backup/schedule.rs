@@ -102,7 +102,7 @@ impl Planner for BackupSchedulePlanner {
 }
 
 /// Returns the parsed schedule, which the API has validated.
-fn cron(schedule: &BackupSchedule) -> Option<Schedule> {
+pub(super) fn cron(schedule: &BackupSchedule) -> Option<Schedule> {
     Schedule::parse(&schedule.spec.schedule, schedule.spec.time_zone.as_deref()).ok()
 }
 

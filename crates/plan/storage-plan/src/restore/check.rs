@@ -187,8 +187,10 @@ fn plan_volume(
     if let Some([node, ..]) = placement::trash_left_behind(world, restore, claim_name).as_deref() {
         placement::check_trash_node(world, claim_name, node)?;
     }
+    // The data that a takeover holds is valid, but too old to be served if this restore fails.
+    let had_data = !is_held || crate::backup::missed::is_held(claim);
     unmanaged_pod(world, &namespace, claim_name)
-        .map_or(Ok(RestoredVolume { incomplete: is_held, had_data: !is_held, ..empty }), |message| {
+        .map_or(Ok(RestoredVolume { incomplete: is_held, had_data, ..empty }), |message| {
             Err(Rejection::UnmanagedPod(message))
         })
 }

@@ -3,18 +3,20 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use anyhow::Result;
+use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use clap::Parser;
 use datadir::Instance;
+use http::Method;
 use serde_json::json;
 use store::{Durability, Embedded, Encrypted, Expect, Memory, Store, Write};
 
 use super::operations::Goal;
 use super::{Operator, SETTLE_TIMEOUT};
 use crate::agent::FENCE_TIMEOUT;
+use crate::oracle::History;
 use crate::repository::{PASSWORD, Stored};
-use crate::script::{Bug, NODES, SERVER};
+use crate::script::{Bug, NODES, SERVER, Set};
 use crate::site::Site;
 
 #[derive(Parser)]
@@ -57,6 +59,34 @@ impl Operator {
             }
         }
         replace_state(&self.site, values).await
+    }
+
+    pub(super) async fn keep_backups_on(&self, node: &str) -> Result<()> {
+        let path = "/apis/stead.dev/v1/backuprepositories/backups";
+        self.send(Method::PATCH, path, json!({"spec": {"node": node}})).await.map(drop)
+    }
+
+    pub(super) fn reinstall(&self, node: &'static str) -> Result<()> {
+        self.site.install(node)?;
+        self.site.boot(node);
+        Ok(())
+    }
+
+    pub(super) fn expect_backed_up(&self, set: Set, forks: usize) -> Result<()> {
+        ensure!(self.site.node_of(set).is_some(), "the set does not run");
+        let mut oracle = self.sim.oracle();
+        let stored = oracle.newest_backup(set).context("the set has no backup")?;
+        let History { head, forks: actual, .. } = *oracle.history(set);
+        ensure!(oracle.includes(head, stored), "write {head} does not follow write {stored} of the backup");
+        ensure!(actual == forks, "the set has started on older data {actual} times");
+        Ok(())
+    }
+
+    pub(super) fn expect_held_in_trash(&self, count: usize) -> Result<()> {
+        let volumes = self.site.machine(self.site.leader()).disk.clone().context("the leader has no disk")?;
+        let held = volumes.trash()?.iter().filter(|entry| entry.is_held()).count();
+        ensure!(held == count, "the trash holds {held} volumes");
+        Ok(())
     }
 
     /// Returns the newest complete backup of this cluster.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -26,6 +27,8 @@ use crate::site::Site;
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
 /// A fault may make the first attempt fail.
 const ATTEMPTS: usize = 2;
+/// The flag that the user adds once the command has named it.
+const SKIP_BACKUPS: &str = "--skip-backups";
 
 #[derive(Parser)]
 struct TakeoverCommand {
@@ -40,29 +43,59 @@ struct Server {
     name: &'static str,
     /// A node on which stead dies during the reset.
     dying: Option<&'static str>,
+    /// The number of connections to the API after which the command hangs, until the user kills it.
+    connections: Arc<AtomicUsize>,
 }
 
 impl Operator {
     pub(super) async fn take_over(&mut self, dying: Option<&'static str>) -> Result<()> {
+        let (server, lost) = self.lose_leader(dying);
+        self.complete_takeover(&server, &lost).await
+    }
+
+    pub(super) async fn interrupt_takeover(&mut self, connections: usize) -> Result<()> {
+        let (server, lost) = self.lose_leader(None);
+        self.run_takeover(
+            Server { connections: Arc::new(connections.into()), ..server.clone() },
+            &lost,
+            None,
+        )
+        .await?;
+        self.complete_takeover(&server, &lost).await
+    }
+
+    /// Returns the survivor and the lost nodes.
+    fn lose_leader(&mut self, dying: Option<&'static str>) -> (Server, BTreeSet<String>) {
         let former = self.site.leader();
-        let server = Server { site: Arc::clone(&self.site), name: self.site.follower(), dying };
+        let site = Arc::clone(&self.site);
+        let server =
+            Server { site, name: self.site.follower(), dying, connections: Arc::new(usize::MAX.into()) };
         let is_lost =
             |node: &&str| *node == former || (*node != server.name && self.site.agent(node).is_none());
         let lost: BTreeSet<String> = NODES.into_iter().filter(is_lost).map(str::to_owned).collect();
         lost.iter().for_each(|node| self.fail(node, Site::power_off));
         // The state may lack these operations.
         self.pending.clear();
-        for _ in 0..ATTEMPTS {
-            let result = self.run_takeover(server.clone(), &lost).await?;
+        (server, lost)
+    }
+
+    async fn complete_takeover(&mut self, server: &Server, lost: &BTreeSet<String>) -> Result<()> {
+        let mut flag = None;
+        let mut failures = 0;
+        while failures < ATTEMPTS {
+            let result = self.run_takeover(server.clone(), lost, flag).await?;
             self.sim.report().trace(&format!("  the takeover has ended: {result:?}"));
             match result {
-                Some(Ok(())) => return self.check_takeover(&lost, true).await,
-                Some(Err(_)) => {}
+                Some(Ok(())) => return self.check_takeover(lost, true).await,
+                Some(Err(error)) if flag.is_none() && error.contains(SKIP_BACKUPS) => {
+                    flag = Some(SKIP_BACKUPS)
+                }
+                Some(Err(_)) => failures += 1,
                 None => break,
             }
             self.cache().await;
         }
-        self.check_takeover(&lost, false).await
+        self.check_takeover(lost, false).await
     }
 
     pub(super) async fn take_over_from_saved_state(&mut self) -> Result<()> {
@@ -75,8 +108,9 @@ impl Operator {
         &mut self,
         server: Server,
         lost: &BTreeSet<String>,
+        flag: Option<&str>,
     ) -> Result<Option<Result<(), String>>> {
-        let line = ["takeover", "--yes"].into_iter().chain(lost.iter().map(String::as_str));
+        let line = ["takeover", "--yes"].into_iter().chain(flag).chain(lost.iter().map(String::as_str));
         let command = TakeoverCommand::try_parse_from(line)?;
         let interrupt = CancellationToken::new();
         let interrupted = interrupt.clone();
@@ -123,7 +157,7 @@ impl Survivor for Server {
         Ok(NODES.map(str::to_owned).into())
     }
 
-    fn reset(&self) -> LocalBoxFuture<'_, Result<()>> {
+    fn reset(&self, is_outdated: bool) -> LocalBoxFuture<'_, Result<()>> {
         Box::pin(async move {
             let site = &self.site;
             let copy = {
@@ -135,8 +169,13 @@ impl Survivor for Server {
             };
             let running =
                 NODES.into_iter().filter(|node| site.agent(node).is_some()).map(str::to_owned).collect();
-            let mut values =
-                cluster::state::recovery::taken_over(copy, self.name, &running, Timestamp::now());
+            let mut values = cluster::state::recovery::taken_over(
+                copy,
+                self.name,
+                &running,
+                is_outdated,
+                Timestamp::now(),
+            );
             if site.sim.bug == Some(Bug::TakeoverTrustsItsState) {
                 for (_, value) in &mut values {
                     *value = String::from_utf8_lossy(value)
@@ -157,6 +196,9 @@ impl Survivor for Server {
 
     fn client(&self) -> LocalBoxFuture<'_, Result<kube::Client>> {
         Box::pin(async move {
+            if self.connections.fetch_sub(1, Ordering::Relaxed) == 0 {
+                return std::future::pending().await;
+            }
             // The command outlives a restart of stead.
             Ok(Link { site: Arc::clone(&self.site), process: CancellationToken::new() }.admin())
         })

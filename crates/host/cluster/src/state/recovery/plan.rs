@@ -30,6 +30,7 @@ const VOLUMES: &str = "/core/persistentvolumes/";
 /// An old Lease may declare a fencing timeout that its node no longer enforces. Nodes create new ones.
 const NODE_LEASES: &str = "/coordination.k8s.io/leases/kube-node-lease/";
 const MOVES: &str = "/stead.dev/volumemoves/";
+const REPOSITORIES: &str = "/stead.dev/backuprepositories/";
 const CLAIMS: &str = "/core/persistentvolumeclaims/";
 /// It identifies the cluster, and records its floating addresses and certificate rotations.
 const SYSTEM_NAMESPACE: &str = "/core/namespaces/kube-system";
@@ -120,6 +121,13 @@ pub(super) fn doubt_volumes(contents: &mut Contents) {
     contents.values.retain(|key, value| {
         !key.starts_with(MOVES) || !serde_json::from_slice(value).is_ok_and(|found| ends_with_reset(&found))
     });
+}
+
+/// Keeps pods from all volumes until the takeover has compared them with the backups that this server may have missed.
+pub(super) fn hold_claims(contents: &mut Contents) {
+    if contents.values.keys().any(|key| key.starts_with(REPOSITORIES)) {
+        edit(contents, CLAIMS, storage_plan::backup::missed::hold_stored);
+    }
 }
 
 /// Removes the reports of competing states.

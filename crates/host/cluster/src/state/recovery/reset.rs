@@ -20,6 +20,8 @@ const NO_COMPETITOR: &str = "no other server has reported a competing state: the
 pub(super) enum Purpose {
     /// The others are lost, and this server may have missed their last changes.
     LostServers,
+    /// The same in a takeover, by a server that has not reached them since it started.
+    OutdatedTakeover,
     /// The user has chosen this state over a competing one, and so also its volumes over newer ones.
     Choice,
 }
@@ -109,6 +111,10 @@ pub(super) async fn reset_store(instance: &Instance, purpose: Purpose) -> Result
     match purpose {
         // This server may have missed a move or a promotion, and pods would start on the older copy.
         Purpose::LostServers => plan::doubt_volumes(&mut contents),
+        Purpose::OutdatedTakeover => {
+            plan::doubt_volumes(&mut contents);
+            plan::hold_claims(&mut contents);
+        }
         // A doubt would let the other side's newer volumes win against the user's choice.
         Purpose::Choice => plan::end_competition(&mut contents),
     }

@@ -89,11 +89,12 @@ pub fn may_be_outdated(instance: &Instance) -> bool {
     peers::awaited(instance).is_some()
 }
 
-/// Carries out [`Method::Reset`]. [`skip_unconnected`] must follow.
+/// Carries out [`Method::Reset`]. [`skip_unconnected`] must follow. If the server `is_outdated`, all PVCs are held.
 ///
 /// # Errors
 ///
 /// Fails if this server's copy of the state is unreadable.
-pub async fn reset_state(instance: &Instance) -> Result<()> {
-    reset::reset_store(instance, reset::Purpose::LostServers).await.map(drop)
+pub async fn reset_state(instance: &Instance, is_outdated: bool) -> Result<()> {
+    let purpose = if is_outdated { reset::Purpose::OutdatedTakeover } else { reset::Purpose::LostServers };
+    reset::reset_store(instance, purpose).await.map(drop)
 }
