@@ -24,10 +24,14 @@ use crate::script::{
 };
 use crate::sim;
 
+/// Has the scripts of [`check`] print every step.
+const VERBOSE_VARIABLE: &str = "STORAGE_SIMULATOR_VERBOSE";
+
 /// Runs a script that must violate no rule.
 #[track_caller]
 fn check(events: &[Event]) -> Report {
-    let report = sim::run(Script { events: events.to_vec(), ..Script::default() });
+    let is_verbose = std::env::var_os(VERBOSE_VARIABLE).is_some();
+    let report = sim::run(Script { events: events.to_vec(), is_verbose, ..Script::default() });
     assert!(report.violation.is_none(), "\n{report}");
     report
 }

@@ -78,8 +78,13 @@ fn endless_operation_is_detected() {
 
 #[test]
 fn sync_over_newer_standby_is_detected() {
-    for accident in [RevertDisk("b"), Empty(Db)] {
-        let events = [Deploy(Db, "b"), Write(2), SaveDisk("b"), Write(35), accident, Write(70)];
-        check(Bug::SyncLeavesNoMark, &events, Rule::Destroyed);
-    }
+    let events = [Deploy(Db, "b"), Write(35), Empty(Db), Write(70)];
+    check(Bug::SyncLeavesNoMark, &events, Rule::Destroyed);
+}
+
+#[test]
+fn positions_alone_detect_a_reverted_disk() {
+    let events = vec![Deploy(Db, "b"), Write(2), SaveDisk("b"), Write(35), RevertDisk("b"), Write(70)];
+    let report = sim::run(Script { events, bug: Some(Bug::SyncLeavesNoMark), ..Script::default() });
+    assert_eq!((&report.violation, report.kept.len()), (&None, Db.claims().len()), "\n{report}");
 }
