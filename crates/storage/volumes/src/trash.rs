@@ -51,7 +51,11 @@ pub struct TrashedVolume {
 
 impl TrashedVolume {
     /// Returns whether the entry is exempt from expiry.
-    pub(crate) fn is_held(&self) -> Result<bool, VolumeError> {
+    ///
+    /// # Errors
+    ///
+    /// Fails on an I/O error.
+    pub fn is_held(&self) -> Result<bool, VolumeError> {
         stored::exists(&self.dir.join(HELD))
     }
 

@@ -84,7 +84,7 @@ impl Operator {
 
     pub(super) fn expect_held_in_trash(&self, count: usize) -> Result<()> {
         let volumes = self.site.machine(self.site.leader()).disk.clone().context("the leader has no disk")?;
-        let held = volumes.trash()?.iter().filter(|entry| entry.is_held()).count();
+        let held = volumes.trash()?.iter().filter(|entry| matches!(entry.is_held(), Ok(true))).count();
         ensure!(held == count, "the trash holds {held} volumes");
         Ok(())
     }
