@@ -40,6 +40,7 @@ impl Agent {
             }
             services::GROUP_COPY => self.take_snapshot(stream).await?,
             services::SNAPSHOT_COMPARISON => node_storage::comparison::serve(&self.storage, stream).await?,
+            services::BACKUP_FOLDER => restic_repo::folder::serve(stream).await?,
             services::BACKUP_DATA => {
                 let connection = Connection::new(stream, &Handle::current(), &self.link.process);
                 spawn_blocking(move || remote::serve(&connection, &*self)).await?;
