@@ -127,9 +127,9 @@ fn user_chooses_among_diverged_copies() {
 
 #[test]
 fn backup_that_the_restore_of_a_deleted_volume_has_passed_over_is_discarded() {
-    let mut model = Model::after(1, &[BackUp, Boot(8), BackUp, Boot(0), Delete, RollBack(1), BackUp]);
+    let model = Model::after(1, &[BackUp, Boot(8), BackUp, Boot(0), Delete, RollBack(1), BackUp]);
     assert!(check_backup(&model.subject().unwrap(), Purpose::InPlace, "b003", &[]).is_err());
-    [Delete, EmptyTrash].into_iter().for_each(|event| model.play(event));
+    let model = Model::after(1, &[BackUp, BackUp, Delete, RollBack(1), BackUp, Delete, EmptyTrash]);
     assert_eq!(Vec::from_iter(choice(&model)), ["use b006"]);
 }
 
