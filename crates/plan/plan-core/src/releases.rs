@@ -1,7 +1,7 @@
 //! The releases of stead that can share a cluster.
 //!
-//! No code serves a node that is older than [`MINIMUM`]. Such a node cannot join, and if it is a member already, it gets
-//! neither a tunnel nor new pods. Its lease and status are still accepted, so that its pods are not evicted.
+//! No code serves a node that is older than [`MINIMUM`]. Such a node cannot join, and if it is a member already, it
+//! gets neither a tunnel nor new pods. Its lease and status are still accepted, so that its pods are not evicted.
 
 use std::fmt;
 

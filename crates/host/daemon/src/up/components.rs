@@ -225,24 +225,26 @@ pub(super) async fn start_member(
     Ok((node, informers))
 }
 
-/// Migrates the data directory, and opens the pod network, if there is a node, and the DNS sockets. These steps can
-/// fail because of the host's configuration.
+/// Opens the pod network, if there is a node, and the DNS sockets, which can fail because of the host's configuration.
+/// Then migrates the data directory.
 async fn prepare(
     (effective, pods): (&EffectiveSettings, Ipv4Cidr),
     instance: &Instance,
     api_port: Option<u16>,
     components: &Components,
 ) -> Result<Option<Dns>> {
-    let migrated = instance.clone();
-    if let Err(error) = tokio::task::spawn_blocking(move || cluster::upgrade::migrate(&migrated)).await? {
-        tracing::warn!("cannot migrate the data directory, which the next start retries: {error:#}");
-    }
     components.interim_dns.shutdown().await;
     if !effective.settings.no_node {
         // Set only once per start.
         let _ = components.network.set(open_network((effective, pods), instance, api_port)?);
     }
-    cluster_dns::bind(effective, components.network.get().map(|network| network.dns_address())).await
+    let dns =
+        cluster_dns::bind(effective, components.network.get().map(|network| network.dns_address())).await?;
+    let migrated = instance.clone();
+    if let Err(error) = tokio::task::spawn_blocking(move || cluster::upgrade::migrate(&migrated)).await? {
+        tracing::warn!("cannot migrate the data directory, which the next start retries: {error:#}");
+    }
+    Ok(dns)
 }
 
 /// Rejects a change of the pod CIDR while pods run, because they keep their addresses.

@@ -60,7 +60,7 @@ pub fn probe_failure(output: &str) -> ProbeFailure {
     let output = output.to_lowercase();
     if output.contains("no port named") {
         ProbeFailure::UnknownPort
-    } else if contains_any(&output, &["no answer within", "deadline exceeded", "timed out", "timeout"]) {
+    } else if contains_any(&output, &["deadline exceeded", "timed out", "timeout"]) {
         ProbeFailure::Timeout
     } else if output.contains("connection refused") {
         ProbeFailure::ConnectionRefused
@@ -113,8 +113,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn probe_timeouts_of_older_nodes_and_kubelets_are_recognized() {
-        for output in ["timed out after 1 s", "no answer within 1 s", "context deadline exceeded"] {
+    fn probe_timeouts_of_nodes_and_kubelets_are_recognized() {
+        for output in ["timed out after 1 s", "context deadline exceeded"] {
             assert_eq!(probe_failure(output), ProbeFailure::Timeout, "{output}");
         }
     }

@@ -18,8 +18,6 @@ use jiff::SignedDuration;
 use super::failover_timeout;
 
 /// The value of [`FENCE_AFTER`](super::FENCE_AFTER): the seconds, then the witnesses, separated by spaces.
-///
-/// A release without witnesses cannot parse a value that has some, so it never marks that lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencePolicy {
     /// The time without contact after which the node's pods have stopped.
@@ -131,10 +129,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn policy_with_witnesses_is_not_a_number_to_older_releases() {
-        for (text, is_number) in [("30", true), ("30 a b c", false)] {
-            let encoded = FencePolicy::parse(text).unwrap().to_string();
-            assert_eq!((&*encoded, encoded.parse::<u32>().is_ok()), (text, is_number));
+    fn policy_keeps_its_text() {
+        for text in ["30", "30 a b c"] {
+            assert_eq!(FencePolicy::parse(text).unwrap().to_string(), text);
         }
         assert_eq!(["", "-1", "a 30"].map(FencePolicy::parse), [None, None, None]);
     }
