@@ -44,12 +44,12 @@ pub(super) async fn fetch_for_move(cx: &Context, current: &VolumeMove) -> Result
     let requests = prefetches(&cx.informers.world(), ns, &current.spec.claim_name, target);
     let mut fetching = std::pin::pin!(fetch(cx, target, &requests));
     if let Ok(fetched) = timeout(REPORT_DELAY, &mut fetching).await {
-        return fetched.map(drop);
+        return fetched;
     }
     let message = format!("waiting for node/{target} to fetch the images of the pods");
     // The fetch does not depend on being reported.
     let _ = cx.update_status(current, |status| status.message = message).await;
-    fetching.await.map(drop)
+    fetching.await
 }
 
 /// Keeps the images on the node of a standby copy, because their only source may be lost together with the volume.
@@ -81,7 +81,7 @@ pub(super) async fn fetch_for_standby(cx: &Context, copy: &StandbyCopy) -> ! {
             let delay = match fetch_and_report(cx, copy, &node, &requests, has_changed).await {
                 Err(Error::Unavailable { .. }) => backoff.next_delay(),
                 Err(Error::Disconnected(..)) => Duration::ZERO,
-                Ok(_) => CONFIRM_INTERVAL,
+                Ok(()) => CONFIRM_INTERVAL,
             };
             due = Instant::now() + delay;
         }
@@ -105,7 +105,7 @@ pub(crate) async fn fetch_for_servers(cx: &Context) -> ! {
                 continue;
             }
             match fetch(cx, &node, &[request]).await {
-                Ok(_) => tracing::debug!("server {node} has image {}", image.name),
+                Ok(()) => tracing::debug!("server {node} has image {}", image.name),
                 Err(error) => tracing::warn!("cannot keep image {} on every server: {error}", image.name),
             }
             *due = Instant::now() + backoff.next_delay();
@@ -121,7 +121,7 @@ async fn fetch_and_report(
     node: &str,
     requests: &[Prefetch],
     has_changed: bool,
-) -> Result<bool, Error> {
+) -> Result<(), Error> {
     let mut fetching = std::pin::pin!(fetch(cx, node, requests));
     let early = timeout(REPORT_DELAY, &mut fetching).await.ok();
     if has_changed && matches!(early, None | Some(Err(Error::Disconnected(..)))) {
@@ -132,8 +132,7 @@ async fn fetch_and_report(
         None => fetching.await,
     };
     match &result {
-        Ok(false) => report(cx, copy, &[], String::new()).await,
-        Ok(true) => report(cx, copy, requests, String::new()).await,
+        Ok(()) => report(cx, copy, requests, String::new()).await,
         Err(Error::Unavailable { reason, .. }) => report(cx, copy, &[], reason.clone()).await,
         Err(Error::Disconnected(..)) => {}
     }
@@ -151,8 +150,8 @@ async fn report(cx: &Context, copy: &StandbyCopy, fetched: &[Prefetch], error: S
         .await;
 }
 
-/// Has the node fetch the images. Returns `false` if its release cannot.
-async fn fetch(cx: &Context, node: &str, requests: &[Prefetch]) -> Result<bool, Error> {
+/// Has the node fetch the images.
+async fn fetch(cx: &Context, node: &str, requests: &[Prefetch]) -> Result<(), Error> {
     for request in requests {
         let exchange = async {
             let mut stream = cx.nodes.open(node, services::IMAGE_PREFETCH).await?;
@@ -165,10 +164,8 @@ async fn fetch(cx: &Context, node: &str, requests: &[Prefetch]) -> Result<bool, 
                 let pod = name(&request.pod.metadata).to_owned();
                 return Err(Error::Unavailable { node: node.to_owned(), pod, reason });
             }
-            // A node of an older release fetches the images when the pod starts.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => return Ok(false),
             Err(error) => return Err(Error::Disconnected(node.to_owned(), error)),
         }
     }
-    Ok(true)
+    Ok(())
 }
