@@ -340,7 +340,7 @@ mod tests {
         let api = crate::test_api::TestApi::start().await;
         let instance = Instance::open(&api.dir.path().join("a")).unwrap();
         std::fs::write(Saved::path(&instance), "{").unwrap();
-        let flags = AddressSettings { tls_san: vec!["old.example".to_owned()], ..AddressSettings::default() };
+        let flags = AddressSettings::from_annotations(&json!({"stead.dev/tls-san": "old.example"}));
         let error = publish_flags(&instance, &flags, &api.admin).await.unwrap_err().to_string();
         assert!(error.contains("addresses.json is damaged"), "{error}");
     }

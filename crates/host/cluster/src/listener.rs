@@ -315,7 +315,7 @@ mod tests {
         election: watch::Sender<Option<Candidate>>,
         client: TcpStream,
         leader: TcpStream,
-        leader_listener: TcpListener,
+        _leader_listener: TcpListener,
     }
 
     async fn forwarded() -> Forwarded {
@@ -331,7 +331,7 @@ mod tests {
         expect(&mut leader, "hel").await;
         client.write_all(b"lo").await.unwrap();
         expect(&mut leader, "lo").await;
-        Forwarded { follower, election, client, leader, leader_listener: first }
+        Forwarded { follower, election, client, leader, _leader_listener: first }
     }
 
     #[tokio::test]

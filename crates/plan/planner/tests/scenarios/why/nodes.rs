@@ -470,7 +470,7 @@ fn evicted_pod_suggests_how_to_avoid_eviction() {
 fn outdated_node_keeps_its_pods_and_gets_no_new_ones() {
     let mut sim = sim_after("set replicas=1\n ready web-0");
     sim.edit_in("Node", "", "node-a", |node| {
-        node["status"]["nodeInfo"] = json!({"kubeletVersion": "v1.36.0+stead0.4.0"})
+        node["status"]["nodeInfo"] = json!({"kubeletVersion": "v1.36.0+stead0.4.0"});
     });
     let sim = with_pod(sim, json!({}));
     assert!(why(&sim, "sts/web").contains("is healthy"));
