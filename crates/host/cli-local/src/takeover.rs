@@ -18,13 +18,16 @@ use cluster::state::recovery::takeover::skip_unconnected;
 use datadir::Instance;
 use futures::future::{join, join_all};
 use jiff::Timestamp;
-use plan_core::World;
+use k8s_openapi::api::core::v1::Event;
+use kube::api::{Api, ListParams};
 use plan_core::nodes::{is_ready, is_silent, workload_nodes};
 use plan_core::objects::name;
 use plan_core::takeover::Method;
+use plan_core::{Key, World};
 use stead_console::{format_error, outln};
 use storage_plan::backup::missed::{self, Verdict};
 use storage_plan::failover::{Decision, Group, Refusal, Trigger, decide};
+use storage_plan::placement::RECORD_UNREADABLE;
 use storage_plan::standby::describe_age;
 use tokio::time::{Instant, sleep};
 
@@ -82,6 +85,14 @@ async fn load(survivor: &dyn Survivor) -> Result<ClusterView> {
 
 fn session(survivor: &dyn Survivor, client: &kube::Client, namespace: &str) -> cli::Session {
     cli::Session::local(client.clone(), namespace, survivor.command("up"))
+}
+
+/// Returns the PVCs with a record that a node cannot read.
+async fn find_unreadable(client: &kube::Client) -> Result<BTreeSet<Key>> {
+    let selected = ListParams::default().fields(&format!("reason={RECORD_UNREADABLE}"));
+    let events = Api::<Event>::all(client.clone()).list(&selected).await.context("cannot list events")?;
+    let claims = events.items.into_iter().map(|event| event.involved_object);
+    Ok(claims.filter_map(|claim| Some(Key::new(&claim.namespace?, &claim.name?))).collect())
 }
 
 fn verdict(group: &Group<'_>) -> Option<Verdict> {
@@ -170,32 +181,37 @@ impl Takeover {
         join_all(lookups).await.into_iter().collect()
     }
 
-    /// Returns the objects once the nodes that respond have reported their copies.
-    async fn wait_for_survey(&self, survivor: &dyn Survivor) -> Result<ClusterView> {
+    /// Waits until the nodes that respond have reported their copies, except those that they cannot read.
+    async fn wait_for_survey(&self, survivor: &dyn Survivor) -> Result<()> {
         let started = Instant::now();
         let mut surveyed_at = None;
-        loop {
+        while started.elapsed() < SURVEY_TIMEOUT {
             let view = load(survivor).await?;
             let groups = Group::all_on(&view.world, &self.lost());
-            let decisions: Vec<Decision<'_>> = groups
-                .iter()
-                .map(|group| decide(&view.world, group, Trigger::Takeover, Timestamp::now()))
-                .collect();
-            if decisions.contains(&Decision::AwaitNodes) {
-                ensure!(
-                    started.elapsed() < SURVEY_TIMEOUT,
-                    "the nodes have not confirmed where the newest copies are: see `{}`, and run this command again",
-                    survivor.command("why")
-                );
-            } else {
-                let is_blocked = |decision| matches!(decision, &Decision::Promote { obstacle: Some(_), .. });
+            let decide = |group| decide(&view.world, group, Trigger::Takeover, Timestamp::now());
+            let mut awaited =
+                Vec::from_iter(groups.iter().filter(|group| decide(group) == Decision::AwaitNodes));
+            // An event may be older than this survey.
+            if !awaited.is_empty() && started.elapsed() > OBSTACLE_TIMEOUT {
+                let unreadable = find_unreadable(&view.client).await?;
+                awaited.retain(|group| {
+                    group
+                        .unit
+                        .volumes
+                        .keys()
+                        .all(|claim| !unreadable.contains(&Key::new(group.namespace, claim)))
+                });
+            }
+            if awaited.is_empty() {
+                let is_blocked = |group| matches!(decide(group), Decision::Promote { obstacle: Some(_), .. });
                 let surveyed_at = surveyed_at.get_or_insert_with(Instant::now);
-                if !decisions.iter().any(is_blocked) || surveyed_at.elapsed() > OBSTACLE_TIMEOUT {
-                    return Ok(view);
+                if !groups.iter().any(is_blocked) || surveyed_at.elapsed() > OBSTACLE_TIMEOUT {
+                    break;
                 }
             }
             sleep(POLL_INTERVAL).await;
         }
+        Ok(())
     }
 
     /// Prints the outcome for each pod with volumes on a lost node. Returns those to promote, and adds a failure for
@@ -207,6 +223,12 @@ impl Takeover {
             let Group { namespace, claim, source, unit } = group;
             let subject = |claim: &str| format!("pvc/{claim} in namespace {namespace}");
             match decide(world, group, Trigger::Takeover, now) {
+                Decision::Promote { .. } if missed::is_uncompared(unit.volumes[claim].0) => {}
+                Decision::AwaitNodes => failures.push(format!(
+                    "cannot promote {}: the nodes have not confirmed where its newest copy is; see `stead why \
+                     pvc/{claim} -n {namespace}`, and run this command again",
+                    subject(claim)
+                )),
                 Decision::Promote { synced, obstacle: None, .. } => {
                     let age = describe_age(synced, now);
                     let source = match verdict(group) {
@@ -247,7 +269,7 @@ impl Takeover {
                         subject(claim)
                     );
                 }
-                Decision::Keep | Decision::AwaitNodes | Decision::StopPods { .. } | Decision::Refuse(_) => {
+                Decision::Keep | Decision::StopPods { .. } | Decision::Refuse(_) => {
                     failures.push(format!("cannot promote {}: node {source} has returned", subject(claim)));
                 }
             }
@@ -331,6 +353,7 @@ impl Takeover {
                 ));
             }
         }
+        failures.extend(self.describe_uncompared(survivor, &world));
         ensure!(failures.is_empty(), "{}", failures.join("\n"));
         Ok(())
     }

@@ -195,8 +195,7 @@ pub fn decide<'w>(world: &'w World, group: &Group<'w>, trigger: Trigger, now: Ti
         return Decision::AwaitNodes;
     }
     // A promoted copy would outrank the backups with which a takeover has yet to compare it.
-    let is_uncompared = |claim| missed::is_held(claim) && missed::verdict(claim).is_none();
-    if trigger == Trigger::Automatic && unit.volumes.values().any(|(claim, _)| is_uncompared(*claim)) {
+    if trigger == Trigger::Automatic && unit.volumes.values().any(|(claim, _)| missed::is_uncompared(claim)) {
         return Decision::AwaitNodes;
     }
     let copy =

@@ -67,6 +67,17 @@ impl Site {
         self.sim.oracle().has_damage = true;
     }
 
+    /// Fails every read of a record of the standby copies of a set's first volume.
+    pub(crate) fn fail_standby_reads(&self, set: Set, record: &'static str) {
+        let copies = self.sim.oracle().copies.clone();
+        for copy in
+            copies.into_iter().filter(|copy| copy.role == Role::Standby && copy.claim == set.claims()[0])
+        {
+            host::with_disks(|disks| disks.unreadable_records.insert(copy.dir, record));
+        }
+        self.sim.oracle().has_damage = true;
+    }
+
     /// Steps a machine's clock, so that it is off by this many hours.
     pub(crate) fn set_clock(&self, node: &str, hours: i64) {
         host::set_clock_error(self.data_dir(node), SignedDuration::from_hours(hours));

@@ -125,6 +125,7 @@ impl Operator {
             Event::FreeDisk(place) => self.free_disk(self.locate(place).await),
             Event::FailDisk(place) => self.fail(self.locate(place).await, Site::fail_disk),
             Event::FailReads(place, record) => self.site.fail_reads(self.locate(place).await, record),
+            Event::FailStandbyReads(set, record) => self.site.fail_standby_reads(set, record),
             Event::DamageRecord(set, record) => self.site.damage_record(set, record)?,
             Event::SetClock(place, hours) => self.site.set_clock(self.locate(place).await, hours),
             Event::RepairDisks => self.site.repair_disks(),

@@ -209,6 +209,8 @@ pub(crate) enum Event {
     PredictFailedDisk(NodeOrSet),
     /// Has a machine's disk fail every read of the records whose names begin with this text.
     FailReads(NodeOrSet, &'static str),
+    /// Fails every read of this record of the standby copy of a set's first volume.
+    FailStandbyReads(Set, &'static str),
     /// Overwrites this record of the standby copy of a set's first volume with zeros.
     DamageRecord(Set, &'static str),
     /// Steps a machine's clock, so that it is off by this many hours.

@@ -60,8 +60,15 @@ async fn compare(cx: &Context) -> Result<()> {
     let found = try_join_all(reads).await?;
     for (index, subject) in subjects.iter().enumerate() {
         let backups: Vec<_> = found.iter().filter_map(|all| all[index].clone()).collect();
-        let on_nodes = if backups.is_empty() { Vec::new() } else { on_nodes(cx, subject).await? };
-        let verdict = missed::decide(&on_nodes, &backups);
+        let copies = if backups.is_empty() { Ok(Vec::new()) } else { on_nodes(cx, subject).await };
+        let verdict = match copies {
+            Ok(copies) => missed::decide(&copies, &backups),
+            // These PVCs stay held, and must not hold up the others.
+            Err(error) => {
+                tracing::warn!(subject.namespace, ?subject.volumes, "cannot compare with the backups: {error}");
+                continue;
+            }
+        };
         let actions = {
             let world = cx.informers.world();
             let claims =
@@ -79,9 +86,7 @@ async fn compare(cx: &Context) -> Result<()> {
 /// Returns the held PVCs that have no verdict. One that stead did not provision has no copies, and is released.
 fn subjects(world: &World) -> Vec<Subject> {
     let mut subjects: Vec<Subject> = Vec::new();
-    for claim in
-        world.claims.iter().filter(|claim| missed::is_held(claim) && missed::verdict(claim).is_none())
-    {
+    for claim in world.claims.iter().filter(|claim| missed::is_uncompared(claim)) {
         let ns = namespace(&claim.metadata);
         let claim = name(&claim.metadata);
         if subjects.iter().any(|other| other.namespace == ns && other.volumes.contains_key(claim)) {
@@ -126,6 +131,10 @@ async fn on_nodes(cx: &Context, subject: &Subject) -> Result<Vec<State>> {
             let state: State = own.map(|copy| (copy.claim.clone(), copy.version.clone())).collect();
             states.extend((!state.is_empty()).then_some(state));
         }
+    }
+    // A copy with an unreadable record is not listed, and may be served later.
+    if states.is_empty() && nodes.iter().any(|node| subject.serving.contains(node)) {
+        return Err(Error::Other("no node reports a copy".to_owned()));
     }
     Ok(states)
 }

@@ -14,7 +14,7 @@ use plan_core::workload::WorkloadRef;
 use serde_json::Value;
 use stead_console::outln;
 use storage_plan::backup::SYSTEM_NAMESPACE;
-use storage_plan::backup::missed::{self, Found, Verdict};
+use storage_plan::backup::missed::{self, Found, Verdict, is_uncompared};
 use storage_plan::failover::Group;
 use storage_plan::placement::{Location, home};
 use storage_plan::restore::{HOLD, RestoreSpec, held_by};
@@ -62,7 +62,7 @@ impl Takeover {
         if self.skip_backups {
             return release(&view, held(&view.world).collect()).await;
         }
-        if held(&view.world).all(|claim| missed::verdict(claim).is_some()) {
+        if !held(&view.world).any(is_uncompared) {
             return Ok(());
         }
         outln!("looking for backups that are newer than the copies on the nodes");
@@ -74,6 +74,20 @@ impl Takeover {
             );
         }
         Ok(())
+    }
+
+    /// Returns a failure for each PVC whose copies the leader could not read.
+    pub(super) fn describe_uncompared(&self, survivor: &dyn Survivor, world: &World) -> Vec<String> {
+        let skip = survivor.command(&format!("takeover {} --skip-backups", self.nodes.join(" ")));
+        let describe = |claim: &PersistentVolumeClaim| {
+            format!(
+                "the copies of pvc/{} in namespace {} cannot be read to compare them with its backups: correct that and \
+                 run this command again, or give the backups up with `{skip}`",
+                name(&claim.metadata),
+                namespace(&claim.metadata)
+            )
+        };
+        held(world).filter(|claim| is_uncompared(claim)).map(describe).collect()
     }
 
     /// Restores a backup over the copies that it follows. Those on lost nodes must have been promoted.

@@ -69,6 +69,11 @@ pub fn verdict(claim: &PersistentVolumeClaim) -> Option<Verdict> {
     serde_json::from_str(annotation(&claim.metadata, VERDICT).filter(|_| is_held(claim))?).ok()
 }
 
+/// Returns whether a takeover holds the PVC, and has not compared it with its backups yet.
+pub fn is_uncompared(claim: &PersistentVolumeClaim) -> bool {
+    is_held(claim) && verdict(claim).is_none()
+}
+
 /// Returns the patch that holds a PVC until it has been compared.
 pub fn hold_patch() -> Value {
     json!({"metadata": {"annotations": {HOLD: HOLDER, VERDICT: null}}})

@@ -132,7 +132,10 @@ impl Operator {
         for group in Group::all_on(&world, lost) {
             let claim = group.claim;
             match decide(&world, &group, Trigger::Takeover, Timestamp::now()) {
-                Decision::AwaitNodes => ensure!(has_lost_node, "the survey of pvc/{claim} does not end"),
+                Decision::AwaitNodes => {
+                    let is_explained = has_lost_node || self.sim.oracle().has_damage;
+                    ensure!(is_explained, "the survey of pvc/{claim} does not end");
+                }
                 Decision::Promote { .. } => ensure!(!has_succeeded, "pvc/{claim} was not promoted"),
                 Decision::Keep | Decision::StopPods { .. } | Decision::Refuse(_) => {}
             }

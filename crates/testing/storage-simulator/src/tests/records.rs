@@ -3,7 +3,7 @@
 use super::check;
 use crate::script::Event::*;
 use crate::script::RECORDS;
-use crate::script::Set::{Db, Queue};
+use crate::script::Set::{Db, Orders, Queue};
 
 #[test]
 fn last_copy_with_a_damaged_record_is_kept_named_and_promoted_on_request() {
@@ -25,10 +25,12 @@ fn sync_repairs_a_damaged_record_only_if_the_position_has_survived() {
 
 #[test]
 fn unreadable_record_holds_up_only_its_own_volume() {
-    let events =
-        [MakeWitness("c"), Deploy(Db, "a"), Deploy(Queue, "b"), FailReads("b", "replica.json"), TakeOver];
-    let report = check(&events);
-    assert_eq!(report.running, [(Queue, "b")], "\n{report}");
+    let deployed = [MakeWitness("c"), Deploy(Db, "a"), Deploy(Queue, "b"), Deploy(Orders, "a"), Write(5)];
+    let report = check(&[&deployed[..], &[FailStandbyReads(Db, "replica.json"), TakeOver]].concat());
+    assert_eq!(report.running, [(Queue, "b"), (Orders, "b")], "\n{report}");
+    let is_named =
+        |line: &String| line.contains("Some(Err(") && line.contains("`stead why pvc/data-db-0 -n default`");
+    assert!(report.lines.iter().any(is_named), "\n{report}");
     assert!(report.lines.iter().any(|line| line.contains("replica.json: Input/output error")), "\n{report}");
 }
 
