@@ -27,8 +27,8 @@ pub(crate) struct Measures {
     /// The size of all files, including their holes.
     pub(crate) apparent_bytes: u64,
     /// A digest of all names, types, sizes, links, owners and modes. It omits times, whose range and precision depend
-    /// on the file system, extended attributes, of which a file system may reject some, and a block volume's image, which
-    /// may be larger on the target.
+    /// on the file system, extended attributes, which it may reject, and a block volume's image, which may be larger on
+    /// the target.
     pub(crate) digest: Hash,
 }
 

@@ -57,8 +57,8 @@ pub struct Capture {
 }
 
 impl Capture {
-    /// Makes the number durable, and returns the position. Call it after the thaw. Returns `None` if the volume has been
-    /// replaced, or its disk rejects the write.
+    /// Makes the number durable, and returns the position. Call it after the thaw. Returns `None` if the volume has
+    /// been replaced, or its disk rejects the write.
     pub fn record(self) -> Option<Position> {
         let position = self.position?;
         let Some((volumes, dir)) = self.source else { return Some(position) };

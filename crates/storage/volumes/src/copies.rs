@@ -17,7 +17,7 @@ use crate::{TrashedVolume, VolumeError, VolumeSpec, Volumes, positions, stored};
 const MAX_REPORTED_ENTRIES: usize = 8;
 
 /// A directory that may have a complete copy.
-struct Found {
+struct CopyDir {
     name: String,
     dir: PathBuf,
     copy: Result<Option<StoredCopy>, VolumeError>,
@@ -32,7 +32,7 @@ impl Volumes {
     /// Fails if a directory cannot be listed, or if a copy that cannot be read may be one of the requested ones.
     pub fn copies_of(&self, namespace: &str, claim: Option<&str>) -> Result<Vec<StoredCopy>, VolumeError> {
         let mut found = self.read_disks(Self::find_copies)?;
-        found.extend(self.trash()?.into_iter().map(|entry| Found {
+        found.extend(self.trash()?.into_iter().map(|entry| CopyDir {
             copy: self.describe_trashed(&entry).map(|copy| Some(entry.with_claim(copy))),
             name: entry.name,
             dir: entry.dir,
@@ -41,7 +41,7 @@ impl Volumes {
             copy.namespace == namespace && claim.map_or(copy.name == copy.volume, |claim| copy.claim == claim)
         };
         let mut copies = Vec::new();
-        for Found { name, dir, copy } in found {
+        for CopyDir { name, dir, copy } in found {
             let may_be_selected = || match self.known_spec(&dir, &name) {
                 Some(spec) => spec.namespace == namespace && claim == Some(&spec.claim),
                 // A snapshot without an object has expired or was deleted.
@@ -57,16 +57,16 @@ impl Volumes {
     }
 
     /// Reads the copies on this disk, except for those in its trash.
-    fn find_copies(&self) -> Result<Vec<Found>, VolumeError> {
+    fn find_copies(&self) -> Result<Vec<CopyDir>, VolumeError> {
         let mut names = self.names()?;
         names.sort();
         let mut found = Vec::new();
         for name in names {
-            found.push(Found { dir: self.dir.join(&name), copy: self.describe_volume(&name), name });
+            found.push(CopyDir { dir: self.dir.join(&name), copy: self.describe_volume(&name), name });
         }
         for name in self.replica_names_of_disk()? {
             let dir = self.dir.join(REPLICAS).join(&name);
-            found.push(Found { dir, copy: self.describe_replica(&name), name });
+            found.push(CopyDir { dir, copy: self.describe_replica(&name), name });
         }
         // The data on a failed disk is lost, and must not keep a restore from replacing it.
         if found.iter().any(|found| found.copy.is_err()) && self.has_failed() {
