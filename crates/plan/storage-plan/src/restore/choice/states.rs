@@ -1,5 +1,6 @@
 //! Combines the copies of single PVCs into states of their group.
 
+mod interrupted;
 mod volumes;
 
 use std::cmp::Reverse;

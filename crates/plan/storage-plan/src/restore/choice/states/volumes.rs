@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::has_only;
+use super::{has_only, interrupted};
 use crate::copies::list::ListedCopy;
 use crate::copies::{CopyName, Origin, Role, StoredCopy};
 use crate::restore::CopyKind;
@@ -31,9 +31,10 @@ pub(super) fn list(subject: &Subject) -> Vec<State> {
 
 /// Returns the state that undoes the last promotion.
 pub fn before_promotion(subject: &Subject) -> Option<State> {
-    select(subject, |claim| {
+    let state = select(subject, |claim| {
         left_behind(claim, Origin::Superseded).filter(|item| item.copy.role == Role::Superseded)
-    })
+    });
+    state.filter(|state| state.obstacle.is_none())
 }
 
 /// Returns the state with the named volume on a node, whatever its role.
@@ -64,7 +65,8 @@ fn left_behind(claim: &Claim, origin: Origin) -> Option<&ListedCopy> {
 fn select<'s>(subject: &'s Subject, select: impl Fn(&'s Claim) -> Option<&'s ListedCopy>) -> Option<State> {
     let selected =
         subject.claims.iter().filter_map(|(name, claim)| Some((name.clone(), select(claim)?.clone())));
-    from_copies(selected.collect())
+    let state = from_copies(selected.collect())?;
+    Some(State { obstacle: interrupted::obstacle(subject, &state.copies), ..state })
 }
 
 fn from_copies(copies: BTreeMap<String, ListedCopy>) -> Option<State> {
