@@ -329,6 +329,10 @@ impl Situation<'_> {
             return self.follow(later);
         }
         let target = self.copies.get(&handoff.node);
+        // The pod needs that node anyway, and its volumes would be apart once the node has returned.
+        if target.is_none() && self.has_sibling_on(&handoff.node) {
+            return Repair::Wait(Obstacle::CopyLost(handoff.node.clone()));
+        }
         // If the target has ever run the pod, returning to the source would lose the writes there.
         let was_unused =
             !self.is_unverified() || target.is_some_and(|copy| copy.generation() < handoff.generation);
@@ -342,6 +346,12 @@ impl Situation<'_> {
             }
             None => Repair::Wait(Obstacle::CopyLost(handoff.node.clone())),
         }
+    }
+
+    /// Returns whether another volume of the pods points at a node that still exists.
+    fn has_sibling_on(&self, node: &str) -> bool {
+        let unit = self.unit().filter(|_| node != self.home && self.world.nodes.get("", node).is_some());
+        unit.is_some_and(|unit| unit.volumes_on(self.world, node).next().is_some())
     }
 
     /// Returns the steps that remove an outdated copy or an unused replica from a node.

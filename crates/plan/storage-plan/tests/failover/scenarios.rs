@@ -125,3 +125,10 @@ fn group_is_promoted_from_one_instant_after_half_a_commit() {
     let site = play(Layout::set("ssv").with_two_volumes(), &interrupted);
     assert_eq!(Vec::from_iter(site.writers()), [B]);
 }
+
+#[test]
+fn move_whose_target_is_lost_between_two_volumes_ends_there() {
+    let interrupted = [Do(Move(B)), Until(Step::PointAt(B)), Do(PowerOff(B)), Rest, Do(Boot(B)), Rest];
+    let site = play(Layout::set("ssv").with_two_volumes(), &interrupted);
+    assert_eq!(Vec::from_iter(site.writers()), [B]);
+}
