@@ -151,7 +151,7 @@ impl Operator {
             Event::TakeOver => self.take_over(None).await?,
             Event::TakeOverFromSavedState => self.take_over_from_saved_state().await?,
             Event::TakeOverWithout(node) => self.take_over(Some(node)).await?,
-            Event::InterruptTakeOver(connections) => self.interrupt_takeover(connections).await?,
+            Event::InterruptTakeOver(text) => self.interrupt_takeover(text).await?,
             Event::KeepBackupsOn(node) => self.keep_backups_on(node).await?,
             Event::Reinstall(node) => self.reinstall(node)?,
             Event::ExpectBackedUp(set, forks) => self.expect_backed_up(set, forks)?,

@@ -236,8 +236,8 @@ pub(crate) enum Event {
     TakeOverWithout(NodeOrSet),
     /// Like `TakeOver`, but the survivor's etcd has received nothing since the last `SaveState`.
     TakeOverFromSavedState,
-    /// Like `TakeOver`, but the user kills the first command once it has connected this many times, and waits.
-    InterruptTakeOver(usize),
+    /// Like `TakeOver`, but the user kills the first command once an object has this text, and waits.
+    InterruptTakeOver(&'static str),
     /// Has another node than the first server mount the repository.
     KeepBackupsOn(NodeOrSet),
     /// Boots a destroyed machine with an empty disk.

@@ -121,6 +121,9 @@ impl Takeover {
         let restored =
             restore_in_place(&session(survivor, &view.client, SYSTEM_NAMESPACE), &spec, &annotations).await;
         restored.with_context(|| format!("cannot restore {subject} from backup {}", backup.id))?;
+        for claim in claims.iter().filter_map(|claim| view.world.claims.get(namespace, claim)) {
+            patch(&view, claim, missed::verdict_patch(None)).await?;
+        }
         let until = if covers_nodes { "for a day" } else { "until you remove it" };
         outln!("restored {subject} from backup {}; the trash keeps the older copy {until}", backup.id);
         Ok(())

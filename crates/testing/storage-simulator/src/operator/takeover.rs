@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -43,8 +42,8 @@ struct Server {
     name: &'static str,
     /// A node on which stead dies during the reset.
     dying: Option<&'static str>,
-    /// The number of connections to the API after which the command hangs, until the user kills it.
-    connections: Arc<AtomicUsize>,
+    /// The command hangs until the user kills it, once an object has this text.
+    hangs_at: Option<&'static str>,
 }
 
 impl Operator {
@@ -53,14 +52,11 @@ impl Operator {
         self.complete_takeover(&server, &lost).await
     }
 
-    pub(super) async fn interrupt_takeover(&mut self, connections: usize) -> Result<()> {
+    pub(super) async fn interrupt_takeover(&mut self, text: &'static str) -> Result<()> {
         let (server, lost) = self.lose_leader(None);
-        self.run_takeover(
-            Server { connections: Arc::new(connections.into()), ..server.clone() },
-            &lost,
-            None,
-        )
-        .await?;
+        let result =
+            self.run_takeover(Server { hangs_at: Some(text), ..server.clone() }, &lost, None).await?;
+        ensure!(result.is_none(), "the command has ended before the interruption: {result:?}");
         self.complete_takeover(&server, &lost).await
     }
 
@@ -68,8 +64,7 @@ impl Operator {
     fn lose_leader(&mut self, dying: Option<&'static str>) -> (Server, BTreeSet<String>) {
         let former = self.site.leader();
         let site = Arc::clone(&self.site);
-        let server =
-            Server { site, name: self.site.follower(), dying, connections: Arc::new(usize::MAX.into()) };
+        let server = Server { site, name: self.site.follower(), dying, hangs_at: None };
         let is_lost =
             |node: &&str| *node == former || (*node != server.name && self.site.agent(node).is_none());
         let lost: BTreeSet<String> = NODES.into_iter().filter(is_lost).map(str::to_owned).collect();
@@ -199,7 +194,11 @@ impl Survivor for Server {
 
     fn client(&self) -> LocalBoxFuture<'_, Result<kube::Client>> {
         Box::pin(async move {
-            if self.connections.fetch_sub(1, Ordering::Relaxed) == 0 {
+            let has_text = |text: &str| {
+                let items = self.site.server().read_state().items;
+                items.iter().any(|item| String::from_utf8_lossy(&item.value).contains(text))
+            };
+            if self.hangs_at.is_some_and(has_text) {
                 return std::future::pending().await;
             }
             // The command outlives a restart of stead.

@@ -26,8 +26,9 @@ fn survivor_that_was_off_continues_with_the_backup_instead_of_its_own_volume() {
 
 #[test]
 fn no_pod_starts_on_the_older_copy_while_a_takeover_is_interrupted() {
-    for requests in [0, 3, 6, 8, 10] {
-        let end = [InterruptTakeOver(requests), Settle, ExpectBackedUp(Db, 1)];
+    // After the reset, the comparison and the promotion.
+    for text in ["kube-system/takeover", "stead.dev/newer-backup", r#""promote":true"#] {
+        let end = [InterruptTakeOver(text), Settle, ExpectBackedUp(Db, 1)];
         check(&[&START[..], &[Deploy(Db, "a"), PowerOff("b")], &BACK_UP, &end].concat());
     }
 }
