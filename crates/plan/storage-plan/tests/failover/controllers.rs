@@ -167,7 +167,7 @@ impl View<'_> {
                 None => {}
                 Some(Repair::Wait(obstacle)) => obstacles.push(obstacle),
                 Some(Repair::Disk(node, steps)) if self.rejects(id_of(&node), &steps) => {
-                    obstacles.push(Obstacle::NoResponse(node))
+                    obstacles.push(Obstacle::NoResponse(node));
                 }
                 Some(repair) => return self.repair(index, repair),
             }
@@ -232,7 +232,6 @@ impl View<'_> {
     }
 
     /// Returns the work that must precede a copy to the target, if any. Returns `None` if the copy is impossible.
-
     fn prepare_replicas(&self, volumes: &[usize], target: usize) -> Option<Option<Work>> {
         let mut work = None;
         for &index in volumes {
