@@ -118,7 +118,8 @@ pub fn enter(restore: &Restore, phase: RestorePhase, now: Timestamp) -> Plan {
 /// Returns the writes that end a restore.
 pub fn finish(restore: &Restore, error: Option<String>, now: Timestamp) -> Plan {
     let created = restore.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
-    let seconds = now.duration_since(created).as_secs();
+    // The clock may have stepped back, and the API rejects a negative duration.
+    let seconds = now.duration_since(created).as_secs().max(0);
     let (phase, reason, event_type) = match error {
         Some(_) => (RestorePhase::Failed, "Failed", EventType::Warning),
         None => (RestorePhase::Completed, "Complete", EventType::Normal),

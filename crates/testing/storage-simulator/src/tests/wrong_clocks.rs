@@ -33,3 +33,9 @@ fn steps_of_the_clocks_set_no_copy_aside() {
     let report = check(&events);
     assert_eq!((&report.running[..], report.kept.len()), (&[(Db, "b")][..], 0), "\n{report}");
 }
+
+#[test]
+fn restore_ends_although_the_clock_steps_back_meanwhile() {
+    let report = check(&[Deploy(Queue, "a"), Snapshot(Queue), Settle, RollBack(Queue), SetClock("a", -72)]);
+    assert_eq!(report.ended.last().map(|(_, phase)| &**phase), Some("Completed"), "\n{report}");
+}
