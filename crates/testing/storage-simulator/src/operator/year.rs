@@ -71,6 +71,7 @@ pub(super) async fn run(operator: &mut Operator, days: u32) -> Result<()> {
     year.protect().await?;
     let mut incidents = INCIDENTS.into_iter().cycle();
     let incident_interval = days.div_ceil(MAX_INCIDENTS);
+    let mut has_long_intervals = false;
     for day in 1..=days {
         year.disks.grow_data(day, days);
         let incident = if day % incident_interval == 0 { incidents.next() } else { None };
@@ -80,6 +81,10 @@ pub(super) async fn run(operator: &mut Operator, days: u32) -> Result<()> {
             year.wait(RECOVERY_TIME).await?;
         }
         let since_last = DAY * 365 / days;
+        // After short intervals, retention takes the first long one for a step of the clock, and does not count it.
+        if !std::mem::replace(&mut has_long_intervals, incident.is_none()) {
+            year.advance(since_last).await?;
+        }
         match incident {
             Some(incident) => year.visit_with(incident, since_last).await?,
             None => year.advance(since_last).await?,

@@ -5,9 +5,9 @@
 //! it is an ancestor, a restore or a promotion has discarded it, or it belongs to other volumes that had the same PVC
 //! names. [`choose`] then takes the newest ancestor, by [`rank`](crate::copies::rank).
 //!
-//! **Invariant: the result is an earlier state of the group, or a refusal. Only the user chooses between lineages, clusters
-//! or diverged copies, and every better candidate that is passed over is named.** `tests/histories` checks that on
-//! random histories.
+//! **Invariant: the result is an earlier state of the group, or a refusal. Only the user chooses between lineages,
+//! clusters or diverged copies, and every better candidate that is passed over is named.** `tests/histories` checks
+//! that on random histories.
 
 mod lineage;
 mod members;
