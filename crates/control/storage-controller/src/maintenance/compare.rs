@@ -13,7 +13,7 @@ use plan_core::{Plan, World};
 use restic_repo::Repository;
 use storage_plan::backup::ancestry::Ancestry;
 use storage_plan::backup::maintenance::BackupMaintenanceStatus;
-use storage_plan::backup::missed::{self, Found, State};
+use storage_plan::backup::missed::{self, BackupRef, State};
 use storage_plan::backup::{Phase, SYSTEM_NAMESPACE};
 use storage_plan::copies::{Role, StoredCopy};
 use storage_plan::placement::home;
@@ -157,7 +157,7 @@ async fn in_repository(
     cx: &Context,
     name: &str,
     subjects: Arc<Vec<Subject>>,
-) -> Result<Vec<Option<(Found, State)>>> {
+) -> Result<Vec<Option<(BackupRef, State)>>> {
     let late = |_| Error::Other(format!("it did not respond within {} s", RESPONSE_TIMEOUT.as_secs()));
     let read = async {
         let opening = Box::pin(cx.open_repository(SYSTEM_NAMESPACE, name));
@@ -174,7 +174,7 @@ fn find_last(
     name: &str,
     ancestry: &Ancestry,
     subjects: &[Subject],
-) -> Result<Vec<Option<(Found, State)>>> {
+) -> Result<Vec<Option<(BackupRef, State)>>> {
     let mut catalog = Catalog::new(repository);
     let mut last = vec![None; subjects.len()];
     for backup in newest_first(repository.list()?) {
@@ -195,7 +195,7 @@ fn find_last(
             let state: State = copies.map(|copy| (copy.claim.clone(), copy.version.clone())).collect();
             if state.len() == subject.volumes.len() {
                 *last = Some((
-                    Found { repository: name.to_owned(), id: backup.id.clone(), is_unrecorded },
+                    BackupRef { repository: name.to_owned(), id: backup.id.clone(), is_unrecorded },
                     state,
                 ));
             }

@@ -14,7 +14,7 @@ use plan_core::workload::WorkloadRef;
 use serde_json::Value;
 use stead_console::outln;
 use storage_plan::backup::SYSTEM_NAMESPACE;
-use storage_plan::backup::missed::{self, Found, Verdict, is_uncompared};
+use storage_plan::backup::missed::{self, BackupRef, Verdict, is_uncompared};
 use storage_plan::failover::Group;
 use storage_plan::placement::{Location, home};
 use storage_plan::restore::{HOLD, RestoreSpec, held_by};
@@ -194,10 +194,10 @@ async fn patch(view: &ClusterView, claim: &PersistentVolumeClaim, patch: Value) 
     patched.map(drop).with_context(|| format!("cannot annotate pvc/{claim}"))
 }
 
-fn describe_choices(survivor: &dyn Survivor, behind: &Behind, backups: &[Found]) -> String {
+fn describe_choices(survivor: &dyn Survivor, behind: &Behind, backups: &[BackupRef]) -> String {
     let Behind { namespace, claims, .. } = behind;
     let only: String = claims.iter().map(|claim| format!(" --only pvc/{claim}")).collect();
-    let restores = backups.iter().map(|Found { repository, id, .. }| {
+    let restores = backups.iter().map(|BackupRef { repository, id, .. }| {
         format!(
             "\n  backup {id}: {}",
             survivor.command(&format!("backup restore {repository} {id} -n {namespace}{only}"))

@@ -35,7 +35,7 @@ pub type State = BTreeMap<String, Version>;
 /// The last backup in one repository that has all volumes of a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Found {
+pub struct BackupRef {
     /// The name of the BackupRepository.
     pub repository: String,
     /// The ID of the backup.
@@ -51,12 +51,12 @@ pub enum Verdict {
     /// One came after all other copies.
     Newer {
         /// The backup.
-        backup: Found,
+        backup: BackupRef,
         /// Whether it is known to have all writes of the copies on the nodes.
         covers_nodes: bool,
     },
     /// These and the copies on the nodes have no rank, so the user chooses.
-    Diverged(Vec<Found>),
+    Diverged(Vec<BackupRef>),
 }
 
 /// Returns whether a takeover holds the PVC.
@@ -131,7 +131,7 @@ pub fn may_have_backup(
 
 /// Ranks the live and standby copies of a pod's volumes with its backups. Returns `None` if the nodes have the newest
 /// data, or none that could be served.
-pub fn decide(on_nodes: &[State], backups: &[(Found, State)]) -> Option<Verdict> {
+pub fn decide(on_nodes: &[State], backups: &[(BackupRef, State)]) -> Option<Verdict> {
     if on_nodes.is_empty() {
         return None;
     }
@@ -149,7 +149,7 @@ pub fn decide(on_nodes: &[State], backups: &[(Found, State)]) -> Option<Verdict>
     // The cluster has continued beside a backup that it knows, which may be too old to have a rank.
     let has_node = ranking.newest.iter().any(|(backup, _)| backup.is_none());
     let rivals = ranking.newest.iter().filter_map(|(backup, _)| *backup);
-    let rivals: Vec<Found> = rivals.filter(|backup| backup.is_unrecorded || !has_node).cloned().collect();
+    let rivals: Vec<BackupRef> = rivals.filter(|backup| backup.is_unrecorded || !has_node).cloned().collect();
     (!rivals.is_empty()).then_some(Verdict::Diverged(rivals))
 }
 

@@ -35,7 +35,7 @@ fn newest_copy_wins_whatever_the_clocks_say() {
                     Version { time: hour(at), position: Some(position.clone()), ..Version::default() };
                 State::from([("data".to_owned(), version)])
             };
-            let found = Found { id: "backup".to_owned(), is_unrecorded, ..Found::default() };
+            let found = BackupRef { id: "backup".to_owned(), is_unrecorded, ..BackupRef::default() };
             let backups = [(found, state(&stored, stored_hour))];
             assert_eq!(describe(decide(&[state(&local, local_hour)], &backups)), expected, "{local:?}");
             assert_eq!(decide(&[], &backups), None);
@@ -46,7 +46,7 @@ fn newest_copy_wins_whatever_the_clocks_say() {
 #[test]
 fn copy_that_is_passed_over_by_time_is_kept() {
     let state = |at| State::from([("data".to_owned(), Version { time: hour(at), ..Version::default() })]);
-    let backup = |id: &str, at| (Found { id: id.to_owned(), ..Found::default() }, state(at));
+    let backup = |id: &str, at| (BackupRef { id: id.to_owned(), ..BackupRef::default() }, state(at));
     assert_eq!(describe(decide(&[state(1)], &[backup("a", 2), backup("b", 3)])), "b, keeping the copy");
     assert_eq!(describe(decide(&[state(1), state(4)], &[backup("a", 2)])), "nodes");
 }
