@@ -252,8 +252,10 @@ fn unregistered(name: &str) -> Cause {
 /// Explains a node that the leader refuses because of its release.
 fn outdated_release(node: &Node) -> Option<Cause> {
     let release = releases::outdated(node)?;
-    let text =
-        format!("it runs stead {release}, so it gets no new pods, and its volumes get no copies or backups");
+    let text = format!(
+        "node/{} runs stead {release}, so it gets no new pods, and its volumes get no copies or backups",
+        objects::name(&node.metadata)
+    );
     Some(Cause::new(text).fix(releases::upgrade_step()))
 }
 

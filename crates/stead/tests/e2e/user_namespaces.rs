@@ -106,7 +106,7 @@ fn older_nodes_get_no_such_pod(stead: &Stead) {
     stead.apply(&node.to_string());
     let spec = format!("{USERS}, nodeSelector: {{age: old}}, tolerations: [{{operator: Exists}}]");
     stead.apply(&pod("waiting", "", &spec));
-    expect_cause(stead, "waiting", &["it runs stead 0.1", "install stead 0.5 or later"]);
+    expect_cause(stead, "waiting", &["node/older runs stead 0.1", "install stead 0.5 or later"]);
     let binding = "{apiVersion: v1, kind: Binding, metadata: {name: waiting}, target: {name: older}}";
     for manifest in [binding, &pod("assigned", "", &format!("{USERS}, nodeName: older"))] {
         let error = String::from_utf8(stead.run_with_stdin("create -f -", manifest).stderr).unwrap();

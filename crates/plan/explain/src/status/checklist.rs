@@ -5,12 +5,12 @@ use k8s_openapi::api::core::v1::{Container, Service};
 use plan_core::objects::{label, name, namespace};
 use plan_core::servers::Servers;
 use plan_core::workload::Workload;
-use plan_core::{World, open_ports};
+use plan_core::{World, open_ports, releases};
 use planner::alert::ReceiverFormat;
 use registry::rbac::USER_ACCOUNT_PREFIX;
 use storage_plan::restore::rehearsals::budget;
 
-use super::Category::{Advice, Unprotected};
+use super::Category::{Advice, Broken, Unprotected};
 use super::Finding;
 use crate::namespace_flag;
 
@@ -60,6 +60,13 @@ fn cluster(world: &World) -> Vec<Finding> {
             ));
         }
         _ => {}
+    }
+    for node in world.nodes.iter() {
+        let Some(release) = releases::outdated(node) else { continue };
+        let object = format!("node/{}", name(&node.metadata));
+        let message =
+            format!("it runs stead {release}, which the cluster refuses: {}", releases::upgrade_step());
+        findings.push(Finding::new(Broken, message, &format!("why {object}")).about("", object));
     }
     if let Some(warning) = plan_core::servers::mixed_releases(world.nodes.iter().map(|node| &**node)) {
         findings.push(Finding::new(Advice, warning, "get nodes"));

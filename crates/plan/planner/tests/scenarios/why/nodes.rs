@@ -477,7 +477,7 @@ fn outdated_node_keeps_its_pods_and_gets_no_new_ones() {
     for object in ["node/node-a", "pod/big"] {
         let output = why(&sim, object);
         assert!(
-            output.contains("it runs stead 0.4") && output.contains("install stead 0.5 or later"),
+            output.contains("node/node-a runs stead 0.4") && output.contains("install stead 0.5 or later"),
             "{output}"
         );
     }
