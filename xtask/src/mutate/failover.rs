@@ -79,12 +79,7 @@ const BREAKAGES: &[Breakage] = &[
     Breakage {
         rule: "NewestCopy",
         description: "a promotion passes over the copy of an interrupted move",
-        edits: &[edit(
-            "storage-plan",
-            "volume_move/promotion.rs",
-            "newer_target(world, current, &unit, copies, assigned)",
-            "None",
-        )],
+        edits: &[edit("storage-plan", "volume_move/promotion/replicas.rs", "is_trusted(other)", "false")],
     },
     Breakage {
         rule: "NewestCopy",
@@ -95,6 +90,19 @@ const BREAKAGES: &[Breakage] = &[
             "self.history.replica_position.clone()",
             "None",
         )],
+    },
+    Breakage {
+        rule: "OneInstant",
+        description: "the volumes of an interrupted sync are promoted as they are",
+        edits: &[
+            edit("storage-plan", "placement/repair.rs", "copy.replica_time() == Some(time)", "false"),
+            edit(
+                "storage-plan",
+                "volume_move/promotion/replicas.rs",
+                "BTreeSet::from_iter(self.times()).len() <= 1",
+                "true",
+            ),
+        ],
     },
     Breakage {
         rule: "FailedRead",
@@ -167,7 +175,7 @@ const BREAKAGES: &[Breakage] = &[
         edits: &[edit(
             "storage-plan",
             "failover.rs",
-            "trigger == Trigger::Automatic && group.has_failed_disk(world)",
+            "trigger == Trigger::Automatic && self.has_failed_disk(world)",
             "false",
         )],
     },

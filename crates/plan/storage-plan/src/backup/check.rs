@@ -12,15 +12,14 @@ use serde_json::json;
 
 use super::{BackupRepository, LastBackup};
 
-/// The annotation that makes a BackupMaintenance with `spec.list` also check the repository. Unlike a field, it is
-/// accepted by a server of an earlier release, which then only lists.
+/// The annotation that makes a BackupMaintenance with `spec.list` also check the repository.
 pub const ANNOTATION: &str = "stead.dev/check-repository";
 /// The time between two checks.
 const INTERVAL: SignedDuration = SignedDuration::from_hours(24);
 /// The length of a backup's ID. Users can write annotations, and must not be able to fill a repository's status.
 const ID_LEN: usize = 8;
 
-/// Requests a check when one is due. A repository of an earlier release has never had one.
+/// Requests a check when one is due.
 pub(super) fn do_plan(repository: &BackupRepository, now: Timestamp, plan: &mut Plan) {
     let status = &repository.status;
     if !status.initialized || status.check_requested {

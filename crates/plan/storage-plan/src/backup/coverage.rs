@@ -248,7 +248,7 @@ impl<'w> Catalog<'w> {
 
     fn is_available(&self, repository: &str) -> bool {
         let Some(found) = self.world.backup_repositories.get("", repository) else {
-            // A leader of an earlier release reports nothing to a user who may not list repositories.
+            // A user who may not list repositories cannot tell.
             return self.world.is_hidden("BackupRepository");
         };
         let is_up = |node: &str| match self.world.nodes.get("", node) {

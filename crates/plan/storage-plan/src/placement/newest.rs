@@ -2,7 +2,6 @@
 //!
 //! A copy that may have writes that the volume lacks is kept under another name. No sync therefore waits for the user.
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::World;
 use plan_core::objects::name;
@@ -158,15 +157,4 @@ pub(super) fn hold_moved(copy: &LocalCopy, is_redundant: impl Fn(Leftover<'_>) -
         let is_held = !is_redundant(Leftover::Moved(&entry.version));
         (is_held != held.contains(&entry.name)).then(|| DiskStep::HoldTrashed(entry.name.clone(), is_held))
     })
-}
-
-/// Returns the node and the time of a replica that a restore of the data from `time` would pass over, because the
-/// volume itself is lost.
-pub fn passed_over<'c>(copies: &'c Copies, home: &str, time: Timestamp) -> Option<(&'c str, Timestamp)> {
-    if copies.get(home).is_some_and(|live| live.has_volume) {
-        return None;
-    }
-    let replicas = copies.iter().filter_map(|(node, copy)| Some((&**node, copy.replica_version()?)));
-    let newer = replicas.filter(|(_, replica)| !compare(&replica.lineage.as_of(time), replica).covers());
-    newer.map(|(node, replica)| (node, replica.time)).max_by_key(|(_, time)| *time)
 }
