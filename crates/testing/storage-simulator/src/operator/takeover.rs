@@ -83,7 +83,7 @@ impl Operator {
             match result {
                 Some(Ok(())) => return self.check_takeover(lost, true).await,
                 Some(Err(error)) if flag.is_none() && error.contains(SKIP_BACKUPS) => {
-                    flag = Some(SKIP_BACKUPS)
+                    flag = Some(SKIP_BACKUPS);
                 }
                 Some(Err(_)) => failures += 1,
                 None => break,
