@@ -119,16 +119,6 @@ impl Operator {
             Event::Promote(set) => self.start_move(set, json!({"promote": true})).await?,
             Event::MoveToStandby(set) => self.move_to_standby(set).await?,
             Event::BypassScheduler(set) => *self.sim.unscheduled.lock() = Some(set),
-            Event::Damage(set, role, harm) => self.site.harm(set, role, harm)?,
-            Event::LimitSpace(place) => self.limit_space(self.locate(place).await),
-            Event::FillDisk(place) => self.fill_disk(self.locate(place).await),
-            Event::FreeDisk(place) => self.free_disk(self.locate(place).await),
-            Event::FailDisk(place) => self.fail(self.locate(place).await, Site::fail_disk),
-            Event::FailReads(place, record) => self.site.fail_reads(self.locate(place).await, record),
-            Event::FailStandbyReads(set, record) => self.site.fail_standby_reads(set, record),
-            Event::DamageRecord(set, record) => self.site.damage_record(set, record)?,
-            Event::SetClock(place, hours) => self.site.set_clock(self.locate(place).await, hours),
-            Event::RepairDisks => self.site.repair_disks(),
             Event::WithdrawStandby => self.withdraw_standby().await?,
             Event::DeleteStandby => self.delete_standby().await?,
             Event::ExpectWhy(text) => self.expect_why(text).await?,
@@ -159,9 +149,6 @@ impl Operator {
             Event::CordonAll => self.cordon_all(true).await?,
             Event::UncordonAll => self.cordon_all(false).await?,
             Event::DisableFailover => self.disable_failover().await?,
-            Event::SaveDisk(place) => self.save_disk(self.locate(place).await)?,
-            Event::RevertDisk(place) => self.revert_disk(self.locate(place).await).await?,
-            Event::Empty(set) => self.empty(set)?,
             Event::DeclareOff => self.declare_off().await?,
             Event::Return => self.boot_all().await,
             Event::LoseServer => self.lose_server().await?,
@@ -169,6 +156,28 @@ impl Operator {
             Event::ProtectForAYear(days) => year::run(self, days).await?,
             Event::SaveState => self.state = Some(self.site.server().read_state()),
             Event::RestoreState => self.restore_state().await?,
+            accident => self.play_accident(accident).await?,
+        }
+        Ok(())
+    }
+
+    /// Plays an event that changes a disk or a clock.
+    async fn play_accident(&mut self, event: Event) -> Result<()> {
+        match event {
+            Event::Damage(set, role, harm) => self.site.harm(set, role, harm)?,
+            Event::LimitSpace(place) => self.limit_space(self.locate(place).await),
+            Event::FillDisk(place) => self.fill_disk(self.locate(place).await),
+            Event::FreeDisk(place) => self.free_disk(self.locate(place).await),
+            Event::FailDisk(place) => self.fail(self.locate(place).await, Site::fail_disk),
+            Event::FailReads(place, record) => self.site.fail_reads(self.locate(place).await, record),
+            Event::FailStandbyReads(set, record) => self.site.fail_standby_reads(set, record),
+            Event::DamageRecord(set, record) => self.site.damage_record(set, record)?,
+            Event::SetClock(place, hours) => self.site.set_clock(self.locate(place).await, hours),
+            Event::RepairDisks => self.site.repair_disks(),
+            Event::SaveDisk(place) => self.save_disk(self.locate(place).await)?,
+            Event::RevertDisk(place) => self.revert_disk(self.locate(place).await).await?,
+            Event::Empty(set) => self.empty(set)?,
+            other => unreachable!("{other:?} is not played"),
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The one order of the copies of a group of volumes.
 //!
-//! **Invariant: no clock affects the rank of copies that have a [`Position`](super::Position). Copies that have diverged
-//! have no rank, unless a restore or a promotion has given one of them up.**
+//! **Invariant: no clock affects the rank of copies that have a [`Position`](super::Position). Copies that have
+//! diverged have no rank, unless a restore or a promotion has given one of them up.**
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
