@@ -1,5 +1,6 @@
 //! The first start of this release in a cluster with a member of release 0.4, for which a Node stands.
 
+use plan_core::nodes::JOINED;
 use serde_json::json;
 
 use crate::harness::{Hosts, IDLE_SCRIPT, Stead};
@@ -28,7 +29,8 @@ fn first_start_is_refused_while_an_outdated_worker_is_ready_and_pods_keep_runnin
     }
     let containers = |a: &Stead| a.field("pods", ".items[*].status.containerStatuses[0].containerID");
     let running = containers(&a);
-    a.apply("{apiVersion: v1, kind: Node, metadata: {name: old, annotations: {stead.dev/joined: 'true'}}}");
+    let old = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "old", "annotations": {JOINED: "csr"}}});
+    a.apply(&old.to_string());
 
     b.stop();
     forget_first_start(&b);

@@ -34,8 +34,9 @@ fn roll_back(stead: &Stead, snapshots: &[&str]) {
     }
 }
 
-fn undo_update_and_roll_back(stead: &Stead) {
-    stead.run("rollout undo sts/db --with-data --yes");
+/// `rollout undo --with-data` would need the build of the image that the sample lacks.
+fn roll_back_protected(stead: &Stead, before_update: &str) {
+    stead.run(&format!("volume rollback sts/db {before_update} --yes"));
     expect_value(stead, "db-1", "old");
     roll_back(stead, &["first", "second"]);
     stead.run("get backupschedule/protect -n kube-system");
@@ -59,11 +60,11 @@ fn data_of_release_0_3_is_opened_and_recovered() {
 #[test]
 #[ignore = "needs root"]
 fn data_of_release_0_4_is_opened_and_recovered() {
-    check("9459365e", "ingress/site", undo_update_and_roll_back);
+    check("9459365e", "ingress/site", |stead| roll_back_protected(stead, "db-68f957cf66-r1"));
 }
 
 #[test]
 #[ignore = "needs root"]
 fn data_of_release_0_5_is_opened_and_recovered() {
-    check("9aeb7813", "ingress/site", undo_update_and_roll_back);
+    check("9aeb7813", "ingress/site", |stead| roll_back_protected(stead, "db-799ccf9bc9-r1"));
 }
