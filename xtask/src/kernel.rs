@@ -97,7 +97,7 @@ pub(crate) fn ensure_nightly(tools: &Path) -> Result<()> {
     }
     setup::ensure(&[
         Requirement { program: "dmsetup", packages: &["dmsetup"], purpose: "tests stack block devices" },
-        Requirement { program: "xz", packages: &["xz-utils"], purpose: "it decompresses kernel modules" },
+        setup::XZ,
     ])?;
     let mut metapackages = ["linux-image-6.12-cloud-amd64", "linux-image-cloud-amd64"].into_iter();
     let image = metapackages.find_map(|package| dependency(package, "linux-image-6.12."));

@@ -86,6 +86,12 @@ pub(crate) const WIREFILTER: Requirement = Requirement {
 pub(crate) const MKFS_EXT4: Requirement =
     Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests create volumes with ext4" };
 /// For tests of XFS volumes.
+pub(crate) const XZ: Requirement = Requirement {
+    program: "xz",
+    packages: &["xz-utils"],
+    purpose: "it decompresses kernel modules and stored data directories",
+};
+
 pub(crate) const MKFS_XFS: Requirement =
     Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests create volumes with XFS" };
 /// For tests of change tracking.
