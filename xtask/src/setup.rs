@@ -85,13 +85,13 @@ pub(crate) const WIREFILTER: Requirement = Requirement {
 /// For tests of volumes with a file system of their own.
 pub(crate) const MKFS_EXT4: Requirement =
     Requirement { program: "mkfs.ext4", packages: &["e2fsprogs"], purpose: "tests create volumes with ext4" };
-/// For tests of XFS volumes.
+/// For the archives of tests.
 pub(crate) const XZ: Requirement = Requirement {
     program: "xz",
     packages: &["xz-utils"],
     purpose: "it decompresses kernel modules and stored data directories",
 };
-
+/// For tests of XFS volumes.
 pub(crate) const MKFS_XFS: Requirement =
     Requirement { program: "mkfs.xfs", packages: &["xfsprogs"], purpose: "tests create volumes with XFS" };
 /// For tests of change tracking.

@@ -17,8 +17,8 @@ use super::{Cause, Explainer, Fix, Remedy, last_observed, message};
 
 const PVC: &str = "PersistentVolumeClaim";
 
-/// The time after which the event about an unreadable record is outdated. The leader repeats it while it applies.
-const UNREADABLE_TTL: SignedDuration = SignedDuration::from_mins(2);
+/// The time after which the event about an unreadable record is outdated. Each survey repeats it, at least every 30 s.
+const UNREADABLE_TTL: SignedDuration = SignedDuration::from_secs(40);
 
 const START_NODE: &str = "start that node with its disks, or declare it off if it is lost";
 

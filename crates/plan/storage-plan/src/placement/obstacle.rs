@@ -76,6 +76,7 @@ impl fmt::Display for Obstacle {
 
 /// Returns the nodes that the message of an [`Obstacle::Diverged`] names, and none for any other message.
 pub fn diverged_nodes(message: &str) -> Vec<&str> {
-    let copies = message.strip_prefix(DIVERGED).unwrap_or_default().split("; ");
+    let (_, copies) = message.split_once(DIVERGED).unwrap_or_default();
+    let copies = copies.split("; ");
     copies.filter_map(|copy| Some(copy.rsplit_once(" on node ")?.1)).collect()
 }
