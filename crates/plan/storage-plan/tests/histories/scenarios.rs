@@ -198,3 +198,18 @@ fn partial_backup_is_named_and_not_used() {
     assert_eq!(decision.chosen.unwrap().name, "b003");
     assert!(decision.warnings[0].ends_with("is newer, but it lacks some PVCs of the group"));
 }
+
+#[test]
+fn copy_that_was_left_behind_is_restored_with_those_of_the_same_event() {
+    let mut model = Model::after(2, &[Move(0), Move(1), Move(0), Move(1)]);
+    for (index, kept) in model.kept.iter_mut().enumerate() {
+        kept.location = NODES[0];
+        kept.copy.version.time = model.now - SignedDuration::from_hours(if index < 2 { 2 } else { 1 });
+    }
+    let names = Vec::from_iter(model.kept.iter().map(|kept| kept.copy.name.clone()));
+    for event in names.chunks(2) {
+        let decision = model.choose(&Request { from: &event[1..], ..Request::default() }).unwrap();
+        let copies = decision.chosen.unwrap().copies.into_values();
+        assert_eq!(Vec::from_iter(copies.map(|item| item.copy.name)), event);
+    }
+}

@@ -1,6 +1,7 @@
 //! Names the candidates that may be better than the chosen one.
 
 use super::{State, Subject};
+use crate::copies::order;
 use crate::restore::CopyKind;
 
 /// Returns a warning for the best state of each sort that `chosen` passes over. `states` are ordered newest first.
@@ -47,7 +48,10 @@ fn is_same_sort(state: &State, newer: &State) -> bool {
 }
 
 fn warning(subject: &Subject, state: &State, chosen: Option<&State>) -> String {
-    let is_newer = chosen.is_some_and(|chosen| state.is_newer_than(chosen));
+    // A state without a rank may precede the chosen one in the list, and yet be dated earlier.
+    let is_known =
+        |chosen: &State| state.time >= chosen.time || order(&state.versions(), &chosen.versions()).is_some();
+    let is_newer = chosen.is_some_and(|chosen| state.is_newer_than(chosen) && is_known(chosen));
     let verdict = if is_newer { "is newer" } else { "is passed over" };
     let conjunction = if is_newer { "but" } else { "because" };
     if let Some(obstacle) = &state.obstacle {

@@ -23,7 +23,12 @@ pub(super) fn list(subject: &Subject) -> Vec<State> {
         (Origin::KeptStandby, "it is a standby copy that was set aside"),
         (Origin::Moved, "it is the source of a move"),
     ] {
-        let state = select(subject, |claim| left_behind(claim, origin));
+        let last = subject
+            .claims
+            .values()
+            .filter_map(|claim| left_behind(claim, origin).next())
+            .max_by_key(|item| item.copy.version.time);
+        let state = last.and_then(|last| left_together(subject, last, origin));
         states.extend(state.map(|state| State { caveat: Some(caveat.to_owned()), ..state }));
     }
     states
@@ -31,14 +36,20 @@ pub(super) fn list(subject: &Subject) -> Vec<State> {
 
 /// Returns the state that undoes the last promotion.
 pub fn before_promotion(subject: &Subject) -> Option<State> {
-    let state = select(subject, |claim| {
-        left_behind(claim, Origin::Superseded).filter(|item| item.copy.role == Role::Superseded)
-    });
-    state.filter(|state| state.obstacle.is_none())
+    let last = subject.claims.values().filter_map(|claim| left_behind(claim, Origin::Superseded).next());
+    let last =
+        last.filter(|item| item.copy.role == Role::Superseded).max_by_key(|item| item.copy.version.time)?;
+    left_together(subject, last, Origin::Superseded).filter(|state| state.obstacle.is_none())
 }
 
 /// Returns the state with the named volume on a node, whatever its role.
 pub(in crate::restore::choice) fn named_volume(subject: &Subject, name: &str) -> Option<State> {
+    for origin in [Origin::Superseded, Origin::KeptStandby, Origin::Moved] {
+        let mut copies = subject.claims.values().flat_map(|claim| left_behind(claim, origin));
+        if let Some(named) = copies.find(|item| item.copy.name == name) {
+            return Some(State { name: name.to_owned(), ..left_together(subject, named, origin)? });
+        }
+    }
     // The volumes that one restore has replaced are from one instant, and share a tag.
     let restore = restore_tag(name);
     let is_named = |item: &&ListedCopy| {
@@ -54,11 +65,22 @@ fn restore_tag(name: &str) -> Option<&str> {
     CopyName::parse(name).filter(|copy| copy.origin == Origin::Replaced).map(|copy| copy.tag)
 }
 
-/// Returns the newest copy of the current volume with this origin.
-fn left_behind(claim: &Claim, origin: Origin) -> Option<&ListedCopy> {
-    let mut copies =
-        claim.own_copies().filter(|item| claim.is_current(item) && item.copy.role != Role::Standby);
-    copies.find(|item| item.copy.has_origin(origin))
+/// Returns the copies of the current volume with this origin, newest first.
+fn left_behind(claim: &Claim, origin: Origin) -> impl Iterator<Item = &ListedCopy> {
+    let copies = claim.own_copies().filter(|item| claim.is_current(item) && item.copy.role != Role::Standby);
+    copies.filter(move |item| item.copy.has_origin(origin))
+}
+
+/// Returns the state with `one` and the copies that the same event has left on its node. Those of another promotion or
+/// move are from another instant.
+fn left_together(subject: &Subject, one: &ListedCopy, origin: Origin) -> Option<State> {
+    let distance = |item: &&ListedCopy| {
+        (item.copy.version.time.duration_since(one.copy.version.time).abs(), item.copy != one.copy)
+    };
+    select(subject, |claim| {
+        let on_node = left_behind(claim, origin).filter(|item| item.location == one.location);
+        on_node.filter(|item| distance(item).0 < DELETION_SPREAD).min_by_key(distance)
+    })
 }
 
 /// Returns the state with the selected copy of each PVC that has one.
