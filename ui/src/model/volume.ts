@@ -62,7 +62,7 @@ export interface VolumeCopy {
   replacedBy?: string;
 }
 
-/** Joins the server's list with the PVC's ready snapshots, which include those of CSI drivers. The live copy is first. */
+/** Adds the PVC's other ready snapshots, such as those of CSI drivers, to the server's list. No clock changes its order. */
 export function copiesOf(listed: ListedCopy[], snapshots: Snapshot[], restores: Restore[], now: number): VolumeCopy[] {
   const unlisted = new Map(snapshots.map((snapshot) => [`snapshot-${snapshot.metadata.uid}`, snapshot]));
   const finished = newestFirst(restores).filter(({ spec, status }) => !spec?.dryRun && status?.replaced);
@@ -80,9 +80,11 @@ export function copiesOf(listed: ListedCopy[], snapshots: Snapshot[], restores: 
   });
   for (const snapshot of unlisted.values()) {
     const time = Date.parse(snapshot.status?.creationTime ?? snapshot.metadata.creationTimestamp ?? "");
-    copies.push({ role: "snapshot", name: snapshot.metadata.name, location: "", time, snapshot });
+    const older = copies.findIndex((copy) => copy.time < time);
+    const place = older < 0 ? copies.length : older;
+    copies.splice(place, 0, { role: "snapshot", name: snapshot.metadata.name, location: "", time, snapshot });
   }
-  return copies.sort((a, b) => Number(b.role === "live") - Number(a.role === "live") || b.time - a.time);
+  return copies.sort((a, b) => Number(b.role === "live") - Number(a.role === "live"));
 }
 
 export function claimHealth({ metadata, status }: Claim): Health {

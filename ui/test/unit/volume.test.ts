@@ -29,7 +29,8 @@ test("a restore covers all replicas, even if no pod exists", () => {
 test("each copy is restored by the command for its role", () => {
   const copy = (role: Role, name: string, time: number): ListedCopy =>
     ({ role, name, location: "backuprepository/disk", relation: "older", version: { time: day(time) } });
-  const listed = [copy("backup", "5d0c", 1), copy("snapshot", "snapshot-s", 2), copy("trash", "old", 4), copy("standby", "x", 5)];
+  // The backup is the oldest copy, but a wrong clock has dated it ahead.
+  const listed = [copy("standby", "x", 5), copy("trash", "old", 4), copy("snapshot", "snapshot-s", 2), copy("backup", "5d0c", 9)];
   const snapshots = [named("s", { labels: { "stead.dev/group-snapshot": "noon" } }), named("csi", { creationTimestamp: day(3) })];
   const status = { phase: "Completed", replaced: true, volumes: [{ claim: "data-db-0", hadData: true, stagedAs: "old" }] };
   const commands = copiesOf(listed, snapshots, [{ ...named("r"), status }], 0).map((each) => {
