@@ -63,8 +63,9 @@ fn build(runner: &Runner, commit: &str, target: &Path) -> Result<PathBuf> {
     }
     println!("building stead as of {} (once)", found.trim());
     let mut build = cargo();
-    // Share the target directory to reuse dependencies.
-    build.args(["build", "--locked", "-p", "stead"]).current_dir(&source).env("CARGO_TARGET_DIR", target);
+    // In a shared target directory, cargo would mistake the crates of the same version for each other.
+    let target = source.join("target");
+    build.args(["build", "--locked", "-p", "stead"]).current_dir(&source).env("CARGO_TARGET_DIR", &target);
     runner.run(&mut build)?;
     let unfinished = dir.join("stead.new");
     fs::copy(target.join("debug/stead"), &unfinished).context("cargo did not produce a binary")?;
