@@ -1,6 +1,7 @@
 //! The steps of a takeover that continue with a backup which is newer than the copies on the nodes. See [`missed`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use cli::data::backup::{compare_held_claims, restore_in_place};
@@ -69,11 +70,32 @@ impl Takeover {
         if let Err(error) = compare_held_claims(&session(survivor, &view.client, SYSTEM_NAMESPACE)).await {
             bail!(
                 "a backup may be newer than the copies on the nodes, so no pod starts on them: {error:#}; correct that \
-                 and run this command again, or give up such backups with `{}`",
-                survivor.command(&format!("takeover {} --skip-backups", self.nodes.join(" ")))
+                 and run this command again, or give up such backups with `{}`{}",
+                survivor.command(&format!("takeover {} --skip-backups", self.nodes.join(" "))),
+                self.describe_shared_folders(survivor, &view.world)
             );
         }
         Ok(())
+    }
+
+    /// Returns a line for each folder of a lost node whose path also has a repository here. It may be only a copy, so
+    /// the user decides.
+    fn describe_shared_folders(&self, survivor: &dyn Survivor, world: &World) -> String {
+        let shared = world.backup_repositories.iter().filter(|repository| {
+            repository.spec.node.as_ref().is_some_and(|node| self.nodes.contains(node))
+                && Path::new(&repository.spec.url).join("config").exists()
+        });
+        let lines = shared.map(|repository| {
+            let name = name(&repository.metadata);
+            let patch =
+                format!(r#"patch backuprepository {name} --type merge -p '{{"spec":{{"node":null}}}}'"#);
+            format!(
+                "\nif {} is the same folder on this machine, first run: {}",
+                repository.spec.url,
+                survivor.command(&patch)
+            )
+        });
+        lines.collect()
     }
 
     /// Returns a failure for each PVC whose copies the leader could not read.

@@ -43,10 +43,9 @@ fn running_survivor_continues_with_a_backup_that_is_later_than_the_last_sync() {
 fn repository_on_the_lost_node_stops_only_a_survivor_that_may_have_missed_a_backup() {
     let start = [MakeWitness("c"), Deploy(Db, "a"), BackUp, Settle, Write(40)];
     assert_eq!(count(&[&start, &[TakeOver]], "--skip-backups"), 0);
-    assert_eq!(
-        count(&[&start, &[PowerOff("b"), Write(5), TakeOver]], "`stead takeover a --skip-backups`"),
-        1
-    );
+    for advice in ["`stead takeover a --skip-backups`", "first run: stead patch backuprepository"] {
+        assert_eq!(count(&[&start, &[PowerOff("b"), Write(5), TakeOver]], advice), 1);
+    }
 }
 
 #[test]
