@@ -29,7 +29,12 @@ pub(super) fn list(subject: &Subject) -> Vec<State> {
             .filter_map(|claim| left_behind(claim, origin).next())
             .max_by_key(|item| item.copy.version.time);
         let state = last.and_then(|last| left_together(subject, last, origin));
-        states.extend(state.map(|state| State { caveat: Some(caveat.to_owned()), ..state }));
+        states.extend(state.map(|state| {
+            let is_partial = state.copies.len() < subject.claims.len();
+            let caveat =
+                if is_partial { format!("{caveat}, and {}", has_only(&state)) } else { caveat.to_owned() };
+            State { caveat: Some(caveat), ..state }
+        }));
     }
     states
 }
