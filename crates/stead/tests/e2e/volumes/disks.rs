@@ -156,11 +156,13 @@ impl Cluster {
 fn recover(machines: &Machines) {
     let (mut stead, _) = Stead::start_prepared_on(&machines.hosts.share(2), &machines.backup("restore"));
     assert_eq!(read_row(&stead, "image"), "precious\n");
-    let volume = wait_for_bound_volume(&stead, "directory");
-    stead.run("delete pod,pvc directory");
+    // The last backup lacks the data of that volume, but knows that another PVC was deleted.
+    assert!(stead.expect_failure("get pvc directory").contains("not found"));
+    let volume = wait_for_bound_volume(&stead, "image");
+    stead.run("delete pod,pvc image");
     stead.wait("delete", &format!("pv/{volume}"));
     stead.run(&format!("volume undelete {volume}"));
-    assert_eq!(read_row(&stead, "directory"), "precious\n");
+    assert_eq!(read_row(&stead, "image"), "precious\n");
     let disk = stead.field(&format!("pv {volume}"), r".metadata.annotations.stead\.dev/disk");
     assert_eq!(disk, machines.path("ssd"));
     machines.shell(2, "touch ssd/unrelated");
