@@ -88,9 +88,11 @@ impl Agent {
             if let Some(other) = site.node_of(set) {
                 sim.check(Err((Rule::TwoWriters, format!("{set:?} runs on {other} and on {}", self.name))));
             }
-            // A promotion may have begun before the disk was repaired.
-            let is_available =
-                |node: &&str| site.agent(node).is_some() && !site.machine(node).has_suspect_disk;
+            // A promotion may have begun before the disk was repaired, or before the node had connected.
+            let is_available = |node: &&str| {
+                site.agent(node).is_some_and(|agent| agent.is_registered())
+                    && !site.machine(node).has_suspect_disk
+            };
             let available: Vec<&str> = NODES.into_iter().filter(is_available).collect();
             sim.check(sim.oracle().check_start(set, &texts, &available));
             if !is_intact {
