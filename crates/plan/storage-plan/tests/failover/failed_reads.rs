@@ -8,7 +8,7 @@ use storage_plan::placement::{Copies, DiskStep, Repair, next_repair, preserve_re
 
 use crate::checks::{Rule, Violation, require};
 
-/// Returns the reports after an I/O error on a node, and after the loss of each record of its replica.
+/// Returns the reports after an I/O error on a node, and after the loss of its replica's records.
 fn failures(copies: &Copies, node: &str) -> Vec<Copies> {
     let mut without_node = copies.clone();
     let mut copy = without_node.remove(node).expect("a report");
@@ -20,7 +20,9 @@ fn failures(copies: &Copies, node: &str) -> Vec<Copies> {
     let mut without_spec = copy.clone();
     without_spec.history.replica = Default::default();
     copy.history.replica_position = None;
-    for damaged in [without_spec, copy] {
+    let mut without_both = copy.clone();
+    without_both.history.replica = Default::default();
+    for damaged in [without_spec, copy, without_both] {
         let mut all = copies.clone();
         all.insert(node.to_owned(), damaged);
         failures.push(all);

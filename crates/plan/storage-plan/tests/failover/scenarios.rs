@@ -132,3 +132,16 @@ fn move_whose_target_is_lost_between_two_volumes_ends_there() {
     let site = play(Layout::set("ssv").with_two_volumes(), &interrupted);
     assert_eq!(Vec::from_iter(site.writers()), [B]);
 }
+
+#[test]
+fn newer_copy_of_an_interrupted_move_is_promoted_although_it_is_dated_earlier() {
+    // The clocks step back in the second round.
+    let moved =
+        [Do(Sync), Rest, Do(Move(C)), Until(Step::UpdateMove(MovePhase::Copying)), Until(Step::Transfer(C))];
+    check("sss", &[&moved[..], &[Do(PowerOff(A))]].concat(), &[C]);
+}
+
+#[test]
+fn former_owner_that_takes_over_continues_with_the_standby_copy_of_its_successor() {
+    check("ssw", &at_rest(&[PowerOff(A), TakeOver(B), PowerOff(B), Boot(A), TakeOver(A)]), &[C]);
+}
