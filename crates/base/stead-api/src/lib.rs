@@ -5,6 +5,7 @@
 
 pub mod alert;
 pub mod backup;
+pub mod change;
 pub mod group;
 pub mod maintenance;
 pub mod meta;

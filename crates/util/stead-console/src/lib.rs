@@ -1,6 +1,7 @@
 //! The output, prompts and progress lines of commands and of the daemon, and the commands that their messages advise.
 
 pub mod advice;
+mod gate;
 mod messages;
 mod out;
 mod progress;
@@ -8,6 +9,7 @@ mod prompt;
 
 use std::io;
 
+pub use gate::{Consent, gate};
 pub use messages::{WARNING_PREFIX, format_error, warn, warn_user};
 pub use out::Out;
 pub use progress::ProgressLine;
