@@ -1,6 +1,7 @@
 //! The output, prompts and progress lines of commands and of the daemon, and the commands that their messages advise.
 
 pub mod advice;
+mod credentials;
 mod gate;
 mod messages;
 mod out;
@@ -9,6 +10,7 @@ mod prompt;
 
 use std::io;
 
+pub use credentials::restrict_stdout;
 pub use gate::{Consent, gate};
 pub use messages::{WARNING_PREFIX, format_error, warn, warn_user};
 pub use out::Out;
