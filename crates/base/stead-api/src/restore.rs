@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::Retries;
+use crate::change::Hazard;
 use crate::meta::{has_finalizer, is_terminating, name, namespace, uid};
 use crate::workload::WorkloadRef;
 pub use source::{
@@ -90,6 +91,12 @@ pub struct RestoreSpec {
     /// Whether existing objects keep their current contents.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keep_objects: bool,
+    /// Whether to bring back access that was revoked while the workload existed, such as a RoleBinding.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restore_access: bool,
+    /// The reasons of the hazards that the user accepts. A dry run lists them in `status.hazards`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub accept: Vec<String>,
     /// Whether to only report the planned changes in the status.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
@@ -223,7 +230,10 @@ pub struct RestoreStatus {
     /// The reasons why a workload may fail although its rehearsal succeeds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unproven: Vec<String>,
-    /// The risks and omissions of the restore.
+    /// The consequences that `spec.accept` lacks. With any, only a dry run completes, and nothing is changed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub hazards: Vec<Hazard>,
+    /// The omissions and harmless side effects of the restore.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The progress of the download, for display.

@@ -12,13 +12,13 @@ use storage_plan::restore::adapt::{self, id, kind};
 use storage_plan::restore::capacity::{self, SavedVolume};
 use storage_plan::restore::check::{self, Selected};
 use storage_plan::restore::revert::Reverter;
-use storage_plan::restore::{Rejection, RestorePhase, application, production, selection};
+use storage_plan::restore::{Rejection, RestorePhase, application, hazards, production, selection};
 use volumes::Backing;
 
 use super::Job;
 use super::source::{Data, Source};
 use crate::layout::{VOLUMES_PATH, read_spec};
-use crate::{Result, blocking};
+use crate::{Error, Result, blocking};
 
 impl Source {
     pub(super) fn selected(&self) -> Selected<'_> {
@@ -80,7 +80,13 @@ impl Job {
             && !self.restore.spec.no_isolation
             && !check::is_in_use(&self.cx.informers.world(), &self.namespace);
         let backup = source.backup.as_ref().map(|(backup, _)| (backup.id.clone(), Time(backup.started_at)));
+        let hazards = hazards::unaccepted(&self.restore.spec, source.hazards.clone());
+        if let Some(refusal) = hazards::refusal(&hazards).filter(|_| !self.restore.spec.dry_run) {
+            self.update_status(|status| status.hazards = hazards).await?;
+            return Err(Error::Rejected(refusal));
+        }
         self.update_status(|status| {
+            status.hazards = hazards;
             status.volumes = volumes;
             status.reverted = reverted;
             status.stopped = stopped;

@@ -17,6 +17,7 @@ use storage_plan::operation::restore::unopened_repository;
 use storage_plan::restore::adapt::{self, CLAIM, id, kind};
 use storage_plan::restore::application::rehearsal::with_stateless;
 use storage_plan::restore::capacity::SavedVolume;
+use storage_plan::restore::hazards::Hazard;
 use storage_plan::restore::migrate::migrate;
 use storage_plan::restore::operators::record;
 use storage_plan::restore::{Restore, RestoreSource, check, custom, selection};
@@ -60,6 +61,7 @@ pub(super) struct Source {
     /// The PVCs that must share a node, because one pod of a custom resource mounted them.
     pub(super) claims_by_pod: Vec<Vec<String>>,
     pub(super) warnings: Vec<String>,
+    pub(super) hazards: Vec<Hazard>,
 }
 
 impl Source {

@@ -14,6 +14,7 @@ pub mod check;
 pub mod choice;
 pub mod custom;
 pub mod generated;
+pub mod hazards;
 pub mod migrate;
 #[cfg(test)]
 mod object_tests;
