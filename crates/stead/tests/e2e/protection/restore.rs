@@ -1,5 +1,7 @@
 //! `stead protect`, and the copies that `stead restore` chooses.
 
+use jiff::Timestamp;
+
 use super::{add_editor, assert_contains, deploy, expect_findings, expect_log, output_of};
 use crate::backups::OffsiteStorage;
 use crate::harness::{Hosts, Stead, kill_daemon_and_pods, until};
@@ -92,7 +94,14 @@ fn restore_promotes_the_standby_copy_of_a_lost_volume_and_undoes_that() {
     a.run(&offsite.backup_command("create", "--init"));
     assert_contains(&a.run("protect db --rehearse=false"), "gets backups, snapshots, standby copies");
     a.wait("create", "standbycopy/data-db-0");
-    a.wait("jsonpath={.status.syncTime}", "standbycopy/data-db-0");
+    // The first sync may precede the first backup, which would then be the newest copy.
+    a.wait("condition=Complete", "backups.stead.dev --all");
+    a.shell("db-0", "touch /data/after-the-backup");
+    let written = Timestamp::now();
+    until("a sync follows the backup", || {
+        let synced = a.field("standbycopy/data-db-0", ".status.syncTime");
+        synced.parse::<Timestamp>().is_ok_and(|synced| synced > written)
+    });
     let volume = a.field("pvc/data-db-0", ".spec.volumeName");
 
     hosts[1].set_link_up(false);
