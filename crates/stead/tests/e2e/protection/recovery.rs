@@ -41,7 +41,8 @@ fn recovery_suspends_heartbeats_and_archives_until_its_commands_are_run() {
     );
     stead.run("create configmap archive --from-literal stead-recovered-from=");
     stead.run(&offsite.backup_command("schedule", "--cron @yearly --keep-weekly 4"));
-    assert_contains(&output_of(&stead, "backup schedule --keep-daily 7"), "and drop: 4 weekly");
+    assert_contains(&stead.run("backup schedule --keep-daily 7"), " 7 daily, 4 weekly");
+    assert!(stead.run("backup schedule --keep-weekly 0").trim_end().ends_with(" 7 daily"));
     stead.run("backup create");
 
     stead.down();

@@ -121,4 +121,19 @@ impl RetentionArgs {
         let keep_within = days.map(|days| format!("{}h", u64::from(days) * 24)).or(keep_within);
         Retention { keep_last, keep_hourly, keep_daily, keep_weekly, keep_monthly, keep_yearly, keep_within }
     }
+
+    /// Returns the policy of a schedule after these flags. Its other rules stay, and a count of 0 removes a rule.
+    pub(crate) fn update(&self, current: &Retention) -> Retention {
+        let given = self.retention();
+        let count = |given: Option<u32>, current| given.map_or(current, |count| (count > 0).then_some(count));
+        Retention {
+            keep_last: count(given.keep_last, current.keep_last),
+            keep_hourly: count(given.keep_hourly, current.keep_hourly),
+            keep_daily: count(given.keep_daily, current.keep_daily),
+            keep_weekly: count(given.keep_weekly, current.keep_weekly),
+            keep_monthly: count(given.keep_monthly, current.keep_monthly),
+            keep_yearly: count(given.keep_yearly, current.keep_yearly),
+            keep_within: given.keep_within.or_else(|| current.keep_within.clone()),
+        }
+    }
 }

@@ -1,6 +1,8 @@
 //! `stead backup ls`, `verify` and `prune`.
 
 use anyhow::{Result, bail};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, gate};
 use storage_plan::backup::maintenance::{
     BackupMaintenanceSpec, BackupMaintenanceStatus, ListSpec, PruneSpec, VerifySpec,
 };
@@ -77,20 +79,17 @@ pub(super) async fn prune(args: &PruneArgs, env: &Env<'_>) -> Result<()> {
         BackupMaintenanceSpec { prune: Some(prune), ..Default::default() }
     };
     let repositories = Access::select(&args.repository, env, &spec(true)).await?;
-    let mut is_destructive = false;
+    let mut plan = ChangePlan::default();
     if args.dry_run || !args.yes && stead_console::can_ask(&env.out) {
         run_all(&repositories, &spec(true), env, |_, status| {
             writeln!(env.out, "{}", status.message);
-            status.removed.iter().for_each(|id| writeln!(env.out, "  {id}"));
-            is_destructive = !status.removed.is_empty();
+            status.removed.iter().for_each(|id| plan.add_effect(id, "is removed, and cannot be restored"));
         })
         .await?;
     }
+    gate(&env.out, &plan, Consent::from_yes(args.dry_run || plan.effects.is_empty()))?;
     if args.dry_run {
         return Ok(());
-    }
-    if is_destructive {
-        stead_console::confirm(&env.out)?;
     }
     run_all(&repositories, &spec(false), env, |_, status| writeln!(env.out, "{}", status.message)).await
 }

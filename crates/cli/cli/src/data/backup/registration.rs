@@ -193,6 +193,8 @@ impl Session {
             ensure!(!is_other_password, wrong_password);
             if given.iter().any(|(key, value)| key != PASSWORD_KEY && saved.get(key) != Some(value)) {
                 let advice = "to replace them, run this command on a server";
+                // Variables in the environment may be meant for another program.
+                ensure!(args.credentials.storage.is_empty(), "cannot test the new credentials of {url}: {advice}");
                 writeln!(self.err, "warning: keeping the saved credentials of {url}: {advice}");
             }
             return Ok(());
@@ -222,7 +224,7 @@ impl Session {
             }
             Err(_) if is_other_password => bail!(wrong_password),
             Err(error) if !args.credentials.storage.is_empty() => {
-                writeln!(self.err, "warning: keeping the saved credentials: {error}");
+                bail!("nothing was changed: the new credentials do not work: {error}");
             }
             _ => {}
         }

@@ -113,15 +113,16 @@ pub(super) async fn run(args: &Args, env: &Env<'_>) -> Result<()> {
         object["metadata"]["resourceVersion"] = Value::Null;
     }
     apply(&mut object);
+    if let Some(current) = current {
+        let retention = args.retention.update(&BackupSchedule::deserialize(current)?.spec.retention);
+        object["spec"]["retention"] = json!(retention);
+    }
     object["spec"]["repository"] = repository.into();
     let (saved, verb) = match current {
         Some(_) => (session.send(Method::PUT, &path_of(&object)?, &object).await?, "configured"),
         None if args.cron.is_none() => bail!(needs_cron),
         None => (session.create(object).await?, "created"),
     };
-    if let Some(current) = current {
-        warn_of_dropped_rules(&session, current, &saved);
-    }
     writeln!(session.out, "{}", describe(&BackupSchedule::deserialize(&saved)?, &format!("{verb} in")));
     Ok(())
 }
@@ -158,21 +159,6 @@ fn describe(schedule: &BackupSchedule, preposition: &str) -> String {
         next.as_deref().unwrap_or("none; the schedule is suspended (--resume)"),
         format_retention(&schedule.retention())
     )
-}
-
-/// Prints the retention rules that the change of a schedule has removed.
-pub(crate) fn warn_of_dropped_rules(session: &Session, old: &Value, new: &Value) {
-    let mut rules = old["spec"]["retention"].as_object().cloned().unwrap_or_default();
-    let current = json!(BackupSchedule::deserialize(new).unwrap_or_default().retention());
-    rules.retain(|rule, _| current[rule].is_null());
-    let dropped = Retention::deserialize(Value::from(rules)).unwrap_or_default();
-    if !dropped.is_empty() {
-        let rules = format_retention(&dropped);
-        writeln!(
-            session.err,
-            "warning: the --keep flags replace all rules, and drop: {rules}; repeat those to keep them"
-        );
-    }
 }
 
 pub(crate) fn format_retention(retention: &Retention) -> String {

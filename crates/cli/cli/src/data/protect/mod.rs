@@ -17,6 +17,8 @@ use plan_core::World;
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::world::to_value;
 use serde_json::{Value, json};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, gate};
 use storage_plan::backup::retention::Retention;
 use storage_plan::backup::{API_VERSION, BackupSchedule, Protection, SYSTEM_NAMESPACE, scheduled_backup};
 use storage_plan::protection::{OtherData, is_candidate, protects, selects};
@@ -143,9 +145,9 @@ impl Protect {
         if self.is_dry_run() {
             return Ok(());
         }
-        if !self.yes && stead_console::can_ask(&session.out) {
-            stead_console::confirm(&session.out)?;
-        }
+        // The plan only adds copies, so a script needs no confirmation.
+        let is_confirmed = self.yes || !stead_console::can_ask(&session.out);
+        gate(&session.out, &ChangePlan::default(), Consent::from_yes(is_confirmed))?;
         let saved = self.save(session, env, schedule).await?;
         let listed = match repository::check(session, &saved).await {
             Ok(listed) => listed,

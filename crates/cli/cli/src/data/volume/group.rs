@@ -8,6 +8,7 @@ use apimachinery::meta::ObjectExt;
 use http::Method;
 use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::{Value, json};
+use storage_plan::backup::retention::Retention;
 use storage_plan::backup::API_VERSION;
 use storage_plan::group::AWAITS_RELATED;
 
@@ -157,7 +158,7 @@ pub(super) struct ScheduleArgs {
     retention: RetentionArgs,
 }
 
-/// Creates a SnapshotSchedule or updates it. An update without `--keep-*` flags keeps the retention policy.
+/// Creates a SnapshotSchedule or updates it. An update keeps the retention rules that it does not name.
 pub(super) async fn schedule(session: &Session, args: &ScheduleArgs) -> Result<()> {
     let target = args.target.resolve(session, true).await?;
     let Some(workload) = target.workload() else {
@@ -178,8 +179,11 @@ pub(super) async fn schedule(session: &Session, args: &ScheduleArgs) -> Result<(
     let mut spec = json!({"schedule": args.cron, "timeZone": args.time_zone, "suspend": false});
     apimachinery::patch::merge::apply(&mut spec, &workload.to_spec());
     spec["retention"] = match (args.retention.retention(), &existing) {
-        (retention, _) if !retention.is_empty() => json!(retention),
-        (_, Some(existing)) => existing["spec"]["retention"].clone(),
+        (_, Some(existing)) => {
+            let current: Option<Retention> = serde_json::from_value(existing["spec"]["retention"].clone())?;
+            json!(args.retention.update(&current.unwrap_or_default()))
+        }
+        (retention, None) if !retention.is_empty() => json!(retention),
         (_, None) => json!({"keepWithin": "24h"}),
     };
     let verb = if let Some(existing) = existing {
@@ -190,8 +194,7 @@ pub(super) async fn schedule(session: &Session, args: &ScheduleArgs) -> Result<(
             }
         }
         let path = format!("/apis/{API_VERSION}/namespaces/{namespace}/{resource}");
-        let saved = session.send(Method::PATCH, &path, &json!({"spec": spec})).await?;
-        crate::data::backup::schedule::warn_of_dropped_rules(session, &existing, &saved);
+        session.send(Method::PATCH, &path, &json!({"spec": spec})).await?;
         "configured"
     } else {
         let metadata = json!({"name": name, "namespace": namespace});
