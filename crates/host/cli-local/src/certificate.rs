@@ -2,7 +2,6 @@
 
 mod list;
 
-use std::io::IsTerminal;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -14,7 +13,8 @@ use datadir::Instance;
 use http::Method;
 use jiff::SignedDuration;
 use serde_json::json;
-use stead_console::{Out, outln};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, Out, gate, outln};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -79,8 +79,10 @@ impl Rotate {
         if instance.lock_holder().is_none() {
             bail!("stead is not running: start it with `{}`, then rotate", instance.command("up --detach"));
         }
-        if self.ca && !self.yes {
-            confirm()?;
+        if self.ca {
+            let mut plan = ChangePlan::default();
+            plan.add_effect("every copy of the admin kubeconfig, and every user's certificate", "is revoked");
+            gate(&Out::stdout(), &plan, Consent::from_yes(self.yes))?;
         }
         self.request_and_wait(instance).await?;
         if self.ca {
@@ -140,16 +142,4 @@ fn describe(progress: &Progress) -> String {
         if names.len() == 1 { "node" } else { "nodes" },
         names.join(", ")
     )
-}
-
-fn confirm() -> Result<()> {
-    let effect = "a new CA revokes every copy of the admin kubeconfig and every certificate issued to a user";
-    if !std::io::stdin().is_terminal() {
-        bail!("{effect}: confirm with --yes");
-    }
-    if stead_console::ask(&Out::stdout(), &format!("{effect}; continue?"))? {
-        Ok(())
-    } else {
-        bail!("nothing was rotated")
-    }
 }

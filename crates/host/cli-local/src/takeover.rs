@@ -13,22 +13,19 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cli::data::volume::{PromoteArgs, find_standby, promote};
-use cluster::state::recovery::confirm;
-use cluster::state::recovery::takeover::skip_unconnected;
+use cluster::state::recovery::takeover::{await_unconnected, describe_unconnected};
 use datadir::Instance;
 use futures::future::{join, join_all};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 use kube::api::{Api, ListParams};
-use plan_core::nodes::{is_ready, is_silent, workload_nodes};
-use plan_core::objects::name;
+use plan_core::Key;
 use plan_core::takeover::Method;
-use plan_core::{Key, World};
-use stead_console::{format_error, outln};
+use stead_console::{Consent, Out, describe_hazards, format_error, gate, outln};
 use storage_plan::backup::missed::{self, Verdict};
-use storage_plan::failover::{Decision, Group, Refusal, Trigger, decide};
+use storage_plan::failover::takeover::{Promotions, Request, unheard_node};
+use storage_plan::failover::{Decision, Group, Trigger, decide};
 use storage_plan::placement::RECORD_UNREADABLE;
-use storage_plan::standby::describe_age;
 use tokio::time::{Instant, sleep};
 
 use crate::volume::ClusterView;
@@ -68,6 +65,12 @@ pub struct Takeover {
     /// Continue with the copies on the nodes, even if a backup is newer or its repository does not respond
     #[arg(long)]
     skip_backups: bool,
+    /// Continue although this server has not reached the lost nodes since it started, and lacks their later writes
+    #[arg(long)]
+    accept_outdated: bool,
+    /// Continue although this other node does not report its copies, which may be newer; can be repeated
+    #[arg(long, value_name = "NODE")]
+    without_node: Vec<String>,
     /// Do not ask for confirmation, whatever the age of the standby copies
     #[arg(long, short = 'y')]
     yes: bool,
@@ -104,6 +107,11 @@ impl Takeover {
         self.nodes.iter().cloned().collect()
     }
 
+    fn request(&self) -> Request {
+        let without_nodes = self.without_node.iter().cloned().collect();
+        Request { lost: self.lost(), without_nodes, accepts_outdated: self.accept_outdated }
+    }
+
     /// Runs the command's steps.
     ///
     /// # Errors
@@ -114,16 +122,10 @@ impl Takeover {
         let mut method = self.check(survivor).await?;
         outln!(
             "This server takes over from {lost}, which must be powered off: on a machine that is only disconnected, \
-             pods keep running, and would then run twice. Volumes lose the writes since their last standby sync."
+             pods keep running, and would then run twice."
         );
         let is_outdated = survivor.may_be_outdated();
-        if is_outdated {
-            outln!(
-                "warning: this server has not reached {lost} since it started, so it lacks everything that was written \
-                 there while it was down"
-            );
-        }
-        confirm("Take over?", self.yes)?;
+        gate(&Out::stdout(), &self.request().plan_start(is_outdated), Consent::from_yes(self.yes))?;
         if !self.yes {
             // A node may have started during the prompt.
             method = self.check(survivor).await?;
@@ -132,7 +134,7 @@ impl Takeover {
             survivor.reset(is_outdated).await?;
         }
         // Without a reset, an earlier attempt may have been interrupted after its own.
-        skip_unconnected(survivor.client().await?).await?;
+        self.wait_for_nodes(survivor).await?;
         // Without the API, the check may not have known all nodes.
         if method == Method::Reset && !self.lost().is_subset(&survivor.known_nodes()?) {
             self.check(survivor).await?;
@@ -149,6 +151,17 @@ impl Takeover {
         outln!(
             "the takeover from {lost} is complete; a lost node rejoins when it starts and reaches this server"
         );
+        Ok(())
+    }
+
+    /// Waits for the nodes on which stead ran during the reset.
+    async fn wait_for_nodes(&self, survivor: &dyn Survivor) -> Result<()> {
+        let mut given_up = self.request().without_nodes;
+        given_up.extend(self.lost());
+        let unconnected = await_unconnected(survivor.client().await?, &given_up).await?;
+        let hazards =
+            Vec::from_iter(unconnected.iter().map(|node| unheard_node(node, describe_unconnected(node))));
+        ensure!(hazards.is_empty(), "no copy was promoted: {}", describe_hazards(&Out::stdout(), &hazards));
         Ok(())
     }
 
@@ -214,74 +227,18 @@ impl Takeover {
         Ok(())
     }
 
-    /// Prints the outcome for each pod with volumes on a lost node. Returns those to promote, and adds a failure for
-    /// each that could not start.
-    fn select<'w>(&self, world: &'w World, failures: &mut Vec<String>) -> Vec<Group<'w>> {
-        let now = Timestamp::now();
-        let mut groups = Group::all_on(world, &self.lost());
-        groups.retain(|group| {
-            let Group { namespace, claim, source, unit } = group;
-            let subject = |claim: &str| format!("pvc/{claim} in namespace {namespace}");
-            match decide(world, group, Trigger::Takeover, now) {
-                Decision::Promote { .. } if missed::is_uncompared(unit.volumes[claim].0) => {}
-                Decision::AwaitNodes => failures.push(format!(
-                    "cannot promote {}: the nodes have not confirmed where its newest copy is; see `stead why \
-                     pvc/{claim} -n {namespace}`, and run this command again",
-                    subject(claim)
-                )),
-                Decision::Promote { synced, obstacle: None, .. } => {
-                    let age = describe_age(synced, now);
-                    let source = match verdict(group) {
-                        None => format!("continues from a standby copy that is {age}"),
-                        Some(Verdict::Newer { backup, .. }) => {
-                            format!(
-                                "continues from backup {}, which is newer than its standby copy",
-                                backup.id
-                            )
-                        }
-                        Some(Verdict::Diverged(_)) => {
-                            "has a standby copy and a backup that have diverged".to_owned()
-                        }
-                    };
-                    unit.volumes.keys().for_each(|claim| outln!("{} {source}", subject(claim)));
-                    return true;
-                }
-                Decision::Promote { node, obstacle: Some(obstacle), .. } => {
-                    let problem = format!("its pod cannot run on node {node}: {obstacle}");
-                    outln!("{} stays on node {source}: {problem}", subject(claim));
-                    failures.push(format!(
-                        "cannot promote {}: {problem}; correct that, and run this command again",
-                        subject(claim)
-                    ));
-                }
-                Decision::Refuse(Refusal::NoCopy(lacking)) if lacking == *claim => {
-                    outln!("{} stays on node {source}: it has no standby copy", subject(claim));
-                }
-                Decision::Refuse(Refusal::NoCopy(lacking)) => {
-                    outln!(
-                        "{} stays on node {source}: pvc/{lacking} of the same pod has no standby copy",
-                        subject(claim)
-                    );
-                }
-                Decision::Refuse(Refusal::Replicated(warning)) => {
-                    outln!(
-                        "{} stays on node {source} unless you promote it yourself; {warning}",
-                        subject(claim)
-                    );
-                }
-                Decision::Keep | Decision::StopPods { .. } | Decision::Refuse(_) => {
-                    failures.push(format!("cannot promote {}: node {source} has returned", subject(claim)));
-                }
-            }
-            false
-        });
-        let unreachable = workload_nodes(world).filter(|node| !is_ready(node) || is_silent(node));
-        for node in unreachable.map(|node| name(&node.metadata)).filter(|node| !self.lost().contains(*node)) {
-            if !groups.is_empty() {
-                outln!("warning: node {node} does not respond, and may have newer copies");
-            }
-        }
-        groups
+    /// Presents the promotions and the restores that follow them, and returns once the user has confirmed them.
+    fn confirm_promotions<'w>(&self, view: &'w ClusterView) -> Result<Promotions<'w>> {
+        let out = Out::stdout();
+        let mut promotions = self.request().plan_promotions(&view.world, Timestamp::now());
+        let plan = &mut promotions.plan;
+        ensure!(plan.hazards.is_empty(), "no copy was promoted: {}", describe_hazards(&out, &plan.hazards));
+        let behind = self.find_behind(&view.world);
+        behind.iter().for_each(|behind| behind.add_effects(plan));
+        let changes_nothing = promotions.groups.is_empty() && behind.is_empty();
+        let confirmed = gate(&out, &promotions.plan, Consent::from_yes(self.yes || changes_nothing));
+        confirmed.ok().context("no copy was promoted: run this command again, or start the lost node")?;
+        Ok(promotions)
     }
 
     /// Promotes the standby copies of a group. If a backup replaces them, its pod starts only later.
@@ -315,15 +272,7 @@ impl Takeover {
         self.wait_for_survey(survivor).await?;
         self.compare_backups(survivor).await?;
         let view = load(survivor).await?;
-        let mut failures = Vec::new();
-        let selected = self.select(&view.world, &mut failures);
-        let question = if self.find_behind(&view.world).is_empty() {
-            (!selected.is_empty()).then_some("Promote these copies?")
-        } else {
-            Some("Promote these copies, and replace the outdated volumes with their backups?")
-        };
-        let confirmed = question.map_or(Ok(()), |question| confirm(question, self.yes));
-        confirmed.ok().context("no copy was promoted: run this command again, or start the lost node")?;
+        let Promotions { groups: selected, mut failures, .. } = self.confirm_promotions(&view)?;
         // A volume that stays on its node is newer than its backups.
         let mut staying = Group::all_on(&view.world, &self.lost());
         staying.retain(|group| {

@@ -17,7 +17,8 @@ use node::shutdown::Order;
 use pod_logs::{VAR_LOG, VarLog};
 use runtime::Runtime;
 use runtime::native::NativeRuntime;
-use stead_console::{Out, format_error, outln};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, Out, format_error, gate, outln};
 use volumes::Volumes;
 
 use crate::{shutdown, stop};
@@ -42,8 +43,8 @@ pub struct Down {
 /// Stops the pods of `data_dir`, then the stead process.
 pub fn run(down: &Down, data_dir: &Path) -> Result<()> {
     let instance = Instance::find(data_dir)?;
-    if down.purge && !down.yes && !confirm_purge(&instance)? {
-        bail!("nothing was removed");
+    if down.purge && !down.yes {
+        gate(&Out::stdout(), &plan_purge(&instance)?, Consent::Ask)?;
     }
     let runtime = stead_console::runtime()?;
     let is_removed = down.purge && runtime.block_on(check_removal(&instance))?;
@@ -187,14 +188,13 @@ fn describe_leftovers(dir: &Path, others: &[OsString]) -> String {
     }
 }
 
-fn confirm_purge(instance: &Instance) -> Result<bool> {
+fn plan_purge(instance: &Instance) -> Result<ChangePlan> {
     let others = Volumes::open(&instance.dir.join("volumes"))?.other_dirs();
-    let dirs: Vec<_> =
-        std::iter::once(&instance.dir).chain(&others).map(|dir| dir.to_string_lossy()).collect();
-    Ok(stead_console::ask(
-        &Out::stdout(),
-        &format!("Remove {} with all volumes and their data?", dirs.join(" and ")),
-    )?)
+    let mut plan = ChangePlan::default();
+    for dir in std::iter::once(&instance.dir).chain(&others) {
+        plan.add_effect(dir.to_string_lossy(), "is removed, with all volumes and their data");
+    }
+    Ok(plan)
 }
 
 /// The records of sandboxes survive a reboot, and the run directory does not.

@@ -7,6 +7,7 @@
 
 mod policy;
 pub mod stop;
+pub mod takeover;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

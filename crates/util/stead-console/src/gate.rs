@@ -32,16 +32,21 @@ pub fn gate(out: &Out, plan: &ChangePlan, consent: Consent) -> Result<()> {
         writeln!(out, "  {effect}");
     }
     if !plan.hazards.is_empty() {
-        // The web UI runs commands inside a process that has other arguments.
-        let command: Option<Vec<String>> = out
-            .is_standard()
-            .then(|| std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect());
-        bail!("{}", refusal(&plan.hazards, command.as_deref()));
+        bail!("nothing was changed: {}", describe_hazards(out, &plan.hazards));
     }
     match consent {
         Consent::Ask => confirm(out),
         Consent::Given => Ok(()),
     }
+}
+
+/// Returns the hazards, with the command for each choice.
+pub fn describe_hazards(out: &Out, hazards: &[Hazard]) -> String {
+    // The web UI runs commands inside a process that has other arguments.
+    let command: Option<Vec<String>> = out
+        .is_standard()
+        .then(|| std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect());
+    refusal(hazards, command.as_deref())
 }
 
 fn refusal(hazards: &[Hazard], command: Option<&[String]>) -> String {
@@ -52,7 +57,7 @@ fn refusal(hazards: &[Hazard], command: Option<&[String]>) -> String {
             lines.push(format!("  {}  # {}", with_choice(command, choice), choice.result));
         }
     }
-    format!("nothing was changed: {}", lines.join("\n"))
+    lines.join("\n")
 }
 
 /// Returns the command with the arguments of a choice, which precede any `--`.
@@ -91,7 +96,7 @@ mod tests {
     #[test]
     fn refusal_has_a_command_to_paste_for_each_choice() {
         let command = ["restore", "web", "--at", "yesterday 18:00", "--", "true"].map(str::to_owned);
-        let expected = "nothing was changed: sts/db may have a newer schema
+        let expected = "sts/db may have a newer schema
   stead restore web --at 'yesterday 18:00' --include sts/db -- true  # restores it too
   stead restore web --at 'yesterday 18:00' --alone -- true  # keeps its data";
         assert_eq!(refusal(&[hazard()], Some(&command)), expected);

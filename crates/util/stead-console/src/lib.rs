@@ -11,7 +11,7 @@ mod prompt;
 use std::io;
 
 pub use credentials::restrict_stdout;
-pub use gate::{Consent, gate};
+pub use gate::{Consent, describe_hazards, gate};
 pub use messages::{WARNING_PREFIX, format_error, warn, warn_user};
 pub use out::Out;
 pub use progress::ProgressLine;

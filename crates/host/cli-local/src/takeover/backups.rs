@@ -13,6 +13,7 @@ use plan_core::objects::{name, namespace};
 use plan_core::storage::matching::volume_of;
 use plan_core::workload::WorkloadRef;
 use serde_json::Value;
+use stead_api::change::ChangePlan;
 use stead_console::outln;
 use storage_plan::backup::SYSTEM_NAMESPACE;
 use storage_plan::backup::missed::{self, BackupRef, Verdict, is_uncompared};
@@ -30,6 +31,17 @@ pub(super) struct Behind {
     namespace: String,
     claims: BTreeSet<String>,
     verdict: Verdict,
+}
+
+impl Behind {
+    /// Adds the replacement of these PVCs to a plan.
+    pub(super) fn add_effects(&self, plan: &mut ChangePlan) {
+        let Verdict::Newer { backup, .. } = &self.verdict else { return };
+        for claim in &self.claims {
+            let change = format!("is restored from backup {}, which is newer than its volume", backup.id);
+            plan.add_effect(format!("pvc/{claim} in namespace {}", self.namespace), change);
+        }
+    }
 }
 
 impl Takeover {

@@ -22,7 +22,6 @@ pub mod takeover;
 
 use std::collections::BTreeSet;
 
-pub use self::commands::confirm;
 pub use self::control::{Control, Pause, Source};
 pub use self::rebuild::resume;
 pub(crate) use self::rejoin::add_endpoint;

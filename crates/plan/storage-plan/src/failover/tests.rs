@@ -1,6 +1,7 @@
 mod failed_disk;
 mod groups;
 mod replicas;
+mod takeover;
 
 use apimachinery::annotations::{MAX_STANDBY_AGE, REPLICATION, WHEN_NODE_LOST};
 use jiff::{SignedDuration, Timestamp};

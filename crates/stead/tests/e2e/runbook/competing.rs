@@ -22,7 +22,8 @@ fn take_over_in_turn(hosts: &Hosts) -> [Node; 2] {
     b.power_off(hosts, 1);
     hosts[0].set_link_up(true);
     start_waiting(&a, "stead takeover b", || {
-        assert!(a.run("takeover b --yes").contains("has not reached b since it started"));
+        a.expect_refusal("takeover b --yes", "takeover b --yes --accept-outdated");
+        a.run("takeover b --yes --accept-outdated");
     });
     a.expect_starts("db", 3);
     a.shell("db-0", "touch /data/only-on-a");

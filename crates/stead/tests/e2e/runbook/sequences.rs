@@ -45,7 +45,7 @@ fn takeover_follows_a_volume_that_moved_while_the_server_was_off() {
     a.power_off(&hosts, 0);
     hosts[1].set_link_up(true);
     start_waiting(&b, "stead takeover a", || {
-        let output = b.run("takeover a --yes");
+        let output = b.run("takeover a --yes --accept-outdated");
         assert!(!output.contains("pvc/data-db-0"), "{output}");
     });
     b.expect_starts("db", 4);

@@ -1,6 +1,7 @@
 //! Loses each of two machines, and takes over by hand.
 
 use super::pair::{start_pair, start_waiting};
+use crate::guides::Guide;
 use crate::harness::runbook::run_section;
 use crate::harness::{Hosts, kill_daemon_and_pods};
 
@@ -22,8 +23,12 @@ fn nightly_pair_survives_the_loss_and_return_of_the_learner_and_of_the_voter() {
     hosts[1].set_link_up(false);
     a.expect_refusal("takeover b", "nothing was changed");
     // The second prompt is declined, which leaves the takeover unfinished.
-    let declined = a.run_with_stdin("takeover b", "y\nn\n");
-    assert!(String::from_utf8_lossy(&declined.stderr).contains("no copy was promoted"), "{declined:?}");
+    let line = format!(
+        r#"! script -qec "stead --data-dir '{}' takeover b" /dev/null <<<$'y\nn'"#,
+        a.dir().display()
+    );
+    let declined = Guide::open("cluster/two-machines.md").shell(&a, &line);
+    assert!(declined.contains("no copy was promoted"), "{declined}");
     assert!(a.run("takeover b --yes").contains("now uses the copy on node a"));
     a.expect_starts("db", 4);
     // The survivor starts without the other.

@@ -26,8 +26,9 @@ use crate::site::Site;
 const COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
 /// A fault may make the first attempt fail.
 const ATTEMPTS: usize = 2;
-/// The flag that the user adds once the command has named it.
-const SKIP_BACKUPS: &str = "--skip-backups";
+/// The flags that the user adds once the command has named them.
+const DECISIONS: [&str; 5] =
+    ["--skip-backups", "--accept-outdated", "--without-node a", "--without-node b", "--without-node c"];
 
 #[derive(Parser)]
 struct TakeoverCommand {
@@ -54,8 +55,9 @@ impl Operator {
 
     pub(super) async fn interrupt_takeover(&mut self, text: &'static str) -> Result<()> {
         let (server, lost) = self.lose_leader(None);
-        let result =
-            self.run_takeover(Server { hangs_at: Some(text), ..server.clone() }, &lost, None).await?;
+        let result = self
+            .run_takeover(Server { hangs_at: Some(text), ..server.clone() }, &lost, &["--accept-outdated"])
+            .await?;
         ensure!(result.is_none(), "the command has ended before the interruption: {result:?}");
         self.complete_takeover(&server, &lost).await
     }
@@ -75,17 +77,19 @@ impl Operator {
     }
 
     async fn complete_takeover(&mut self, server: &Server, lost: &BTreeSet<String>) -> Result<()> {
-        let mut flag = None;
+        let mut flags = Vec::new();
         let mut failures = 0;
         while failures < ATTEMPTS {
-            let result = self.run_takeover(server.clone(), lost, flag).await?;
+            let result = self.run_takeover(server.clone(), lost, &flags).await?;
             self.sim.report().trace(&format!("  the takeover has ended: {result:?}"));
             match result {
                 Some(Ok(())) => return self.check_takeover(lost, true).await,
-                Some(Err(error)) if flag.is_none() && error.contains(SKIP_BACKUPS) => {
-                    flag = Some(SKIP_BACKUPS);
+                Some(Err(error)) => {
+                    match DECISIONS.into_iter().find(|flag| error.contains(flag) && !flags.contains(flag)) {
+                        Some(flag) => flags.push(flag),
+                        None => failures += 1,
+                    }
                 }
-                Some(Err(_)) => failures += 1,
                 None => break,
             }
             self.cache().await;
@@ -103,9 +107,10 @@ impl Operator {
         &mut self,
         server: Server,
         lost: &BTreeSet<String>,
-        flag: Option<&str>,
+        flags: &[&str],
     ) -> Result<Option<Result<(), String>>> {
-        let line = ["takeover", "--yes"].into_iter().chain(flag).chain(lost.iter().map(String::as_str));
+        let flags = flags.iter().flat_map(|flag| flag.split(' '));
+        let line = ["takeover", "--yes"].into_iter().chain(flags).chain(lost.iter().map(String::as_str));
         let command = TakeoverCommand::try_parse_from(line)?;
         let interrupt = CancellationToken::new();
         let interrupted = interrupt.clone();

@@ -194,7 +194,10 @@ impl Session {
             if given.iter().any(|(key, value)| key != PASSWORD_KEY && saved.get(key) != Some(value)) {
                 let advice = "to replace them, run this command on a server";
                 // Variables in the environment may be meant for another program.
-                ensure!(args.credentials.storage.is_empty(), "cannot test the new credentials of {url}: {advice}");
+                ensure!(
+                    args.credentials.storage.is_empty(),
+                    "cannot test the new credentials of {url}: {advice}"
+                );
                 writeln!(self.err, "warning: keeping the saved credentials of {url}: {advice}");
             }
             return Ok(());

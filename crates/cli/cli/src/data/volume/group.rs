@@ -8,8 +8,8 @@ use apimachinery::meta::ObjectExt;
 use http::Method;
 use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::{Value, json};
-use storage_plan::backup::retention::Retention;
 use storage_plan::backup::API_VERSION;
+use storage_plan::backup::retention::Retention;
 use storage_plan::group::AWAITS_RELATED;
 
 use crate::data::backup::{RetentionArgs, parse_cron, parse_time_zone};

@@ -10,7 +10,8 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use jiff::Timestamp;
 use serde_json::json;
-use stead_console::{Out, outln};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, Out, gate, outln};
 use store::{Keys, OpenEtcdError};
 use tokio::time::{sleep, timeout};
 
@@ -68,7 +69,7 @@ pub(in crate::state) async fn resume(instance: &Instance, yes: bool) -> Result<(
         "This server continues without {awaited}. If the state was reset there, pods may run twice or on outdated \
          data, and this server's changes to objects are discarded when they reconnect."
     );
-    confirm("Resume?", yes)?;
+    gate(&Out::stdout(), &ChangePlan::default(), Consent::from_yes(yes))?;
     peers::stop_waiting(instance)?;
     wait_for_api(instance, &record.state).await.context("stead does not serve the API yet: see its log")?;
     outln!(
@@ -86,11 +87,12 @@ pub(in crate::state) async fn restore(instance: &Instance, name: Option<&str>, y
     }
     let (path, description) = select(instance, name)?;
     let mut contents = Contents::load(&path)?;
-    outln!(
-        "The objects return to snapshot {description}. Later changes are lost, and pods created since \
-         then are stopped. No volume is deleted, and volumes keep their current data."
-    );
-    confirm("Restore the state?", yes)?;
+    outln!("The objects return to snapshot {description}.");
+    let mut changes = ChangePlan::default();
+    changes.add_effect("later changes", "are saved in a new snapshot, and reverted");
+    changes.add_effect("pods that were created since", "are stopped");
+    changes.add_effect("volumes", "keep their current data");
+    gate(&Out::stdout(), &changes, Consent::from_yes(yes))?;
     let running = running_servers(instance).await?;
     let (exclusive, record) = take_store(instance).await?;
     let keys = instance.encryption_keys();
@@ -291,12 +293,4 @@ pub(super) async fn server_record(instance: &Instance) -> Result<StoreRecord> {
     let is_worker = instance.role().is_agent() && Membership::open(instance).await.is_ok();
     ensure!(!is_worker, "this is a worker node, which has no copy of the state: run the command on a server");
     Ok(StoreRecord::read(instance)?.unwrap_or_default())
-}
-
-/// Asks `question` unless `yes` is set, and fails unless the user agrees.
-pub fn confirm(question: &str, yes: bool) -> Result<()> {
-    if !yes {
-        ensure!(stead_console::ask(&Out::stderr(), question)?, "nothing was changed: confirm, or pass --yes");
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Involves the other nodes in a reset. They may have pods and volumes of which the remaining server knows nothing.
 //!
-//! The reset marks each node on which stead runs, as a restore marks all ([`plan_core::state_restore`]). A marked node
-//! that does not connect loses its mark, because an unreachable node must not block a takeover.
+//! The reset marks each node on which stead runs, as a restore marks all ([`plan_core::state_restore`]). If a marked
+//! node does not connect, no pod starts until the user continues without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,7 +14,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Node;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use plan_core::fencing::{LEASE_NAMESPACE, has_later_contact};
-use plan_core::nodes::{is_out_of_service, kubelet_addresses};
+use plan_core::nodes::{is_out_of_service, is_witness, kubelet_addresses};
 use plan_core::objects::{annotation, name};
 use plan_core::state_restore::UNCONFIRMED;
 use plan_core::takeover::Presence;
@@ -53,12 +53,13 @@ pub(super) async fn find_running(nodes: &[Node]) -> BTreeSet<String> {
     join_all(probes).await.into_iter().flatten().collect()
 }
 
-/// Waits until the nodes that a reset has marked have connected, and removes the marks of those that do not.
+/// Waits for the nodes that a reset has marked, and returns those that do not connect. Those that are `given_up`, and a
+/// witness, which has neither pods nor volumes, lose their marks instead.
 ///
 /// # Errors
 ///
 /// Fails if the API stays unavailable.
-pub async fn skip_unconnected(client: kube::Client) -> Result<()> {
+pub async fn await_unconnected(client: kube::Client, given_up: &BTreeSet<String>) -> Result<Vec<String>> {
     let nodes = Api::<Node>::all(client.clone());
     let leases = Api::<Lease>::namespaced(client, LEASE_NAMESPACE);
     let deadline = Instant::now() + CONNECT_TIMEOUT;
@@ -67,9 +68,10 @@ pub async fn skip_unconnected(client: kube::Client) -> Result<()> {
         let unconnected = find_unconnected(&nodes, &leases).await;
         let is_late = Instant::now() > deadline;
         match unconnected {
-            Ok(names) if names.is_empty() => return Ok(()),
-            Ok(names) if is_late => return unmark(&nodes, &names).await,
-            Ok(names) if !std::mem::replace(&mut has_reported, true) => {
+            Ok(unconnected) if unconnected.is_empty() => return Ok(Vec::new()),
+            Ok(unconnected) if is_late => return unmark(&nodes, &unconnected, given_up).await,
+            Ok(unconnected) if !std::mem::replace(&mut has_reported, true) => {
+                let names = Vec::from_iter(unconnected.iter().map(|node| name(&node.metadata)));
                 outln!("waiting for these nodes to report their pods and volumes: {}", names.join(", "));
             }
             // The server restarts when a former one rejoins.
@@ -80,10 +82,10 @@ pub async fn skip_unconnected(client: kube::Client) -> Result<()> {
     }
 }
 
-async fn find_unconnected(nodes: &Api<Node>, leases: &Api<Lease>) -> kube::Result<Vec<String>> {
+async fn find_unconnected(nodes: &Api<Node>, leases: &Api<Lease>) -> kube::Result<Vec<Node>> {
     let leases = leases.list(&ListParams::default()).await?.items;
     // A restore deletes the leases, so its marks stay.
-    let is_unconnected = |node: &&Node| {
+    let is_unconnected = |node: &Node| {
         annotation(&node.metadata, UNCONFIRMED).is_some()
             && !is_out_of_service(node)
             && leases
@@ -91,17 +93,28 @@ async fn find_unconnected(nodes: &Api<Node>, leases: &Api<Lease>) -> kube::Resul
                 .any(|lease| lease.metadata.name == node.metadata.name && has_later_contact(lease))
     };
     let nodes = nodes.list(&ListParams::default()).await?.items;
-    Ok(nodes.iter().filter(is_unconnected).map(|node| name(&node.metadata).to_owned()).collect())
+    Ok(nodes.into_iter().filter(is_unconnected).collect())
 }
 
-async fn unmark(nodes: &Api<Node>, names: &[String]) -> Result<()> {
-    for name in names {
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {UNCONFIRMED: null}}}));
-        nodes.patch(name, &PatchParams::default(), &patch).await?;
-        outln!(
-            "warning: stead runs on node {name}, but has not connected to this server: it may have newer volumes, and \
-             pods that then run twice"
-        );
+/// Returns the names of the nodes that keep their marks.
+async fn unmark(nodes: &Api<Node>, unconnected: &[Node], given_up: &BTreeSet<String>) -> Result<Vec<String>> {
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {UNCONFIRMED: null}}}));
+    let mut marked = Vec::new();
+    for node in unconnected {
+        let name = name(&node.metadata);
+        if is_witness(node) || given_up.contains(name) {
+            nodes.patch(name, &PatchParams::default(), &patch).await?;
+        } else {
+            marked.push(name.to_owned());
+        }
     }
-    Ok(())
+    Ok(marked)
+}
+
+/// Explains why no pod starts while a node keeps its mark.
+pub fn describe_unconnected(node: &str) -> String {
+    format!(
+        "stead ran on node {node} during the reset, but has not connected to this server, so it may have newer \
+         volumes and running pods: no pod starts until it connects"
+    )
 }

@@ -1,12 +1,15 @@
 //! `stead store reset` and `stead store choose`, which make this server the only one with its own copy of the state.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result, bail, ensure};
 use datadir::Instance;
 use jiff::Timestamp;
 use plan_core::takeover::competing_epochs;
-use stead_console::outln;
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, Out, gate, outln};
 
-use super::commands::{confirm, has_quorum, replace, server_record, take_store};
+use super::commands::{has_quorum, replace, server_record, take_store};
 use super::rebuild::Rebuild;
 use super::snapshots::{self, Trigger};
 use super::{nodes, peers, plan, salvage, space, standing};
@@ -37,12 +40,11 @@ pub(in crate::state) async fn reset(instance: &Instance, yes: bool) -> Result<()
         return Ok(());
     }
     check_reset(instance, &record).await?;
-    outln!(
-        "This server becomes the only one. Changes that it had not received from the other servers are lost, and so \
-         are changes that they accept until they reach it again, so power them off if they are only \
-         disconnected. Running pods and all volumes are kept."
-    );
-    confirm("Reset the state?", yes)?;
+    outln!("This server becomes the only one, so power the others off if they are only disconnected.");
+    let mut plan = ChangePlan::default();
+    plan.add_effect("objects", "lose the changes that this server has not received from the others");
+    plan.add_effect("running pods and volumes", "are kept");
+    gate(&Out::stdout(), &plan, Consent::from_yes(yes))?;
     if !yes {
         // Another server may have started during the prompt.
         check_reset(instance, &record).await?;
@@ -68,11 +70,12 @@ pub(in crate::state) async fn choose(instance: &Instance, node: &str, yes: bool)
     {
         ensure!(nodes.iter().any(|node| competing_epochs(node).is_some()), NO_COMPETITOR);
     }
-    outln!(
-        "The cluster continues with the objects and volumes of {local}. The other side stops its pods and rejoins. It \
-         saves its objects as a snapshot, and sets its volumes aside."
-    );
-    confirm(&format!("Choose {local}?"), yes)?;
+    outln!("The cluster continues with the objects and volumes of {local}.");
+    let mut plan = ChangePlan::default();
+    plan.add_effect("the other side's pods", "are stopped before it rejoins");
+    plan.add_effect("its objects", "are saved as a snapshot");
+    plan.add_effect("its volumes", "are set aside");
+    gate(&Out::stdout(), &plan, Consent::from_yes(yes))?;
     reset_store(instance, Purpose::Choice).await?;
     wait_for_nodes(instance).await?;
     outln!("the state of {local} is chosen; the other side rejoins when it reaches this server");
@@ -129,7 +132,12 @@ async fn wait_for_nodes(instance: &Instance) -> Result<()> {
     if instance.lock_holder().is_none() {
         return Ok(());
     }
-    nodes::skip_unconnected(cli::client(&instance.kubeconfig()).await?).await
+    let client = cli::client(&instance.kubeconfig()).await?;
+    if let Some(node) = nodes::await_unconnected(client, &BTreeSet::new()).await?.first() {
+        let off = instance.command(&format!("node off {node}"));
+        bail!("{}, or until you power it off and run `{off}`", nodes::describe_unconnected(node));
+    }
+    Ok(())
 }
 
 /// Rejects a reset that would split a working cluster.

@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow, ensure};
 use datadir::Instance;
 use plan_core::takeover::{self, Method, Observation, Presence, Refusal, Takeover};
 
-pub use super::nodes::skip_unconnected;
+pub use super::nodes::{await_unconnected, describe_unconnected};
 use super::{commands, nodes, peers, reset, space};
 use crate::presence::{self, Target};
 
@@ -89,7 +89,7 @@ pub fn may_be_outdated(instance: &Instance) -> bool {
     peers::awaited(instance).is_some()
 }
 
-/// Carries out [`Method::Reset`]. [`skip_unconnected`] must follow. If the server `is_outdated`, all PVCs are held.
+/// Carries out [`Method::Reset`]. [`await_unconnected`] must follow. If the server `is_outdated`, all PVCs are held.
 ///
 /// # Errors
 ///
