@@ -166,18 +166,14 @@ fn access(world: &World) -> Vec<Finding> {
 /// Names the ports of a Service that are open to everyone.
 fn open_service(service: &Service) -> Option<Finding> {
     let ports = open_ports::of(service);
-    let spec = service.spec.as_ref()?;
     if ports.is_empty() {
         return None;
     }
     let ns = namespace(&service.metadata);
     let object = format!("service/{}", name(&service.metadata));
-    let remedy = match open_ports::is_restricted(spec) {
-        true => "set allocateLoadBalancerNodePorts to false, and remove each nodePort",
-        false => "to restrict it, use loadBalancerSourceRanges or `stead new --expose-to`",
-    };
     let message = format!(
-        "is open on {} to every client that no forward rule denies, and {}: {remedy}",
+        "is open on {} to every client that no forward rule denies, and {}: to restrict it, use \
+         loadBalancerSourceRanges or `stead new --expose-to`",
         ports.join(", "),
         open_ports::BYPASSES_INPUT_RULES
     );

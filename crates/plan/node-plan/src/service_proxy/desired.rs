@@ -235,8 +235,9 @@ impl<'w> ServiceView<'w> {
         let sticky = spec.session_affinity.as_deref() == Some("ClientIP");
         let config = spec.session_affinity_config.as_ref().and_then(|config| config.client_ip.as_ref());
         let seconds = config.and_then(|ip| ip.timeout_seconds).unwrap_or(DEFAULT_AFFINITY_SECONDS);
-        let is_load_balancer = spec.type_.as_deref() == Some("LoadBalancer")
-            && matches!(kind, FrontendKind::Balancer | FrontendKind::Floating | FrontendKind::External);
+        // Unlike kube-proxy, this includes the node port: no cloud firewall closes it to the other clients.
+        let is_load_balancer =
+            spec.type_.as_deref() == Some("LoadBalancer") && kind != FrontendKind::ClusterIp;
         let ranges = spec.load_balancer_source_ranges.iter().flatten().filter(|_| is_load_balancer);
         Rule {
             frontend: FrontendKey { address, protocol: protocol(port.protocol.as_deref()), port: number },

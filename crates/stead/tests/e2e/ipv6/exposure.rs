@@ -43,7 +43,10 @@ fn a_service_is_exposed_and_restricted_in_both_families() {
     service["spec"]["loadBalancerSourceRanges"] = json!(["10.0.0.0/24"]);
     stead.apply(&service.to_string());
     until("the source ranges to close IPv6", || open_families(80) == [true, false]);
+    until("the same at the node port", || open_families(30080) == [true, false]);
     assert!(stead.run("why svc/web").contains("no IPv6 range"));
+    service["spec"]["loadBalancerSourceRanges"] = json!([]);
+    stead.apply(&service.to_string());
 
     let policy = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": "web"},
         "spec": {"podSelector": {}, "ingress": [{"from": [{"ipBlock": {"cidr": "2001:db8::/64"}}]}]}});
