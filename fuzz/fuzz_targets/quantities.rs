@@ -31,9 +31,9 @@ fn check(input: &[u8]) -> Option<()> {
         assert!(text.contains(service) && !service.contains('.'));
     }
     let now = time::parse("2026-01-02T03:04:05Z")?;
-    let bound = time::parse_bound(text, now).ok().map(|bound| {
+    let bound = time::TimeParser::utc(now).bound(text).ok().map(|bound| {
         time::parse(&time::format_micros(bound)).expect("a printed time is valid");
-        assert!(time::parse_end(text, now).ok().is_none_or(|end| end >= bound));
+        assert!(time::TimeParser::utc(now).moment(text).ok().is_none_or(|end| end >= bound));
     });
     quantity.or(bound).or(path).or(time).or(ordinals).or(duration::parse(text).map(drop))
 }

@@ -72,7 +72,7 @@ fn main() -> ExitCode {
     if let Some(exit_code) = cli::run_hidden_command(argv.get(1..).unwrap_or_default(), Args::command) {
         return exit_code;
     }
-    let args: Args = cli::parse(argv).unwrap_or_else(|error| error.exit());
+    let args: Args = cli::parse_process_args(argv);
     let target = || args.connection.local_target(apiserver::pki::has_same_key);
     // Errors of these commands advise other commands for the same data directory.
     let with_advice = |result: anyhow::Result<()>, local: &cli::LocalTarget| {
@@ -119,7 +119,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("stead: {}", format_error(&error));
+            eprintln!("stead: {}", stead_console::local_times(&format_error(&error)));
             ExitCode::FAILURE
         }
     }

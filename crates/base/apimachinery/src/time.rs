@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-pub use self::bound::{parse_bound, parse_end};
+pub use self::bound::TimeParser;
 
 const SECOND: u64 = 1;
 const MINUTE: u64 = 60;

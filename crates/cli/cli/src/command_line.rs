@@ -1,26 +1,47 @@
 //! Parses flags as kubectl does: boolean flags also accept `=true` and `=false`, and flags may be repeated.
 
 use std::ffi::OsString;
+use std::io::{self, IsTerminal};
 
-use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::{ArgMatches, Parser};
 use stead_console::advice::DEFAULT_DATA_DIR;
 
 use crate::connection::is_client_only;
 
+/// Parses the arguments of the process, or exits. At a terminal, times are read and printed in the local zone.
+pub fn parse_process_args<P: Parser>(args: Vec<OsString>) -> P {
+    let result = crate::time::with_process_terminal(|| parse_with_matches(args));
+    let (parsed, matches) = result.unwrap_or_else(|error| error.exit());
+    // The browser converts the times of the UI.
+    if io::stdout().is_terminal() && !selects_data_format(&matches) && matches.subcommand_name() != Some("ui")
+    {
+        stead_console::zone::display_local();
+    }
+    parsed
+}
+
+/// Returns whether `--output` selects a format for programs.
+fn selects_data_format(matches: &ArgMatches) -> bool {
+    let mut formats = matches.try_get_raw("output").into_iter().flatten().flatten();
+    formats.any(|format| format != "wide")
+        || matches.subcommand().is_some_and(|(_, below)| selects_data_format(below))
+}
+
 /// Parses a command line. For a boolean flag, `=true` sets it and `=false` omits it. If a single-valued flag is
 /// repeated, the last value wins.
-///
-/// # Errors
-///
-/// Fails if the arguments are invalid.
-pub fn parse<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
-    let mut args: Vec<OsString> = args.into_iter().collect();
+pub(crate) fn parse<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
+    parse_with_matches(args.into_iter().collect()).map(|(parsed, _)| parsed)
+}
+
+fn parse_with_matches<P: Parser>(mut args: Vec<OsString>) -> Result<(P, ArgMatches), clap::Error> {
     loop {
         let mut command = P::command().args_override_self(true);
         let matches = command.try_get_matches_from_mut(&args);
-        let result =
-            matches.and_then(|matches| P::from_arg_matches(&matches).map_err(|e| e.format(&mut command)));
+        let result = matches.and_then(|matches| {
+            let parsed = P::from_arg_matches(&matches).map_err(|e| e.format(&mut command))?;
+            Ok((parsed, matches))
+        });
         let parse_error = match result {
             Err(parse_error) => parse_error,
             parsed => return parsed,

@@ -53,7 +53,8 @@ use std::process::ExitCode;
 use stead_console::Out;
 
 pub use command_flags::advice_for_data_dir;
-pub use command_line::parse;
+use command_line::parse;
+pub use command_line::parse_process_args;
 pub use connection::{Connection, LocalTarget, set_client_only};
 pub use duration::parse as parse_duration;
 use error::Error;
@@ -95,7 +96,7 @@ pub fn run(command: Command, connection: &Connection, program: Program) -> ExitC
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             if !matches!(error, Error::Exit(_)) {
-                eprintln!("{error}");
+                writeln!(Out::stderr(), "{error}");
             }
             ExitCode::from(error.exit_code())
         }

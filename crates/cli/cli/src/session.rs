@@ -108,6 +108,11 @@ impl Session {
         self.print(escape_terminal(text.as_ref()))
     }
 
+    /// Like [`Session::print_escaped`], for a report whose times a terminal shows in the local zone.
+    pub(crate) fn print_report(&self, text: impl AsRef<str>) -> Result<(), Error> {
+        self.print_escaped(stead_console::local_times(text.as_ref()))
+    }
+
     /// Prints a line to stderr.
     pub(crate) fn eprintln(&self, text: impl AsRef<str>) -> Result<(), Error> {
         Ok(self.err.line(text.as_ref())?)

@@ -54,7 +54,7 @@ fn main() -> ExitCode {
     if let Some(exit_code) = cli::run_hidden_command(argv.get(1..).unwrap_or_default(), Args::command) {
         return exit_code;
     }
-    let args: Args = cli::parse(argv).unwrap_or_else(|error| error.exit());
+    let args: Args = cli::parse_process_args(argv);
     let place = match args.command {
         Command::Client(command) => {
             let program = cli::Program { command: Args::command(), build: BUILD };

@@ -7,6 +7,7 @@ mod messages;
 mod out;
 mod progress;
 mod prompt;
+pub mod zone;
 
 use std::io;
 
@@ -16,6 +17,7 @@ pub use messages::{WARNING_PREFIX, format_error, warn, warn_user};
 pub use out::Out;
 pub use progress::ProgressLine;
 pub use prompt::{ask, can_ask, confirm};
+pub use zone::local_times;
 
 /// Creates the single-threaded runtime of a command.
 ///

@@ -4,8 +4,7 @@
 #[macro_export]
 macro_rules! outln {
     ($($args:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stdout(), $($args)*);
+        writeln!($crate::Out::stdout(), $($args)*);
     }};
 }
 

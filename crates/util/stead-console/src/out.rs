@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// An output stream: stdout, stderr, or a test's buffer.
+use crate::local_times;
+
+/// An output stream: stdout, stderr, or a test's buffer. Text passes through [`local_times`], and bytes do not.
 #[derive(Clone)]
 pub struct Out {
     writer: Arc<Mutex<dyn Write + Send>>,
@@ -57,11 +59,11 @@ impl Out {
 
     /// Supports `writeln!`, and ignores errors, so that an operation completes even if the stream is closed.
     pub fn write_fmt(&self, text: std::fmt::Arguments<'_>) {
-        let _ = self.write(text.to_string().as_bytes());
+        let _ = self.write(local_times(&text.to_string()).as_bytes());
     }
 
     /// Writes a line.
     pub fn line(&self, text: &str) -> io::Result<()> {
-        self.write(format!("{text}\n").as_bytes())
+        self.write(format!("{}\n", local_times(text)).as_bytes())
     }
 }

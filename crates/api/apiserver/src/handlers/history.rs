@@ -67,5 +67,5 @@ pub(crate) async fn read(
 fn bound(request: &Request, key: &str, now: Timestamp) -> Result<Option<Timestamp>, Status> {
     let Some(text) = request.query.get(key) else { return Ok(None) };
     let invalid = |advice| Status::bad_request(format!("{key}: Invalid value: {text:?}: {advice}"));
-    time::parse_bound(text, now).map(Some).map_err(invalid)
+    time::TimeParser::utc(now).bound(text).map(Some).map_err(invalid)
 }

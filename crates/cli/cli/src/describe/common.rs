@@ -132,7 +132,10 @@ pub(crate) fn non_empty_or(text: String, fallback: &str) -> String {
 pub(crate) fn timestamp_at(object: &Value, pointer: &str) -> String {
     let text = text_at(object, pointer);
     match time::parse(&text) {
-        Some(timestamp) => timestamp.strftime("%a, %d %b %Y %H:%M:%S +0000").to_string(),
+        Some(timestamp) => timestamp
+            .to_zoned(stead_console::zone::displayed())
+            .strftime("%a, %d %b %Y %H:%M:%S %z")
+            .to_string(),
         None => text,
     }
 }

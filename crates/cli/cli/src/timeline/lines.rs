@@ -59,7 +59,8 @@ impl Lines {
         let [first, second, third] = self.widths;
         let (first, second) = (first.max(MIN_TIME_WIDTH), second.max(MIN_TIME_WIDTH));
         for ([elapsed, gap, who], step) in rows.iter().zip(steps) {
-            let (time, sentence) = (format_seconds(step.time.at), step.sentence());
+            let (time, sentence) =
+                (stead_console::local_times(&format_seconds(step.time.at)), step.sentence());
             out += &format!("{time}  {elapsed:>first$}  {gap:>second$}  {who:<third$}  {sentence}\n");
             for line in step.details.output.lines() {
                 out += &format!("{:indent$}  | {line}\n", "", indent = time.len());

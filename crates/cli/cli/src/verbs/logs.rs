@@ -45,8 +45,8 @@ pub struct Logs {
     /// Only lines newer than this, including those of restarted, replaced and deleted pods: 5s, 3h, 7d
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     since: Option<SignedDuration>,
-    /// Like --since, with a time: 13:14, 'yesterday 18:00', 2026-01-02T09:30:00+01:00 (UTC, unless it has an offset)
-    #[arg(long, value_name = "MOMENT", value_parser = crate::time::parse_bound, conflicts_with = "since")]
+    /// Like --since, with a time: 13:14, 'yesterday 18:00', 2026-01-02T09:30:00+01:00 (local, or with an offset)
+    #[arg(long, value_name = "MOMENT", value_parser = crate::time::parse_start, conflicts_with = "since")]
     since_time: Option<Timestamp>,
     /// Print the time before each line
     #[arg(long)]

@@ -63,7 +63,7 @@ impl Status {
             Some(Format::Name) => {
                 return Err(Error::plain("status has no names to print: use -o json, yaml or jsonpath=…"));
             }
-            None | Some(Format::Wide) => session.print_escaped(self.render(&found, namespace))?,
+            None | Some(Format::Wide) => session.print_report(self.render(&found, namespace))?,
         }
         if is_broken { Err(Error::Exit(1)) } else { Ok(()) }
     }

@@ -30,11 +30,11 @@ pub struct Timeline {
     /// Show all namespaces, with nodes and volumes
     #[arg(short = 'A', long, conflicts_with = "words")]
     all_namespaces: bool,
-    /// Start at this age or time in UTC: 90m, 09:30, 'yesterday 18:00', 2026-01-02, 2026-01-02T09:30+01:00
-    #[arg(long, value_name = "TIME", value_parser = crate::time::parse_bound)]
+    /// Start at this age or local time: 90m, 09:30, 'yesterday 18:00', 2026-01-02, 2026-01-02T09:30+01:00
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse_start)]
     since: Option<Timestamp>,
     /// End at this age or time
-    #[arg(long, value_name = "TIME", value_parser = crate::time::parse_bound, conflicts_with = "watch")]
+    #[arg(long, value_name = "TIME", value_parser = crate::time::parse_until, conflicts_with = "watch")]
     until: Option<Timestamp>,
     /// Then print new steps as they happen
     #[arg(short = 'w', long)]
@@ -169,7 +169,7 @@ enum StepPrinter<'f> {
 impl StepPrinter<'_> {
     fn print(&mut self, session: &Session, steps: &[Step]) -> Result<(), Error> {
         match self {
-            Self::Lines(lines) => session.print_escaped(lines.render(steps)),
+            Self::Lines(lines) => session.print_report(lines.render(steps)),
             Self::List(format) => {
                 let steps: Vec<Value> = steps.iter().map(Step::to_json).collect();
                 session.print(format.print(&json!({"steps": steps}))?)

@@ -106,7 +106,10 @@ fn table(rows: &[Row], now: Timestamp) -> String {
         let remaining = if info.expires > now { human_age(now, info.expires) } else { "expired".to_owned() };
         // A node is not trusted to write to the terminal.
         let issuer = info.issuer.replace(char::is_control, "?");
-        format!("{name}\t{issuer}\t{}\t{remaining}", format_seconds(info.expires))
+        format!(
+            "{name}\t{issuer}\t{}\t{remaining}",
+            stead_console::local_times(&format_seconds(info.expires))
+        )
     };
     let lines: Vec<String> = rows.iter().map(line).collect();
     cli::align_columns(&format!("NAME\tISSUER\tEXPIRES\tREMAINING\n{}", lines.join("\n")), 3)

@@ -59,7 +59,7 @@ fn table(rows: &[Row]) -> String {
         let time = apimachinery::time::parse(&backup.time).unwrap_or_default();
         vec![
             backup.id.clone(),
-            time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
+            stead_console::local_times(&time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string()),
             backup.node.clone(),
             format_bytes(backup.size),
             format_bytes(backup.added),

@@ -99,6 +99,6 @@ fn row(location: &Location, entry: &Entry) -> String {
         Kind::Symlink(target) => ("-".to_owned(), format!("{name} -> {}", printable(target))),
         Kind::HardLink(_) | Kind::Special => ("-".to_owned(), name),
     };
-    let time = modified(entry).strftime("%Y-%m-%d %H:%M:%S UTC");
+    let time = stead_console::local_times(&modified(entry).strftime("%Y-%m-%d %H:%M:%S UTC").to_string());
     format!("{:04o}\t{}:{}\t{size}\t{time}\t{name}\n", entry.mode, entry.user, entry.group)
 }

@@ -10,7 +10,7 @@ use crate::session::Session;
 /// The flags that select a copy instead of the volume.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct Source {
-    /// Read the newest copy up to this time, such as 1h or 'yesterday 18:00' (UTC, unless it has an offset)
+    /// Read the newest copy up to this time, such as 1h or 'yesterday 18:00' (local, or with an offset)
     #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "from")]
     pub(super) at: Option<Timestamp>,
     /// Read this copy: a snapshot, a backup's ID, or a name from `stead volume copies`

@@ -25,7 +25,7 @@ pub struct Restore {
     /// NAME, sts/NAME, deploy/NAME, pvc/NAME, ns/NAME, or KIND/NAME of a custom resource; it may have been deleted
     #[arg(value_parser = target::parse, required_unless_present = "undo")]
     workload: Option<String>,
-    /// Use the newest copy up to this time, such as 1h, 13:14 or 'yesterday 18:00' (UTC, unless it has an offset)
+    /// Use the newest copy up to this time, such as 1h, 13:14 or 'yesterday 18:00' (local, or with an offset)
     #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "from")]
     at: Option<Timestamp>,
     /// Use this copy: a snapshot, a backup's ID, `standby`, or a name from `stead volume copies`; in a namespace,

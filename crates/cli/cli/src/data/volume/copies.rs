@@ -61,6 +61,6 @@ fn row(ListedCopy { location, relation, copy, .. }: ListedCopy) -> Vec<String> {
         Relation::Older => "older",
         Relation::Diverged => "diverged",
     };
-    let time = copy.version.time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string();
+    let time = stead_console::local_times(&copy.version.time.strftime("%Y-%m-%d %H:%M:%S UTC").to_string());
     vec![format!("{:?}", copy.role).to_lowercase(), state.to_owned(), time, location, copy.name]
 }

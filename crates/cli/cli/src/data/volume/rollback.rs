@@ -24,7 +24,7 @@ pub(super) struct Args {
     target: Target,
     /// The GroupSnapshot or VolumeSnapshot (default: the newest that is not discarded)
     snapshot: Option<String>,
-    /// Use the last snapshot up to this time, like '2026-12-20 12:00' (UTC unless it has an offset)
+    /// Use the last snapshot up to this time, like '2026-12-20 12:00' (local, or with an offset)
     #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "snapshot")]
     at: Option<Timestamp>,
     /// Print the plan and change nothing

@@ -118,7 +118,7 @@ impl Context<'_> {
     /// Prints `objects` in the requested format, or else `text`.
     fn print(&self, objects: Vec<Value>, text: &str) -> Result<(), Error> {
         match &self.flags.output {
-            None | Some(Format::Wide) => self.session.print_escaped(text),
+            None | Some(Format::Wide) => self.session.print_report(text),
             Some(Format::Name) => objects.iter().try_for_each(|object| {
                 let kind = object["kind"].as_str().unwrap_or_default().to_lowercase();
                 self.session.println(format!("{kind}.{}/{}", registry::STEAD_GROUP, object.name()))

@@ -97,10 +97,9 @@ pub(super) async fn snapshots(
     let described = selected.map(|entry| {
         let history::Entry { snapshot, revision, time } = entry;
         let state = if entry.has_served() { "" } else { ", not Ready" };
-        (
-            revision.number,
-            format!("{} ({}{state})", name(&snapshot.metadata), time.strftime("%Y-%m-%d %H:%M:%S UTC")),
-        )
+        let text =
+            format!("{} ({}{state})", name(&snapshot.metadata), time.strftime("%Y-%m-%d %H:%M:%S UTC"));
+        (revision.number, stead_console::local_times(&text))
     });
     Ok(described.collect())
 }

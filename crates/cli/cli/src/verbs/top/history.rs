@@ -14,11 +14,11 @@ use crate::session::Session;
 /// The flags that select past usage.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(super) struct Period {
-    /// Show the past usage from this age or time in UTC, as for timeline: means and peaks, or with a name, its course
-    #[arg(long, global = true, value_name = "TIME", value_parser = crate::time::parse_bound)]
+    /// Show the past usage from this age or local time, as for timeline: means and peaks, or with a name, its course
+    #[arg(long, global = true, value_name = "TIME", value_parser = crate::time::parse_start)]
     since: Option<Timestamp>,
     /// Show the past usage up to this age or time
-    #[arg(long, global = true, value_name = "TIME", value_parser = crate::time::parse_bound)]
+    #[arg(long, global = true, value_name = "TIME", value_parser = crate::time::parse_until)]
     until: Option<Timestamp>,
 }
 
@@ -62,7 +62,9 @@ impl Period {
             let points = self.points(series);
             if selection.name.is_some() {
                 rows.extend(points.iter().map(|point| {
-                    let cells = [format_seconds(point.time)].into_iter().chain(point.usage.cells());
+                    let cells = [stead_console::local_times(&format_seconds(point.time))]
+                        .into_iter()
+                        .chain(point.usage.cells());
                     (point.usage.key(sort_by), cells.collect::<Vec<_>>())
                 }));
             } else if let Some(peak) = peak(&points) {

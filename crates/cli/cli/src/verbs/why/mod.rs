@@ -113,7 +113,7 @@ impl Why {
 
     fn print_as(&self, session: &Session, text: &str, data: &Value) -> Result<(), Error> {
         match &self.output {
-            None | Some(Format::Wide) => session.print_escaped(text),
+            None | Some(Format::Wide) => session.print_report(text),
             Some(Format::Name) => {
                 Err(Error::plain("why has no names to print: use -o json, yaml or jsonpath=…"))
             }

@@ -274,9 +274,10 @@ pub(in crate::state) fn list(instance: &Instance, output: Option<Format>) -> Res
         (Some(format), _) => format.print(&json!({"items": serde_json::to_value(&snapshots)?}), "items"),
         (None, None) => outln!("this node has no snapshots of the state"),
         (None, Some(width)) => {
-            outln!("{:width$}   {:20}   SIZE", "NAME", "CREATED");
+            outln!("{:width$}   {:25}   SIZE", "NAME", "CREATED");
             for snapshot in snapshots {
-                outln!("{:width$}   {}   {}", snapshot.name, snapshot.created, format_bytes(snapshot.bytes));
+                let created = stead_console::local_times(&snapshot.created.to_string());
+                outln!("{:width$}   {created:25}   {}", snapshot.name, format_bytes(snapshot.bytes));
             }
         }
     }

@@ -16,7 +16,7 @@ pub(crate) struct Flags {
     /// Restore an isolated copy into this namespace, instead of in place
     #[arg(long, value_name = "NAMESPACE", conflicts_with = "rehearse")]
     to_namespace: Option<String>,
-    /// Use the latest backup made by this time, such as 1h, 13:14 or 'yesterday 18:00' (UTC, unless it has an offset)
+    /// Use the latest backup made by this time, such as 1h, 13:14 or 'yesterday 18:00' (local, or with an offset)
     #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "backup")]
     pub(crate) at: Option<Timestamp>,
     /// Bring back the data and objects that this Restore replaced
