@@ -60,9 +60,7 @@ pub fn adapt(original: &Value, namespace: &str) -> Value {
     match kind(original) {
         CLAIM => remove(&mut object["spec"], &["volumeName", "selector", "dataSource", "dataSourceRef"]),
         "Pod" => remove(&mut object["spec"], &["nodeName", "ephemeralContainers"]),
-        "CronJob" if is_copy => object["spec"]["suspend"] = true.into(),
-        "Service" if is_copy => unpublish(&mut object["spec"]),
-        "Service" if original["spec"]["clusterIP"].is_string() => {
+        "Service" if !is_copy && original["spec"]["clusterIP"].is_string() => {
             object["spec"]["clusterIP"] = original["spec"]["clusterIP"].clone();
             if original["spec"]["clusterIPs"][1].is_string() {
                 object["spec"]["clusterIPs"] = original["spec"]["clusterIPs"].clone();
@@ -70,13 +68,25 @@ pub fn adapt(original: &Value, namespace: &str) -> Value {
         }
         _ => {}
     }
-    if is_copy && let Some(pod) = pod_spec_pointer(kind(original)).and_then(|spec| object.pointer_mut(spec)) {
+    if is_copy {
+        detach(&mut object);
+    }
+    object
+}
+
+/// Keeps an object of a copy from doing the original's work, and from receiving its external traffic.
+pub fn detach(object: &mut Value) {
+    match kind(object) {
+        "CronJob" => object["spec"]["suspend"] = true.into(),
+        "Service" => unpublish(&mut object["spec"]),
+        _ => {}
+    }
+    if let Some(pod) = pod_spec_pointer(kind(object)).and_then(|spec| object.pointer_mut(spec)) {
         for containers in ["initContainers", "containers"] {
             let ports = items(pod, containers).flat_map(|container| items(container, "ports"));
             ports.for_each(|port| remove(port, &["hostPort", "hostIP"]));
         }
     }
-    object
 }
 
 /// Returns whether a namespace exists without the label that a new one gets for a copy.
@@ -157,7 +167,7 @@ pub fn pod_of(workload: &Value) -> Option<Value> {
 }
 
 /// Returns the feature with which the object's pods could write outside their namespace.
-pub(crate) fn host_access(object: &Value) -> Option<&'static str> {
+pub fn host_access(object: &Value) -> Option<&'static str> {
     let pod = pod_spec(object)?;
     let list = |field: &str| pod[field].as_array().into_iter().flatten();
     let mounts = list("containers").chain(list("initContainers"));

@@ -7,7 +7,7 @@ use crate::backup::{API_VERSION, SUSPENDED_BY_RESTORE};
 use crate::manifests::kind;
 
 /// The key of a ConfigMap that a recovery fills with the backup's ID, so that pods can stop writing to an archive.
-const RECOVERED_KEY: &str = "stead-recovered-from";
+pub const RECOVERED_KEY: &str = "stead-recovered-from";
 
 /// Suspends a heartbeat or an archive, and returns the verb and the arguments of the command that resumes it.
 pub(super) fn suspend(object: &mut Value, backup: &str) -> Option<(&'static str, String)> {
