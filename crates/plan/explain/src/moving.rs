@@ -36,6 +36,10 @@ pub(crate) fn move_progress(set: &StatefulSet) -> Option<Cause> {
         }
         "Joining" => Cause::expected(format!("{set} is being moved from {peer}, one replica at a time"))
             .fix(RESUME_ADVICE),
+        "Moved" if state["back"] == true => {
+            Cause::new(format!("{set} is stopped until its data has returned from {peer}"))
+                .fix("if the command has exited, run `stead move` with --undo again")
+        }
         "Moved" => Cause::healthy(format!(
             "{set} has been moved to {peer}; it stays here without pods until you run `stead move` with \
              --done or --undo"
@@ -68,5 +72,14 @@ mod tests {
         assert!(cause_for("Receiving").is_some_and(|cause| !cause.is_healthy()));
         assert!(cause_for("Leaving").is_some_and(|cause| cause.text.contains("one replica at a time")));
         assert_eq!(cause_for("Arrived"), None);
+    }
+
+    #[test]
+    fn interrupted_undo_is_not_healthy() {
+        let state = json!({"phase": "Moved", "back": true, "other": "prod"}).to_string();
+        let set = json!({"metadata": {"name": "db", "annotations": {MOVE_ANNOTATION: state}}});
+        let cause = move_progress(&serde_json::from_value(set).expect("a set")).expect("it waits");
+        assert_eq!(cause.text, "statefulset/db is stopped until its data has returned from prod");
+        assert!(cause.fix.is_some() && !cause.is_healthy());
     }
 }
