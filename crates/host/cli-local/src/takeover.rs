@@ -250,7 +250,13 @@ impl Takeover {
     ) -> Result<()> {
         let verdict = verdict(group);
         let accept_damage = self.accept_damage || matches!(verdict, Some(Verdict::Newer { .. }));
-        let args = PromoteArgs { accept_damage, claim: group.claim.to_owned(), to: None, yes: true };
+        let args = PromoteArgs {
+            accept_damage,
+            claim: group.claim.to_owned(),
+            to: None,
+            accept: Vec::new(),
+            yes: true,
+        };
         let session = session(survivor, &view.client, group.namespace);
         let claims: BTreeSet<String> = group.unit.volumes.keys().map(|claim| (*claim).to_owned()).collect();
         tokio::select! {

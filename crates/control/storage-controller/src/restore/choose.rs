@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use storage_plan::restore::choice::source::{self, Objects};
 use storage_plan::restore::choice::{self, Decision, Members, Purpose, Refusal, Request, Subject};
+use storage_plan::restore::hazards::unaccepted;
 use storage_plan::restore::{CURRENT_COPY, CopyKind, NewestCopy, RestoreSource, selection};
 
 use super::Job;
@@ -30,12 +31,18 @@ impl Job {
         let subjects = self.list_subjects(&groups.all, scope).await;
         let decisions = self.decide(&subjects, &newest.from)?;
         let mut choices = Vec::new();
+        let mut hazards = Vec::new();
         for ((_, subject), decision) in subjects.iter().zip(&decisions) {
             let mut choice = decision.to_status(subject);
             if let Err(refusal) = &decision.chosen
                 && self.may_keep_data(refusal)
             {
                 choice.warnings.push(format!("{refusal}; its data is not restored"));
+            }
+            if let Ok(state) = &decision.chosen
+                && newest.from.iter().all(|name| !state.has_name(name))
+            {
+                hazards.extend(choice::newer_if_named(subject, &self.request_of(&[]), state));
             }
             let result = decision.chosen.as_ref().map_or_else(ToString::to_string, ToString::to_string);
             tracing::info!(
@@ -45,7 +52,11 @@ impl Job {
             );
             choices.push(choice);
         }
-        self.update_status(|status| status.choices = choices).await?;
+        self.update_status(|status| {
+            status.choices = choices;
+            status.hazards = unaccepted(&self.restore.spec, hazards);
+        })
+        .await?;
         let mut chosen = Vec::new();
         for ((_, subject), decision) in subjects.iter().zip(&decisions) {
             match &decision.chosen {

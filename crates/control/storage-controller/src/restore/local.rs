@@ -32,9 +32,9 @@ impl Job {
             .ok_or_else(|| Rejection::GroupSnapshotMissing(name.to_owned()))
     }
 
-    /// Removes the standalone PVCs from the source, and the workloads that only shared them.
+    /// Removes the standalone and read-only PVCs from the source, and the workloads that only shared them.
     pub(super) fn leave_out_foreign(&self, source: &mut Source) {
-        let foreign = application::foreign(&self.cx.informers.world(), &self.restore, &source.selected());
+        let foreign = application::foreign(&self.cx.informers.snapshot(), &self.restore, &source.selected());
         source.data.retain(|claim, _| !foreign.claims.contains(claim));
         source.objects.retain(|object| !foreign.objects.contains(&id(object)));
         source.warnings.extend(foreign.warnings);

@@ -15,10 +15,12 @@ mod omitted;
 mod operators;
 mod rehearsal;
 mod resolve;
+mod revoked;
 mod saved;
 mod source;
 mod staging;
 mod undo;
+mod versions;
 
 use std::sync::Arc;
 

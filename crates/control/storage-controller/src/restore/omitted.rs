@@ -120,7 +120,7 @@ impl Job {
     }
 
     /// Returns whether no object has this kind, namespace and name.
-    async fn is_missing(&self, object: &Value) -> Result<bool> {
+    pub(super) async fn is_missing(&self, object: &Value) -> Result<bool> {
         let is_cached =
             self.cx.informers.world().find(kind(object), object.namespace(), object.name()).is_some();
         if is_cached && adapt::is_built_in(object) {

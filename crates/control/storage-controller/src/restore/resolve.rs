@@ -11,6 +11,7 @@ use storage_plan::manifests::accounts;
 use storage_plan::restore::adapt::{self, id, kind};
 use storage_plan::restore::capacity::{self, SavedVolume};
 use storage_plan::restore::check::{self, Selected};
+use storage_plan::restore::hazards::Hazard;
 use storage_plan::restore::revert::Reverter;
 use storage_plan::restore::{Rejection, RestorePhase, application, hazards, production, selection};
 use volumes::Backing;
@@ -54,7 +55,11 @@ impl Job {
     pub(super) async fn resolve(&self, source: &Source) -> Result<()> {
         self.check_is_recovered(source)?;
         let better = self.find_better(source).await?;
-        let (volumes, planned) = check::plan(&self.cx.informers.world(), &self.restore, &source.selected())?;
+        // The choice of the copies may have reported some.
+        let mut hazards = [self.current().status.hazards.clone(), source.hazards.clone()].concat();
+        let (volumes, planned) =
+            check::plan(&self.cx.informers.snapshot(), &self.restore, &source.selected(), &mut hazards)?;
+        hazards.extend(self.check_versions(source).await);
         let mut warnings = [source.warnings.clone(), planned].concat();
         warnings.extend(self.check_operators(source).await?);
         if self.restore.is_copy() && self.restore.spec.no_isolation {
@@ -65,10 +70,16 @@ impl Job {
             reverted = self.plan_objects(source, &mut warnings).await?;
             warnings.extend(self.find_omitted(source).await?);
         }
-        let (stopped, unproven) = self.plan_application(source, &reverted, &mut warnings);
+        let (stopped, unproven) = self.plan_application(source, &reverted, &mut warnings, &mut hazards);
         let sizes = source.measure().await?;
         warnings.extend(self.check_capacity(source, &sizes)?);
-        warnings.extend(self.check_gitops(source).await?);
+        match self.check_gitops(source).await? {
+            Some(message) if !reverted.is_empty() => {
+                hazards.push(hazards::new(hazards::EXTERNAL_MANAGER, message, "confirms that it is paused"));
+            }
+            // The tool finds nothing to undo.
+            message => warnings.extend(message),
+        }
         warnings.extend(self.check_imports(source).await?);
         for warning in better {
             // Several groups report the same unreadable place.
@@ -80,11 +91,7 @@ impl Job {
             && !self.restore.spec.no_isolation
             && !check::is_in_use(&self.cx.informers.world(), &self.namespace);
         let backup = source.backup.as_ref().map(|(backup, _)| (backup.id.clone(), Time(backup.started_at)));
-        let hazards = hazards::unaccepted(&self.restore.spec, source.hazards.clone());
-        if let Some(refusal) = hazards::refusal(&hazards).filter(|_| !self.restore.spec.dry_run) {
-            self.update_status(|status| status.hazards = hazards).await?;
-            return Err(Error::Rejected(refusal));
-        }
+        let hazards = self.refuse_unaccepted(hazards).await?;
         self.update_status(|status| {
             status.hazards = hazards;
             status.volumes = volumes;
@@ -106,19 +113,31 @@ impl Job {
         self.enter(RestorePhase::Provisioning).await
     }
 
+    /// Returns the hazards that the user has not accepted. Only a dry run continues with any.
+    async fn refuse_unaccepted(&self, hazards: Vec<Hazard>) -> Result<Vec<Hazard>> {
+        let hazards = hazards::unaccepted(&self.restore.spec, hazards);
+        let Some(refusal) = hazards::refusal(&hazards).filter(|_| !self.restore.spec.dry_run) else {
+            return Ok(hazards);
+        };
+        self.update_status(|status| status.hazards = hazards).await?;
+        Err(Error::Rejected(refusal))
+    }
+
     /// Returns the workloads to stop and the limits of a rehearsal, and warns of the related workloads.
     fn plan_application(
         &self,
         source: &Source,
         reverted: &[String],
         warnings: &mut Vec<String>,
+        hazards: &mut Vec<Hazard>,
     ) -> (Vec<String>, Vec<String>) {
         // This reads the configuration of the whole namespace, so it must not hold the lock.
         let world = self.cx.informers.snapshot();
         let selected = source.selected();
-        let (stopped, about_stopped) = application::stopped(&world, &self.restore, &selected, reverted);
+        let (stopped, about_stopped) =
+            application::stopped(&world, &self.restore, &selected, reverted, hazards);
         warnings.extend(about_stopped);
-        warnings.extend(application::name_related(&world, &self.restore, &selected, &stopped));
+        warnings.extend(application::name_related(&world, &self.restore, &selected, &stopped, hazards));
         (stopped, application::rehearsal::unproven(&world, &self.restore, &selected))
     }
 

@@ -15,7 +15,7 @@ use storage_plan::group::{GroupSnapshot, SNAPSHOT_LABEL};
 use storage_plan::restore::adapt::{self, id, kind};
 use storage_plan::restore::application::rehearsal::with_stateless;
 use storage_plan::restore::choice::Members;
-use storage_plan::restore::{Rejection, RestoreSource, generated, selection};
+use storage_plan::restore::{Rejection, Restore, RestoreSource, generated, hazards, selection};
 use storage_plan::update::record::{self, Record, is_workload};
 use storage_plan::update::saved::SavedObjects;
 
@@ -41,7 +41,7 @@ impl Job {
                 }
                 source.warnings.extend(saved.warnings);
             } else {
-                source.warnings.extend(kept_templates(&self.cx.informers.world(), ns, &snapshot));
+                check_kept_templates(&self.cx.informers.world(), &self.restore, &snapshot, &mut source);
             }
         }
         if self.restore.is_copy() {
@@ -305,22 +305,27 @@ fn complete_workloads(world: &World, namespace: &str, saved: &mut SavedObjects, 
     }
 }
 
-/// Returns a warning for each existing workload that keeps another template than that of the snapshot.
-fn kept_templates(world: &World, namespace: &str, snapshot: &GroupSnapshot) -> Vec<String> {
+/// Reports each existing workload that keeps another template than that of the snapshot.
+fn check_kept_templates(world: &World, restore: &Restore, snapshot: &GroupSnapshot, source: &mut Source) {
+    let namespace = restore.source_namespace();
     let saved = read(world, namespace, snapshot).unwrap_or_default();
-    let mut warnings = saved.warnings;
-    for workload in saved.objects.iter().filter(|object| is_workload(object)) {
-        if record::find_live(world, namespace, workload).is_some()
-            && record::has_changed(world, namespace, workload)
-        {
-            warnings.push(format!(
-                "{} keeps its pod template, which has changed since the snapshot: `stead restore {} --from {} -n \
-                 {namespace}` reverts both",
-                id(workload),
-                snapshot.workload().argument(),
-                name(&snapshot.metadata)
+    source.warnings.extend(saved.warnings);
+    let command = format!(
+        "stead restore {} --from {} -n {namespace}",
+        snapshot.workload().argument(),
+        name(&snapshot.metadata)
+    );
+    let advice = format!("`{command}` reverts both");
+    for recorded in saved.objects.iter().filter(|object| is_workload(object)) {
+        let Some(live) = record::find_live(world, namespace, recorded) else { continue };
+        let is_requested = restore.spec.keep_objects || restore.is_copy();
+        if let Some(hazard) = hazards::other_version(&live, recorded, &advice).filter(|_| !is_requested) {
+            source.hazards.push(hazard);
+        } else if record::has_changed(world, namespace, recorded) {
+            let workload = id(recorded);
+            source.warnings.push(format!(
+                "{workload} keeps its pod template, which has changed since the snapshot: {advice}"
             ));
         }
     }
-    warnings
 }

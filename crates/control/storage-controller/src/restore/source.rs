@@ -384,6 +384,7 @@ impl Job {
         self.add_local_data(&mut source).await?;
         self.add_operator_state(&mut source);
         self.leave_out_foreign(&mut source);
+        self.leave_out_revoked(&mut source).await?;
         self.leave_out_unstartable(&mut source)?;
         self.set_rehearsed_images(&mut source)?;
         self.admit_rehearsal(&source.objects).await?;

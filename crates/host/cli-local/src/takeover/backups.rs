@@ -149,6 +149,9 @@ impl Takeover {
             backup: Some(backup.id.clone()),
             from_namespace: Some(namespace.clone()),
             only,
+            // The state predates the backup, so an object that it lacks was not deleted.
+            restore_access: backup.is_unrecorded,
+            accept: storage_plan::restore::hazards::OF_TAKEOVER.map(str::to_owned).to_vec(),
             ..RestoreSpec::default()
         };
         let annotations = BTreeMap::from_iter((!covers_nodes).then_some((missed::KEEP_REPLACED, "true")));

@@ -6,11 +6,11 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use stead_api::group::CONSISTENCY_LABEL;
 
-use super::{Group, is_standalone};
+use super::{Group, is_standalone, only_reads};
 use crate::objects::{controller_of, label, name, owners, uid};
 use crate::operator::{Kinds, ResourceRef, custom_controller};
 use crate::pods::{claim_names, is_terminal};
@@ -34,13 +34,27 @@ pub(super) struct Graph<'w> {
     namespace: &'w str,
     kinds: Kinds<'w>,
     visited: BTreeSet<Vertex<'w>>,
+    /// Whether a read-only mount joins a pod with a PVC.
+    has_readers: bool,
     /// The neighbors of each label and owner. Most groups have neither.
     members: OnceCell<BTreeMap<Vertex<'w>, Vec<Vertex<'w>>>>,
 }
 
 impl<'w> Graph<'w> {
     pub(super) fn new(world: &'w World, namespace: &'w str) -> Self {
-        Self { world, namespace, kinds: Kinds::of(world), visited: BTreeSet::new(), members: OnceCell::new() }
+        let kinds = Kinds::of(world);
+        Self {
+            world,
+            namespace,
+            kinds,
+            visited: BTreeSet::new(),
+            has_readers: true,
+            members: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn without_readers(self) -> Self {
+        Self { has_readers: false, ..self }
     }
 
     /// Returns the component that contains `start`, unless it has been returned before.
@@ -132,7 +146,24 @@ impl<'w> Graph<'w> {
             }
         }
         found.retain(|neighbor| !matches!(neighbor, Vertex::Claim(claim) if self.is_standalone(claim)));
+        found.retain(|neighbor| self.has_readers || !self.is_read_only(vertex, *neighbor));
         Some(found)
+    }
+
+    /// Returns whether an edge is a read-only mount.
+    fn is_read_only(&self, one: Vertex<'w>, other: Vertex<'w>) -> bool {
+        let ((Vertex::Claim(claim), user) | (user, Vertex::Claim(claim))) = (one, other) else {
+            return false;
+        };
+        self.pod_spec(user).is_some_and(|spec| only_reads(spec, claim))
+    }
+
+    fn pod_spec(&self, vertex: Vertex<'w>) -> Option<&'w PodSpec> {
+        match vertex {
+            Vertex::Pod(pod) => self.world.pods.get(self.namespace, pod)?.spec.as_ref(),
+            Vertex::Workload(workload) => Workload::find(self.world, self.namespace, workload)?.pod_spec(),
+            _ => None,
+        }
     }
 
     fn find_members(&self) -> BTreeMap<Vertex<'w>, Vec<Vertex<'w>>> {

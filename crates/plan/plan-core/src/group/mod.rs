@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use apimachinery::annotations::STANDALONE;
 use k8s_openapi::api::batch::v1::CronJob;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PodSpec};
 use stead_api::group::CONSISTENCY_LABEL;
 
 use crate::identity::Key;
@@ -106,6 +106,30 @@ pub fn groups(world: &World, namespace: &str) -> Vec<Group> {
     let mut graph = Graph::new(world, namespace);
     let claims = world.claims.in_namespace(namespace);
     claims.filter_map(|claim| graph.take_group(Vertex::Claim(name(&claim.metadata)))).collect()
+}
+
+/// Returns the parts of a namespace's groups that remain connected without read-only mounts. A copy captures a whole
+/// group, but a restore replaces only one such part.
+pub fn of_writers(world: &World, namespace: &str) -> Vec<Group> {
+    let mut graph = Graph::new(world, namespace).without_readers();
+    let claims = world.claims.in_namespace(namespace).map(|claim| Vertex::Claim(name(&claim.metadata)));
+    let workloads = Workload::in_namespace(world, namespace).map(|one| Vertex::Workload(one.reference()));
+    claims.chain(workloads).filter_map(|start| graph.take_group(start)).collect()
+}
+
+/// Returns whether a pod has a PVC only as a read-only volume, or only in read-only mounts.
+pub fn only_reads(spec: &PodSpec, claim: &str) -> bool {
+    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let has_read_only_mounts = |volume: &str| {
+        let mounts = containers().flat_map(|container| container.volume_mounts.iter().flatten());
+        let mut mounts = mounts.filter(|mount| mount.name == volume).peekable();
+        mounts.peek().is_some() && mounts.all(|mount| mount.read_only == Some(true))
+    };
+    let volumes = spec.volumes.iter().flatten().filter_map(|volume| {
+        let source = volume.persistent_volume_claim.as_ref().filter(|source| source.claim_name == claim)?;
+        Some(source.read_only == Some(true) || has_read_only_mounts(&volume.name))
+    });
+    volumes.reduce(|all, one| all && one).unwrap_or(false)
 }
 
 /// Returns the group of a PVC.

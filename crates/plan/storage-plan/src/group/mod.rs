@@ -9,7 +9,7 @@ pub mod unchanged;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-pub use plan_core::group::{Group, groups, is_standalone, of_resource, of_workload};
+pub use plan_core::group::{Group, groups, is_standalone, of_resource, of_workload, of_writers, only_reads};
 use plan_core::objects::{annotation, name};
 pub use stead_api::group::CONSISTENCY_LABEL as LABEL;
 pub use stead_api::group::*;

@@ -12,6 +12,7 @@ use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::workload::{Workload, WorkloadRef};
 
 use super::{GroupSnapshot, SNAPSHOT_LABEL};
+use crate::restore::application::unwritten_claims;
 use crate::restore::choice::{self, Refusal, State, Subject};
 
 /// The reason why no snapshot is selected.
@@ -30,6 +31,10 @@ pub enum Error {
          or use `stead restore --from {group}`"
     )]
     NewerMember { claim: String, group: String },
+    #[error(
+        "{workload} only reads the PVCs of groupsnapshot/{group}: write pvc/NAME to roll one of them back"
+    )]
+    OnlyRead { workload: String, group: String },
     #[error("volumesnapshot/{member} of groupsnapshot/{group} is missing: choose another snapshot")]
     MemberMissing { member: String, group: String },
     #[error("pvc/{0} has no such snapshot: write sts/{0} for the StatefulSet")]
@@ -162,7 +167,13 @@ pub fn select_for_workload(
     {
         return Err(Error::NewerMember { claim: claim.to_owned(), group: group_name.to_owned() });
     }
-    Ok(Selection { name: group_name.to_owned(), time, snapshots: group.status.snapshots.clone() })
+    let unwritten = unwritten_claims(world, namespace, &[workload]);
+    let written = group.status.snapshots.iter().zip(covered).filter(|(_, claim)| !unwritten.contains(*claim));
+    let snapshots = Vec::from_iter(written.map(|(snapshot, _)| snapshot.clone()));
+    if snapshots.is_empty() {
+        return Err(Error::OnlyRead { workload: workload.to_string(), group: group_name.to_owned() });
+    }
+    Ok(Selection { name: group_name.to_owned(), time, snapshots })
 }
 
 /// Returns the source PVCs of a GroupSnapshot, if all of its VolumeSnapshots still exist.

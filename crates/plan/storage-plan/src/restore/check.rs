@@ -7,13 +7,12 @@ use apimachinery::meta::ObjectExt;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use plan_core::World;
 use plan_core::objects::{is_terminating, name};
-use plan_core::stateful_sets::ordinal_of_claim;
-use plan_core::stateful_sets::ordinals::replicas;
 use plan_core::storage::matching::{class_name, volume_name};
 use plan_core::storage::provisioner::{PROVISIONER, is_provisioned_by_stead};
 use serde_json::Value;
 
 use super::adapt::{self, CLAIM, id, kind};
+use super::hazards::{Hazard, of_volumes};
 use super::{
     ISOLATION_POLICY, Rejection, Restore, RestoredVolume, custom, held_by, is_ephemeral_claim,
     parse_selection, placement, selection, unmanaged_pod,
@@ -28,7 +27,7 @@ pub struct Selected<'a> {
     pub claims: BTreeSet<&'a str>,
 }
 
-/// Returns the volumes to restore and the warnings.
+/// Returns the volumes to restore and the warnings, and adds the hazards.
 ///
 /// # Errors
 ///
@@ -37,6 +36,7 @@ pub fn plan(
     world: &World,
     restore: &Restore,
     source: &Selected<'_>,
+    hazards: &mut Vec<Hazard>,
 ) -> Result<(Vec<RestoredVolume>, Vec<String>), Rejection> {
     let namespace = restore.target_namespace();
     if plan_core::namespaces::is_namespace_terminating(world, &namespace) {
@@ -55,21 +55,8 @@ pub fn plan(
         }
     }
     let volumes = source.claims.iter().map(|claim| plan_volume(world, restore, claim, source));
-    let mut warnings = Vec::from_iter(custom::check(world, &namespace, source, &restore.spec.only)?);
-    for set in world.stateful_sets.in_namespace(restore.source_namespace()).filter(|set| replicas(set) > 1) {
-        let set_name = name(&set.metadata);
-        let claims = world.claims.in_namespace(restore.source_namespace()).map(|claim| name(&claim.metadata));
-        let is_member = |claim: &str| ordinal_of_claim(set, claim).is_some();
-        let is_whole = source.objects.iter().any(|object| id(object) == format!("statefulset/{set_name}"))
-            || claims.filter(|claim| is_member(claim)).all(|claim| source.claims.contains(claim));
-        if let Some(claim) = source.claims.iter().find(|claim| !is_whole && is_member(claim)) {
-            warnings.push(format!(
-                "pvc/{claim} belongs to one of {} replicas and will not be consistent with the others, which can \
-                 break replication: select sts/{set_name} to restore all of them",
-                replicas(set)
-            ));
-        }
-    }
+    let warnings = Vec::from_iter(custom::check(world, &namespace, source, &restore.spec.only, hazards)?);
+    hazards.extend(of_volumes(world, restore, source));
     Ok((volumes.collect::<Result<_, _>>()?, warnings))
 }
 

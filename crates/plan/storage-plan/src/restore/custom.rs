@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::Rejection;
 use super::adapt::{CLAIM, api_version, id, is_built_in, kind};
 use super::check::Selected;
+use super::hazards::{self, Hazard, PARTIAL_GROUP};
 use super::selection::select;
 use crate::backup::EXCLUDE_ANNOTATION;
 
@@ -129,6 +130,7 @@ pub(super) fn check(
     namespace: &str,
     source: &Selected<'_>,
     only: &[String],
+    hazards: &mut Vec<Hazard>,
 ) -> Result<BTreeSet<String>, Rejection> {
     let claims = world.claims.in_namespace(namespace).map(|claim| &claim.metadata);
     let claims = claims.filter(|meta| annotation(meta, EXCLUDE_ANNOTATION) != Some("true"));
@@ -139,7 +141,7 @@ pub(super) fn check(
     let (replaced, kept): (Vec<_>, Vec<_>) = claims
         .filter_map(|meta| Some((name(meta), custom_controller(meta).or_else(|| owner_of_set(name(meta)))?)))
         .partition(|(claim, _)| source.claims.contains(claim));
-    let mut warnings = BTreeSet::new();
+    let mut problems = BTreeSet::new();
     for (claim, owner) in kept {
         if source.objects.iter().any(|object| kind(object) == CLAIM && object.name() == claim) {
             continue;
@@ -151,17 +153,19 @@ pub(super) fn check(
                 return Err(Rejection::NewerReplica { claim: claim.to_owned(), owner: display_name });
             }
             // The restore of a namespace keeps all newer objects.
-            warnings.insert(format!(
+            problems.insert(format!(
                 "{problem} and keeps its newer data, which can break replication: remove that replica and its PVC"
             ));
         } else if replaced.iter().any(|(_, other)| other.uid == owner.uid) {
-            warnings.insert(format!(
+            problems.insert(format!(
                 "only some PVCs of {display_name} are restored, which can break replication: select \
                  {display_name} to restore all of them"
             ));
         }
     }
     let owners = replaced.iter().filter_map(|(_, owner)| restored_owner(source.objects, owner));
-    warnings.extend(owners.map(|owner| format!("{} keeps its current spec and status", id(owner))));
-    Ok(warnings)
+    hazards.extend(
+        problems.into_iter().map(|problem| hazards::new(PARTIAL_GROUP, problem, "restores the others")),
+    );
+    Ok(owners.map(|owner| format!("{} keeps its current spec and status", id(owner))).collect())
 }

@@ -6,6 +6,7 @@
 //! decides, and the backup controller executes. **Invariant: no pod starts on a held PVC, and a PVC is released only
 //! with all of its old data or all of the new.**
 
+pub mod access;
 pub mod adapt;
 pub mod application;
 pub mod capacity;

@@ -215,15 +215,17 @@ fn a_newer_claim_of_a_custom_resource_is_kept_and_fails_only_a_restore_of_that_r
         let objects = select(&saved, &only).unwrap();
         let claims = newer_replicas(&world, "ns", &objects).into_iter().chain(["data-db-0"]).collect();
         let source = Selected { objects: &objects, claims };
-        let warnings = custom::check(&world, "ns", &source, &only);
-        warnings.map(|warnings| (source.claims.contains("data-db-1"), Vec::from_iter(warnings).join("\n")))
+        let mut hazards = Vec::new();
+        let result = custom::check(&world, "ns", &source, &only, &mut hazards);
+        let messages = String::from_iter(hazards.into_iter().map(|hazard| hazard.message));
+        result.map(|_| (source.claims.contains("data-db-1"), messages))
     };
     let problem = "pvc/data-db-1 of cluster/pg did not exist at the time of the backup";
     let rejection = "pvc/data-db-1 of cluster/pg did not exist at the time of the copy";
     for newer in [claim("data-db-1"), owned_by_pg(claim("data-db-1"))] {
         assert!(restore(&newer, "cluster/pg").unwrap_err().to_string().starts_with(rejection));
-        let (is_emptied, warnings) = restore(&newer, "").unwrap();
-        assert!(!is_emptied && warnings.contains(problem), "{warnings}");
+        let (is_emptied, hazards) = restore(&newer, "").unwrap();
+        assert!(!is_emptied && hazards.contains(problem), "{hazards}");
         assert_eq!(restore(&newer, "sts/db").unwrap(), (true, String::new()));
     }
     restore(&claim("unrelated"), "cluster/pg").unwrap();

@@ -47,7 +47,21 @@ pub(super) fn world_with<'o>(
     objects: impl IntoIterator<Item = &'o Value>,
     is_wanted: impl Fn(&str) -> bool,
 ) -> World {
-    let mut world = World::default();
+    add_objects(World::default(), objects, is_wanted)
+}
+
+/// Returns the world as it is once the missing workloads and PVCs among `objects` have returned.
+pub(super) fn with_missing(world: &World, objects: &[Value]) -> World {
+    let is_missing = |object: &&Value| world.find(kind(object), object.namespace(), object.name()).is_none();
+    let is_wanted = |kind: &str| kind == CLAIM || adapt::pod_spec_pointer(kind).is_some();
+    add_objects(world.clone(), objects.iter().filter(is_missing), is_wanted)
+}
+
+fn add_objects<'o>(
+    mut world: World,
+    objects: impl IntoIterator<Item = &'o Value>,
+    is_wanted: impl Fn(&str) -> bool,
+) -> World {
     for object in objects {
         let known =
             World::KINDS.iter().find(|known| object["apiVersion"] == known.0 && kind(object) == known.1);

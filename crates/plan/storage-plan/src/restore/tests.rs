@@ -61,7 +61,7 @@ fn a_terminating_namespace_is_refused() {
     let restore = serde_json::from_value(restore("r", "Pending", false)).unwrap();
     let source = check::Selected { objects: &[], claims: [].into() };
     assert_eq!(
-        check::plan(&world, &restore, &source).unwrap_err(),
+        check::plan(&world, &restore, &source, &mut Vec::new()).unwrap_err(),
         Rejection::NamespaceTerminating("ns".into())
     );
 }

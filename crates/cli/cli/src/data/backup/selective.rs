@@ -9,7 +9,9 @@ use apimachinery::meta::ObjectExt;
 use http::Method;
 use plan_core::objects::{name, namespace};
 use serde_json::{Value, json};
+use stead_console::{Consent, gate};
 use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
+use storage_plan::restore::hazards;
 use storage_plan::restore::{ISOLATION_POLICY, Restore, RestorePhase, RestoreSource, RestoreSpec};
 
 use super::{Env, RepositoryArgs};
@@ -73,11 +75,10 @@ pub(crate) async fn submit(
     let must_ask = !yes && is_in_place;
     if must_ask || spec.dry_run {
         let preview = execute(session, namespace, &RestoreSpec { dry_run: true, ..spec.clone() }).await?;
-        print_plan(session, &preview);
+        gate_preview(session, &preview, Consent::from_yes(spec.dry_run))?;
         if spec.dry_run {
             return Ok(());
         }
-        stead_console::confirm(&session.out)?;
         spec.backup = preview.status.backup;
         spec.at = None;
     }
@@ -109,6 +110,7 @@ pub(crate) async fn attempt(session: &Session, namespace: &str, spec: &RestoreSp
         writeln!(session.out, "{}", restore.status.output.trim_end());
     }
     if is_rejected(&restore) {
+        gate(&session.out, &hazards::plan(&restore), Consent::Given)?;
         bail!("nothing was changed: {}", restore.status.message);
     }
     Ok(restore)
@@ -157,27 +159,26 @@ fn origin(restore: &Restore) -> String {
     }
 }
 
-pub(crate) fn print_plan(session: &Session, restore: &Restore) {
+fn print_heading(session: &Session, restore: &Restore) {
     writeln!(
         session.out,
         "this restores from {} into namespace {}:",
         origin(restore),
         restore.target_namespace()
     );
-    for volume in &restore.status.volumes {
-        let effect = if volume.had_data {
-            "its pods are stopped, and its current data moves to the trash"
-        } else {
-            "new volume"
-        };
-        writeln!(session.out, "  pvc/{}: {effect}", volume.claim);
-    }
-    for object in &restore.status.reverted {
-        writeln!(session.out, "  {object}: reverted");
-    }
-    for workload in restore.status.stopped.iter().filter(|one| !restore.status.reverted.contains(one)) {
-        writeln!(session.out, "  {workload}: stopped during the restore");
-    }
+}
+
+/// Prints the plan of a dry run, and returns once the restore may begin.
+pub(crate) fn gate_preview(session: &Session, preview: &Restore, consent: Consent) -> Result<()> {
+    print_warnings(session, preview);
+    print_heading(session, preview);
+    gate(&session.out, &hazards::plan(preview), consent)
+}
+
+/// Prints the changes that a restore has made.
+pub(crate) fn print_plan(session: &Session, restore: &Restore) {
+    print_heading(session, restore);
+    hazards::plan(restore).effects.iter().for_each(|effect| writeln!(session.out, "  {effect}"));
     print_warnings(session, restore);
 }
 

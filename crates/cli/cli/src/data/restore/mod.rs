@@ -13,7 +13,7 @@ use super::Env;
 use super::files::restore_path::PathRestore;
 pub use target::warn_of_better;
 pub(crate) use target::{
-    KINDS as TARGET_KINDS, find_any, find_workload, list_copies, parse_workload, subject, warn_of_better_in,
+    KINDS as TARGET_KINDS, find_any, find_workload, list_copies, of_claim, parse_workload, subject,
 };
 
 /// The time by which the clock of a node may be ahead of the client's.
@@ -47,6 +47,12 @@ pub struct Restore {
     /// Do not revert existing Secrets, ConfigMaps and workloads
     #[arg(long)]
     keep_objects: bool,
+    /// Also bring back the RoleBindings, public Services and Ingresses that were deleted while their workload existed
+    #[arg(long, conflicts_with_all = ["undo", "path"])]
+    restore_access: bool,
+    /// Continue despite this hazard; a command that stops for one prints its name
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',')]
+    accept: Vec<String>,
     /// Print the plan and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -110,6 +116,8 @@ impl Restore {
         RestoreSpec {
             to_namespace: self.to_namespace.clone(),
             keep_objects: self.keep_objects,
+            restore_access: self.restore_access,
+            accept: self.accept.clone(),
             dry_run: self.dry_run,
             ..RestoreSpec::default()
         }

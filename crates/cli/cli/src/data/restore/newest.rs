@@ -6,6 +6,8 @@ use anyhow::{Result, bail};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use plan_core::objects::namespace;
 use plan_core::workload::WorkloadRef;
+use stead_console::{Consent, gate};
+use storage_plan::restore::hazards;
 use storage_plan::restore::{self as api, CopyKind, GroupChoice, NewestCopy, RestorePhase, RestoreSpec};
 
 use super::{Restore, lost_writes, target};
@@ -37,21 +39,15 @@ pub(super) async fn run(flags: &Restore, session: &Session, workload: Option<&st
     let mut chosen = preview.status.choices.iter().filter_map(|choice| choice.chosen.as_ref());
     if let Some(standby) = chosen.find(|chosen| chosen.kind == CopyKind::Standby) {
         print_passed_over(session, &preview);
+        gate(&session.out, &hazards::plan(&preview), Consent::Given)?;
         return promote(flags, session, &standby.claims).await;
     }
     // The user confirms these copies, and not those that are the newest by then.
     let preview = preview.resolved();
-    let must_ask = !flags.yes && flags.to_namespace.is_none();
-    if flags.to_namespace.is_none() || flags.dry_run {
-        selective::print_plan(session, &preview);
-    } else {
-        selective::print_warnings(session, &preview);
-    }
+    let is_confirmed = flags.yes || flags.dry_run || flags.to_namespace.is_some();
+    selective::gate_preview(session, &preview, Consent::from_yes(is_confirmed))?;
     if flags.dry_run {
         return Ok(());
-    }
-    if must_ask {
-        stead_console::confirm(&session.out)?;
     }
     let spec = RestoreSpec { dry_run: false, requester: None, ..preview.spec.clone() };
     let restore = selective::execute(session, namespace(&preview.metadata), &spec).await?;
@@ -140,14 +136,6 @@ fn print_choice(flags: &Restore, session: &Session, preview: &api::Restore) {
         && chosen.all(|chosen| chosen.name != *backup)
     {
         writeln!(session.out, "any missing objects return as they were in backup {backup}");
-        let mut chosen = preview.status.choices.iter().filter_map(|choice| choice.chosen.as_ref());
-        if chosen.any(|chosen| chosen.kind == CopyKind::Volume && chosen.time > preview.status.backup_time) {
-            writeln!(
-                session.err,
-                "warning: the data is newer than those objects: if the application was updated in between, apply its \
-                 current manifests first, or the old version starts on the new data"
-            );
-        }
     }
 }
 
@@ -166,7 +154,13 @@ async fn promote(flags: &Restore, session: &Session, claims: &[String]) -> Resul
         // The volumes of one pod are promoted together.
         let subject = target::subject(session, &format!("pvc/{claim}")).await?;
         if subject.claims.values().any(|claim| claim.is_gone()) {
-            let args = PromoteArgs { claim: claim.clone(), to: None, accept_damage: false, yes: flags.yes };
+            let args = PromoteArgs {
+                claim: claim.clone(),
+                to: None,
+                accept_damage: false,
+                accept: flags.accept.clone(),
+                yes: flags.yes,
+            };
             volume::promote(session, &args).await?;
         }
     }

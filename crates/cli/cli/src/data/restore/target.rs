@@ -129,16 +129,20 @@ pub(crate) async fn list_copies(session: &Session, world: &World, members: &Memb
 
 /// Names the copies of a PVC that may be better than the volume `name` from `time`, which a command returns.
 pub async fn warn_of_better(env: &Env<'_>, (namespace, claim): (&str, &str), name: &str, time: Timestamp) {
-    match env.connect().await {
-        Ok(session) => warn_of_better_in(&session.in_namespace(namespace), claim, name, time).await,
-        Err(error) => {
-            writeln!(env.err, "warning: cannot check whether pvc/{claim} has a newer copy: {error}");
-        }
-    }
+    let find = async { of_claim(&env.connect().await?.in_namespace(namespace), claim).await };
+    let warnings = match find.await {
+        Ok(subject) => choice::warn_of_better(
+            &subject,
+            &Request { from: &[name.to_owned()], ..Request::default() },
+            time,
+        ),
+        Err(error) => vec![format!("cannot check whether pvc/{claim} has a newer copy: {error}")],
+    };
+    warnings.iter().for_each(|warning| writeln!(env.err, "warning: {warning}"));
 }
 
-/// Like [`warn_of_better`], in the session's namespace. An error does not stop the command, which may be urgent.
-pub(crate) async fn warn_of_better_in(session: &Session, claim: &str, name: &str, time: Timestamp) {
+/// Returns the group of a PVC with its copies. It gives up early, because the command that asks may be urgent.
+pub(crate) async fn of_claim(session: &Session, claim: &str) -> Result<Subject> {
     let find = async {
         let world = session.world(&choice::KINDS).await?;
         let workload = Workload::of_claim(&world, &session.namespace, claim).next();
@@ -147,15 +151,5 @@ pub(crate) async fn warn_of_better_in(session: &Session, claim: &str, name: &str
         let members = Members::find(&world, &session.namespace, &argument).context("it has no group")?;
         list_copies(session, &world, &members).await
     };
-    match tokio::time::timeout(ADVICE_TIMEOUT, find).await.unwrap_or_else(|late| Err(late.into())) {
-        Ok(subject) => {
-            let request = Request { from: &[name.to_owned()], ..Request::default() };
-            for warning in choice::warn_of_better(&subject, &request, time) {
-                writeln!(session.err, "warning: {warning}");
-            }
-        }
-        Err(error) => {
-            writeln!(session.err, "warning: cannot check whether pvc/{claim} has a newer copy: {error}");
-        }
-    }
+    tokio::time::timeout(ADVICE_TIMEOUT, find).await?
 }

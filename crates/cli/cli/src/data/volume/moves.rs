@@ -4,13 +4,12 @@ use std::ops::ControlFlow;
 
 use anyhow::{Context, Result, bail};
 use apimachinery::meta::ObjectExt;
-use codec::Codec;
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::StatefulSet;
-use plan_core::stateful_sets::ordinal_of_claim;
 use serde::Deserialize;
+use stead_console::{Consent, gate};
 use storage_plan::backup::API_VERSION;
-use storage_plan::failover::replication_warning;
+use storage_plan::restore::choice;
+use storage_plan::restore::hazards::{self, ChangePlan, Hazard};
 use storage_plan::standby::{self, StandbyCopy, describe_age};
 use storage_plan::volume_move::{MovePhase, VolumeMove, VolumeMoveSpec};
 
@@ -34,6 +33,9 @@ pub(super) struct MoveArgs {
     /// Cancel the PVC's running move
     #[arg(long, conflicts_with_all = ["to", "class"])]
     cancel: bool,
+    /// Continue despite this hazard; a command that stops for one prints its name
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',', conflicts_with = "cancel")]
+    accept: Vec<String>,
 }
 
 /// Flags of `stead volume promote`.
@@ -48,6 +50,9 @@ pub struct PromoteArgs {
     /// Promote a copy that fails its checksums
     #[arg(long)]
     pub accept_damage: bool,
+    /// Continue despite this hazard; a command that stops for one prints its name
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',')]
+    pub accept: Vec<String>,
     /// Do not ask for confirmation
     #[arg(long, short = 'y')]
     pub yes: bool,
@@ -68,7 +73,12 @@ pub(super) async fn run_move(session: &Session, args: &MoveArgs) -> Result<()> {
     if args.cancel {
         return cancel(session, &args.claim).await;
     }
-    warn_of_unprotected_paths(session, &args.claim).await?;
+    let mut plan = ChangePlan::default();
+    if args.to.is_some() {
+        plan.hazards = hazards::of_move(&session.world(&["Pod"]).await?, &session.namespace, &args.claim);
+        plan.hazards.retain(|hazard| !args.accept.contains(&hazard.reason));
+    }
+    gate(&session.out, &plan, Consent::Given)?;
     let MoveArgs { claim: claim_name, to: to_node, class: storage_class_name, .. } = args.clone();
     let spec = VolumeMoveSpec { claim_name, to_node, storage_class_name, ..VolumeMoveSpec::default() };
     let status = submit(session, &spec).await?.status;
@@ -88,16 +98,6 @@ pub(super) async fn run_move(session: &Session, args: &MoveArgs) -> Result<()> {
         && let Some(downtime) = status.downtime_milliseconds
     {
         writeln!(session.out, "the pods were down for {downtime} ms plus their own restart");
-    }
-    Ok(())
-}
-
-/// Names the data outside PVCs that the PVC's pods leave behind.
-async fn warn_of_unprotected_paths(session: &Session, claim: &str) -> Result<()> {
-    let world = session.world(&["Pod"]).await?;
-    let pods = plan_core::storage::inventory::pods_using_claim(&world, &session.namespace, claim);
-    for warning in pods.filter_map(plan_core::inventory::move_warning) {
-        writeln!(session.err, "Warning: {warning}");
     }
     Ok(())
 }
@@ -130,12 +130,20 @@ async fn cancel(session: &Session, claim: &str) -> Result<()> {
     Ok(())
 }
 
-/// Names the copies that are newer than the standby copy, and then promotes that.
+/// Promotes a standby copy, unless a backup is newer.
 pub(super) async fn run_promotion(session: &Session, args: &PromoteArgs) -> Result<()> {
-    if let Some(synced) = find_standby(session, &args.claim).await?.sync_time() {
-        crate::data::restore::warn_of_better_in(session, &args.claim, "standby", synced).await;
+    let claim = &args.claim;
+    let mut newer = None;
+    if find_standby(session, claim).await?.sync_time().is_some() {
+        match crate::data::restore::of_claim(session, claim).await {
+            Ok(subject) => newer = choice::newer_than_standby(&subject),
+            // A promotion deletes no backup, and must not depend on a repository.
+            Err(error) => {
+                writeln!(session.err, "warning: cannot check whether pvc/{claim} has a newer copy: {error}")
+            }
+        }
     }
-    promote(session, args).await
+    promote_unless(session, args, newer).await
 }
 
 /// Continues with a PVC's standby copy.
@@ -144,6 +152,10 @@ pub(super) async fn run_promotion(session: &Session, args: &PromoteArgs) -> Resu
 ///
 /// Fails if there is no complete copy, the user declines, or the promotion fails.
 pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
+    promote_unless(session, args, None).await
+}
+
+async fn promote_unless(session: &Session, args: &PromoteArgs, newer: Option<Hazard>) -> Result<()> {
     let claim = &args.claim;
     let namespace = &session.namespace;
     let copy = find_standby(session, claim).await?;
@@ -166,19 +178,18 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
             )
         }
     };
-    writeln!(session.out, "the standby copy of pvc/{claim} on node {node} {loss}");
-    name_group(session, &copy).await?;
-    let sets = get(session, "apis/apps/v1", "statefulsets").await?.unwrap_or_default();
-    for set in sets["items"].as_array().into_iter().flatten() {
-        let set = StatefulSet::read(set.into())?;
-        if let Some(warning) = ordinal_of_claim(&set, claim).and(replication_warning(&set)) {
-            writeln!(session.err, "Warning: {warning}");
-        }
+    let world = session.world(&["Pod", "StatefulSet"]).await?;
+    // That data is lost with its node, whether or not the copy is promoted.
+    for lost in hazards::of_move(&world, namespace, claim) {
+        writeln!(session.err, "warning: {}", lost.message);
     }
-    warn_of_unprotected_paths(session, claim).await?;
-    if !args.yes {
-        stead_console::confirm(&session.out)?;
-    }
+    let mut plan = ChangePlan::default();
+    plan.add_effect(format!("pvc/{claim}"), format!("its standby copy on node {node} {loss}"));
+    add_group(session, &copy, &mut plan).await?;
+    let found = newer.into_iter().chain(hazards::of_promotion(&world, namespace, claim));
+    plan.hazards.extend(found.filter(|hazard| !args.accept.contains(&hazard.reason)));
+    writeln!(session.out, "this continues with standby copies:");
+    gate(&session.out, &plan, Consent::from_yes(args.yes))?;
     let spec = VolumeMoveSpec {
         claim_name: claim.clone(),
         promote: true,
@@ -200,22 +211,20 @@ pub async fn promote(session: &Session, args: &PromoteArgs) -> Result<()> {
     Ok(())
 }
 
-/// Names the other PVCs that the last sync has captured.
-async fn name_group(session: &Session, copy: &StandbyCopy) -> Result<()> {
+/// Adds the other PVCs that the last sync has captured.
+async fn add_group(session: &Session, copy: &StandbyCopy, plan: &mut ChangePlan) -> Result<()> {
     let list = get(session, &format!("apis/{API_VERSION}"), "standbycopies").await?.unwrap_or_default();
-    let mut others = Vec::new();
     for item in list["items"].as_array().into_iter().flatten() {
         let other = StandbyCopy::deserialize(item)?;
         if other.metadata.name != copy.metadata.name
             && other.spec.node_name == copy.spec.node_name
             && other.sync_time() == copy.sync_time()
         {
-            others.push(format!("pvc/{}", item.name()));
+            plan.add_effect(
+                format!("pvc/{}", item.name()),
+                "fails over with it, unless its set replicates itself",
+            );
         }
-    }
-    if !others.is_empty() {
-        let others = others.join(", ");
-        writeln!(session.out, "its group fails over with it, except for replicated sets: {others}");
     }
     Ok(())
 }

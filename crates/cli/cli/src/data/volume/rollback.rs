@@ -27,6 +27,9 @@ pub(super) struct Args {
     /// Use the last snapshot up to this time, like '2026-12-20 12:00' (local, or with an offset)
     #[arg(long, value_name = "TIME", value_parser = crate::time::parse, conflicts_with = "snapshot")]
     at: Option<Timestamp>,
+    /// Continue despite this hazard; a command that stops for one prints its name
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',')]
+    accept: Vec<String>,
     /// Print the plan and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -59,7 +62,11 @@ pub(super) async fn run(session: &Session, args: &Args) -> Result<()> {
     let verb = if args.dry_run { "would roll" } else { "rolling" };
     writeln!(session.out, "{verb} {target} back to snapshot {} of {time}", selection.name);
     point_in_time::suggest(session, workload.as_deref().into_iter().collect(), args.at).await;
-    let spec =
-        RestoreSpec { snapshots: selection.snapshots, dry_run: args.dry_run, ..RestoreSpec::default() };
+    let spec = RestoreSpec {
+        snapshots: selection.snapshots,
+        accept: args.accept.clone(),
+        dry_run: args.dry_run,
+        ..RestoreSpec::default()
+    };
     selective::submit(session, &session.namespace, spec, args.yes).await
 }

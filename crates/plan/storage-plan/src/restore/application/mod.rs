@@ -3,8 +3,8 @@
 //! **Invariant: only the declared consistency group is reverted, and what the user has included.** Related workloads
 //! are a guess ([`plan_core::related`]), so they are only named.
 
+mod foreign;
 pub mod rehearsal;
-mod standalone;
 mod stopping;
 #[cfg(test)]
 mod tests;
@@ -19,8 +19,9 @@ use plan_core::workload::{Workload, WorkloadRef};
 
 use super::Restore;
 use super::check::Selected;
+use super::hazards::{self, Hazard};
 use crate::group::{self, Group};
-pub use standalone::{Foreign, foreign};
+pub use foreign::{Foreign, foreign, unwritten_claims};
 pub use stopping::stopped;
 
 /// The number of related workloads that are named, which bounds the size of the status.
@@ -41,12 +42,13 @@ fn included_groups(world: &World, restore: &Restore) -> Vec<Group> {
 }
 
 /// Returns a warning for each related workload that may no longer match the restored data, and for each that changes
-/// only because it shares a PVC.
+/// only because it shares a PVC. That is a hazard if it also has data of its own.
 pub fn name_related(
     world: &World,
     restore: &Restore,
     source: &Selected<'_>,
     stopped: &[String],
+    hazards: &mut Vec<Hazard>,
 ) -> Vec<String> {
     if restore.is_copy() {
         return Vec::new();
@@ -74,11 +76,19 @@ pub fn name_related(
             let is_stopped = stopped.contains(&reference.to_string());
             let has_data = other.workload.claims(world).next().is_some();
             warnings.extend(match &other.evidence {
-                Evidence::Claim(claim) if source.claims.contains(claim.as_str()) && !has_label(other.workload) => {
-                    Some(format!(
+                Evidence::Claim(claim)
+                    if is_stopped && source.claims.contains(claim.as_str()) && !has_label(other.workload) =>
+                {
+                    let message = format!(
                         "{reference} is restored too, because {evidence}; to leave both alone, first run `stead \
                          annotate pvc {claim} {STANDALONE}=true -n {ns}`"
-                    ))
+                    );
+                    let is_own = |claim: &&str| other.workload.has_claim(claim) && !workload.has_claim(claim);
+                    if source.claims.iter().any(is_own) {
+                        hazards.push(hazards::new(hazards::OTHER_WORKLOAD, message, "restores its data too"));
+                        continue;
+                    }
+                    Some(message)
                 }
                 _ if other.is_in_group() || is_stopped => None,
                 Evidence::UsedBy(_) if source.claims.is_empty() => None,

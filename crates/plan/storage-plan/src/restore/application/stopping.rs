@@ -1,7 +1,7 @@
 //! Finds everything that could write to the restored data, also over the network.
 //!
-//! **Invariant: no pod of the group runs while its data is exchanged, unless a warning names it.** A new version that
-//! kept running would migrate the old data again.
+//! **Invariant: no pod of the group runs while its data is exchanged, unless the user accepts it.** A new version
+//! that kept running would migrate the old data again.
 
 use std::collections::BTreeSet;
 
@@ -17,6 +17,7 @@ use super::included_groups;
 use crate::backup::selection::is_excluded;
 use crate::group::{self, Group};
 use crate::restore::check::Selected;
+use crate::restore::hazards::{self, Hazard};
 use crate::restore::{Restore, is_ephemeral_claim};
 
 /// Returns the value of `status.stopped`, and the warnings about it. `reverted` is that of `status.reverted`.
@@ -25,6 +26,7 @@ pub fn stopped(
     restore: &Restore,
     source: &Selected<'_>,
     reverted: &[String],
+    hazards: &mut Vec<Hazard>,
 ) -> (Vec<String>, Vec<String>) {
     let mut warnings = Vec::new();
     if restore.is_copy() || source.claims.is_empty() {
@@ -33,9 +35,9 @@ pub fn stopped(
     let ns = restore.source_namespace();
     let mut owners = PodOwner::in_namespace(world, ns);
     owners.retain(|owner| reverted.contains(&owner.to_string()));
-    for group in group::groups(world, ns).iter().filter(|group| is_replaced(world, group, source)) {
+    for group in group::of_writers(world, ns).iter().filter(|group| is_replaced(world, group, source)) {
         owners.extend(group.owners(world, ns));
-        warnings.extend(unmanaged_pods(world, group, source));
+        hazards.extend(unmanaged_pods(world, group, source));
     }
     for group in included_groups(world, restore) {
         let databases = Vec::from_iter(group.workloads().map(|one| one.to_string())).join(" and ");
@@ -71,10 +73,10 @@ pub fn stopped(
             if stopped.insert(owner.to_string()) && owner.kind == "Job" {
                 warnings.push(format!("{owner} has not finished, and continues on the restored data"));
             }
-        } else if !mounts_restored_claim(world, &owner, source) {
-            warnings.push(format!(
-                "{owner} keeps running, because its template selects a node or a scheduler by name"
-            ));
+        } else if !mounts_restored_claim(world, &owner, source) && !is_idle(world, &owner) {
+            hazards.push(running_member(format!(
+                "{owner} keeps running, because its template selects a node or a scheduler by name: stop it first"
+            )));
         }
     }
     (Vec::from_iter(stopped), warnings)
@@ -105,17 +107,21 @@ fn is_replaced(world: &World, group: &Group, source: &Selected<'_>) -> bool {
 }
 
 /// Names the pods that nothing would recreate. One that mounts a restored PVC makes the restore fail instead.
-fn unmanaged_pods(world: &World, group: &Group, source: &Selected<'_>) -> Vec<String> {
+fn unmanaged_pods(world: &World, group: &Group, source: &Selected<'_>) -> Vec<Hazard> {
     let pods = group.pods.iter().filter_map(|pod| world.pods.get(&group.namespace, pod));
     pods.filter(|pod| controller_of(&pod.metadata).is_none())
         .filter(|pod| claim_names(pod).all(|claim| !source.claims.contains(&*claim)))
         .map(|pod| {
-            format!(
-                "pod/{} is in the group, but keeps running because it has no controller",
+            running_member(format!(
+                "pod/{} is in the group, but keeps running because it has no controller: delete it first",
                 name(&pod.metadata)
-            )
+            ))
         })
         .collect()
+}
+
+fn running_member(message: String) -> Hazard {
+    hazards::new(hazards::RUNNING_MEMBER, message, "lets it write to the restored data")
 }
 
 /// Only the scheduler keeps a pod without a held PVC from starting.
@@ -124,6 +130,11 @@ fn bypasses_scheduler(owner: &PodOwner<'_>) -> bool {
         spec.node_name.as_ref().is_some_and(|node| !node.is_empty())
             || spec.scheduler_name.as_ref().is_some_and(|scheduler| scheduler != SCHEDULER_NAME)
     })
+}
+
+fn is_idle(world: &World, owner: &PodOwner<'_>) -> bool {
+    let workload = owner.workload().and_then(|one| Workload::find(world, namespace(owner.metadata), one));
+    workload.is_some_and(|workload| workload.replicas() == 0)
 }
 
 fn mounts_restored_claim(world: &World, owner: &PodOwner<'_>, source: &Selected<'_>) -> bool {

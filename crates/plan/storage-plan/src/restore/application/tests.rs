@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::{name_related, stopped};
+use super::{foreign, name_related, stopped};
 use crate::restore::Restore;
 use crate::restore::check::Selected;
 use crate::volume_move::tests::Cluster;
@@ -28,15 +28,72 @@ fn join(cluster: &mut Cluster, kind: &str, name: &str) {
     cluster.put(kind, name, json!({"metadata": {"labels": {crate::group::LABEL: "shop"}}}));
 }
 
-/// Returns the stopped workloads and the warnings.
+fn restore(spec: &Value) -> Restore {
+    serde_json::from_value(json!({"metadata": {"namespace": "ns"}, "spec": spec})).unwrap()
+}
+
+/// Returns the stopped workloads, and the warnings followed by the hazards.
 fn plan(cluster: &Cluster, spec: &Value, claims: &[&str]) -> (Vec<String>, Vec<String>) {
-    let restore: Restore =
-        serde_json::from_value(json!({"metadata": {"namespace": "ns"}, "spec": spec})).unwrap();
+    let restore = restore(spec);
     let source = Selected { objects: &[], claims: claims.iter().copied().collect() };
     let world = cluster.world();
-    let (stopped, mut warnings) = stopped(&world, &restore, &source, &[]);
-    warnings.extend(name_related(&world, &restore, &source, &stopped));
+    let mut hazards = Vec::new();
+    let (stopped, mut warnings) = stopped(&world, &restore, &source, &[], &mut hazards);
+    warnings.extend(name_related(&world, &restore, &source, &stopped, &mut hazards));
+    warnings.extend(hazards.iter().map(|hazard| format!("{}: {}", hazard.reason, hazard.message)));
     (stopped, warnings)
+}
+
+/// Returns a Deployment that writes to the PVC with its name, and also mounts `photos`.
+fn with_photos(name: &str, is_read_only: bool) -> Value {
+    let volumes =
+        [name, "photos"].map(|claim| json!({"name": claim, "persistentVolumeClaim": {"claimName": claim}}));
+    let mounts = json!([{"name": name, "mountPath": "/data"},
+        {"name": "photos", "mountPath": "/photos", "readOnly": is_read_only}]);
+    workload(name, &json!({"containers": [{"name": "main", "volumeMounts": mounts}], "volumes": volumes}))
+}
+
+/// Returns the PVCs that the restore of a workload leaves alone.
+fn left_alone(cluster: &Cluster, workload: &str, objects: &[Value]) -> Vec<String> {
+    let source = Selected { objects, claims: ["gallery", "photos", "upload"].into() };
+    Vec::from_iter(foreign(&cluster.world(), &restore(&json!({"only": [workload]})), &source).claims)
+}
+
+#[test]
+fn read_only_claim_is_left_alone_unless_a_member_writes_to_it() {
+    let mut cluster = Cluster::new(&["gallery", "photos", "upload"]);
+    cluster.put("Deployment", "gallery", with_photos("gallery", true));
+    cluster.put("Deployment", "upload", with_photos("upload", false));
+    assert_eq!(left_alone(&cluster, "deploy/gallery", &[]), ["photos", "upload"]);
+    assert_eq!(left_alone(&cluster, "deploy/upload", &[]), ["gallery"]);
+    let spec = json!({"only": ["deploy/upload"]});
+    assert_eq!(plan(&cluster, &spec, &["photos", "upload"]), (vec!["deployment/upload".to_owned()], vec![]));
+
+    let mut deleted = cluster.clone();
+    deleted.remove("Deployment", "gallery");
+    let mut saved = with_photos("gallery", true);
+    saved["apiVersion"] = "apps/v1".into();
+    saved["kind"] = "Deployment".into();
+    saved["metadata"] = json!({"name": "gallery", "namespace": "ns"});
+    let saved = [saved];
+    assert_eq!(left_alone(&deleted, "deploy/gallery", &saved), ["photos", "upload"]);
+    deleted.remove("PersistentVolumeClaim", "photos");
+    assert!(!left_alone(&deleted, "deploy/gallery", &saved).contains(&"photos".to_owned()));
+
+    join(&mut cluster, "Deployment", "gallery");
+    join(&mut cluster, "Deployment", "upload");
+    assert!(left_alone(&cluster, "deploy/gallery", &[]).is_empty());
+}
+
+#[test]
+fn data_of_a_workload_that_only_shares_a_claim_is_a_hazard() {
+    let mut cluster = Cluster::new(&["gallery", "photos", "upload"]);
+    for name in ["gallery", "upload"] {
+        cluster.put("Deployment", name, with_photos(name, false));
+    }
+    let (_, findings) =
+        plan(&cluster, &json!({"only": ["deploy/gallery"]}), &["gallery", "photos", "upload"]);
+    assert!(findings[0].starts_with("OtherWorkload: deployment/upload is restored too"), "{findings:?}");
 }
 
 #[test]
@@ -54,14 +111,15 @@ fn members_are_stopped_and_other_users_are_named() {
 }
 
 #[test]
-fn member_that_cannot_be_held_is_named() {
+fn member_that_cannot_be_held_is_a_hazard() {
     let mut cluster = cluster();
     join(&mut cluster, "StatefulSet", "db");
     join(&mut cluster, "Deployment", "web");
     cluster.put("Deployment", "web", json!({"spec": {"template": {"spec": {"nodeName": "a"}}}}));
     let (stopped, warnings) = plan(&cluster, &json!({"only": ["sts/db"]}), &["data-db-0", "data-db-1"]);
     assert_eq!(stopped, ["statefulset/db"]);
-    assert!(warnings[0].starts_with("deployment/web keeps running, because its template selects a node"));
+    let hazard = "RunningMember: deployment/web keeps running, because its template selects a node";
+    assert!(warnings.last().unwrap().starts_with(hazard), "{warnings:?}");
 }
 
 #[test]

@@ -22,6 +22,7 @@ use std::cmp::Ordering;
 
 use jiff::Timestamp;
 
+use super::hazards::Hazard;
 use super::{CopyKind, GroupChoice};
 use crate::copies::{self, Versions};
 pub use members::Members;
@@ -174,6 +175,21 @@ pub fn warn_of_better(subject: &Subject, request: &Request<'_>, time: Timestamp)
     let mut warnings = passed_over::describe(subject, &states, Some(&chosen));
     warnings.extend(passed_over::unreadable(subject));
     warnings
+}
+
+/// Returns the hazard of continuing a group that has lost volumes from the state that [`choose`] has proposed, if the
+/// user could name a newer one.
+pub fn newer_if_named(subject: &Subject, request: &Request<'_>, chosen: &State) -> Option<Hazard> {
+    let wants_latest_in_place = request.at.is_none() && request.purpose == Purpose::InPlace;
+    if !wants_latest_in_place || !request.from.is_empty() || !subject.has_lost_data() {
+        return None;
+    }
+    passed_over::with_caveat(subject, &candidates(subject, request), chosen)
+}
+
+/// Returns the hazard of promoting a group's standby copies, if a backup has later writes.
+pub fn newer_than_standby(subject: &Subject) -> Option<Hazard> {
+    passed_over::backup_after_standby(subject, &candidates(subject, &Request::default()))
 }
 
 /// Returns the states up to the requested time with their standing, newest first.

@@ -3,6 +3,7 @@
 use super::{State, Subject};
 use crate::copies::order;
 use crate::restore::CopyKind;
+use crate::restore::hazards::{self, Hazard, NEWER_COPY};
 
 /// Returns a warning for the best state of each sort that `chosen` passes over. `states` are ordered newest first.
 pub(super) fn describe(subject: &Subject, states: &[State], chosen: Option<&State>) -> Vec<String> {
@@ -20,6 +21,32 @@ pub(super) fn describe(subject: &Subject, states: &[State], chosen: Option<&Stat
 pub(super) fn unreadable(subject: &Subject) -> Vec<String> {
     let locations = subject.unreadable().into_iter();
     locations.map(|location| format!("{location} cannot be read, and may have newer copies")).collect()
+}
+
+/// Returns the hazard of passing over a later state of the same history that is usable, but only by its name.
+pub(super) fn with_caveat(subject: &Subject, states: &[State], chosen: &State) -> Option<Hazard> {
+    let is_usable = |state: &&State| state.obstacle.is_none() && state.cluster.is_none();
+    let is_rival = |state: &&State| !state.standing.is_discarded && state.is_newer_than(chosen);
+    // A part of a group cannot replace a state of the whole.
+    let is_whole = |state: &&State| chosen.copies.keys().all(|claim| state.copies.contains_key(claim));
+    let newer = states.iter().filter(is_usable).filter(is_whole).find(is_rival)?;
+    let message = format!(
+        "{} has lost volumes, and {newer} is newer than {chosen}, but {}",
+        subject.name,
+        newer.caveat.as_ref()?
+    );
+    let hazard =
+        Hazard::new(NEWER_COPY, message).with_choice(&["--from", &newer.name], "uses the newer copy");
+    Some(hazard.with_choice(&["--from", &chosen.name], "uses the older copy"))
+}
+
+/// Returns the hazard of passing over a backup that is newer than the standby copies.
+pub(super) fn backup_after_standby(subject: &Subject, states: &[State]) -> Option<Hazard> {
+    let standby = states.iter().find(|state| state.kind == CopyKind::Standby)?;
+    let mut backups = states.iter().filter(|state| state.kind == CopyKind::Backup);
+    let newer =
+        backups.find(|state| state.is_proposable() && state.is_own() && state.is_newer_than(standby))?;
+    Some(hazards::new(NEWER_COPY, warning(subject, newer, Some(standby)), "promotes the older copy"))
 }
 
 fn may_be_better(subject: &Subject, state: &State, chosen: &State) -> bool {

@@ -94,7 +94,8 @@ impl State {
         (time.as_second(), is_last, exact, self.kind)
     }
 
-    pub(super) fn has_name(&self, name: &str) -> bool {
+    /// Returns whether this value of `--from` selects it.
+    pub fn has_name(&self, name: &str) -> bool {
         let is_on_disk =
             self.kind != CopyKind::Standby && self.copies.values().any(|item| item.copy.name == name);
         self.name == name || is_on_disk || self.aliases.iter().any(|alias| alias == name)

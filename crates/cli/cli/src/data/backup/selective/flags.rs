@@ -28,6 +28,12 @@ pub(crate) struct Flags {
     /// Let the copy reach the network and the host, including the original
     #[arg(long, requires = "to_namespace")]
     no_isolation: bool,
+    /// Also bring back the RoleBindings, public Services and Ingresses that were deleted while their workload existed
+    #[arg(long, requires = "selective")]
+    restore_access: bool,
+    /// Continue despite this hazard; a command that stops for one prints its name
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',', requires = "selective")]
+    accept: Vec<String>,
     /// Print the plan and change nothing
     #[arg(long, requires = "selective")]
     dry_run: bool,
@@ -102,6 +108,8 @@ impl Flags {
             to_namespace: self.to_namespace.clone(),
             no_isolation: self.no_isolation,
             keep_objects: self.keep_objects,
+            restore_access: self.restore_access,
+            accept: self.accept.clone(),
             dry_run: self.dry_run,
             ..RestoreSpec::default()
         };

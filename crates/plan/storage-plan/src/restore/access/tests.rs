@@ -1,0 +1,70 @@
+use serde_json::{Value, json};
+
+use super::{Saved, is_revocable};
+use crate::restore::Restore;
+use crate::restore::adapt::id;
+use crate::volume_move::tests::Cluster;
+
+const OF_DB: [&str; 3] = ["rolebinding/db", "service/public", "ingress/site"];
+const OF_NAMESPACE: [&str; 3] = ["rolebinding/ann", "serviceaccount/ci", "secret/ci"];
+
+fn object(kind: &str, name: &str, mut object: Value) -> Value {
+    object["kind"] = kind.into();
+    for (field, value) in [("name", name), ("uid", name), ("namespace", "ns")] {
+        object["metadata"][field] = value.into();
+    }
+    object
+}
+
+fn workload(name: &str) -> Value {
+    let template = json!({"metadata": {"labels": {"app": name}}, "spec": {"serviceAccountName": name, "containers": []}});
+    json!({"spec": {"selector": {}, "template": template}})
+}
+
+/// Returns the objects of a backup with the set `db` and the Deployment `web` that do not return if they are missing.
+fn revocable(cluster: &Cluster, uid_of_db: &str, spec: &Value) -> Vec<String> {
+    let token = json!({"type": "kubernetes.io/service-account-token",
+        "metadata": {"annotations": {"kubernetes.io/service-account.name": "ci"}}});
+    let mut objects = [
+        object("StatefulSet", "db", workload("db")),
+        object("Deployment", "web", workload("web")),
+        object("ServiceAccount", "db", json!({})),
+        object("Secret", "password", json!({})),
+        object("Service", "db", json!({"spec": {"selector": {"app": "db"}}})),
+        object("RoleBinding", "db", json!({"subjects": [{"kind": "ServiceAccount", "name": "db"}]})),
+        object("Service", "public", json!({"spec": {"type": "NodePort", "selector": {"app": "db"}}})),
+        object("Ingress", "site", json!({"spec": {"defaultBackend": {"service": {"name": "db"}}}})),
+        object("RoleBinding", "ann", json!({"subjects": [{"kind": "User", "name": "ann"}]})),
+        object("ServiceAccount", "ci", json!({})),
+        object("Secret", "ci", token),
+    ];
+    objects[0]["metadata"]["uid"] = uid_of_db.into();
+    let restore: Restore =
+        serde_json::from_value(json!({"metadata": {"namespace": "ns"}, "spec": spec})).unwrap();
+    let saved = Saved { namespace: &Value::Null, objects: &objects };
+    let world = cluster.world();
+    objects.iter().filter(|object| is_revocable(&world, &restore, &saved, object)).map(id).collect()
+}
+
+#[test]
+fn access_returns_only_with_its_workload_or_on_request() {
+    let mut cluster = Cluster::new(&[]);
+    assert!(revocable(&cluster, "db", &json!({})).is_empty());
+    cluster.put("Deployment", "web", workload("web"));
+    assert_eq!(revocable(&cluster, "db", &json!({})), OF_NAMESPACE);
+    cluster.put("StatefulSet", "db", workload("db"));
+    assert_eq!(revocable(&cluster, "db", &json!({})), [OF_DB, OF_NAMESPACE].concat());
+    assert!(revocable(&cluster, "db", &json!({"restoreAccess": true})).is_empty());
+}
+
+#[test]
+fn access_of_a_recreated_workload_returns_once() {
+    let mut cluster = Cluster::new(&[]);
+    cluster.put("StatefulSet", "db", workload("db"));
+    assert!(revocable(&cluster, "former", &json!({})).is_empty());
+    let status = json!({"phase": "Completed", "backup": "1"});
+    cluster.put("Restore", "workload", json!({"spec": {"only": ["sts/db"]}, "status": status}));
+    assert_eq!(revocable(&cluster, "former", &json!({})), OF_DB[..2]);
+    cluster.put("Restore", "namespace", json!({"spec": {}, "status": status}));
+    assert_eq!(revocable(&cluster, "former", &json!({})), [OF_DB, OF_NAMESPACE].concat());
+}

@@ -1,0 +1,106 @@
+//! Leaves the PVCs that are standalone, or that a workload only reads, out of its restore, with the workloads that only
+//! shared them.
+//!
+//! The copy has all of them in one group: it may predate the annotation, and a copy of the workload needs what it reads.
+
+use std::collections::BTreeSet;
+
+use apimachinery::meta::ObjectExt;
+use plan_core::World;
+use plan_core::objects::name;
+use plan_core::storage::matching::is_bound;
+use plan_core::workload::{Workload, WorkloadRef};
+use serde_json::Value;
+
+use super::included_groups;
+use crate::group::{self, Group};
+use crate::manifests::dependencies::references;
+use crate::restore::adapt::{self, CLAIM, id, kind};
+use crate::restore::check::Selected;
+use crate::restore::{Restore, held_by, parse_selection, selection};
+
+/// The parts of a source that a restore must not write.
+#[derive(Debug, Default)]
+pub struct Foreign {
+    /// The names of PVCs.
+    pub claims: BTreeSet<String>,
+    /// The objects, such as `deployment/web`.
+    pub objects: BTreeSet<String>,
+    /// A warning for each PVC that is standalone or only read.
+    pub warnings: Vec<String>,
+}
+
+/// Returns the PVCs in the groups of these workloads that no member of their own [part](group::of_writers) writes to.
+pub fn unwritten_claims(world: &World, ns: &str, workloads: &[WorkloadRef<'_>]) -> BTreeSet<String> {
+    let whole = containing(group::groups(world, ns), workloads);
+    let mut claims: BTreeSet<String> = whole.into_iter().flat_map(|group| group.claims).collect();
+    for part in containing(group::of_writers(world, ns), workloads) {
+        claims.retain(|claim| !part.claims.contains(claim));
+        // A CronJob is a member also while it has no pod.
+        for owner in part.owners(world, ns) {
+            let reads = |claim: &str| owner.pod_spec().is_some_and(|spec| group::only_reads(spec, claim));
+            claims.retain(|claim| reads(claim) || owner.claims().all(|own| own != claim));
+        }
+    }
+    claims
+}
+
+fn containing(mut groups: Vec<Group>, workloads: &[WorkloadRef<'_>]) -> Vec<Group> {
+    groups.retain(|group| workloads.iter().any(|workload| group.contains(*workload)));
+    groups
+}
+
+/// Returns the existing parts of a source that are outside the groups of the workloads that a restore names.
+pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreign {
+    let ns = restore.source_namespace();
+    let only = &restore.spec.only;
+    let mut foreign = Foreign::default();
+    let mut named = Vec::from_iter(only.iter().filter_map(|entry| WorkloadRef::parse(entry)));
+    if restore.is_copy() || named.is_empty() {
+        return foreign;
+    }
+    let included = included_groups(live, restore);
+    named.extend(included.iter().flat_map(Group::workloads));
+    let world = selection::with_missing(live, source.objects);
+    let unwritten = unwritten_claims(&world, ns, &named);
+    let is_named = |claim: &str| only.iter().any(|entry| parse_selection(entry) == Some((CLAIM, claim)));
+    let is_planned = |claim: &str| restore.status.volumes.iter().any(|volume| volume.claim == claim);
+    let existing = source.claims.iter().filter(|claim| !is_named(claim) && !is_planned(claim));
+    let mut with_data = Vec::from_iter(existing.filter_map(|claim| live.claims.get(ns, claim)));
+    with_data.retain(|claim| is_bound(claim) && held_by(claim).is_none());
+    let has_boundary = !unwritten.is_empty() || with_data.iter().any(|claim| group::is_standalone(claim));
+    if !has_boundary {
+        return foreign;
+    }
+    let own = containing(group::of_writers(&world, ns), &named);
+    let is_other = |workload: Workload<'_>| own.iter().all(|group| !group.contains(workload.reference()));
+    for object in with_data {
+        let claim = name(&object.metadata);
+        let mut users = Workload::of_claim(&world, ns, claim).peekable();
+        let is_only_of_others = users.peek().is_some() && users.all(is_other);
+        if group::is_standalone(object) {
+            foreign.warnings.push(format!("pvc/{claim} is standalone, and keeps its data"));
+        } else if unwritten.contains(claim) && !is_only_of_others {
+            foreign.warnings.push(format!(
+                "pvc/{claim} is mounted read-only, and keeps its data: `stead restore pvc/{claim} -n {ns}` restores it"
+            ));
+        } else if !is_only_of_others {
+            continue;
+        }
+        foreign.claims.insert(claim.to_owned());
+    }
+    let is_other_workload = |object: &&Value| {
+        let reference = WorkloadRef::new(kind(object), object.name());
+        reference.and_then(|one| Workload::find(live, ns, one)).is_some_and(is_other)
+    };
+    let (others, own): (Vec<&Value>, Vec<&Value>) = source.objects.iter().partition(is_other_workload);
+    foreign.objects = &configuration(&others) - &configuration(&own);
+    foreign.objects.extend(others.into_iter().map(id));
+    foreign
+}
+
+/// Returns the ConfigMaps and Secrets that the workloads among `objects` refer to.
+fn configuration(objects: &[&Value]) -> BTreeSet<String> {
+    let all = objects.iter().filter_map(|object| adapt::pod_spec(object)).flat_map(references);
+    all.map(|to| format!("{}/{}", to.kind.to_lowercase(), to.name)).collect()
+}

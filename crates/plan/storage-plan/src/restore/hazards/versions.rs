@@ -1,0 +1,66 @@
+//! Finds the workloads that would start another version than the one that wrote the restored data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use apimachinery::meta::ObjectExt;
+use serde_json::Value;
+
+use super::{Hazard, OTHER_VERSION};
+use crate::manifests::{id, list};
+use crate::restore::adapt::pod_spec;
+
+/// Returns the images of a workload, without the digests that a restore adds to their tags.
+fn images(workload: &Value) -> BTreeSet<&str> {
+    let lists = pod_spec(workload).into_iter().flat_map(|pod| [&pod["initContainers"], &pod["containers"]]);
+    lists.flat_map(list).filter_map(|container| container["image"].as_str()).map(without_pin).collect()
+}
+
+fn without_pin(image: &str) -> &str {
+    let is_tagged = |name: &&str| name.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    image.split_once('@').map(|(name, _)| name).filter(is_tagged).unwrap_or(image)
+}
+
+/// Returns the hazard of keeping the template of `live`, if that no longer runs an image that wrote the data.
+pub fn other_version(live: &Value, recorded: &Value, advice: &str) -> Option<Hazard> {
+    let replaced = *images(recorded).difference(&images(live)).next()?;
+    let message =
+        format!("{} no longer runs {replaced}, which wrote the snapshot's data: {advice}", id(live));
+    Some(super::new(OTHER_VERSION, message, "starts the current version on that data"))
+}
+
+/// Returns the hazard of recreating a deleted workload from a backup that is older than its data. `timeline` has its
+/// entries since that backup, unless they are no longer known.
+pub fn outdated_objects(workload: &Value, timeline: Option<&Value>) -> Option<Hazard> {
+    let problem = match timeline.and_then(|timeline| last_images(workload, timeline)) {
+        Some(last) => {
+            let saved = images(workload);
+            format!(
+                "was updated to {}",
+                last.into_values().find(|image| !saved.contains(without_pin(image)))?
+            )
+        }
+        None => "may have been updated".to_owned(),
+    };
+    let message = format!(
+        "{} {problem} after the backup that has its objects, so the old version would start on the new data: apply its \
+         current manifest, and restore again",
+        id(workload)
+    );
+    Some(super::new(OTHER_VERSION, message, "starts the version of the backup"))
+}
+
+/// Returns the last value of each image field that a rollout has changed, if the timeline shows all of them.
+fn last_images<'t>(workload: &Value, timeline: &'t Value) -> Option<BTreeMap<&'t str, &'t str>> {
+    let is_rollout = |entry: &&Value| entry["category"] == "Rollout" && entry["name"] == workload.name();
+    let mut images = BTreeMap::new();
+    for what in list(&timeline["items"]).filter(is_rollout).filter_map(|entry| entry["what"].as_str()) {
+        if what.ends_with("and more") {
+            return None;
+        }
+        let changes = what.trim_start_matches("rollout started: ").split(", ");
+        for (field, values) in changes.filter_map(|change| change.split_once(".image: ")) {
+            images.insert(field, values.rsplit(" -> ").next()?);
+        }
+    }
+    Some(images)
+}
