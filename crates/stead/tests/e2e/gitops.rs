@@ -60,6 +60,9 @@ fn restores_and_moves_are_refused_until_the_printed_command_has_paused_the_manag
     let preview = stead.try_run(&format!("{RESTORE} --dry-run"));
     let warning = String::from_utf8_lossy(&preview.stderr);
     assert!(preview.status.success() && warning.contains("Argo CD may manage statefulset/db"), "{warning}");
+    stead.run(r#"patch -n shop cm/db -p '{"data": {"VERSION": "v2"}}'"#);
+    let error = stead.expect_failure(RESTORE);
+    assert!(error.contains("--accept ExternalManager"), "{error}");
 
     define(&stead, "argoproj.io/v1alpha1", "Application");
     define(&stead, "kustomize.toolkit.fluxcd.io/v1", "Kustomization");

@@ -241,7 +241,7 @@ fn nightly_restores_keep_the_certificate_on_an_ipv6_only_host() {
     };
     stead.run(&offsite.backup_command("create", "--init"));
     stead.run(&format!("delete ingress/shop {SECRET}"));
-    stead.run(&offsite.backup_command("restore", "--only ns/default --yes"));
+    stead.run(&offsite.backup_command("restore", "--only ns/default --restore-access --yes"));
     assert_restored(&stead);
 
     drop(stead);

@@ -3,6 +3,7 @@
 mod abandoned;
 mod after_a_year;
 mod applications;
+mod hazards;
 mod inventory;
 mod kinds;
 mod lineages;

@@ -111,14 +111,15 @@ fn restore_in_place(stead: &Stead) {
     create_claim(stead, "db-3-data");
     let error = stead.expect_failure(RESTORE);
     assert!(error.contains("pvc/db-3-data of cache/db did not exist at the time of the copy"), "{error}");
-    let plan = stead.try_run("backup restore --only ns/default --dry-run");
-    assert!(plan.status.success() && format!("{plan:?}").contains("keeps its newer data"), "{plan:?}");
+    let error = stead.expect_failure("backup restore --only ns/default --yes");
+    assert!(error.contains("keeps its newer data") && error.contains("--accept PartialGroup"), "{error}");
     let error = stead.expect_failure("backup restore --only cache/bare --yes");
     assert!(error.contains("cache/bare owns no PVC in the backup"), "{error}");
     let error = stead.expect_failure("backup restore --only secret/login --yes");
     assert!(error.contains("KIND/NAME of a custom resource"), "{error}");
-    stead.run("backup restore --only pvc/db-1-data --yes");
-    assert!(stead.field("restores", ".items[*].status.warnings").contains("only some PVCs of cache/db"));
+    let error = stead.expect_failure("backup restore --only pvc/db-1-data --yes");
+    assert!(error.contains("only some PVCs of cache/db"), "{error}");
+    stead.run("backup restore --only pvc/db-1-data --accept PartialGroup --yes");
     recreate_and_check(stead, "db-1");
 
     stead.shell("db-1", "rm /data/row /wal/row");

@@ -171,9 +171,12 @@ fn undo_names_the_other_users_of_a_claim_and_spares_a_standalone_one() {
     require_snapshots(&stead, "deploy/music");
     deploy("music", "2");
     stead.shell("films", "touch /library/new /data/new");
-    let plan = output_of(&stead, "rollout undo music --with-data --dry-run=server");
+    let plan = output_of(&stead, "rollout undo music --with-data --accept OtherWorkload --dry-run=server");
+    assert_contains(&plan, "pvc/library: ");
+    assert_contains(&plan, "pvc/films: ");
+    let plan = stead.expect_failure("rollout undo music --with-data --yes");
     for text in
-        ["pvc/library: ", "pvc/films: ", "deployment/films is restored too, because it shares pvc/library"]
+        ["deployment/films is restored too, because it shares pvc/library", "--accept OtherWorkload"]
     {
         assert_contains(&plan, text);
     }

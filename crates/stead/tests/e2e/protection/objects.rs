@@ -112,7 +112,7 @@ fn database_and_namespace_return_whole_and_other_restores_name_what_is_missing()
     expect_log(&stead, "wal-0 -n shop", "later 1-1-1");
     stead.run("get ingress/site cronjob/report -n shop");
     assert_contains(&output, "pvc/data-late-0 is not in the backup, and its volume stays in the trash");
-    assert_contains(&output, "the data is newer than those objects");
+    assert_contains(&output, "any missing objects return as they were in backup");
 
     write("db-0", "mistake");
     let error = stead.expect_failure(&format!("restore db -n shop --from snapshot-{snapshot} --yes"));

@@ -3,6 +3,18 @@
 use super::{assert_fails, in_pod, stateful_set};
 use crate::backups::OffsiteStorage;
 use crate::harness::{Stead, until};
+use crate::protection::{assert_contains, output_of};
+
+fn revoked_access_returns_only_on_request(stead: &Stead) {
+    let output = output_of(stead, "restore ns/shop --yes");
+    for object in ["rolebinding/revoked", "service/public"] {
+        assert_contains(&output, &format!("{object} was deleted while its workload existed"));
+    }
+    assert_eq!(stead.field("rolebindings -n shop", ".items[*].metadata.name"), "ann");
+    assert_eq!(stead.run("get services -n shop -o name") + &stead.run("user ls -o name"), "");
+    stead.run("restore db -n shop --restore-access --yes");
+    assert_eq!(stead.field("service/public -n shop", ".spec.type"), "NodePort");
+}
 
 #[test]
 #[ignore = "needs root"]
@@ -14,15 +26,22 @@ fn a_namespace_user_restores_only_with_their_own_permissions() {
     };
     create_namespace();
     stead.run("create rolebinding revoked -n shop --clusterrole=cluster-admin --user=ann");
+    stead.apply(
+        "{apiVersion: v1, kind: Service, metadata: {name: public, namespace: shop}, \
+         spec: {type: NodePort, selector: {app: db}, ports: [{port: 80}]}}",
+    );
+    stead.run("user add eve --role view -n shop");
     stead.apply(&stateful_set("shop", 1, "standard").to_string());
     in_pod(&stead, "db-0 -n shop", "echo old > /data/row");
     stead.run(&offsite.backup_command("create", "--init"));
-    stead.run("delete rolebinding revoked -n shop");
+    stead.run("delete rolebinding/revoked service/public -n shop");
+    stead.run("user rm eve -n shop");
     in_pod(&stead, "db-0 -n shop", "echo new > /data/row");
     let restore = |flags: &str| format!("--as=ann -n shop backup restore --yes {flags}");
     stead.run(&restore("--only sts/db"));
     assert_eq!(in_pod(&stead, "db-0 -n shop", "cat /data/row"), "old");
-    assert_fails(&stead, &restore("--only ns/shop"), "cannot create rolebinding/revoked");
+    revoked_access_returns_only_on_request(&stead);
+    assert_fails(&stead, &restore("--only ns/shop --restore-access"), "cannot create rolebinding/revoked");
     assert_fails(
         &stead,
         &restore("--only sts/db --to-namespace default"),
