@@ -175,8 +175,7 @@ fn undo_names_the_other_users_of_a_claim_and_spares_a_standalone_one() {
     assert_contains(&plan, "pvc/library: ");
     assert_contains(&plan, "pvc/films: ");
     let plan = stead.expect_failure("rollout undo music --with-data --yes");
-    for text in
-        ["deployment/films is restored too, because it shares pvc/library", "--accept OtherWorkload"]
+    for text in ["deployment/films is restored too, because it shares pvc/library", "--accept OtherWorkload"]
     {
         assert_contains(&plan, text);
     }

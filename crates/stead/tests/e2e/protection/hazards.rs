@@ -12,7 +12,9 @@ fn deploy_with_photos(stead: &Stead, name: &str, is_read_only: bool) {
     let mounts = container_of(&mut list)["volumeMounts"].as_array_mut().expect("a list");
     mounts.push(json!({"name": "photos", "mountPath": "/photos", "readOnly": is_read_only}));
     let volumes = workload_of(&mut list)["spec"]["template"]["spec"]["volumes"].as_array_mut();
-    volumes.expect("a list").push(json!({"name": "photos", "persistentVolumeClaim": {"claimName": "photos"}}));
+    volumes
+        .expect("a list")
+        .push(json!({"name": "photos", "persistentVolumeClaim": {"claimName": "photos"}}));
     stead.apply(&list.to_string());
     stead.run(&format!("rollout status deploy/{name} --timeout=3m"));
 }
@@ -32,7 +34,11 @@ fn restore_spares_an_archive_and_stops_at_hazards() {
     stead.run(&offsite.backup_command("create", "--init"));
     stead.shell("upload", "touch /photos/new /data/new");
 
-    for command in ["restore gallery --from before", "volume rollback gallery before", "backup restore --only deploy/gallery"] {
+    for command in [
+        "restore gallery --from before",
+        "volume rollback gallery before",
+        "backup restore --only deploy/gallery",
+    ] {
         stead.shell("gallery", "echo mistake >/data/log");
         stead.run(&format!("{command} --yes"));
         expect_log(&stead, "deploy/gallery", "1-1-1");
@@ -44,7 +50,9 @@ fn restore_spares_an_archive_and_stops_at_hazards() {
 }
 
 fn part_of_a_group_is_refused(stead: &Stead) {
-    stead.apply("{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: part}, spec: {only: [pvc/photos]}}");
+    stead.apply(
+        "{apiVersion: stead.dev/v1, kind: Restore, metadata: {name: part}, spec: {only: [pvc/photos]}}",
+    );
     stead.wait("condition=Failed", "restore/part");
     assert_contains(&stead.field("restore/part", ".status.message"), "add PartialGroup to spec.accept");
     assert_eq!(stead.field("restore/part", ".status.hazards[*].reason"), "PartialGroup");
