@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use explain::measurements::Measurements;
+use explain::secrets::Mask;
 use futures::future::BoxFuture;
 use informers::{Clients, Informers};
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use plan_core::Object;
+use plan_core::objects::namespace;
+use plan_core::{Object, World};
 use planner::alert::{Alert, AlertReceiverStatus, USER};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -75,7 +77,7 @@ pub fn run(
         if stop.run_until_cancelled(informers.synced()).await.is_none() {
             return;
         }
-        let stored = informers.world().alerts.iter().map(|alert| Alert::clone(alert)).collect();
+        let stored = informers.scan(stored_alerts).await;
         let tracker = Mutex::new(Tracker::new(config.delay, stored));
         let (statuses, started) = (Mutex::default(), Instant::now());
         let cx = Arc::new(Context { config, client, informers, tracker, statuses, changed, started });
@@ -88,4 +90,20 @@ pub fn run(
         // This fails if another server already leads.
         let _ = timeout(STOP_TIMEOUT, persistence::flush(&cx)).await;
     })
+}
+
+/// Returns the alerts of the previous leader, whose release may not have masked them.
+fn stored_alerts(world: &World) -> Vec<Alert> {
+    let mut masks = BTreeMap::new();
+    let mut alerts = Vec::new();
+    for stored in world.alerts.iter() {
+        let namespace = namespace(&stored.metadata);
+        let mask = masks.entry(namespace).or_insert_with(|| Mask::new(world, &[namespace], &[]));
+        let mut alert = Alert::clone(stored);
+        for text in [&mut alert.spec.summary, &mut alert.spec.description, &mut alert.spec.command] {
+            *text = mask.sentence(text);
+        }
+        alerts.push(alert);
+    }
+    alerts
 }

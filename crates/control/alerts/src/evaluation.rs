@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 
 use explain::Cause;
 use explain::measurements::Measurements;
+use explain::secrets::{REDACTED, mask_warnings};
 use explain::warnings::{Evaluation, Evaluator, Inputs, LogRequest, Observation, Warning};
 use futures::future::join_all;
 use futures::{AsyncReadExt, FutureExt};
 use http::{Method, Request};
 use informers::{Informers, send_json};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::api::core::v1::{Event, Secret};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use plan_core::{Object, World};
 use planner::alert::{Alert, AlertSpec, AlertState, AlertSubject};
@@ -43,6 +44,8 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of events in memory, and in one response.
 const MAX_EVENTS: usize = 2000;
 const EVENTS_PER_PAGE: usize = 250;
+/// The number of replaced or deleted Secrets whose values are still masked.
+const MAX_FORMER_SECRETS: usize = 256;
 const MAX_SUMMARY_BYTES: usize = 500;
 const MAX_DESCRIPTION_BYTES: usize = 8 << 10;
 
@@ -50,6 +53,8 @@ pub(crate) struct EvaluationLoop {
     evaluator: Arc<Mutex<Evaluator>>,
     /// The observations since the last evaluation. The informers' listener must not wait for the evaluator.
     observations: Arc<parking_lot::Mutex<Vec<Observation>>>,
+    /// Earlier versions of Secrets, newest first. A running container and its log keep their values.
+    former_secrets: Arc<parking_lot::Mutex<Vec<Arc<Secret>>>>,
     world_changed: Arc<Notify>,
     measurements: watch::Receiver<Arc<Measurements>>,
 }
@@ -59,12 +64,21 @@ impl EvaluationLoop {
         let this = Self {
             evaluator: Arc::default(),
             observations: Arc::default(),
+            former_secrets: Arc::default(),
             world_changed: Arc::default(),
             measurements,
         };
         let observations = Arc::clone(&this.observations);
         let changed = Arc::clone(&this.world_changed);
+        let former_secrets = Arc::clone(&this.former_secrets);
         informers.on_change(move |world, change| {
+            if let Some(Object::Secret(old)) = &change.old
+                && !matches!(&change.new, Some(Object::Secret(new)) if new.data == old.data)
+            {
+                let mut former = former_secrets.lock();
+                former.insert(0, Arc::clone(old));
+                former.truncate(MAX_FORMER_SECRETS);
+            }
             if !matches!(change.new, Some(Object::Lease(_) | Object::Alert(_) | Object::Partial(_))) {
                 observations.lock().extend(Observation::of(world, change));
                 changed.notify_one();
@@ -142,15 +156,19 @@ impl EvaluationLoop {
         let is_firing = |alert: &&Alert| alert.status.state == AlertState::Firing;
         let firing: Vec<Alert> = cx.tracker.lock().published().filter(is_firing).cloned().collect();
         let delay = cx.config.delay.try_into().unwrap_or_default();
+        let former_secrets = Arc::clone(&self.former_secrets);
         let evaluate = move |world: &World| {
-            evaluator.evaluate(&Inputs {
+            let mut evaluation = evaluator.evaluate(&Inputs {
                 world,
                 events: &events,
                 measurements: &measurements,
                 firing: &Vec::from_iter(&firing),
                 delay,
                 now: Timestamp::now(),
-            })
+            });
+            let former_secrets = former_secrets.lock().clone();
+            mask_warnings(world, &former_secrets, &mut evaluation.warnings);
+            evaluation
         };
         cx.informers.scan(evaluate).await
     }
@@ -241,7 +259,7 @@ fn escape_arrows(cause: &mut Cause) {
 fn spec(warning: &Warning) -> AlertSpec {
     let mut chain = warning.chain.clone();
     chain.causes.iter_mut().for_each(escape_arrows);
-    let is_intact = |command: &&str| printable(command, MAX_DESCRIPTION_BYTES) == *command;
+    let is_intact = |command: &&str| printable(command, MAX_DESCRIPTION_BYTES) == *command && !command.contains(REDACTED);
     AlertSpec {
         advisory: warning.is_advisory,
         alert_name: warning.name.to_string(),

@@ -7,7 +7,8 @@
 //! **Invariant: a notification never waits for a write**, so that a full disk can be reported. It is recorded after
 //! it was accepted, so a crash can repeat it, but not lose it. An email is accepted once one recipient is.
 //!
-//! **Invariant: a receiver's URL never appears in a status, a log or an error.**
+//! **Invariant: a receiver's URL never appears in a status, a log or an error.** Warnings are masked before the
+//! tracker receives them, so neither an Alert object nor a notification has the value of a Secret.
 
 mod context;
 mod delivery;

@@ -74,6 +74,14 @@ impl Fix {
         self.steps.into_iter().next().map(|step| (step.text, step.command))
     }
 
+    /// Rewrites the text and the command of each step.
+    pub(crate) fn map_texts(&mut self, rewrite: impl Fn(&str) -> String) {
+        for step in &mut self.steps {
+            step.text = rewrite(&step.text);
+            step.command = step.command.as_deref().map(&rewrite);
+        }
+    }
+
     /// Appends further steps or alternatives.
     pub(crate) fn then(mut self, next: impl Into<Self>) -> Self {
         self.steps.extend(next.into().steps);

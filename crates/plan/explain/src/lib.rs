@@ -52,6 +52,7 @@ mod remedy;
 mod restore;
 mod rules;
 mod scaling;
+pub mod secrets;
 mod service;
 mod serving_cert;
 mod sizes;

@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::Event;
 use plan_core::World;
 use plan_core::workload::Workload;
 
+use crate::secrets::Mask;
 use crate::warnings::{LogRequest, Logs};
 use crate::{Cause, Explainer};
 
@@ -26,11 +27,14 @@ pub fn failure(
         logs: Some(&excerpts),
         ..Explainer::new(world, events, now)
     };
+    // The copy has the Secrets of the backup, which are gone when an alert quotes this text.
+    let mask = Mask::new(world, &[namespace], &[]);
     let mut text = String::new();
     for workload in Workload::in_namespace(world, namespace).filter(|workload| !workload.is_ready()) {
         let mut chain =
             explainer.explain(workload.reference().kind(), namespace, workload.reference().name());
         chain.causes.iter_mut().for_each(remove_commands);
+        mask.apply(&mut chain);
         text += &chain.to_string();
     }
     text

@@ -2,11 +2,11 @@
 
 use std::process::Stdio;
 
+use explain::secrets::pieces;
 use futures::future::join_all;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::redact::REDACTED;
-use super::values::pieces;
 use super::{Content, MAX_FILE_BYTES, Part};
 use crate::facts::{Observed, Role};
 use crate::gather::{TIMEOUT, find_program, is_nftables_active};

@@ -5,9 +5,9 @@ use std::ops::Range;
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use anyhow::Result;
+pub(super) use explain::secrets::REDACTED;
+use explain::secrets::redact;
 use regex::bytes::{Regex, RegexBuilder};
-
-pub(super) const REDACTED: &str = "[redacted]";
 
 /// Each pattern's first group is removed.
 const PATTERNS: &[&str] = &[
@@ -62,22 +62,11 @@ impl Redactor {
         self.remove(text, self.values.find_overlapping_iter(text).map(|found| found.range()).collect())
     }
 
-    /// All rules match the original text, because a replacement could hide the rest of a secret from the next rule.
     fn remove(&self, text: &str, mut ranges: Vec<Range<usize>>) -> String {
         let bytes = text.as_bytes();
         for pattern in self.patterns.iter().filter(|pattern| pattern.is_match(bytes)) {
             ranges.extend(pattern.captures_iter(bytes).filter_map(|found| Some(found.get(1)?.range())));
         }
-        ranges.sort_by_key(|range| range.start);
-        let (mut kept, mut end) = (Vec::new(), 0);
-        for range in ranges {
-            if range.start > end || kept.is_empty() {
-                kept.extend(&bytes[end..range.start]);
-                kept.extend(REDACTED.as_bytes());
-            }
-            end = end.max(range.end);
-        }
-        kept.extend(&bytes[end..]);
-        String::from_utf8_lossy(&kept).into_owned()
+        redact(text, ranges)
     }
 }

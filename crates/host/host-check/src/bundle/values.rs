@@ -1,15 +1,13 @@
 //! Collects the values that messages must not repeat: Secrets, ConfigMaps, variables, arguments and annotations.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use explain::secrets::pieces;
 use serde_json::Value;
 
 use super::fields::{OPAQUE_MAPS, OWN_KEYS, is_identifier};
 
-/// Shorter values occur in ordinary text. Of longer ones, only the lines and words count.
-const LENGTHS: RangeInclusive<usize> = 6..=512;
 /// The limit for the values of Secrets, and again for all others.
 const MAX_BYTES: usize = 1 << 20;
 
@@ -65,13 +63,4 @@ impl Values {
         };
         bounded(self.secret).chain(bounded(self.other)).collect()
     }
-}
-
-/// Returns the lines of a value, and those of its words that have both letters and digits.
-pub(super) fn pieces(text: &str) -> impl Iterator<Item = String> {
-    let is_mixed = |word: &&str| {
-        word.len() >= 8 && word.contains(char::is_numeric) && word.contains(char::is_alphabetic)
-    };
-    let words = text.split(|c: char| c.is_whitespace() || "\"'=:,;@/&?".contains(c)).filter(is_mixed);
-    text.lines().map(str::trim).chain(words).filter(|piece| LENGTHS.contains(&piece.len())).map(str::to_owned)
 }

@@ -63,7 +63,11 @@ fn each_failure_of_a_workload_is_one_alert() {
     let receiver = Receiver::start().add_to(&stead);
     let (idle, pair) = (pod_spec("sleep infinity", ""), "replicas: 2, podManagementPolicy: Parallel");
     // Without the probe, a slow run would be Ready for long enough to resolve the alert or to lower its severity.
-    let crashing = pod_spec("echo FATAL: no license; exit 3", "readinessProbe: {tcpSocket: {port: 1}}");
+    let crashing = pod_spec(
+        "echo FATAL: no license for $KEY at db://app:swordfish@db; exit 3",
+        "readinessProbe: {tcpSocket: {port: 1}}, envFrom: [{secretRef: {name: license}}]",
+    );
+    stead.run("create secret generic license --from-literal=KEY=opensesame");
     stead.apply(&set("loop", &crashing, pair));
     stead.apply(&format!("{{apiVersion: v1, kind: Pod, metadata: {{name: taken-0}}, spec: {{{idle}}}}}"));
     stead.apply(&set("taken", &idle, ""));
@@ -84,8 +88,10 @@ fn each_failure_of_a_workload_is_one_alert() {
     );
     assert_contains(
         &receiver.expect("firing CrashLoop loop"),
-        &["exit code 3", "FATAL: no license", "-c main --previous"],
+        &["exit code 3", "FATAL: no license for [redacted] at db://[redacted]@db", "-c main --previous"],
     );
+    let published = format!("{:?} {}", receiver.alerts(), stead.run("get alerts -A -o json"));
+    assert!(!published.contains("opensesame") && !published.contains("swordfish"), "{published}");
     assert_contains(&receiver.expect("firing StatefulSetStalled taken"), &["pod/taken-0 has no owner"]);
     assert_contains(&receiver.expect("firing WorkloadDegraded web"), &["configmap/site does not exist"]);
     let why = stead.run("why");
