@@ -74,6 +74,7 @@ fn main() -> ExitCode {
     }
     let args: Args = cli::parse_process_args(argv);
     let target = || args.connection.local_target(apiserver::pki::has_same_key);
+    let start_dir = || args.connection.data_dir_to_start(apiserver::pki::has_same_key);
     // Errors of these commands advise other commands for the same data directory.
     let with_advice = |result: anyhow::Result<()>, local: &cli::LocalTarget| {
         result.map_err(|error| {
@@ -81,8 +82,8 @@ fn main() -> ExitCode {
         })
     };
     let result = match args.command {
-        Command::Up(up) => up::run(&up, None, &args.connection.data_dir()),
-        Command::Join(join) => join::run(&join, &args.connection.data_dir()),
+        Command::Up(up) => start_dir().and_then(|dir| up::run(&up, None, &dir)),
+        Command::Join(join) => start_dir().and_then(|dir| join::run(&join, &dir)),
         Command::Stop => target().and_then(|local| stop::run(&local.data_dir)),
         Command::Down(down) => target().and_then(|local| down::run(&down, &local.data_dir)),
         Command::Check(check) => {

@@ -131,20 +131,27 @@ impl Connection {
         }
     }
 
+    /// Fails if `--data-dir` and `--kubeconfig` may select different clusters or users.
+    fn reject_conflict(&self) -> anyhow::Result<()> {
+        let (Some(dir), Some(file)) = (&self.data_dir, &self.kubeconfig) else { return Ok(()) };
+        let own = dir.join("kubeconfig");
+        let is_own = *file == own || file.canonicalize().is_ok_and(|file| own.canonicalize().is_ok_and(|own| own == file));
+        anyhow::ensure!(
+            is_own,
+            "--data-dir {} and --kubeconfig {} each select a cluster: pass only one of them",
+            dir.display(),
+            file.display()
+        );
+        Ok(())
+    }
+
     /// Loads the kubeconfig and creates a session, without sending a request.
     ///
     /// # Errors
     ///
     /// Fails if the kubeconfig is missing or unusable.
     pub(crate) async fn open(&self, out: Out, err: Out) -> Result<Session, Error> {
-        if let (Some(dir), Some(ignored)) = (&self.data_dir, &self.kubeconfig)
-            && *ignored != dir.join("kubeconfig")
-        {
-            let (ignored, dir) = (ignored.display(), dir.display());
-            err.line(&format!(
-                "Warning: --kubeconfig {ignored} is ignored: omit --data-dir {dir} to use it"
-            ))?;
-        }
+        self.reject_conflict().map_err(|error| Error::plain(error.to_string()))?;
         let source = self.source()?;
         let start_command = command_line("up", &self.data_dir_of(&source));
         let flags = self.command_flags(&source);

@@ -43,6 +43,13 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
         assert!(error.contains("run it again with --data-dir ") && error.contains("other-dir"), "{error}");
     }
 
+    for verb in ["down --purge --yes", "stop", "up --restart", "image prune", "volume ls", "delete namespace none"] {
+        let error = default.expect_failure(&format!("{verb} --kubeconfig {}", other_kubeconfig.display()));
+        assert!(error.contains("--data-dir") && error.contains("--kubeconfig"), "{verb}: {error}");
+        let error = run(&default, &[], &format!("{verb} --context other")).expect_err(verb);
+        assert!(error.contains("context") && error.contains("other"), "{verb}: {error}");
+    }
+
     let uses_default =
         |files: &[&Path], line| run(&default, files, line).map(|images| images.contains("busybox"));
     assert_eq!(uses_default(&[], "image ls"), Ok(true));

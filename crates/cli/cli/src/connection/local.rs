@@ -38,8 +38,10 @@ impl Connection {
     /// command.
     pub fn local_target(&self, same_ca: SameCa) -> Result<LocalTarget> {
         let target = |data_dir| LocalTarget { data_dir };
+        self.reject_conflict()?;
         let files = self.kubeconfig_files();
         if self.data_dir.is_some() || files.is_empty() {
+            self.reject_foreign_context(same_ca)?;
             return Ok(target(self.data_dir()));
         }
         let default = PathBuf::from(DEFAULT_DATA_DIR);
@@ -51,9 +53,10 @@ impl Connection {
         {
             return Ok(target(dir.to_owned()));
         }
+        let instead = if self.kubeconfig.is_some() { " instead of --kubeconfig" } else { "" };
         let selected = self.selected().map_err(|error| {
             let reason = error.to_string();
-            anyhow!("{}: name the data directory with --data-dir", reason.trim_start_matches("error: "))
+            anyhow!("{}: name the data directory with --data-dir{instead}", reason.trim_start_matches("error: "))
         })?;
         let matches = |dir: &PathBuf| is_data_dir(dir) && selected.is_cluster_of(dir, same_ca);
         // A file may be a link, as ~/.kube/config often is.
@@ -65,7 +68,35 @@ impl Connection {
             Some(dir) => format!("run it again with{}", data_dir_flag(&dir)),
             None => "run it as root on a machine of that cluster, with --data-dir".to_owned(),
         };
-        bail!("this command needs the data directory of the kubeconfig's stead ({}): {fix}", selected.server)
+        bail!("this command needs the data directory of the kubeconfig's stead ({}): {fix}{instead}", selected.server)
+    }
+
+    /// Returns the data directory in which to start stead. `KUBECONFIG` does not affect it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a flag selects another cluster.
+    pub fn data_dir_to_start(&self, same_ca: SameCa) -> Result<PathBuf> {
+        let local = Self { data_dir: Some(self.data_dir()), ..self.clone() };
+        if local.reject_conflict().is_err() {
+            bail!("this command starts stead on this machine: select it with --data-dir, and omit --kubeconfig");
+        }
+        Ok(local.local_target(same_ca)?.data_dir)
+    }
+
+    /// Fails unless `--context` is absent, or is a context of the data directory's own cluster.
+    fn reject_foreign_context(&self, same_ca: SameCa) -> Result<()> {
+        let Some(context) = &self.context else { return Ok(()) };
+        let dir = self.data_dir();
+        let config = Kubeconfig::read_from(dir.join("kubeconfig")).unwrap_or_default();
+        if !SelectedContext::new(&config, context).is_some_and(|selected| selected.is_cluster_of(&dir, same_ca)) {
+            bail!(
+                "--context {context} is not the stead in {}, on which this command would act: omit the flag, or run \
+                 the command on a machine of that cluster",
+                dir.display()
+            );
+        }
+        Ok(())
     }
 
     /// Returns whether the user may be another than that of the data directory's own kubeconfig.

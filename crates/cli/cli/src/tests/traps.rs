@@ -61,10 +61,13 @@ async fn why_finds_a_workload_that_is_named_like_a_kind_without_explanations() {
 }
 
 #[tokio::test]
-async fn ignored_kubeconfig_is_reported() {
+async fn data_dir_with_another_kubeconfig_is_refused() {
     let stead = Stead::start().await;
-    let output = stead.run(&["get", "namespaces", "--kubeconfig", "/elsewhere"]).await;
-    assert!(output.code == 0 && output.err.contains("--kubeconfig /elsewhere is ignored"), "{output:?}");
+    stead.ok("create namespace shop").await;
+    let error = stead.fails("delete namespace shop --kubeconfig /elsewhere").await;
+    assert!(error.contains("--kubeconfig /elsewhere each select a cluster"), "{error}");
+    assert!(stead.fails("delete namespace shop --context staging").await.contains("staging"));
+    assert_eq!(stead.ok("get namespace shop -o jsonpath={.status.phase}").await, "Active");
     let own = stead.dir().join("kubeconfig");
     assert_eq!(stead.run(&["get", "namespaces", "--kubeconfig", own.to_str().unwrap()]).await.err, "");
 }
