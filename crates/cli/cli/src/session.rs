@@ -5,7 +5,8 @@ use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use serde_json::Value;
-use stead_console::Out;
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, Out, format_error, gate};
 
 use crate::api::{Api, Url};
 use crate::command_flags::CommandFlags;
@@ -111,6 +112,19 @@ impl Session {
     /// Like [`Session::print_escaped`], for a report whose times a terminal shows in the local zone.
     pub(crate) fn print_report(&self, text: impl AsRef<str>) -> Result<(), Error> {
         self.print_escaped(stead_console::local_times(text.as_ref()))
+    }
+
+    /// Hides a redirected stdout from other users. Call it before creating or printing a credential.
+    pub(crate) fn restrict_stdout(&self) -> Result<(), Error> {
+        if !self.out.is_standard() {
+            return Ok(());
+        }
+        stead_console::restrict_stdout().map_err(|error| Error::plain(format_error(&error)))
+    }
+
+    /// Prints the effects of a plan to stderr, and fails if it has a hazard.
+    pub(crate) fn check_hazards(&self, plan: &ChangePlan) -> Result<(), Error> {
+        gate(&self.err, plan, Consent::Given).map_err(|error| Error::plain(format_error(&error)))
     }
 
     /// Prints a line to stderr.

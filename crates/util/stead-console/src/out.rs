@@ -37,11 +37,12 @@ impl Out {
 
     /// Returns whether this is one of the process's streams. A command of the UI must not use the terminal of
     /// `stead ui`.
-    pub(crate) fn is_standard(&self) -> bool {
+    pub fn is_standard(&self) -> bool {
         self.is_standard
     }
 
-    pub(crate) fn is_terminal(&self) -> bool {
+    /// Returns whether the stream is a terminal.
+    pub fn is_terminal(&self) -> bool {
         self.is_terminal
     }
 

@@ -50,6 +50,7 @@ impl Connect {
         })?)?;
         let service = info.read_service.as_ref().filter(|_| self.read).unwrap_or(&info.service);
         if self.url {
+            session.restrict_stdout()?;
             return session
                 .print_escaped(self.connection_string(session, &set, &info, service).await? + "\n");
         }

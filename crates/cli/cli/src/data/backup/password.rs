@@ -71,6 +71,11 @@ impl Password {
         Ok(Self { text, is_generated: true, saved_path: Some(path) })
     }
 
+    /// Returns whether [`Self::notice`] contains the password.
+    pub(super) fn is_generated(&self) -> bool {
+        self.is_generated
+    }
+
     pub(super) fn text(&self) -> &str {
         &self.text
     }

@@ -99,6 +99,9 @@ impl Session {
             Some(saved) => Password::find(args.credentials.password_file.as_deref(), saved)?,
             None => Password::provided(args.credentials.password_file.as_deref())?,
         };
+        if init && known.as_ref().is_none_or(Password::is_generated) {
+            self.restrict_stdout()?;
+        }
         let is_generated = known.is_none();
         let password = known.map_or_else(|| Password::generate(if init { saved_file } else { None }), Ok)?;
         let node = match &local {

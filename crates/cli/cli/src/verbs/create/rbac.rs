@@ -203,6 +203,7 @@ impl RoleBinding {
 
 impl Token {
     pub(super) async fn create(&self, session: &Session) -> Result<(), Error> {
+        session.restrict_stdout()?;
         let mut spec = json!({"audiences": self.audience});
         if let Some(text) = &self.duration {
             let duration = duration::parse(text).map_err(Error::plain)?;

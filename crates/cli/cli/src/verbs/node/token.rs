@@ -36,7 +36,7 @@ pub struct Token {
     /// Lifetime of the token
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = duration::parse)]
     ttl: SignedDuration,
-    /// Create a token that can join only workers, not servers
+    /// Create only a token that can join workers, but not servers
     #[arg(long)]
     worker: bool,
     /// List existing tokens
@@ -67,10 +67,28 @@ impl Token {
     }
 
     async fn create(&self, session: &Session) -> Result<(), Error> {
+        session.restrict_stdout()?;
         let server = external_url(session).await?;
         let ca =
             session.api.get(&Url::new("/api/v1/namespaces/kube-system/configmaps/kube-root-ca.crt")).await?;
         let hash = certificate_hash(ca["data"]["ca.crt"].as_str().unwrap_or_default())?;
+        let command = |token: String| format!("stead join {server} --token {token}.{hash}");
+        // A script adds its own flags to the single line.
+        if self.worker || !session.out.is_terminal() {
+            return session.println(command(self.issue(session, self.worker).await?));
+        }
+        let for_worker = command(self.issue(session, true).await?);
+        let for_server = command(self.issue(session, false).await?);
+        session.println(format!(
+            "To add a worker, run on it:\n  {for_worker}\n\
+             To add a server, run on it (for a witness, replace --control-plane with --witness):\n  \
+             {for_server} --control-plane\n\
+             The second token gives access to all of the cluster's keys until it expires."
+        ))
+    }
+
+    /// Stores a new token, and returns its ID and its secret.
+    async fn issue(&self, session: &Session, is_for_workers: bool) -> Result<String, Error> {
         let (id, secret) = (random_string(6), random_string(16));
         let end =
             Timestamp::now().saturating_add(self.ttl).map_err(|error| Error::plain(error.to_string()))?;
@@ -78,11 +96,13 @@ impl Token {
             "metadata": {"name": format!("{PREFIX}{id}"), "namespace": "kube-system"},
             "stringData": {"token-id": id, "token-secret": secret, "expiration": time::format_seconds(end),
                 "usage-bootstrap-authentication": "true", "description": "made by `stead node token`"}});
-        if !self.worker {
+        if is_for_workers {
+            object["stringData"]["description"] = "made by `stead node token`, only for workers".into();
+        } else {
             object["stringData"]["auth-extra-groups"] = SERVERS_GROUP.into();
         }
         session.api.create(&Url::new(SECRETS_PATH), &object).await?;
-        session.println(format!("stead join {server} --token {id}.{secret}.{hash}"))
+        Ok(format!("{id}.{secret}"))
     }
 }
 

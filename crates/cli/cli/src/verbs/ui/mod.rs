@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use stead_api::change::{ChangePlan, Hazard};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::{LocalSet, spawn_local};
@@ -46,6 +47,9 @@ pub struct Ui {
     /// Address to listen on; default: 127.0.0.1:7833, or a free port if that one is in use
     #[arg(long, value_name = "ADDR:PORT", value_parser = address)]
     listen: Option<SocketAddr>,
+    /// Allow an address that other machines reach, although the UI has no TLS
+    #[arg(long, requires = "listen")]
+    allow_unencrypted: bool,
     /// Only print the URL; do not open a browser
     #[arg(long)]
     no_browser: bool,
@@ -57,16 +61,12 @@ fn address(text: &str) -> Result<SocketAddr, &'static str> {
 
 impl Ui {
     pub(crate) async fn run(&self, session: &Session) -> Result<(), Error> {
+        session.check_hazards(&self.plan())?;
+        session.restrict_stdout()?;
         // Fail early if the server is unreachable or rejects the credentials.
         session.api.get(&Url::new("/version")).await?;
         let listener = self.bind().await?;
         let address = listener.local_addr()?;
-        if !address.ip().is_loopback() {
-            session.eprintln(format!(
-                "Warning: {address} can be reached from other machines, and the connection is not \
-                 encrypted: anyone with the URL gets your permissions"
-            ))?;
-        }
         let server = Rc::new(Server::new(session));
         let page = format!("http://{}/?token={}", browser_address(address), server.authenticator.token());
         session.println(&page)?;
@@ -74,6 +74,18 @@ impl Ui {
             browser::open(&page);
         }
         LocalSet::new().run_until(accept(&listener, &server)).await
+    }
+
+    fn plan(&self) -> ChangePlan {
+        let exposed = self.listen.filter(|address| !address.ip().is_loopback() && !self.allow_unencrypted);
+        let hazard = exposed.map(|address| {
+            let message = format!(
+                "the UI has no TLS, so a reader of the traffic to {address} would get your permissions: omit \
+                 --listen and forward the port with `ssh -L {DEFAULT_PORT}:127.0.0.1:{DEFAULT_PORT}`, or"
+            );
+            Hazard::new("Unencrypted", message).with_choice(&["--allow-unencrypted"], "trusts that network")
+        });
+        ChangePlan { hazards: Vec::from_iter(hazard), ..ChangePlan::default() }
     }
 
     async fn bind(&self) -> Result<TcpListener, Error> {

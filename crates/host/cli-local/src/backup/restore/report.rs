@@ -114,7 +114,7 @@ impl Report {
             outln!(
                 "node {node} ({}) is restored when it joins: run the command from `{}` there, with --node-name {node}{}",
                 format_volume_count(volumes.len()),
-                instance.command("node token"),
+                instance.command(if servers.contains(node) { "node token" } else { "node token --worker" }),
                 if servers.contains(node) { " --control-plane" } else { "" },
             );
         }
