@@ -237,6 +237,14 @@ impl Api {
         self.json(Method::POST, &url, &headers, object.to_string().into_bytes()).await
     }
 
+    /// Returns whether the user may send a request with these `resourceAttributes`.
+    pub(crate) async fn is_allowed(&self, attributes: &Value) -> Result<bool, Error> {
+        let review = serde_json::json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
+            "spec": {"resourceAttributes": attributes}});
+        let url = Url::new("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
+        Ok(self.create(&url, &review).await?["status"]["allowed"] == true)
+    }
+
     /// Patches an object, rejecting unknown fields.
     pub(crate) async fn patch(
         &self,

@@ -78,10 +78,7 @@ fn with_session<T>(connection: &Connection, command: impl AsyncFnOnce(&Session) 
 
 async fn is_allowed_everywhere(session: &Session, verb: &str) -> Result<bool, Error> {
     let attributes = json!({"verb": verb, "group": registry::STEAD_GROUP, "resource": "images"});
-    let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-        "spec": {"resourceAttributes": attributes}});
-    let url = Url::new("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
-    Ok(session.api.create(&url, &review).await?["status"]["allowed"] == true)
+    session.api.is_allowed(&attributes).await
 }
 
 /// Returns the URL of the namespace's images. If no namespace is selected, a user who may act on the whole cluster

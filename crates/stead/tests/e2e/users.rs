@@ -2,7 +2,8 @@
 
 use serde_json::Value;
 
-use crate::harness::{Client, Hosts, Stead};
+use crate::guides::Guide;
+use crate::harness::{Client, Hosts, Stead, until};
 
 #[track_caller]
 fn assert_fails(stead: &Stead, line: &str, text: &str) {
@@ -47,6 +48,9 @@ fn kubeconfig_works_on_another_host_until_the_user_is_removed() {
 
     std::fs::write(ann.kubeconfig(), second).unwrap();
     check_rejections(&stead, &ann);
+    assert_fails(&ann, r#"run spy --image busybox --overrides '{"spec":{"hostPID":true}}'"#, "violates PodSecurity");
+    assert_fails(&ann, "label namespace shop pod-security.kubernetes.io/enforce-", "Forbidden");
+    check_default_level(&stead, &ann);
     let session = ann.follow("exec db -- sh -c 'echo open; sleep 100000'");
     assert_eq!(session.line(), "open");
     let cluster_wide = stead.run("user add ann --role view -A");
@@ -58,6 +62,34 @@ fn kubeconfig_works_on_another_host_until_the_user_is_removed() {
     assert_eq!(ann.run("get pods -A -o name"), "pod/db\n");
     stead.run("user rm ann");
     assert!(!stead.run("get sa,rolebindings,clusterrolebindings -A -o name").contains("stead-user-"));
+    check_printed_credentials(&stead);
+}
+
+/// Checks that a namespace's admin, who cannot label it, depends on the cluster's default.
+fn check_default_level(stead: &Stead, admin: &Stead) {
+    let add = "user add bob --role edit --server https://api.example:443";
+    stead.run("label namespace shop pod-security.kubernetes.io/enforce-");
+    assert_fails(admin, add, "have an administrator run");
+    stead.run("annotate namespace kube-system stead.dev/pod-security=baseline");
+    until("the default applies", || admin.try_run(add).status.success());
+    admin.run("user rm bob");
+}
+
+fn check_printed_credentials(stead: &Stead) {
+    let shell = |line: &str| Guide::open("security/users.md").shell(stead, line);
+    for command in ["user add eve --role view", "node token", "create token default"] {
+        let script = format!("rm -f printed; umask 022; stead {command} > printed; stat -c %a printed");
+        assert_eq!(shell(&script), "600\n", "{command}");
+    }
+    let printed = shell("script -qec 'stead node token' /dev/null");
+    let commands: Vec<&str> = printed.lines().map(str::trim).filter(|line| line.starts_with("stead join")).collect();
+    let joins_servers = |command: &str| {
+        let id = &command.split_once("--token ").expect("a token").1[..6];
+        stead.run(&format!("get secret bootstrap-token-{id} -n kube-system -o json")).contains("auth-extra-groups")
+    };
+    assert_eq!(commands.len(), 2, "{printed}");
+    assert!(!joins_servers(commands[0]) && !commands[0].contains("--control-plane"), "{printed}");
+    assert!(joins_servers(commands[1]) && commands[1].ends_with("--control-plane"), "{printed}");
 }
 
 /// Checks that a namespace's admin can add users, and that a failed command leaves none behind.

@@ -46,3 +46,57 @@ async fn whoami_and_create_token_work() {
     let short = stead.run(&["create", "token", "robot", "--duration=1m"]).await;
     assert!(short.err.contains("may not specify a duration less than 10 minutes"), "{}", short.err);
 }
+
+#[tokio::test]
+async fn user_who_can_run_pods_is_kept_from_the_nodes() {
+    let stead = Stead::start().await;
+    for namespace in ["kube-system", "shop", "agents"] {
+        stead.run(&["create", "namespace", namespace]).await;
+        stead.ok(&format!("create serviceaccount default -n {namespace}")).await;
+    }
+    stead.ok("create configmap kube-root-ca.crt -n kube-system").await;
+    let add = |arguments: &str| format!("user add {arguments} --server https://api.test");
+    let on_host = |namespace: &str| format!(r#"run p -n {namespace} --image=a --overrides={{"spec":{{"hostPID":true}}}}"#);
+    let level = async |namespace: &str| stead.ok(&format!("get namespace {namespace} -o jsonpath={{.metadata.labels}}")).await;
+
+    stead.ok(&add("viewer --role view -n shop")).await;
+    assert!(!level("shop").await.contains("enforce"));
+    assert!(stead.ok(&add("ann --role edit -n shop")).await.starts_with("apiVersion: v1"));
+    assert!(stead.fails(&on_host("shop")).await.contains("violates PodSecurity \"baseline"));
+    stead.ok("label namespace shop --overwrite pod-security.kubernetes.io/enforce=restricted").await;
+    stead.ok(&add("bob --role admin -n shop")).await;
+    assert!(level("shop").await.contains("restricted"));
+
+    stead.ok(&on_host("agents")).await;
+    stead.ok("create clusterrolebinding root --clusterrole=cluster-admin --serviceaccount=shop:default").await;
+    for (arguments, cause) in [
+        ("edit -n agents", "would stop pod/p"),
+        ("edit -n shop", "ServiceAccounts default"),
+        ("cluster-admin -n shop", "can turn off Pod Security"),
+        ("edit -n kube-system", "the cluster's credentials"),
+        ("edit -A", "runs pods in kube-system"),
+    ] {
+        let error = stead.fails(&add(&format!("eve --role {arguments}"))).await;
+        assert!(error.contains(cause) && error.contains("--allow-host-access"), "{error}");
+    }
+    assert!(!stead.ok("user ls").await.contains("eve"));
+    stead.ok(&add("eve --role edit -n agents --allow-host-access")).await;
+    assert!(!level("agents").await.contains("enforce"));
+}
+
+#[tokio::test]
+async fn default_level_of_the_cluster_is_not_lowered() {
+    let stead = Stead::start().await;
+    stead.run(&["create", "namespace", "kube-system"]).await;
+    stead.ok("create configmap kube-root-ca.crt -n kube-system").await;
+    stead.ok("annotate namespace kube-system stead.dev/pod-security=restricted").await;
+    stead.ok("user add ann --role edit --server https://api.test").await;
+    assert!(!stead.ok("get namespace default -o json").await.contains("enforce"));
+}
+
+#[tokio::test]
+async fn ui_is_not_exposed_without_its_flag() {
+    let stead = Stead::start().await;
+    let error = stead.fails("ui --no-browser --listen=0.0.0.0:0").await;
+    assert!(error.contains("--allow-unencrypted"), "{error}");
+}

@@ -91,10 +91,7 @@ impl Context<'_> {
         }
         let attributes =
             json!({"group": registry::STEAD_GROUP, "resource": resource, "verb": verb, "namespace": widest});
-        let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SelfSubjectAccessReview",
-            "spec": {"resourceAttributes": attributes}});
-        let url = Url::new("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews");
-        let is_allowed = self.session.api.create(&url, &review).await?["status"]["allowed"] == true;
+        let is_allowed = self.session.api.is_allowed(&attributes).await?;
         Ok(if is_allowed { widest } else { &self.session.namespace })
     }
 

@@ -3,11 +3,13 @@
 use apimachinery::meta::ObjectExt;
 use apimachinery::names::dns1123_subdomain;
 use jiff::SignedDuration;
-use registry::rbac::USER_ACCOUNT_PREFIX;
+use registry::rbac::{Rule, USER_ACCOUNT_PREFIX};
 use serde_json::{Value, json};
+use stead_api::change::ChangePlan;
 
+use super::isolation::{self, ENFORCE, Role};
 use super::kubeconfig::{self, Cluster};
-use super::{ALL_NAMESPACES, EXPIRES, ROLE, SYSTEM_NAMESPACE, binding_resource, delete, delete_account};
+use super::{ALL_NAMESPACES, EXPIRES, ROLE, SYSTEM_NAMESPACE, binding_resource, delete, delete_account, scope};
 use crate::api::PatchType;
 use crate::duration;
 use crate::error::Error;
@@ -25,6 +27,9 @@ pub struct Add {
     /// Grant the role in the whole cluster
     #[arg(short = 'A', long)]
     all_namespaces: bool,
+    /// Do not enforce Pod Security, so that a user who can run pods has root access to the nodes
+    #[arg(long)]
+    allow_host_access: bool,
     /// Lifetime of the kubeconfig
     #[arg(long, value_name = "TIME", default_value = "8760h", value_parser = duration::parse)]
     ttl: SignedDuration,
@@ -44,10 +49,20 @@ impl Add {
         if self.all_namespaces && session.namespace_is_explicit {
             return Err(Error::plain("-A grants the role in all namespaces: pass either -A or -n"));
         }
-        let role_kind = self.role_kind(session).await?;
+        session.restrict_stdout()?;
+        let (role_kind, role) = self.find_role(session).await?;
         let cluster = Cluster::find(session, self.server.as_deref()).await?;
+        let plan = self.plan(session, &role).await?;
+        session.check_hazards(&plan)?;
         let account = self.create_account(session).await?;
-        let (error, rollback) = match self.bind(session, &account.object, role_kind).await {
+        // The label precedes the binding, so that an interrupted command grants nothing.
+        let grant = async {
+            if !plan.effects.is_empty() {
+                enforce_baseline(session).await?;
+            }
+            self.bind(session, &account.object, role_kind).await
+        };
+        let (error, rollback) = match grant.await {
             Err(error) => (error, delete_account(session, &account).await),
             Ok(()) => match self.print_kubeconfig(session, &account, &cluster).await {
                 Err(error) => (error, delete(session, &account).await),
@@ -69,22 +84,35 @@ impl Add {
         format!("{} user rm {} -n {}", session.flags.program(), self.name, self.namespace(session))
     }
 
-    /// Returns the kind of the role. A ClusterRole takes precedence, so that a namespace cannot redefine `view`.
-    async fn role_kind(&self, session: &Session) -> Result<&'static str, Error> {
-        let role = &self.role;
-        let is_hidden = match session.api.get(&session.resource("clusterroles").await?.url("", role)).await {
-            Ok(_) => return Ok("ClusterRole"),
+    async fn plan(&self, session: &Session, role: &Role) -> Result<ChangePlan, Error> {
+        Ok(if self.allow_host_access || !role.runs_pods() {
+            ChangePlan::default()
+        } else if self.all_namespaces {
+            isolation::plan_for_cluster(role)
+        } else {
+            isolation::plan(role, &scope::read(session).await?)
+        })
+    }
+
+    /// Returns the role and its kind. A ClusterRole takes precedence, so that a namespace cannot redefine `view`.
+    async fn find_role(&self, session: &Session) -> Result<(&'static str, Role), Error> {
+        let name = &self.role;
+        let role = |object: Option<&Value>| Role { name: name.clone(), rules: object.map(Rule::parse_all) };
+        let is_hidden = match session.api.get(&session.resource("clusterroles").await?.url("", name)).await {
+            Ok(object) => return Ok(("ClusterRole", role(Some(&object)))),
             Err(error) if error.is_forbidden() || error.is_not_found() => error.is_forbidden(),
             Err(error) => return Err(error),
         };
-        let url = session.resource("roles").await?.url(&session.namespace, role);
-        if !self.all_namespaces && session.api.find(&url).await?.is_some() {
-            return Ok("Role");
+        let url = session.resource("roles").await?.url(&session.namespace, name);
+        if !self.all_namespaces
+            && let Some(object) = session.api.find(&url).await?
+        {
+            return Ok(("Role", role(Some(&object))));
         }
         // A namespace's admin cannot read ClusterRoles, but the server rejects their binding to a missing one.
-        is_hidden.then_some("ClusterRole").ok_or_else(|| {
+        is_hidden.then(|| ("ClusterRole", role(None))).ok_or_else(|| {
             Error::plain(format!(
-                "--role {role:?} does not exist: use view, edit or admin, or create the role first"
+                "--role {name:?} does not exist: use view, edit or admin, or create the role first"
             ))
         })
     }
@@ -131,4 +159,10 @@ impl Add {
         session.api.patch(&account.url(), PatchType::Merge, &patch).await?;
         session.print(cluster.kubeconfig(&self.name, &session.namespace, &status["token"]))
     }
+}
+
+async fn enforce_baseline(session: &Session) -> Result<(), Error> {
+    let url = session.url("namespaces", &session.namespace).await?;
+    let patch = json!({"metadata": {"labels": {ENFORCE: "baseline"}}});
+    session.api.patch(&url, PatchType::Merge, &patch).await.map(drop)
 }

@@ -3,7 +3,9 @@
 //! Unlike a client certificate, a token contains its account's uid, so deleting the account revokes it permanently.
 
 mod add;
+mod isolation;
 mod kubeconfig;
+mod scope;
 
 use apimachinery::meta::ObjectExt;
 use registry::rbac::USER_ACCOUNT_PREFIX;
