@@ -135,7 +135,8 @@ impl Connection {
     fn reject_conflict(&self) -> anyhow::Result<()> {
         let (Some(dir), Some(file)) = (&self.data_dir, &self.kubeconfig) else { return Ok(()) };
         let own = dir.join("kubeconfig");
-        let is_own = *file == own || file.canonicalize().is_ok_and(|file| own.canonicalize().is_ok_and(|own| own == file));
+        let is_own = *file == own
+            || file.canonicalize().is_ok_and(|file| own.canonicalize().is_ok_and(|own| own == file));
         anyhow::ensure!(
             is_own,
             "--data-dir {} and --kubeconfig {} each select a cluster: pass only one of them",

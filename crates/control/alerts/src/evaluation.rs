@@ -259,7 +259,8 @@ fn escape_arrows(cause: &mut Cause) {
 fn spec(warning: &Warning) -> AlertSpec {
     let mut chain = warning.chain.clone();
     chain.causes.iter_mut().for_each(escape_arrows);
-    let is_intact = |command: &&str| printable(command, MAX_DESCRIPTION_BYTES) == *command && !command.contains(REDACTED);
+    let is_intact =
+        |command: &&str| printable(command, MAX_DESCRIPTION_BYTES) == *command && !command.contains(REDACTED);
     AlertSpec {
         advisory: warning.is_advisory,
         alert_name: warning.name.to_string(),

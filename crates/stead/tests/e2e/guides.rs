@@ -110,6 +110,7 @@ impl Guide {
         let script = format!("exec 2>&1; set -eo pipefail; cd \"$1\"; PATH=$2:$PATH\n{command}");
         let (mut shell, start) = (stead.program("timeout"), Instant::now());
         shell.args([COMMAND_TIMEOUT_SECS, "bash", "-c", &script, "bash"]).arg(self.dir(stead)).arg(bin);
+        shell.env("TZ", "UTC");
         let output =
             shell.env("KUBECONFIG", stead.kubeconfig()).stdin(Stdio::null()).output().expect("bash runs");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();

@@ -43,7 +43,9 @@ fn local_commands_never_act_on_another_cluster_than_the_kubeconfigs() {
         assert!(error.contains("run it again with --data-dir ") && error.contains("other-dir"), "{error}");
     }
 
-    for verb in ["down --purge --yes", "stop", "up --restart", "image prune", "volume ls", "delete namespace none"] {
+    for verb in
+        ["down --purge --yes", "stop", "up --restart", "image prune", "volume ls", "delete namespace none"]
+    {
         let error = default.expect_failure(&format!("{verb} --kubeconfig {}", other_kubeconfig.display()));
         assert!(error.contains("--data-dir") && error.contains("--kubeconfig"), "{verb}: {error}");
         let error = run(&default, &[], &format!("{verb} --context other")).expect_err(verb);

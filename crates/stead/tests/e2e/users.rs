@@ -48,7 +48,11 @@ fn kubeconfig_works_on_another_host_until_the_user_is_removed() {
 
     std::fs::write(ann.kubeconfig(), second).unwrap();
     check_rejections(&stead, &ann);
-    assert_fails(&ann, r#"run spy --image busybox --overrides '{"spec":{"hostPID":true}}'"#, "violates PodSecurity");
+    assert_fails(
+        &ann,
+        r#"run spy --image busybox --overrides '{"spec":{"hostPID":true}}'"#,
+        "violates PodSecurity",
+    );
     assert_fails(&ann, "label namespace shop pod-security.kubernetes.io/enforce-", "Forbidden");
     check_default_level(&stead, &ann);
     let session = ann.follow("exec db -- sh -c 'echo open; sleep 100000'");
@@ -82,10 +86,13 @@ fn check_printed_credentials(stead: &Stead) {
         assert_eq!(shell(&script), "600\n", "{command}");
     }
     let printed = shell("script -qec 'stead node token' /dev/null");
-    let commands: Vec<&str> = printed.lines().map(str::trim).filter(|line| line.starts_with("stead join")).collect();
+    let commands: Vec<&str> =
+        printed.lines().map(str::trim).filter(|line| line.starts_with("stead join")).collect();
     let joins_servers = |command: &str| {
         let id = &command.split_once("--token ").expect("a token").1[..6];
-        stead.run(&format!("get secret bootstrap-token-{id} -n kube-system -o json")).contains("auth-extra-groups")
+        stead
+            .run(&format!("get secret bootstrap-token-{id} -n kube-system -o json"))
+            .contains("auth-extra-groups")
     };
     assert_eq!(commands.len(), 2, "{printed}");
     assert!(!joins_servers(commands[0]) && !commands[0].contains("--control-plane"), "{printed}");

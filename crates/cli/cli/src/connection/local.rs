@@ -56,7 +56,10 @@ impl Connection {
         let instead = if self.kubeconfig.is_some() { " instead of --kubeconfig" } else { "" };
         let selected = self.selected().map_err(|error| {
             let reason = error.to_string();
-            anyhow!("{}: name the data directory with --data-dir{instead}", reason.trim_start_matches("error: "))
+            anyhow!(
+                "{}: name the data directory with --data-dir{instead}",
+                reason.trim_start_matches("error: ")
+            )
         })?;
         let matches = |dir: &PathBuf| is_data_dir(dir) && selected.is_cluster_of(dir, same_ca);
         // A file may be a link, as ~/.kube/config often is.
@@ -68,7 +71,10 @@ impl Connection {
             Some(dir) => format!("run it again with{}", data_dir_flag(&dir)),
             None => "run it as root on a machine of that cluster, with --data-dir".to_owned(),
         };
-        bail!("this command needs the data directory of the kubeconfig's stead ({}): {fix}{instead}", selected.server)
+        bail!(
+            "this command needs the data directory of the kubeconfig's stead ({}): {fix}{instead}",
+            selected.server
+        )
     }
 
     /// Returns the data directory in which to start stead. `KUBECONFIG` does not affect it.
@@ -79,7 +85,9 @@ impl Connection {
     pub fn data_dir_to_start(&self, same_ca: SameCa) -> Result<PathBuf> {
         let local = Self { data_dir: Some(self.data_dir()), ..self.clone() };
         if local.reject_conflict().is_err() {
-            bail!("this command starts stead on this machine: select it with --data-dir, and omit --kubeconfig");
+            bail!(
+                "this command starts stead on this machine: select it with --data-dir, and omit --kubeconfig"
+            );
         }
         Ok(local.local_target(same_ca)?.data_dir)
     }
@@ -89,7 +97,9 @@ impl Connection {
         let Some(context) = &self.context else { return Ok(()) };
         let dir = self.data_dir();
         let config = Kubeconfig::read_from(dir.join("kubeconfig")).unwrap_or_default();
-        if !SelectedContext::new(&config, context).is_some_and(|selected| selected.is_cluster_of(&dir, same_ca)) {
+        if !SelectedContext::new(&config, context)
+            .is_some_and(|selected| selected.is_cluster_of(&dir, same_ca))
+        {
             bail!(
                 "--context {context} is not the stead in {}, on which this command would act: omit the flag, or run \
                  the command on a machine of that cluster",

@@ -56,8 +56,12 @@ async fn user_who_can_run_pods_is_kept_from_the_nodes() {
     }
     stead.ok("create configmap kube-root-ca.crt -n kube-system").await;
     let add = |arguments: &str| format!("user add {arguments} --server https://api.test");
-    let on_host = |namespace: &str| format!(r#"run p -n {namespace} --image=a --overrides={{"spec":{{"hostPID":true}}}}"#);
-    let level = async |namespace: &str| stead.ok(&format!("get namespace {namespace} -o jsonpath={{.metadata.labels}}")).await;
+    let on_host = |namespace: &str| {
+        format!(r#"run p -n {namespace} --image=a --overrides={{"spec":{{"hostPID":true}}}}"#)
+    };
+    let level = async |namespace: &str| {
+        stead.ok(&format!("get namespace {namespace} -o jsonpath={{.metadata.labels}}")).await
+    };
 
     stead.ok(&add("viewer --role view -n shop")).await;
     assert!(!level("shop").await.contains("enforce"));
@@ -68,7 +72,9 @@ async fn user_who_can_run_pods_is_kept_from_the_nodes() {
     assert!(level("shop").await.contains("restricted"));
 
     stead.ok(&on_host("agents")).await;
-    stead.ok("create clusterrolebinding root --clusterrole=cluster-admin --serviceaccount=shop:default").await;
+    stead
+        .ok("create clusterrolebinding root --clusterrole=cluster-admin --serviceaccount=shop:default")
+        .await;
     for (arguments, cause) in [
         ("edit -n agents", "would stop pod/p"),
         ("edit -n shop", "ServiceAccounts default"),

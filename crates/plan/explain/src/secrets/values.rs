@@ -21,7 +21,8 @@ const MIN_SETTING_BYTES: usize = 8;
 /// Parts of the names of keys and variables that hold a credential.
 const CREDENTIAL_KEYS: &[&str] = &["pass", "pwd", "secret", "token", "key", "credential", "pin"];
 /// Placeholders that serve as passwords, and that stead's sentences and commands also contain.
-const OWN_WORDS: &[&str] = &["admin", "backup", "default", "password", "root", "secret", "server", "stead", "user"];
+const OWN_WORDS: &[&str] =
+    &["admin", "backup", "default", "password", "root", "secret", "server", "stead", "user"];
 /// These Secrets are large, and compressed.
 const HELM_RELEASE: &str = "helm.sh/release.v1";
 

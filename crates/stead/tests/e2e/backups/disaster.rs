@@ -300,7 +300,7 @@ fn restore_past_the_standby(stead: &Stead, worker: &Stead) {
     assert!(advice.contains(" promote data-synced-0 --yes"), "{advice}");
     let error = stead.expect_failure("backup restore --only sts/synced --yes");
     assert!(error.contains("on node a, which is newer than the backup"), "{error}");
-    stead.run("backup restore --only sts/synced --at '2999-12-20 12:00' --yes");
+    stead.run("backup restore --only sts/synced --at 0s --yes");
     wait_for_standby(stead, stead, "synced", "new");
     assert_eq!(kept_rows(stead), ["last\n"]);
 }

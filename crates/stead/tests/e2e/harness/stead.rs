@@ -245,7 +245,7 @@ impl Stead {
         if !self.dir.join(".kube").exists() {
             command.arg("--data-dir").arg(&self.dir);
         }
-        command.env_remove("KUBECONFIG");
+        command.env_remove("KUBECONFIG").env("TZ", "UTC");
         command.envs(self.env.iter().map(|(name, value)| (name, value)));
         command
     }

@@ -9,7 +9,9 @@ use stead_api::change::ChangePlan;
 
 use super::isolation::{self, ENFORCE, Role};
 use super::kubeconfig::{self, Cluster};
-use super::{ALL_NAMESPACES, EXPIRES, ROLE, SYSTEM_NAMESPACE, binding_resource, delete, delete_account, scope};
+use super::{
+    ALL_NAMESPACES, EXPIRES, ROLE, SYSTEM_NAMESPACE, binding_resource, delete, delete_account, scope,
+};
 use crate::api::PatchType;
 use crate::duration;
 use crate::error::Error;

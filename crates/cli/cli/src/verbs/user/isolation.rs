@@ -33,12 +33,16 @@ pub(super) struct Role {
 impl Role {
     /// Returns whether the role can start a pod, or a process in one.
     pub(super) fn runs_pods(&self) -> bool {
-        let others = [("", "pods", "exec"), ("", "pods", "ephemeralcontainers"), ("stead.dev", "restores", "")];
+        let others =
+            [("", "pods", "exec"), ("", "pods", "ephemeralcontainers"), ("stead.dev", "restores", "")];
         let mut resources = WORKLOADS.into_iter().map(|(group, plural)| (group, plural, "")).chain(others);
         match self.name.as_str() {
             "edit" | "admin" => true,
             "view" => false,
-            _ => self.rules.is_none() || resources.any(|resource| self.writes(resource, &["create", "update", "patch"])),
+            _ => {
+                self.rules.is_none()
+                    || resources.any(|resource| self.writes(resource, &["create", "update", "patch"]))
+            }
         }
     }
 
@@ -104,7 +108,9 @@ fn obstacle(role: &Role, scope: &Scope) -> Option<(String, String)> {
         let accounts = list(&scope.powerful_accounts);
         Some((format!("the user could bypass Pod Security as the ServiceAccounts {accounts}"), elsewhere))
     } else if !scope.is_enforced && !scope.may_label {
-        let fix = format!("have an administrator run `stead label namespace {namespace} --overwrite {ENFORCE}=baseline`");
+        let fix = format!(
+            "have an administrator run `stead label namespace {namespace} --overwrite {ENFORCE}=baseline`"
+        );
         Some((format!("namespace {namespace} does not enforce Pod Security"), fix))
     } else {
         None
@@ -112,8 +118,11 @@ fn obstacle(role: &Role, scope: &Scope) -> Option<(String, String)> {
 }
 
 fn hazard(cause: &str, fix: &str) -> Hazard {
-    Hazard::new("HostAccess", format!("this user would have root access to the nodes, because {cause}: {fix}, or"))
-        .with_choice(&["--allow-host-access"], "gives the user control of the cluster")
+    Hazard::new(
+        "HostAccess",
+        format!("this user would have root access to the nodes, because {cause}: {fix}, or"),
+    )
+    .with_choice(&["--allow-host-access"], "gives the user control of the cluster")
 }
 
 /// Returns the pods that `baseline` forbids, and the workloads that would create such pods.
@@ -189,9 +198,7 @@ mod tests {
     #[test]
     fn refusal_names_running_and_future_pods() {
         let template = json!({"spec": {"hostNetwork": true}});
-        let pod = |name: &str, phase: &str| {
-            json!({"kind": "Pod", "metadata": {"name": name}, "spec": template["spec"], "status": {"phase": phase}})
-        };
+        let pod = |name: &str, phase: &str| json!({"kind": "Pod", "metadata": {"name": name}, "spec": template["spec"], "status": {"phase": phase}});
         let cron = json!({"kind": "CronJob", "metadata": {"name": "dump"},
             "spec": {"jobTemplate": {"spec": {"template": template}}}});
         let workloads = vec![pod("agent", "Running"), pod("done", "Succeeded"), cron];

@@ -38,7 +38,9 @@ async fn list(session: &Session, plural: &str) -> Result<Vec<Value>, Error> {
 
 async fn is_enforced_by_default(session: &Session) -> Result<bool, Error> {
     match session.api.get(&session.url("namespaces", SYSTEM_NAMESPACE).await?).await {
-        Ok(system) => Ok(system.annotation(DEFAULT_LEVEL).is_some_and(|level| !level.starts_with("privileged"))),
+        Ok(system) => {
+            Ok(system.annotation(DEFAULT_LEVEL).is_some_and(|level| !level.starts_with("privileged")))
+        }
         Err(error) if error.is_forbidden() => rejects_host_access(session).await,
         Err(error) => Err(error),
     }
@@ -67,7 +69,8 @@ async fn powerful_accounts(session: &Session) -> Result<Vec<String>, Error> {
         for attributes in [&relabel(session), &system_pod] {
             let spec = json!({"user": service_account_user(&session.namespace, account.name()),
                 "groups": service_account_groups(&session.namespace), "resourceAttributes": attributes});
-            let review = json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec});
+            let review =
+                json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec});
             if session.api.create(&url, &review).await?["status"]["allowed"] == true {
                 powerful.push(account.name().to_owned());
                 break;

@@ -117,7 +117,7 @@ fn acknowledged_rows_survive_each_kind_of_restore_on_three_nodes() {
     stead.run("backup restore --only ns/default --yes");
     assert_replicated(&stead, "default", &rows);
 
-    stead.run("backup restore --only pvc/data-postgres-0 --at '2999-12-20 12:00' --to-namespace look");
+    stead.run("backup restore --only pvc/data-postgres-0 --at 0s --to-namespace look");
     stead.apply(VIEWER);
     assert_eq!(sql(&stead, "viewer -n look", &count), rows);
     offsite.check_with_restic(&bucket.dir().join("db"));
