@@ -4,12 +4,18 @@ use apimachinery::annotations::RESERVE_ORDINALS;
 use apimachinery::meta::ObjectExt;
 use apimachinery::ordinals::ReservedOrdinals;
 use apimachinery::quantity::Quantity;
+use apimachinery::value::items;
 use serde_json::{Value, json};
+
+use crate::state::ANNOTATION;
 
 /// The annotation that marks the default StorageClass.
 const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
 /// The domains of the annotations with which tools track a PVC, or exempt it from pruning.
 const DEPLOYMENT_TOOL_DOMAINS: [&str; 3] = ["argoproj.io/", "fluxcd.io/", "helm.sh/"];
+/// The annotations of a PVC whose volume was provisioned for it.
+const PROVISIONER_ANNOTATIONS: [&str; 2] =
+    ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 
 /// A PVC to move.
 #[derive(Clone, Debug, PartialEq)]
@@ -180,26 +186,58 @@ impl Claim {
         claim
     }
 
-    /// Builds a PVC that restores a snapshot of this PVC in the same namespace.
-    pub fn from_snapshot(&self, snapshot: &Value) -> Value {
+    /// Returns the PVC of the same name among `all`, unless it has no volume or is being deleted.
+    pub fn counterpart(&self, all: &[Value]) -> Option<Self> {
+        let object = all.iter().find(|other| other.name() == self.name)?;
+        let has_data = object["status"]["phase"] == "Bound" && !object.is_terminating();
+        has_data.then(|| Self { object: object.clone(), ..self.clone() })
+    }
+
+    /// Builds an empty PVC like this one in the same namespace. The moves of `set` delete it while it has their label.
+    pub fn temporary(&self, name: &str, set: &str) -> Value {
         let spec = &self.object["spec"];
-        let restored = Quantity::from_value(&snapshot["status"]["restoreSize"]).ok();
-        let size = restored.map_or_else(|| self.size(), |size| size.max(self.size()));
-        json!({
+        let mut claim = json!({
             "apiVersion": "v1",
             "kind": "PersistentVolumeClaim",
-            "metadata": {
-                "name": snapshot.name(),
-                "namespace": snapshot.namespace(),
-                "labels": snapshot["metadata"]["labels"],
-            },
+            "metadata": {"name": name, "namespace": self.object.namespace(), "labels": {ANNOTATION: set}},
             "spec": {
                 "accessModes": spec["accessModes"],
-                "storageClassName": spec["storageClassName"],
-                "resources": {"requests": {"storage": size.to_string()}},
-                "dataSource": {"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": snapshot.name()},
+                "resources": {"requests": {"storage": self.size().to_string()}},
             },
+        });
+        // The class of a static PV provisions nothing, unlike the default class.
+        if PROVISIONER_ANNOTATIONS.iter().any(|key| self.object.annotation(key).is_some()) {
+            claim["spec"]["storageClassName"] = spec["storageClassName"].clone();
+        }
+        claim
+    }
+
+    /// Builds a [temporary](Self::temporary) PVC that restores a snapshot of this one.
+    pub fn from_snapshot(&self, snapshot: &Value, name: &str, set: &str) -> Value {
+        let restored = Quantity::from_value(&snapshot["status"]["restoreSize"]).ok();
+        let size = restored.map_or_else(|| self.size(), |size| size.max(self.size()));
+        let mut claim = self.temporary(name, set);
+        claim["spec"]["storageClassName"] = self.object["spec"]["storageClassName"].clone();
+        claim["spec"]["resources"]["requests"]["storage"] = size.to_string().into();
+        claim["spec"]["dataSource"] =
+            json!({"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": snapshot.name()});
+        claim
+    }
+
+    /// Returns whether the containers of a pod spec can write to the PVC through a volume that names it.
+    pub fn is_writable_in(&self, pod_spec: &Value) -> bool {
+        let containers = items(&pod_spec["containers"]).iter().chain(items(&pod_spec["initContainers"]));
+        let mut mounts = containers.flat_map(|container| items(&container["volumeMounts"]));
+        mounts.any(|mount| {
+            let volume = items(&pod_spec["volumes"]).iter().find(|volume| volume["name"] == mount["name"]);
+            let source = volume.map_or(&Value::Null, |volume| &volume["persistentVolumeClaim"]);
+            source["claimName"] == *self.name && source["readOnly"] != true && mount["readOnly"] != true
         })
+    }
+
+    /// Returns whether the PVC is a shared one that the StatefulSet only reads.
+    pub fn is_read_only_for(&self, set: &Value) -> bool {
+        self.template.is_none() && !self.is_writable_in(&set["spec"]["template"]["spec"])
     }
 
     /// Returns whether the PVC has the `ReadWriteOncePod` access mode.

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::binaries;
 use crate::clean::sanitize;
+use crate::dependencies::is_namespace_wide;
 use crate::state::{ANNOTATION, State};
 
 /// The directory under which copier pods mount volumes.
@@ -52,6 +53,26 @@ pub fn mutable_fields_patch(new: &Value) -> Value {
     present
         .map(|(field, value)| json!({"op": "add", "path": format!("/spec/{field}"), "value": value}))
         .collect()
+}
+
+/// Returns a copy of each NetworkPolicy for all pods of the namespace, limited to the StatefulSet's pods. The originals
+/// cannot move, because they would affect the destination's other pods.
+pub fn scoped_policies(set: &Value, at_source: &[Value], at_destination: &[Value]) -> Vec<Value> {
+    let has_policy = |all: &[Value], name: &str| {
+        all.iter().any(|object| object["kind"] == "NetworkPolicy" && object.name() == name)
+    };
+    let mut policies = Vec::new();
+    for policy in at_source.iter().filter(|object| object["kind"] == "NetworkPolicy") {
+        let name = format!("{}-{}", policy.name(), set.name());
+        let is_covered = has_policy(at_destination, policy.name()) || has_policy(at_source, &name);
+        if is_namespace_wide(set, policy) && !is_covered {
+            let mut scoped = policy.clone();
+            scoped["metadata"] = json!({"name": name, "namespace": policy.namespace()});
+            scoped["spec"]["podSelector"] = set["spec"]["selector"].clone();
+            policies.push(scoped);
+        }
+    }
+    policies
 }
 
 /// The scheduling constraint of a copier pod.
@@ -274,6 +295,18 @@ mod tests {
         assert_eq!(new["spec"]["volumeClaimTemplates"], template);
         assert_eq!(new.namespace(), "new");
         assert!(new.annotation(ANNOTATION).is_some() && new.uid().is_empty());
+    }
+
+    #[test]
+    fn namespace_wide_policy_follows_the_pods_and_affects_no_others() {
+        let deny = [json!({"kind": "NetworkPolicy", "metadata": {"name": "deny", "labels": {"chart": "base"}},
+            "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}})];
+        let scoped = scoped_policies(&set(), &deny, &[]);
+        let expected = json!({"kind": "NetworkPolicy", "metadata": {"name": "deny-db", "namespace": ""},
+            "spec": {"podSelector": {"matchLabels": {"app": "db"}}, "policyTypes": ["Ingress"]}});
+        assert_eq!(scoped, [expected]);
+        assert!(scoped_policies(&set(), &deny, &deny).is_empty(), "the destination has its own");
+        assert!(scoped_policies(&set(), &[&deny[..], &scoped].concat(), &[]).is_empty());
     }
 
     #[test]

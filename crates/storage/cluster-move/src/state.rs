@@ -29,6 +29,13 @@ pub enum Phase {
     Joining,
 }
 
+impl Phase {
+    /// Returns whether this is a phase of the source.
+    pub fn is_source(self) -> bool {
+        matches!(self, Self::Copying | Self::Stopped | Self::Moved | Self::Leaving)
+    }
+}
+
 /// The move state stored in the annotation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -55,10 +62,14 @@ pub struct State {
     /// Whether the replicas moved one at a time. A rollback uses the same mode.
     #[serde(skip_serializing_if = "is_false")]
     pub one_by_one: bool,
-    /// Whether the replica in transit was stopped at the destination for a rollback, so its newest data is there.
+    /// Whether data is returning to the source. A replica in transit then has its newest data at the destination.
     #[serde(skip_serializing_if = "is_false")]
     #[serde(rename = "back")]
     pub moving_back: bool,
+    /// Whether this move undoes one in the opposite direction.
+    #[serde(skip_serializing_if = "is_false")]
+    #[serde(rename = "reversal")]
+    pub is_reversal: bool,
     /// A human-readable description of the current step.
     #[serde(skip_serializing_if = "String::is_empty")]
     #[serde(rename = "doing")]

@@ -52,9 +52,11 @@ impl Estimate {
         }
         let own: Vec<Value> =
             pods.into_iter().filter(|pod| pod.controller_uid() == survey.set.uid()).collect();
-        lines.extend(
-            own.iter().filter_map(crate::pods::move_warning).map(|warning| format!("Note: {warning}")),
-        );
+        if survey.mode == MoveMode::Copy {
+            lines.extend(
+                own.iter().filter_map(crate::pods::move_warning).map(|warning| format!("Note: {warning}")),
+            );
+        }
         let there = destination.list("nodes").await.unwrap_or_default();
         for image in local_only_images(&own, &there) {
             lines.push(format!(

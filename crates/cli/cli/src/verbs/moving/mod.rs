@@ -3,9 +3,11 @@
 //! Two copiers (`cluster_move::copier`) communicate through this command and the two API servers; nothing else needs to
 //! be reachable. Progress is recorded on the StatefulSets (`cluster_move::state`).
 
+mod conflicts;
 mod copier;
 mod estimate;
 mod one_by_one;
+mod overwrite;
 mod ownership;
 mod peers;
 mod plan;
@@ -13,16 +15,18 @@ mod progress;
 mod site;
 mod snapshots;
 mod steps;
+mod undo;
 
-use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
-use cluster_move::claims::Claim;
+use cluster_move::hazards::{self, Side};
+use cluster_move::isolation::{Isolation, UNENFORCED_POLICY};
 use cluster_move::ordinal_split::Direction;
-use cluster_move::set::new_set;
-use cluster_move::state::ANNOTATION;
+use cluster_move::state::{ANNOTATION, Phase, State, annotation_patch};
+use cluster_move::undo::needs_reversal;
 use serde_json::json;
-use stead_console::Out;
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, gate};
 
 use crate::connection::Connection;
 use crate::error::Error;
@@ -31,7 +35,7 @@ use crate::session::Session;
 use estimate::Estimate;
 use peers::Peers;
 use plan::{MoveMode, MovePlan};
-use site::Site;
+use site::{Precondition, Site};
 use steps::Migration;
 
 /// Flags of `move`.
@@ -59,9 +63,15 @@ pub struct Move {
     /// Image of the copier pods, which needs a shell; default: the StatefulSet's image
     #[arg(long, value_name = "IMAGE")]
     image: Option<String>,
-    /// Keep the source running, and start a copy from snapshots
+    /// Keep the source running, and start an isolated copy from snapshots
     #[arg(long, conflicts_with_all = ["undo", "done"])]
     copy: bool,
+    /// Let the copy connect to other applications, and write to its host
+    #[arg(long, requires = "copy")]
+    no_isolation: bool,
+    /// Rely on the NetworkPolicies of Kubernetes to isolate the copy
+    #[arg(long, requires = "copy")]
+    trust_policies: bool,
     /// Move one replica at a time while the others keep running; pods of both clusters must reach each other
     #[arg(long, conflicts_with = "copy")]
     one_by_one: bool,
@@ -71,9 +81,27 @@ pub struct Move {
     /// Only print the destination's objects: yaml, json, …
     #[arg(short = 'o', long, value_name = "FORMAT")]
     output: Option<Format>,
-    /// Stop the destination and start the source again
+    /// Return the StatefulSet to the source, with the data that the destination has written
     #[arg(long)]
     undo: bool,
+    /// With --undo, start the source on its old data; later writes stay in the destination's PVCs
+    #[arg(long, requires = "undo")]
+    keep_source_data: bool,
+    /// Replace the data of PVCs that have other writes
+    #[arg(long)]
+    overwrite: bool,
+    /// Do not save the data of PVCs before it is replaced
+    #[arg(long)]
+    no_snapshot: bool,
+    /// Confirm that the GitOps tool that manages the StatefulSet from elsewhere is paused
+    #[arg(long)]
+    gitops_paused: bool,
+    /// Continue without the data that the pods keep outside PVCs
+    #[arg(long)]
+    only_pvcs: bool,
+    /// Continue without the objects that you may not list
+    #[arg(long)]
+    skip_unreadable: bool,
     /// Delete the source StatefulSet and its PVCs
     #[arg(long, conflicts_with = "undo")]
     done: bool,
@@ -101,7 +129,22 @@ impl Move {
             ));
         }
         let (old, new) = self.connect_sites(session, name).await?;
-        let mut survey = MovePlan::build(&old, &new, self.storage_class.as_deref()).await?;
+        let (here, there) = (old.inspect().await?, new.inspect().await?);
+        if self.undo && !self.keep_source_data && needs_reversal(&here, &there) {
+            session.println("the replica count or the images have changed, so they return with the data")?;
+            let mut survey = MovePlan::build(&new, &old, None, None).await?;
+            survey.is_reversal = true;
+            let was_rolling = here.set.as_ref().and_then(State::from_set).is_some_and(|state| state.one_by_one);
+            if was_rolling && survey.replicas > 1 {
+                survey.mode = MoveMode::OneByOne;
+            }
+            return self.move_or_copy(&self.steps(session, &new, &old, &survey), &there, &here).await;
+        }
+        let isolation = match self.copy {
+            true => Some(Isolation { is_enabled: !self.no_isolation, is_stead: new.is_stead().await? }),
+            false => None,
+        };
+        let mut survey = MovePlan::build(&old, &new, self.storage_class.as_deref(), isolation).await?;
         match (self.copy, self.one_by_one) {
             (true, _) => survey.mode = MoveMode::Copy,
             (_, true) => survey.mode = MoveMode::OneByOne,
@@ -110,113 +153,105 @@ impl Move {
         if let Some(format) = &self.output {
             return print(session, format, &survey, &new);
         }
-        let run_id = format!("{:08x}", rand::random::<u32>());
-        let image = self.image.as_deref().unwrap_or(survey.image());
-        let steps = Migration {
-            source: &old,
-            destination: &new,
-            survey: &survey,
-            image,
-            run_id,
-            session,
-            only_ordinal: None,
-        };
-        self.execute(&steps).await
+        let steps = self.steps(session, &old, &new, &survey);
+        match (self.undo, self.done) {
+            (true, _) => self.undo(&steps, &here, &there).await,
+            (_, true) => self.finish(&steps).await,
+            _ => self.move_or_copy(&steps, &here, &there).await,
+        }
     }
 
-    /// Prompts for confirmation and performs the requested operation.
-    async fn execute(&self, steps: &Migration<'_>) -> Result<(), Error> {
-        let (old, new) = (steps.source, steps.destination);
-        let name = &old.set;
-        if let Some(set) = steps.survey.destination_set.as_ref().filter(|_| self.undo) {
-            new.check_gitops(set).await?;
+    fn steps<'a>(&'a self, session: &'a Session, source: &'a Site, destination: &'a Site, survey: &'a MovePlan) -> Migration<'a> {
+        Migration {
+            source,
+            destination,
+            survey,
+            image: self.image.as_deref().unwrap_or(survey.image()),
+            run_id: format!("{:08x}", rand::random::<u32>()),
+            session,
+            claims: survey.claims.iter().map(|(claim, _)| claim.clone()).collect(),
+            saves_data: !self.no_snapshot,
         }
-        if self.undo && steps.undoes_one_by_one() {
-            let prompt = format!("Bring all replicas of statefulset/{name} back to {}?", old.describe());
-            return if self.confirm(&prompt)? {
-                steps.one_by_one(Direction::Back).await
-            } else {
-                cancelled()
-            };
-        }
-        if self.undo {
-            let prompt = format!(
-                "Stop statefulset/{name} in {}, and start it again in {}? Data written since the move is \
-                 not copied back",
-                new.describe(),
-                old.describe()
-            );
-            return if self.confirm(&prompt)? { steps.undo().await } else { cancelled() };
-        }
-        if self.done {
-            if !steps.is_complete() {
-                return Err(Error::plain(format!(
-                    "statefulset/{name} has not been moved yet: nothing was deleted"
-                )));
+    }
+
+    async fn undo(&self, steps: &Migration<'_>, source: &Side, destination: &Side) -> Result<(), Error> {
+        let Some(state) = State::from_set(&steps.survey.set).filter(|state| state.phase.is_source()) else {
+            // The previous command may have exited while it waited for the pods.
+            if destination.phase() == Some(Phase::Receiving) {
+                return steps.await_source().await;
             }
-            if !steps.is_destination_ready() {
-                return Err(Error::plain(format!(
-                    "statefulset/{name} is not ready in {}, and nothing was deleted: find the cause with \
-                     stead why sts/{name}",
-                    new.describe()
-                )));
-            }
-            let claims: Vec<&str> =
-                steps.survey.claims.iter().map(|(Claim { name, .. }, _)| name.as_str()).collect();
-            let prompt =
-                format!("Delete statefulset/{name} in {}, with {}?", old.describe(), claims.join(", "));
-            return if self.confirm(&prompt)? { steps.finish().await } else { cancelled() };
+            return Err(Error::plain(format!(
+                "statefulset/{} is not being moved from {}",
+                steps.source.set, source.place
+            )));
+        };
+        let plan = cluster_move::undo::plan(source, destination, &steps.claims, self.keep_source_data);
+        self.pass_gate(steps.session, plan.change.clone())?;
+        if steps.undoes_one_by_one() && !self.keep_source_data {
+            steps.one_by_one(Direction::Back).await
+        } else {
+            steps.undo(&state, &plan).await
         }
-        self.move_or_copy(steps).await
+    }
+
+    /// Deletes the source of a completed move.
+    async fn finish(&self, steps: &Migration<'_>) -> Result<(), Error> {
+        let name = &steps.source.set;
+        if !steps.is_complete() {
+            return Err(Error::plain(format!("statefulset/{name} has not been moved yet: nothing was deleted")));
+        }
+        if !steps.is_destination_ready() {
+            return Err(Error::plain(format!(
+                "statefulset/{name} is not ready in {}, and nothing was deleted: find the cause with \
+                 stead why sts/{name}",
+                steps.destination.describe()
+            )));
+        }
+        let mut plan = ChangePlan::default();
+        plan.add_effect(format!("statefulset/{name}"), format!("will be deleted in {}", steps.source.describe()));
+        for claim in steps.own_claims() {
+            plan.add_effect(format!("pvc/{claim}"), "will be deleted there");
+        }
+        self.pass_gate(steps.session, plan)?;
+        steps.finish().await
     }
 
     /// Prints the plan, prompts for confirmation, and starts or resumes the move or copy.
-    async fn move_or_copy(&self, steps: &Migration<'_>) -> Result<(), Error> {
-        let (old, new, session) = (steps.source, steps.destination, steps.session);
-        let name = &old.set;
+    async fn move_or_copy(&self, steps: &Migration<'_>, source: &Side, destination: &Side) -> Result<(), Error> {
+        let (old, new, session, survey) = (steps.source, steps.destination, steps.session, steps.survey);
+        let hint = if survey.is_reversal { "" } else { NEXT_STEPS_HINT };
+        let state = State::from_set(&survey.set).unwrap_or_default();
         if steps.is_complete() {
             if !self.dry_run {
+                if state.moving_back {
+                    // This ends an undo that has not stopped the destination.
+                    let moved = State { moving_back: false, run_id: steps.run_id.clone(), ..state };
+                    old.patch_set(Precondition::Unchanged(&survey.set), &annotation_patch(Some(&moved))).await?;
+                }
                 // The previous command may have exited before the cleanup.
                 steps.settle().await?;
-                if steps.survey.mode == MoveMode::OneByOne {
-                    Peers::new(old, new, steps.survey).sync().await?;
+                if survey.mode == MoveMode::OneByOne {
+                    Peers::new(old, new, survey).sync().await?;
                 }
             }
-            return session.println(format!(
-                "statefulset/{name} has been moved to {} already{NEXT_STEPS_HINT}",
-                new.describe()
-            ));
+            return session.println(format!("statefulset/{} has been moved to {} already{hint}", old.set, new.describe()));
         }
-        if steps.survey.mode == MoveMode::OneByOne {
+        if state.phase == Phase::Leaving && !state.one_by_one {
+            return Err(Error::plain(format!("an undo of statefulset/{} was interrupted: repeat it first", old.set)));
+        }
+        if survey.mode == MoveMode::OneByOne {
             steps.check_one_by_one()?;
         }
-        if !self.copy {
-            old.check_gitops(&steps.survey.set).await?;
+        let forecast = Estimate::gather(old, new, survey).await;
+        session.print(survey.describe(old, new, &forecast))?;
+        self.pass_gate(session, survey.change(source, destination, &forecast))?;
+        match survey.mode {
+            _ if self.dry_run => return Ok(()),
+            MoveMode::Copy => return steps.copy().await,
+            MoveMode::OneByOne => steps.one_by_one(Direction::Forward).await?,
+            MoveMode::Together => steps.resume().await?,
         }
-        let forecast = Estimate::gather(old, new, steps.survey).await;
-        session.print(steps.survey.describe(old, new, &forecast))?;
-        if self.dry_run {
-            return Ok(());
-        }
-        if self.copy {
-            let prompt = "The source keeps running, and a copy starts at the destination. Continue?";
-            return if self.confirm(prompt)? { steps.copy().await } else { cancelled() };
-        }
-        let prompt = if steps.survey.mode == MoveMode::OneByOne {
-            "Each replica in turn is copied, stopped and started at the destination. Continue?"
-        } else {
-            "Data is copied while the StatefulSet runs; then it stops and starts at the destination. \
-             Continue?"
-        };
-        if !self.confirm(prompt)? {
-            return cancelled();
-        }
-        if steps.survey.mode == MoveMode::OneByOne {
-            steps.one_by_one(Direction::Forward).await?;
-        } else {
-            steps.resume().await?;
-        }
-        session.println(format!("The source StatefulSet is stopped and keeps its PVCs{NEXT_STEPS_HINT}"))
+        session.println(format!("The StatefulSet in {} is stopped and keeps its PVCs{hint}", old.describe()))
     }
 
     /// Connects to the source and the destination.
@@ -234,25 +269,24 @@ impl Move {
         Ok((Site::new(old, set).await?, Site::new(new, set).await?))
     }
 
-    /// Prompts for confirmation. Without a terminal, `--yes` is required.
-    fn confirm(&self, prompt: &str) -> Result<bool, Error> {
-        if self.yes {
-            return Ok(true);
-        }
-        if !io::stdin().is_terminal() {
-            return Err(Error::plain("nothing was changed: confirm with --yes"));
-        }
-        Ok(stead_console::ask(&Out::stdout(), prompt)?)
+    /// Prints the effects, and fails unless the user confirms them and a flag accepts each hazard.
+    fn pass_gate(&self, session: &Session, mut plan: ChangePlan) -> Result<(), Error> {
+        let flags = [
+            (hazards::OTHER_WRITES, self.overwrite),
+            (hazards::UNKNOWN_MANAGER, self.gitops_paused),
+            (hazards::UNMOVED_DATA, self.only_pvcs),
+            (hazards::UNREADABLE_OBJECTS, self.skip_unreadable),
+            (UNENFORCED_POLICY, self.trust_policies),
+        ];
+        plan.hazards.retain(|hazard| !flags.contains(&(hazard.reason.as_str(), true)));
+        let consent = Consent::from_yes(self.yes || self.dry_run);
+        gate(&session.out, &plan, consent).map_err(|error| Error::plain(format!("{error:#}")))
     }
 }
 
 /// The hint that is printed after a move.
 const NEXT_STEPS_HINT: &str =
-    ": repeat the command with --done to delete the source and its PVCs, or with --undo to restart it";
-
-fn cancelled() -> Result<(), Error> {
-    Err(Error::plain("nothing was changed"))
-}
+    ": repeat the command with --done to delete the source and its PVCs, or with --undo to return to it";
 
 /// Prints the destination's objects as one List.
 fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> Result<(), Error> {
@@ -266,7 +300,7 @@ fn print(session: &Session, format: &Format, survey: &MovePlan, new: &Site) -> R
         claim["metadata"].as_object_mut().and_then(|meta| meta.remove("annotations"));
         items.push(claim);
     }
-    let mut set = new_set(&survey.set, namespace, &survey.template_classes());
+    let mut set = survey.new_set(new);
     set["spec"]["replicas"] = survey.replicas.into();
     items.push(set);
     session.print(format.print(&json!({"apiVersion": "v1", "kind": "List", "items": items}))?)

@@ -3,9 +3,10 @@
 
 use std::time::Instant;
 
+use cluster_move::claims::Claim;
 use cluster_move::ordinal_split::{Direction, OrdinalSplit, rolling_move_blocker};
 use cluster_move::peers::addresses;
-use cluster_move::set::{Placement, copier_pod, new_set};
+use cluster_move::set::{Placement, copier_pod};
 use cluster_move::state::{Phase, State, annotation_patch, replicas, start_patch};
 use futures::future;
 use serde_json::{Value, json};
@@ -32,20 +33,21 @@ impl Migration<'_> {
         })
     }
 
-    /// Returns whether replicas were moved one by one, so that an undo can copy their data back.
+    /// Returns whether replicas were moved one by one, and the others can keep running while each returns.
     pub(super) fn undoes_one_by_one(&self) -> bool {
-        State::from_set(&self.survey.set).is_some_and(|state| state.is_rolling_move_source())
-            && self.survey.destination_set.is_some()
+        let Some(state) = State::from_set(&self.survey.set).filter(State::is_rolling_move_source) else {
+            return false;
+        };
+        let there = self.survey.destination_set.as_ref();
+        let split = OrdinalSplit::from_sets(&self.survey.set, there, state.replicas);
+        let is_split = state.phase == Phase::Leaving && split.old + split.new + 1 >= split.total;
+        there.is_some() && (is_split || (split.old == 0 && split.new == split.total))
     }
 
     /// Moves all remaining replicas in the given direction.
     pub(super) async fn one_by_one(&self, direction: Direction) -> Result<(), Error> {
         let Err(error) = self.move_in_order(direction).await else { return Ok(()) };
-        let _ = future::join(
-            self.source.remove_own_copiers(&self.run_id),
-            self.destination.remove_own_copiers(&self.run_id),
-        )
-        .await;
+        self.clean_up().await;
         if let Ok(Some(set)) = self.source.find_set().await
             && let Some(state) = State::from_set(&set).filter(|state| state.run_id == self.run_id)
             && state.phase == Phase::Leaving
@@ -65,6 +67,9 @@ impl Migration<'_> {
     }
 
     async fn move_in_order(&self, direction: Direction) -> Result<(), Error> {
+        if direction == Direction::Back && replicas(&self.survey.set) == 0 {
+            self.reversed().copy_passwords().await?;
+        }
         let mut split = self.begin(direction).await?;
         self.remove_copiers().await?;
         if direction == Direction::Forward {
@@ -98,7 +103,7 @@ impl Migration<'_> {
         }
         split.new = 0;
         self.create_dependencies().await?;
-        let mut set = new_set(&survey.set, &self.destination.session.namespace, &survey.template_classes());
+        let mut set = survey.new_set(self.destination);
         set["spec"]["ordinals"] = json!({"start": split.start + split.total});
         self.create_set(set, &self.destination_state(), &split.new_patch(&self.destination_state())).await?;
         Ok(split)
@@ -131,12 +136,15 @@ impl Migration<'_> {
     ) -> Result<(), Error> {
         let (from, to) = self.endpoints(direction);
         let (pod, is_back) = (format!("{}-{ordinal}", self.source.set), direction == Direction::Back);
-        let only = Migration { only_ordinal: Some(ordinal), run_id: self.run_id.clone(), ..*self };
+        let only = self.with_claims(self.claims.iter().filter(|claim| claim.ordinal == ordinal).cloned());
+        let only = if is_back { only.reversed() } else { only };
         let (mut since, runs) = (Instant::now(), split.in_transit().is_none());
         if is_newest_behind {
             self.record_progress(*split, is_back, &format!("copying the data of {pod}")).await?;
+            only.reversed().mark_current().await?;
+            only.prepare_overwrite().await?;
             let there = only.copiers(to).await?;
-            let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod());
+            let is_shared = !self.claims.iter().any(Claim::is_read_write_once_pod);
             let here = if runs && is_shared { Some(only.copiers(from).await?) } else { None };
             let mut indexes = Vec::new();
             if let Some(here) = &here {
@@ -155,7 +163,13 @@ impl Migration<'_> {
             };
             only.final_copy(&only.volumes(&here, &there), indexes).await?;
         }
+        if is_back {
+            only.reversed().mark_outdated().await?;
+        } else {
+            only.mark_current().await?;
+        }
         self.start_one(split, direction, &pod).await?;
+        only.mark_current().await?;
         future::try_join(self.remove_copiers(), to.wait_until_ready()).await?;
         let downtime = if runs {
             format!("; it was down for {}", format_duration(since.elapsed()))
@@ -232,11 +246,9 @@ impl Migration<'_> {
         let set = &self.source.set;
         if direction == Direction::Back {
             let there = self.destination_move_state(Phase::Receiving);
-            self.restart_source(&self.move_state(Phase::Leaving)).await?;
             self.destination.patch_set(run, &annotation_patch(Some(&there))).await?;
-            for site in [self.source, self.destination] {
-                site.remove_all("endpointslices").await?;
-            }
+            self.remove_mirrored_endpoints().await?;
+            self.restart_source(&self.move_state(Phase::Leaving)).await?;
             return self
                 .session
                 .println(format!("all replicas of statefulset/{set} run in {}", self.source.describe()));

@@ -6,7 +6,7 @@ use apimachinery::annotations::LAST_APPLIED;
 use apimachinery::meta::ObjectExt;
 use cluster_move::state::{Phase, State, annotation_patch, original_owners, start_patch};
 use serde_json::Value;
-use storage_plan::manifests::ownership::{list_managers, reassign_fields};
+use storage_plan::manifests::ownership::reassign_fields;
 
 use super::site::{Precondition, Site};
 use super::steps::Migration;
@@ -47,25 +47,6 @@ impl Site {
             found => Ok(found?.unwrap_or_default()),
         }
     }
-
-    /// Fails if a GitOps tool would start the StatefulSet again after the move has stopped it.
-    pub(super) async fn check_gitops(&self, set: &Value) -> Result<(), Error> {
-        let managers = list_managers(|path| self.get_if_readable(path)).await?;
-        let subject = format!("statefulset/{} in {}", self.set, self.describe());
-        if let Some(healing) = managers.self_healing(std::slice::from_ref(set)) {
-            return Err(Error::plain(format!(
-                "{} would restart {subject}, so that both copies accept writes; pause it in that cluster first: {}",
-                healing.manager, healing.pause_command
-            )));
-        }
-        if let Some(message) = managers.unfinished_sync(std::slice::from_ref(set)) {
-            return Err(Error::plain(message));
-        }
-        managers.external_tool(set).map_or(Ok(()), |tool| {
-            self.session
-                .eprintln(format!("warning: {tool} may manage {subject}: pause it, or it restarts the pods"))
-        })
-    }
 }
 
 impl Migration<'_> {
@@ -89,6 +70,7 @@ impl Migration<'_> {
 
     /// Ends the move of a running source. The annotation is removed last, so that `--undo` can be repeated.
     pub(super) async fn release_source(&self) -> Result<(), Error> {
+        self.reversed().mark_current().await?;
         self.reassign_set(self.source).await?;
         self.source.patch_set(Precondition::OwnedBy(&self.run_id), &annotation_patch(None)).await
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use apimachinery::annotations::RESERVE_ORDINALS;
+use apimachinery::annotations::{RESERVE_ORDINALS, TEMPLATE};
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
 use cluster_move::claims::{
@@ -10,10 +10,17 @@ use cluster_move::claims::{
 };
 use cluster_move::clean::{is_subset, removed_settings, sanitize};
 use cluster_move::dependencies::{KINDS, dependencies, is_namespace_wide};
-use cluster_move::state::{ANNOTATION, Phase, State, replicas};
+use cluster_move::hazards::Side;
+use cluster_move::isolation::{self, Isolation};
+use cluster_move::set::{new_set, scoped_policies};
+use cluster_move::state::{Phase, State, replicas};
+use cluster_move::{hazards, outdated};
 use serde_json::{Value, json};
+use stead_api::change::{ChangePlan, Hazard};
 use storage_plan::manifests::{accounts, addresses, id};
+use storage_plan::restore::production;
 
+use super::conflicts::check_conflicts;
 use super::estimate::Estimate;
 use super::site::Site;
 use crate::api::Url;
@@ -63,6 +70,12 @@ pub(super) struct MovePlan {
     pub(super) has_namespace: bool,
     /// Notes to show to the user.
     pub(super) notes: Vec<String>,
+    /// The hazards of the objects that move or stay behind.
+    hazards: Vec<Hazard>,
+    /// The isolation of the destination, if it is a copy.
+    isolation: Option<Isolation>,
+    /// Whether this move undoes one in the opposite direction.
+    pub(super) is_reversal: bool,
     /// The mode of the move.
     pub(super) mode: MoveMode,
 }
@@ -73,6 +86,7 @@ impl MovePlan {
         source: &Site,
         destination: &Site,
         storage_class: Option<&str>,
+        isolation: Option<Isolation>,
     ) -> Result<Self, Error> {
         let name = &source.set;
         let set = source.find_set().await?.ok_or_else(|| {
@@ -116,6 +130,9 @@ impl MovePlan {
             default_class: None,
             has_namespace,
             notes: Vec::new(),
+            hazards: Vec::new(),
+            isolation,
+            is_reversal: false,
             mode,
         };
         survey.plan_claims(source, destination, storage_class).await?;
@@ -149,8 +166,8 @@ impl MovePlan {
             let class = match at_destination.iter().find(|at_destination| at_destination.name() == claim.name)
             {
                 Some(existing) => {
-                    let is_ours = self.destination_set.is_some()
-                        || existing.annotation(ANNOTATION) == Some(&source.id());
+                    let is_ours =
+                        self.destination_set.is_some() || outdated::is_copy_from(existing, &source.id());
                     if !is_ours {
                         return Err(Error::plain(format!(
                             "PVC {} exists in {}, and its data would be replaced: choose another namespace with \
@@ -179,21 +196,15 @@ impl MovePlan {
     }
 
     async fn plan_objects(&mut self, source: &Site, destination: &Site) -> Result<(), Error> {
-        let (mut at_source, mut at_destination) = (Vec::new(), Vec::new());
-        for kind in KINDS {
-            for (site, found) in [(source, &mut at_source), (destination, &mut at_destination)] {
-                match site.list(kind).await {
-                    Err(error) if error.is_forbidden() => {
-                        let note = format!(
-                            "you have no permission to list {kind} in {}: they are skipped",
-                            site.describe()
-                        );
-                        self.notes.push(note);
-                    }
-                    objects => found.extend(objects?),
-                }
-            }
+        let (mut at_source, unreadable) = list_dependencies(source).await?;
+        let (at_destination, _) = list_dependencies(destination).await?;
+        if !unreadable.is_empty() {
+            let (kinds, place) = (unreadable.join(", "), source.describe());
+            self.notes.push(format!("you have no permission to list {kinds} in {place}: they are skipped"));
+            self.hazards.extend(hazards::of_unreadable(&self.set, &place, &unreadable));
         }
+        self.plan_isolation(destination, &mut at_source, &at_destination).await?;
+        at_source.extend(scoped_policies(&self.set, &at_source, &at_destination));
         let services = at_destination.iter().filter(|object| object["kind"] == "Service");
         let everywhere = destination.get_if_readable("/api/v1/services".to_owned()).await?;
         let services = services.chain(everywhere["items"].as_array().into_iter().flatten());
@@ -213,7 +224,7 @@ impl MovePlan {
             let existing = at_destination.iter().find(|at_destination| {
                 at_destination["kind"] == object["kind"] && at_destination.name() == object.name()
             });
-            let clean = adapt(object);
+            let clean = self.isolate(adapt(object));
             let fate = match existing {
                 None => ObjectStatus::New,
                 Some(existing) => {
@@ -226,6 +237,66 @@ impl MovePlan {
             self.originals.push(object.clone());
         }
         self.note_losses(&at_source, &at_destination);
+        self.note_references(source, destination, &at_source);
+        Ok(())
+    }
+
+    /// Adds the policy that isolates a copy. A StatefulSet that moves must not end up under such a policy.
+    async fn plan_isolation(
+        &mut self,
+        destination: &Site,
+        at_source: &mut Vec<Value>,
+        at_destination: &[Value],
+    ) -> Result<(), Error> {
+        let is_policy = |object: &Value| isolation::is_policy(object, &self.set);
+        let existing = at_destination.iter().find(|object| is_policy(object));
+        let Some(isolation) = &self.isolation else {
+            if let Some(policy) = existing.filter(|_| !at_source.iter().any(is_policy)) {
+                let message = format!(
+                    "{} isolates a copy in {}, and would cut off the moved pods: delete it, or choose another \
+                     namespace with --to-namespace",
+                    id(policy),
+                    destination.describe()
+                );
+                self.hazards.push(Hazard::new("IsolatedDestination", message));
+            }
+            return Ok(());
+        };
+        at_source.retain(|object| !is_policy(object));
+        self.hazards.extend(isolation.hazards(&self.set, &destination.describe()));
+        if isolation.is_enabled {
+            let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+            let api = destination.get_if_readable(path.to_owned()).await?;
+            let namespace = &destination.session.namespace;
+            let (policy, status) = match existing {
+                Some(existing) => (sanitize(existing, namespace, &BTreeSet::new()), ObjectStatus::Same),
+                None => (isolation.policy(&self.set, namespace, !self.has_namespace, api), ObjectStatus::New),
+            };
+            self.notes.push(format!("the copy cannot connect to other applications until you delete {}", id(&policy)));
+            self.objects.push((policy.clone(), status));
+            self.originals.push(policy);
+        }
+        Ok(())
+    }
+
+    fn isolate(&self, object: Value) -> Value {
+        match &self.isolation {
+            Some(isolation) => isolation.adapt(object),
+            None => object,
+        }
+    }
+
+    /// Builds the destination StatefulSet.
+    pub(super) fn new_set(&self, destination: &Site) -> Value {
+        self.isolate(new_set(&self.set, &destination.session.namespace, &self.template_classes()))
+    }
+
+    /// Adds a note for the objects that name Services of the source.
+    fn note_references(&mut self, source: &Site, destination: &Site, at_source: &[Value]) {
+        let is_open_copy = self.isolation.as_ref().is_some_and(|isolation| !isolation.is_enabled);
+        if is_open_copy && source.cluster == destination.cluster {
+            self.notes.extend(production::references(at_source, &self.originals));
+        }
         if source.session.namespace != destination.session.namespace {
             let address = format!(".{}.svc", source.session.namespace);
             let of_set = sanitize(&self.set, &destination.session.namespace, &BTreeSet::new());
@@ -238,7 +309,6 @@ impl MovePlan {
                 ));
             }
         }
-        Ok(())
     }
 
     /// Adds a note for each setting and object that the destination does not get.
@@ -255,7 +325,8 @@ impl MovePlan {
                 removed_settings(object).map(|(key, _)| format!("{} loses the annotation {key}", id(object)));
             self.notes.extend(lost);
         }
-        for shared in at_source.iter().filter(|object| is_namespace_wide(&self.set, object)).map(id) {
+        let bindings = at_source.iter().filter(|object| object["kind"] == "RoleBinding");
+        for shared in bindings.filter(|object| is_namespace_wide(&self.set, object)).map(id) {
             if !at_destination.iter().chain(&self.originals).any(|other| id(other) == shared) {
                 self.notes.push(format!("{shared} is not moved, because it also applies to other pods"));
             }
@@ -264,7 +335,7 @@ impl MovePlan {
 
     /// Returns the class to set in each template. One that names no class stays so if the default is right: templates
     /// are immutable, so the original manifest could otherwise not be applied at the destination.
-    pub(super) fn template_classes(&self) -> BTreeMap<String, String> {
+    fn template_classes(&self) -> BTreeMap<String, String> {
         let of_template = |(claim, class): &(Claim, String)| Some((claim.template.clone()?, class.clone()));
         let mut classes: BTreeMap<_, _> = self.claims.iter().filter_map(of_template).collect();
         for template in self.set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten() {
@@ -275,6 +346,11 @@ impl MovePlan {
             }
         }
         classes
+    }
+
+    /// Returns whether the destination is the source of an earlier move.
+    pub(super) fn is_move_back(&self) -> bool {
+        self.destination_set.as_ref().and_then(State::from_set).is_some_and(|state| state.phase == Phase::Moved)
     }
 
     /// Returns the Services that select the StatefulSet's pods.
@@ -288,7 +364,7 @@ impl MovePlan {
         self.set["spec"]["template"]["spec"]["containers"][0]["image"].as_str().unwrap_or_default()
     }
 
-    /// Formats the plan for the user.
+    /// Formats the lines that precede the effects.
     pub(super) fn describe(&self, source: &Site, destination: &Site, estimate: &Estimate) -> String {
         let pods =
             if self.replicas == 1 { "1 replica".to_owned() } else { format!("{} replicas", self.replicas) };
@@ -298,30 +374,6 @@ impl MovePlan {
             source.describe(),
             destination.describe()
         );
-        if !self.has_namespace {
-            text += &format!("  namespace/{}: will be created\n", destination.session.namespace);
-        }
-        for (claim, class) in &self.claims {
-            let status = if self.existing_claims.contains(&claim.name) {
-                "exists, differences will be copied"
-            } else {
-                "will be created"
-            };
-            let used = estimate.used.get(&claim.name);
-            let used = used.map_or_else(String::new, |used| format!(", {} used", format_bytes(*used)));
-            text += &format!("  pvc/{}: {status}, {} of class {class}{used}\n", claim.name, claim.size());
-        }
-        for (object, fate) in &self.objects {
-            let fate = match fate {
-                ObjectStatus::New => "will be created",
-                ObjectStatus::Same => "exists and is the same",
-                ObjectStatus::Differs if accounts::is_default(object) => {
-                    "exists; missing settings will be added"
-                }
-                ObjectStatus::Differs => "exists and differs; it will not be changed",
-            };
-            text += &format!("  {}: {fate}\n", id(object));
-        }
         if self.mode == MoveMode::OneByOne {
             let services: Vec<&str> = self.services().into_iter().collect();
             text += &format!(
@@ -335,68 +387,65 @@ impl MovePlan {
         estimate.lines.iter().for_each(|line| text += &format!("  {line}\n"));
         text
     }
+
+    /// Returns the consequences of the move or the copy.
+    pub(super) fn change(&self, source: &Side, destination: &Side, estimate: &Estimate) -> ChangePlan {
+        let mut plan = ChangePlan { hazards: self.hazards.clone(), ..ChangePlan::default() };
+        if !self.has_namespace {
+            plan.add_effect(&destination.place, "will be created");
+        }
+        for (claim, class) in &self.claims {
+            let status = if self.existing_claims.contains(&claim.name) {
+                "exists, differences will be copied"
+            } else {
+                "will be created"
+            };
+            let used = estimate.used.get(&claim.name);
+            let used = used.map_or_else(String::new, |used| format!(", {} used", format_bytes(*used)));
+            plan.add_effect(format!("pvc/{}", claim.name), format!("{status}, {} of class {class}{used}", claim.size()));
+        }
+        for (object, fate) in &self.objects {
+            let fate = match fate {
+                ObjectStatus::New => "will be created",
+                ObjectStatus::Same => "exists and is the same",
+                ObjectStatus::Differs if accounts::is_default(object) => {
+                    "exists; missing settings will be added"
+                }
+                ObjectStatus::Differs if self.is_move_back() && has_passwords(object) => {
+                    "exists; it will get the current passwords"
+                }
+                ObjectStatus::Differs => "exists and differs; it will not be changed",
+            };
+            plan.add_effect(id(object), fate);
+        }
+        let effect = match self.mode {
+            MoveMode::Together => "runs while its data is copied; then it stops, and starts at the destination",
+            MoveMode::OneByOne => "each replica in turn is copied, stopped and started at the destination",
+            MoveMode::Copy => "keeps running, and a copy starts at the destination",
+        };
+        plan.add_effect(id(&self.set), effect);
+        plan.hazards.extend(hazards::of_overwriting(source, destination, self.claims.iter().map(|(claim, _)| claim)));
+        if self.mode != MoveMode::Copy {
+            plan.hazards.extend(hazards::of_restart(source, destination));
+            plan.hazards.extend(hazards::of_unmoved_data(source));
+        }
+        plan
+    }
 }
 
-/// Rejects the move if either StatefulSet conflicts with it.
-fn check_conflicts(
-    source: &Site,
-    destination: &Site,
-    set: &Value,
-    at_destination: Option<&Value>,
-) -> Result<(), Error> {
-    let name = &source.set;
-    if source.id() == destination.id() {
-        return Err(Error::plain(format!(
-            "statefulset/{name} is in {} already: choose another cluster, or another namespace with --to-namespace",
-            destination.describe()
-        )));
-    }
-    let state = State::from_set(set);
-    let (phase, other) = state.as_ref().map_or((None, ""), |state| (Some(state.phase), &state.other));
-    match phase {
-        Some(Phase::Receiving | Phase::Joining) => {
-            return Err(Error::plain(format!(
-                "statefulset/{name} in {} has not received all its data yet: first finish or undo its move \
-                 from {other}",
-                source.describe()
-            )));
+/// Returns whether the object is the Secret of a generated database.
+pub(super) fn has_passwords(object: &Value) -> bool {
+    object["kind"] == "Secret" && object.annotation(TEMPLATE).is_some()
+}
+
+/// Lists the objects that can be dependencies, and the resources that the user may not list.
+async fn list_dependencies(site: &Site) -> Result<(Vec<Value>, Vec<&'static str>), Error> {
+    let (mut found, mut unreadable) = (Vec::new(), Vec::new());
+    for kind in KINDS {
+        match site.list(kind).await {
+            Err(error) if error.is_forbidden() => unreadable.push(*kind),
+            objects => found.extend(objects?),
         }
-        Some(Phase::Copying | Phase::Stopped | Phase::Moved | Phase::Leaving)
-            if state.as_ref().is_some_and(|state| state.other_id != destination.id()) =>
-        {
-            return Err(Error::plain(format!(
-                "statefulset/{name} is being moved to {other}: first finish that move, or end it with --undo"
-            )));
-        }
-        _ => {}
     }
-    if phase == Some(Phase::Moved)
-        && replicas(set) > 0
-        && at_destination.is_some_and(|at_destination| replicas(at_destination) > 0)
-    {
-        return Err(Error::plain(format!(
-            "statefulset/{name} is running in both clusters, and their data diverges: scale the outdated \
-             one to 0 (stead scale sts/{name} --replicas=0), and move the other one"
-        )));
-    }
-    if phase.is_none() && replicas(set) == 0 {
-        return Err(Error::plain(format!(
-            "statefulset/{name} has no replicas, so its PVCs cannot be determined: scale it up first"
-        )));
-    }
-    let Some(at_destination) = at_destination else { return Ok(()) };
-    match State::from_set(at_destination) {
-        Some(other) if other.other_id == source.id() && replicas(at_destination) == 0 => Ok(()),
-        // The move completed but its final response was lost, or the replicas are split across both clusters.
-        Some(other)
-            if other.other_id == source.id() && matches!(phase, Some(Phase::Moved | Phase::Leaving)) =>
-        {
-            Ok(())
-        }
-        _ => Err(Error::plain(format!(
-            "statefulset/{name} exists in {}, and does not belong to this move: choose another namespace \
-             with --to-namespace, or delete that StatefulSet, which can delete its PVCs and their data",
-            destination.describe()
-        ))),
-    }
+    Ok((found, unreadable))
 }

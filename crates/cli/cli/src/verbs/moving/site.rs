@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apimachinery::meta::ObjectExt;
+use cluster_move::hazards::Side;
 use cluster_move::state::{ANNOTATION, State, replicas};
 use serde_json::{Value, json};
 use storage_plan::manifests::accounts;
+use storage_plan::manifests::ownership::list_managers;
 
 use super::ownership::FIELD_MANAGER;
 use crate::api::{PatchType, Url};
@@ -14,6 +16,9 @@ use crate::error::Error;
 use crate::follow::{WatchUpdateRef, follow};
 use crate::selection;
 use crate::session::Session;
+
+/// The field manager of the marks on PVCs, which are returned to no other manager.
+const PROGRESS_MANAGER: &str = "stead-move-progress";
 
 /// The number of attempts for a patch that conflicts.
 const MAX_CONFLICT_RETRIES: usize = 10;
@@ -95,6 +100,24 @@ impl Site {
             set["kind"] = "StatefulSet".into();
         }
         Ok(set)
+    }
+
+    /// Reads the objects on which the hazards of a move depend.
+    pub(super) async fn inspect(&self) -> Result<Side, Error> {
+        Ok(Side {
+            place: self.describe(),
+            id: self.id(),
+            set: self.find_set().await?,
+            claims: self.list("pvc").await?,
+            pods: self.list("pods").await?,
+            managers: list_managers(|path| self.get_if_readable(path)).await?,
+        })
+    }
+
+    /// Sends a merge patch for the labels or annotations in which a move records its progress.
+    pub(super) async fn patch_metadata(&self, kind: &str, name: &str, metadata: Value) -> Result<(), Error> {
+        let url = self.url(kind, Some(name)).await?.with("fieldManager", PROGRESS_MANAGER);
+        self.session.api.quiet().patch(&url, PatchType::Merge, &json!({"metadata": metadata})).await.map(drop)
     }
 
     /// Creates an object unless it already exists.
@@ -189,6 +212,20 @@ impl Site {
         Ok(url)
     }
 
+    /// Deletes the temporary snapshots of this StatefulSet's moves, and their PVCs. Returns whether the cluster
+    /// supports snapshots.
+    pub(super) async fn remove_snapshots(&self) -> Result<bool, Error> {
+        self.remove_all("pvc").await?;
+        match self.remove_all("groupsnapshots.stead.dev").await {
+            Err(error) if !error.is_not_found() && !error.is_forbidden() => return Err(error),
+            _ => {}
+        }
+        match self.remove_all("volumesnapshots").await {
+            Err(error) if error.is_not_found() => Ok(false),
+            done => done.map(|_| true),
+        }
+    }
+
     /// Waits for the deleted PVCs to disappear. Returns false if some still exist after the timeout.
     pub(super) async fn wait_for_claim_deletion(&self, names: &[&str]) -> Result<bool, Error> {
         let gone = self.wait_until_none(self.url("pvc", None).await?, |claim| names.contains(&claim.name()));
@@ -246,14 +283,19 @@ impl Site {
     }
 
     async fn wait_for_set(&self, condition: impl Fn(&Value) -> bool) -> Result<(), Error> {
-        let url = self.url("sts", None).await?.with("fieldSelector", format!("metadata.name={}", self.set));
-        let deleted_error =
-            || Error::plain(format!("statefulset/{} was deleted in {}", self.set, self.describe()));
+        self.wait_for("statefulset", &self.set, condition).await.map(drop)
+    }
+
+    /// Returns an object once it meets the condition.
+    pub(super) async fn wait_for(&self, kind: &str, name: &str, condition: impl Fn(&Value) -> bool) -> Result<Value, Error> {
+        let url = self.url(kind, None).await?.with("fieldSelector", format!("metadata.name={name}"));
+        let deleted_error = || Error::plain(format!("{kind}/{name} was deleted in {}", self.describe()));
+        let if_met = |object: &Value| Ok(condition(object).then(|| object.clone()));
         follow(&self.session.api, &url, false, |event| match event {
             WatchUpdateRef::List(list) if list["items"][0].is_null() => Err(deleted_error()),
-            WatchUpdateRef::List(list) => Ok(condition(&list["items"][0]).then_some(())),
+            WatchUpdateRef::List(list) => if_met(&list["items"][0]),
             WatchUpdateRef::Change("DELETED", _) => Err(deleted_error()),
-            WatchUpdateRef::Change(_, set) => Ok(condition(set).then_some(())),
+            WatchUpdateRef::Change(_, object) => if_met(object),
         })
         .await
     }

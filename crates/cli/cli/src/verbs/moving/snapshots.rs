@@ -1,8 +1,10 @@
 //! Copies data from snapshots: for `--copy`, and for the first pass over ReadWriteOncePod volumes.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
+use apimachinery::value::items;
 use cluster_move::claims::Claim;
 use cluster_move::set::Placement;
 use cluster_move::state::{ANNOTATION, Phase, start_patch};
@@ -10,10 +12,12 @@ use futures::future;
 use serde_json::{Value, json};
 
 use super::progress::format_duration;
-use super::site::Precondition;
+use super::site::{Precondition, Site};
 use super::steps::{Copiers, Migration};
 use crate::error::Error;
-use crate::follow::{WatchUpdateRef, follow};
+
+/// How long a new snapshot may have no status. A cluster can have the CRDs of snapshots without their controller.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Migration<'_> {
     /// Copies the set from snapshots, and starts the copy.
@@ -23,9 +27,10 @@ impl Migration<'_> {
         self.create_objects().await?;
         self.check_images().await?;
         let new = self.copiers(self.destination).await?;
-        let old = self.copiers_of_snapshots().await?;
+        let old = self.copiers_of_snapshots(&self.group_snapshot().await?).await?;
         self.final_copy(&self.volumes(&old, &new), Vec::new()).await?;
         self.remove_leftovers().await?;
+        self.mark_current().await?;
         let state = self.destination_move_state(Phase::Arrived);
         self.destination.patch_set(Precondition::OwnedBy(&self.run_id), &start_patch(&state, None)).await?;
         self.reassign_set(self.destination).await?;
@@ -36,10 +41,10 @@ impl Migration<'_> {
     /// Pre-copies ReadWriteOncePod volumes from snapshots while the source runs. Without snapshot support, all data is
     /// copied after the source stops.
     pub(super) async fn copy_from_snapshots(&self, new: &Copiers<'_>) -> Result<(), Error> {
-        if !self.remove_snapshots().await? {
+        if !self.source.remove_snapshots().await? {
             return Ok(());
         }
-        match self.copiers_of_snapshots().await {
+        match self.copiers_of_snapshots(&[]).await {
             Ok(old) => {
                 let started = Instant::now();
                 let (transferred, _) = self.copy_pass(&self.volumes(&old, new), Vec::new()).await?;
@@ -52,34 +57,50 @@ impl Migration<'_> {
             }
         }
         self.source.remove_copiers().await?;
-        self.remove_snapshots().await.map(drop)
+        self.source.remove_snapshots().await.map(drop)
     }
 
-    /// Snapshots each volume, and returns copier pods that mount the restored snapshots.
-    async fn copiers_of_snapshots(&self) -> Result<Copiers<'_>, Error> {
-        let all = self.survey.claims.iter().map(|(claim, _)| self.snapshot(claim));
-        let snapshots = future::try_join_all(all).await?;
-        self.session.println(format!("took a snapshot of each volume of {}", self.source.set))?;
-        for ((claim, _), snapshot) in self.survey.claims.iter().zip(&snapshots) {
-            self.source.create(&claim.from_snapshot(snapshot)).await?;
+    /// Returns snapshots of all volumes at one instant, or none if the source cannot take them.
+    async fn group_snapshot(&self) -> Result<Vec<Value>, Error> {
+        let site = self.source;
+        if self.claims.len() < 2 || !site.is_stead().await? {
+            return Ok(Vec::new());
         }
-        self.copiers_of(self.source, |_| Placement::Anywhere, |claim| self.snapshot_name(claim)).await
+        let name = format!("move-{}-{}", site.set, self.run_id);
+        let group = json!({"apiVersion": stead_api::API_VERSION, "kind": "GroupSnapshot",
+            "metadata": {"name": name, "labels": {ANNOTATION: site.set}}, "spec": {"statefulSet": site.set}});
+        site.create(&group).await?;
+        let has_ended = |group: &Value| matches!(group["status"]["phase"].as_str(), Some("Completed" | "Failed"));
+        let group = site.wait_for("groupsnapshots.stead.dev", &name, has_ended).await?;
+        let is_complete = group["status"]["phase"] == "Completed";
+        let members = items(&group["status"]["snapshots"]);
+        let mut snapshots = site.list("volumesnapshots").await?;
+        snapshots.retain(|snapshot| is_complete && members.iter().any(|member| member == snapshot.name()));
+        Ok(snapshots)
+    }
+
+    /// Snapshots each volume that is not among `taken`, and returns copier pods that mount the restored snapshots.
+    async fn copiers_of_snapshots(&self, taken: &[Value]) -> Result<Copiers<'_>, Error> {
+        let all = self.claims.iter().map(async |claim| {
+            match taken.iter().find(|snapshot| snapshot["spec"]["source"]["persistentVolumeClaimName"] == *claim.name) {
+                Some(snapshot) => Ok(snapshot.clone()),
+                None => self.source.snapshot(claim, &self.temporary_name(claim)).await,
+            }
+        });
+        let snapshots = future::try_join_all(all).await?;
+        let is_atomic = snapshots.iter().all(|snapshot| taken.contains(snapshot));
+        let instant = if is_atomic { " at one instant" } else { "" };
+        self.session.println(format!("took a snapshot of each volume of {}{instant}", self.source.set))?;
+        for (claim, snapshot) in self.claims.iter().zip(&snapshots) {
+            self.source.create(&claim.from_snapshot(snapshot, &self.temporary_name(claim), &self.source.set)).await?;
+        }
+        self.copiers_of(self.source, |_| Placement::Anywhere, |claim| self.temporary_name(claim)).await
     }
 
     /// Deletes the temporary pods, PVCs and snapshots of earlier copies.
     async fn remove_leftovers(&self) -> Result<(), Error> {
         self.remove_copiers().await?;
-        if self.remove_snapshots().await? { Ok(()) } else { Err(self.no_snapshots()) }
-    }
-
-    /// Deletes the snapshots of this StatefulSet's moves, and their PVCs. Returns whether the source supports
-    /// snapshots.
-    pub(super) async fn remove_snapshots(&self) -> Result<bool, Error> {
-        self.source.remove_all("pvc").await?;
-        match self.source.remove_all("volumesnapshots").await {
-            Err(error) if error.is_not_found() => Ok(false),
-            done => done.map(|_| true),
-        }
+        if self.source.remove_snapshots().await? { Ok(()) } else { Err(self.no_snapshots()) }
     }
 
     fn no_snapshots(&self) -> Error {
@@ -90,38 +111,32 @@ impl Migration<'_> {
         ))
     }
 
-    fn snapshot_name(&self, claim: &Claim) -> String {
+    /// Returns the name of a temporary snapshot of the PVC, and of the PVC that restores it.
+    pub(super) fn temporary_name(&self, claim: &Claim) -> String {
         format!("move-{}-{}", claim.name, self.run_id)
     }
+}
 
-    /// Takes a snapshot, and waits until it is complete.
-    async fn snapshot(&self, claim: &Claim) -> Result<Value, Error> {
-        let name = self.snapshot_name(claim);
+impl Site {
+    /// Takes a temporary snapshot, and waits until it is complete.
+    pub(super) async fn snapshot(&self, claim: &Claim, name: &str) -> Result<Value, Error> {
         let snapshot = json!({
             "apiVersion": "snapshot.storage.k8s.io/v1",
             "kind": "VolumeSnapshot",
-            "metadata": {"name": name, "namespace": self.source.session.namespace, "labels": {ANNOTATION: self.source.set}},
+            "metadata": {"name": name, "namespace": self.session.namespace, "labels": {ANNOTATION: self.set}},
             "spec": {"source": {"persistentVolumeClaimName": claim.name}},
         });
-        self.source.create(&snapshot).await?;
-        let url = self
-            .source
-            .url("volumesnapshots", None)
-            .await?
-            .with("fieldSelector", format!("metadata.name={name}"));
-        let is_ready = |snapshot: &Value| {
-            if let Some(cause) = snapshot["status"]["error"]["message"].as_str() {
-                return Err(Error::plain(format!("cannot take a snapshot of PVC {}: {cause}", claim.name)));
-            }
-            Ok((snapshot["status"]["readyToUse"] == true).then(|| snapshot.clone()))
+        self.create(&snapshot).await?;
+        let failure = |cause: &str| Error::plain(format!("cannot take a snapshot of PVC {}: {cause}", claim.name));
+        let observed = self.wait_for("volumesnapshots", name, |snapshot| snapshot["status"].is_object());
+        tokio::time::timeout(CONTROLLER_TIMEOUT, observed).await.map_err(|_| failure("no snapshot controller responds"))??;
+        let has_ended = |snapshot: &Value| {
+            snapshot["status"]["readyToUse"] == true || snapshot["status"]["error"]["message"].is_string()
         };
-        follow(&self.source.session.api, &url, false, |event| match event {
-            WatchUpdateRef::List(list) => is_ready(&list["items"][0]),
-            WatchUpdateRef::Change("DELETED", _) => {
-                Err(Error::plain(format!("volumesnapshot/{name} was deleted")))
-            }
-            WatchUpdateRef::Change(_, snapshot) => is_ready(snapshot),
-        })
-        .await
+        let snapshot = self.wait_for("volumesnapshots", name, has_ended).await?;
+        match snapshot["status"]["error"]["message"].as_str() {
+            Some(cause) => Err(failure(cause)),
+            None => Ok(snapshot),
+        }
     }
 }

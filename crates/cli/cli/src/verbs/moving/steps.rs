@@ -6,9 +6,8 @@ use std::time::Instant;
 use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
 use cluster_move::claims::Claim;
-use cluster_move::set::{
-    Placement, copier_pod, image_check_pod, images, mutable_fields_patch, new_set, scaled_to_zero,
-};
+use cluster_move::outdated::Outdated;
+use cluster_move::set::{Placement, copier_pod, image_check_pod, images, mutable_fields_patch, scaled_to_zero};
 use cluster_move::state::{
     ANNOTATION, Phase, State, annotation_patch, original_owners, replicas, start_patch, stop_patch,
 };
@@ -31,6 +30,7 @@ const MAX_CONCURRENT_COPIES: usize = 4;
 const MAX_PASSES: usize = 5;
 
 /// A planned move that is ready to execute.
+#[derive(Clone)]
 pub(super) struct Migration<'a> {
     pub(super) source: &'a Site,
     pub(super) destination: &'a Site,
@@ -41,27 +41,44 @@ pub(super) struct Migration<'a> {
     pub(super) run_id: String,
     /// The session that receives the output.
     pub(super) session: &'a Session,
-    /// Restricts the steps to one replica, for `--one-by-one`.
-    pub(super) only_ordinal: Option<i64>,
+    /// The PVCs of the source to which the steps apply.
+    pub(super) claims: Vec<Claim>,
+    /// Whether data that may be in no other place is saved before it is overwritten.
+    pub(super) saves_data: bool,
 }
 
 /// The copier pods of one site, by replica ordinal.
 pub(super) type Copiers<'p> = BTreeMap<i64, Copier<'p>>;
 
 impl Migration<'_> {
-    /// Runs the move from its recorded state to completion. On failure, deletes the copier pods and reports the
-    /// StatefulSet's state.
-    pub(super) async fn resume(&self) -> Result<(), Error> {
-        let Err(error) = self.all_steps().await else { return Ok(()) };
-        // Best effort: the original error matters more, and the next command deletes the pods too.
+    /// Returns the steps for other PVCs.
+    pub(super) fn with_claims(&self, claims: impl IntoIterator<Item = Claim>) -> Self {
+        Self { claims: claims.into_iter().collect(), ..self.clone() }
+    }
+
+    /// Returns the steps that copy and mark data in the opposite direction.
+    pub(super) fn reversed(&self) -> Self {
+        Self { source: self.destination, destination: self.source, ..self.clone() }
+    }
+
+    /// Deletes this command's temporary objects after a failure. The original error matters more than theirs, and the
+    /// next command deletes them too.
+    pub(super) async fn clean_up(&self) {
         let _ = future::join(
             self.source.remove_own_copiers(&self.run_id),
             self.destination.remove_own_copiers(&self.run_id),
         )
         .await;
-        if self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod()) {
-            let _ = self.remove_snapshots().await;
+        if self.claims.iter().any(Claim::is_read_write_once_pod) {
+            let _ = self.source.remove_snapshots().await;
         }
+    }
+
+    /// Runs the move from its recorded state to completion. On failure, deletes the copier pods and reports the
+    /// StatefulSet's state.
+    pub(super) async fn resume(&self) -> Result<(), Error> {
+        let Err(error) = self.all_steps().await else { return Ok(()) };
+        self.clean_up().await;
         if let Ok(Some(set)) = self.source.find_set().await
             && State::from_set(&set)
                 .is_some_and(|state| state.phase == Phase::Stopped && state.run_id == self.run_id)
@@ -89,7 +106,7 @@ impl Migration<'_> {
         if phase == Phase::Moved && !is_running && !self.survey.existing_claims.is_empty() {
             return Err(Error::plain(format!(
                 "statefulset/{0} has been moved to {1}, and deleted there: its newest data is in the \
-                 remaining PVCs. Recreate the StatefulSet there, or start the source with --undo",
+                 remaining PVCs. Recreate the StatefulSet there, or return the data to the source with --undo",
                 self.source.set,
                 self.destination.describe()
             )));
@@ -97,10 +114,27 @@ impl Migration<'_> {
         let phase = if is_running { Phase::Copying } else { Phase::Stopped };
         self.source.patch_set(unchanged, &annotation_patch(Some(&self.move_state(phase)))).await?;
         self.remove_copiers().await?;
+        self.reversed().mark_current().await?;
         self.create_objects().await?;
         self.check_images().await?;
+        let started = self.transfer(is_running, self.stop()).await?;
+        self.source
+            .patch_set(
+                Precondition::OwnedBy(&self.run_id),
+                &annotation_patch(Some(&self.move_state(Phase::Moved))),
+            )
+            .await?;
+        self.start(Precondition::OwnedBy(&self.run_id), Some(started).filter(|_| is_running)).await
+    }
+
+    /// Copies the data while the source runs, awaits `stop`, and copies the rest. Returns the start of the downtime.
+    pub(super) async fn transfer(
+        &self,
+        is_running: bool,
+        stop: impl Future<Output = Result<(), Error>>,
+    ) -> Result<Instant, Error> {
         let new = self.copiers(self.destination).await?;
-        let is_shared = !self.survey.claims.iter().any(|(claim, _)| claim.is_read_write_once_pod());
+        let is_shared = !self.claims.iter().any(Claim::is_read_write_once_pod);
         let old = if is_running && is_shared { Some(self.copiers(self.source).await?) } else { None };
         match &old {
             Some(old) => self.precopy(&self.volumes(old, &new)).await?,
@@ -112,19 +146,13 @@ impl Migration<'_> {
             None => Vec::new(),
         };
         let started = Instant::now();
-        self.stop().await?;
+        stop.await?;
         let old = match old {
             Some(old) => old,
             None => self.copiers(self.source).await?,
         };
         self.final_copy(&self.volumes(&old, &new), indexes).await?;
-        self.source
-            .patch_set(
-                Precondition::OwnedBy(&self.run_id),
-                &annotation_patch(Some(&self.move_state(Phase::Moved))),
-            )
-            .await?;
-        self.start(Precondition::OwnedBy(&self.run_id), Some(started).filter(|_| is_running)).await
+        Ok(started)
     }
 
     /// Deletes all copier pods of this StatefulSet.
@@ -148,6 +176,7 @@ impl Migration<'_> {
             replicas: self.survey.replicas,
             pvc_retention_policy,
             owners: original_owners(set),
+            is_reversal: self.survey.is_reversal,
             ..State::default()
         }
     }
@@ -161,9 +190,22 @@ impl Migration<'_> {
     pub(super) async fn create_objects(&self) -> Result<(), Error> {
         self.create_dependencies().await?;
         let state = self.destination_move_state(Phase::Receiving);
-        let set =
-            new_set(&self.survey.set, &self.destination.session.namespace, &self.survey.template_classes());
-        self.create_set(set, &state, &stop_patch(&state)).await
+        let set = self.survey.new_set(self.destination);
+        let mut patch = stop_patch(&state);
+        // A move of one replica at a time leaves other ordinals, and the endpoints of the other cluster.
+        patch["spec"]["ordinals"] = set["spec"]["ordinals"].clone();
+        if self.survey.destination_set.as_ref().and_then(State::from_set).is_some_and(|state| state.one_by_one) {
+            self.remove_mirrored_endpoints().await?;
+        }
+        self.create_set(set, &state, &patch).await
+    }
+
+    /// Deletes the EndpointSlices with which each cluster's Services include the pods of the other.
+    pub(super) async fn remove_mirrored_endpoints(&self) -> Result<(), Error> {
+        for site in [self.source, self.destination] {
+            site.remove_all("endpointslices").await?;
+        }
+        Ok(())
     }
 
     /// Creates the destination StatefulSet scaled to zero, or patches an existing one.
@@ -202,7 +244,7 @@ impl Migration<'_> {
             }
             self.destination.reassign_fields(original).await?;
         }
-        let mark = self.source.id();
+        let mark = Outdated { outdated_copy_of: self.source.id(), saved: None }.to_string();
         for (claim, class) in &self.survey.claims {
             if !self.survey.existing_claims.contains(&claim.name) {
                 let new = claim.for_destination(namespace, class, (ANNOTATION, &mark));
@@ -210,7 +252,10 @@ impl Migration<'_> {
             }
             self.destination.reassign_fields(&claim.object).await?;
         }
-        Ok(())
+        if self.survey.is_move_back() {
+            self.copy_passwords().await?;
+        }
+        self.prepare_overwrite().await
     }
 
     /// Checks that the destination can pull the StatefulSet's images. The copier's image is checked when its pod
@@ -252,8 +297,7 @@ impl Migration<'_> {
         claim_name: impl Fn(&Claim) -> String,
     ) -> Result<Copiers<'p>, Error> {
         let mut claims: BTreeMap<i64, Vec<(String, String)>> = BTreeMap::new();
-        let meant = |claim: &Claim| self.only_ordinal.is_none_or(|ordinal| ordinal == claim.ordinal);
-        for (claim, _) in self.survey.claims.iter().filter(|(claim, _)| meant(claim)) {
+        for claim in &self.claims {
             claims.entry(claim.ordinal).or_default().push((claim.name.clone(), claim_name(claim)));
         }
         let (set, namespace) = (&self.survey.set, &site.session.namespace);
@@ -270,11 +314,11 @@ impl Migration<'_> {
         source: &'v Copiers<'v>,
         destination: &'v Copiers<'v>,
     ) -> Vec<Volume<'v>> {
-        let of = |(progress_index, (claim, _)): (usize, &'v (Claim, String))| {
+        let of = |(progress_index, claim): (usize, &'v Claim)| {
             let (source, destination) = (source.get(&claim.ordinal)?, destination.get(&claim.ordinal)?);
             Some(Volume { claim, source, destination, progress_index })
         };
-        self.survey.claims.iter().enumerate().filter_map(of).collect()
+        self.claims.iter().enumerate().filter_map(of).collect()
     }
 
     pub(super) async fn precopy(&self, volumes: &[Volume<'_>]) -> Result<(), Error> {
@@ -308,7 +352,7 @@ impl Migration<'_> {
         volumes: &[Volume<'_>],
         indexes: Vec<Option<tokio::fs::File>>,
     ) -> Result<(u64, bool), Error> {
-        let progress = Progress::new(self.survey.claims.len());
+        let progress = Progress::new(self.claims.len());
         let indexes = indexes.into_iter().chain(std::iter::repeat_with(|| None));
         let all = futures::stream::iter(volumes.iter().zip(indexes));
         let all = all.map(async |(volume, index)| volume.copy(index, &progress).await);
@@ -352,10 +396,9 @@ impl Migration<'_> {
             }
         }
         Err(Error::plain(format!(
-            "the volumes in {} do not preserve file names, owners, modes or timestamps. {} is stopped: \
-             start it again with --undo, or choose another --storage-class",
-            self.destination.describe(),
-            self.source.set
+            "the volumes in {} do not preserve file names, owners, modes or timestamps: choose another \
+             --storage-class",
+            self.destination.describe()
         )))
     }
 
@@ -363,6 +406,7 @@ impl Migration<'_> {
     async fn start(&self, expected: Precondition<'_>, started: Option<Instant>) -> Result<(), Error> {
         let set = &self.source.set;
         self.source.wait_until_stopped(&self.survey.set).await?;
+        self.mark_current().await?;
         let state = self.destination_move_state(Phase::Arrived);
         self.destination.patch_set(expected, &start_patch(&state, Some(&state))).await?;
         self.settle().await?;
@@ -378,36 +422,9 @@ impl Migration<'_> {
         future::try_join(self.remove_copiers(), self.destination.wait_until_ready()).await.map(drop)
     }
 
-    /// Stops the new set if it runs, and starts the old one again.
-    pub(super) async fn undo(&self) -> Result<(), Error> {
-        let set = &self.source.set;
-        let Some(state) = State::from_set(&self.survey.set)
-            .filter(|s| matches!(s.phase, Phase::Copying | Phase::Stopped | Phase::Moved | Phase::Leaving))
-        else {
-            return Err(Error::plain(format!(
-                "statefulset/{set} is not being moved from {}",
-                self.source.describe()
-            )));
-        };
-        // Take ownership, so that any other command working on the move exits.
-        self.source
-            .patch_set(Precondition::Any, &annotation_patch(Some(&self.move_state(state.phase))))
-            .await?;
-        if let Some(existing) = &self.survey.destination_set {
-            self.destination
-                .patch_set(Precondition::Any, &stop_patch(&self.destination_move_state(Phase::Receiving)))
-                .await?;
-            self.destination.wait_until_stopped(existing).await?;
-        }
-        self.remove_copiers().await?;
-        let is_as_before = replicas(&self.survey.set) > 0 && state.phase != Phase::Leaving;
-        if is_as_before {
-            self.release_source().await?;
-        } else {
-            self.restart_source(&state).await?;
-        }
-        self.source.wait_until_ready().await?;
-        self.session.println(format!("statefulset/{set} runs in {}", self.source.describe()))
+    /// Returns the names of the PVCs that no other workload shares.
+    pub(super) fn own_claims(&self) -> Vec<&str> {
+        self.claims.iter().filter(|claim| claim.template.is_some()).map(|claim| claim.name.as_str()).collect()
     }
 
     /// Deletes the source StatefulSet and its PVCs.
@@ -417,8 +434,7 @@ impl Migration<'_> {
         let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": "Background"});
         let api = &self.source.session.api;
         api.delete(&self.source.url("sts", Some(set)).await?, &options).await?;
-        let claims = self.survey.claims.iter().filter(|(claim, _)| claim.template.is_some());
-        let claims: Vec<&str> = claims.map(|(claim, _)| claim.name.as_str()).collect();
+        let claims = self.own_claims();
         for claim in &claims {
             api.delete(&self.source.url("pvc", Some(claim)).await?, &options).await?;
         }
