@@ -146,6 +146,7 @@ nightly:
 - e2e leaks::a_client_that_disconnects
 - e2e moves::one_by_one
 - e2e moves::read_write_once_pod
+- e2e moves::safety::undo_returns_new_replicas
 - e2e network_and_dns::host_changes::stead_follows
 - e2e operators::kopf
 - e2e runbook::pair::server_that_was_removed

@@ -1,9 +1,11 @@
 //! Tests moving StatefulSets with their data to another cluster and back.
 
+mod safety;
+
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
 
-use crate::harness::{Hosts, IDLE_SCRIPT, Stead, images};
+use crate::harness::{Hosts, IDLE_SCRIPT, Stead, images, until};
 
 /// A typical PostgreSQL manifest.
 const POSTGRES: &str = include_str!("../../../../examples/postgres/postgres.yaml");
@@ -11,6 +13,18 @@ const POSTGRES: &str = include_str!("../../../../examples/postgres/postgres.yaml
 /// Returns the `stead move` command line for a move to or from the cluster `other`.
 fn move_command(set: &str, flag: &str, other: &Stead, extra_flags: &str) -> String {
     format!("move sts/{set} {flag} '{}' --yes {extra_flags}", other.kubeconfig().display())
+}
+
+/// Runs a command, and kills it once it has printed `text`.
+fn kill_after(stead: &Stead, command: &str, text: &str) {
+    let mover = stead.follow(command);
+    while !mover.line().contains(text) {}
+}
+
+/// Sets or removes a finalizer, which keeps a move waiting for the pod's deletion.
+fn hold(stead: &Stead, pod: &str, is_held: bool) {
+    let finalizers = if is_held { r#"["example.com/hold"]"# } else { "null" };
+    stead.run(&format!(r#"patch pod {pod} --type merge -p '{{"metadata":{{"finalizers":{finalizers}}}}}'"#));
 }
 
 /// Runs `query` inside the server's pod once it accepts connections.
@@ -171,22 +185,39 @@ fn interrupted_move_can_be_resumed_and_undone() {
     assert_eq!(target.run("get pods -o name"), "pod/db-0\npod/db-1\n");
     assert_eq!(target.field("sts db", ".spec.persistentVolumeClaimRetentionPolicy.whenScaled"), "Delete");
 
-    source.run(&move_command("db", "--to", &target, "--undo"));
-    assert_eq!(target.run("get pods -o name"), "");
-    assert_eq!(source.shell("db-1", checksum), before);
-    assert!(!source.run("get sts db -o yaml").contains("stead.dev/move"));
+    target.shell("db-1", "echo later >> /data/rows");
+    let later = target.shell("db-1", checksum);
+    undo_with_interruptions(&source, &target);
+    assert_eq!(source.shell("db-1", checksum), later);
 
     // Copy to another namespace of the same cluster.
+    let remaining = || source.run("get pods,pvc,vs,groupsnapshots -o name");
+    let before_copy = remaining();
     let objects = source.run(&move_command("db", "--to", &source, "--to-namespace test -o yaml"));
     assert!(objects.contains("namespace: test") && !objects.contains("volumeName"), "{objects}");
-    source.run(&move_command("db", "--to", &source, "--to-namespace test --copy"));
-    assert_eq!(source.run(&format!("exec -n test db-1 -- sh -c '{checksum}'")), before);
-    assert_eq!(
-        source.run("get pods,pvc,vs -o name"),
-        "pod/db-0\npod/db-1\n\
-         persistentvolumeclaim/data-db-0\npersistentvolumeclaim/data-db-1\n",
-        "the copy leaves nothing behind"
-    );
+    let output = source.run(&move_command("db", "--to", &source, "--to-namespace test --copy"));
+    assert!(output.contains("took a snapshot of each volume of db at one instant"), "{output}");
+    assert_eq!(source.run(&format!("exec -n test db-1 -- sh -c '{checksum}'")), later);
+    assert_eq!(source.field("networkpolicy stead-isolation -n test", ".spec.podSelector"), "{}");
+    until("the copy leaves nothing behind", || remaining() == before_copy);
+}
+
+fn undo_with_interruptions(source: &Stead, target: &Stead) {
+    let undo = move_command("db", "--to", target, "--undo");
+    hold(target, "db-0", true);
+    kill_after(source, &undo, "has the previous data of pvc/data-db-0");
+    let mover = source.follow(&undo);
+    target.wait("jsonpath={.spec.replicas}=0", "sts/db");
+    drop(mover);
+    let cause = String::from_utf8_lossy(&source.try_run("why sts/db").stdout).into_owned();
+    assert!(cause.contains("is stopped until its data has returned"), "{cause}");
+    hold(target, "db-0", false);
+    kill_after(source, &undo, "all checksums are the same");
+    source.run(&undo);
+    assert_eq!(target.run("get pods -o name"), "");
+    assert!(!source.run("get sts db -o yaml").contains("stead.dev/move"));
+    assert!(source.run("get vs -o name").contains("/data-db-1-before-move-"));
+    source.run(&move_command("db", "--to", target, "--dry-run"));
 }
 
 #[test]
@@ -303,7 +334,12 @@ fn one_by_one_move_and_undo_lose_no_writes() {
 
     // Clients in the source cluster still reach the moved StatefulSet.
     source.shell("writer", "etcdctl --endpoints=http://etcd-client:2379 put row/last 1");
-    source.run(&move_command("etcd", "--to", &target, "--undo --image busybox:latest"));
+    let undo = move_command("etcd", "--to", &target, "--undo --image busybox:latest");
+    kill_after(&source, &undo, "all checksums are the same");
+    source.run(&undo);
+    let snapshots = source.run("get vs -o name");
+    assert!((0..3).all(|ordinal| snapshots.contains(&format!("-etcd-{ordinal}-before-move-"))), "{snapshots}");
+    source.run(&format!("{command} --dry-run"));
     assert_eq!(source.run("get pods -o name"), "pod/etcd-0\npod/etcd-1\npod/etcd-2\npod/writer\n");
     assert_eq!(source.run("get endpointslices -l stead.dev/move -o name"), "");
     source.run("delete pod writer");
