@@ -338,7 +338,10 @@ fn one_by_one_move_and_undo_lose_no_writes() {
     kill_after(&source, &undo, "all checksums are the same");
     source.run(&undo);
     let snapshots = source.run("get vs -o name");
-    assert!((0..3).all(|ordinal| snapshots.contains(&format!("-etcd-{ordinal}-before-move-"))), "{snapshots}");
+    assert!(
+        (0..3).all(|ordinal| snapshots.contains(&format!("-etcd-{ordinal}-before-move-"))),
+        "{snapshots}"
+    );
     source.run(&format!("{command} --dry-run"));
     assert_eq!(source.run("get pods -o name"), "pod/etcd-0\npod/etcd-1\npod/etcd-2\npod/writer\n");
     assert_eq!(source.run("get endpointslices -l stead.dev/move -o name"), "");

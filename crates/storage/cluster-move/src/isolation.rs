@@ -47,7 +47,9 @@ impl Isolation {
             policy["spec"]["podSelector"] = set["spec"]["selector"].clone();
             policy["spec"]["egress"][0] = json!({"to": [{"podSelector": set["spec"]["selector"]}]});
         }
-        if !self.is_stead && let Value::Array(rules) = &mut policy["spec"]["egress"] {
+        if !self.is_stead
+            && let Value::Array(rules) = &mut policy["spec"]["egress"]
+        {
             rules.push(json!({"ports": ["UDP", "TCP"].map(|protocol| json!({"protocol": protocol, "port": DNS_PORT}))}));
         }
         policy
@@ -57,9 +59,12 @@ impl Isolation {
     pub fn hazards(&self, set: &Value, place: &str) -> Vec<Hazard> {
         let mut hazards = Vec::new();
         if let Some(feature) = adapt::host_access(set) {
-            let message = format!("the copy of statefulset/{} cannot be isolated: it uses {feature}", set.name());
+            let message =
+                format!("the copy of statefulset/{} cannot be isolated: it uses {feature}", set.name());
             let hazard = Hazard::new("HostAccess", message);
-            hazards.push(hazard.with_choice(&["--no-isolation"], "lets the copy write wherever the original does"));
+            hazards.push(
+                hazard.with_choice(&["--no-isolation"], "lets the copy write wherever the original does"),
+            );
         }
         if !self.is_stead {
             let message = format!(
@@ -75,7 +80,8 @@ impl Isolation {
 
 /// Returns whether `object` is a policy that isolates a copy of `set`.
 pub fn is_policy(object: &Value, set: &Value) -> bool {
-    object["kind"] == "NetworkPolicy" && (object.name() == ISOLATION_POLICY || object.name() == scoped_name(set))
+    object["kind"] == "NetworkPolicy"
+        && (object.name() == ISOLATION_POLICY || object.name() == scoped_name(set))
 }
 
 fn scoped_name(set: &Value) -> String {

@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn namespace_wide_policy_follows_the_pods_and_affects_no_others() {
-        let deny = [json!({"kind": "NetworkPolicy", "metadata": {"name": "deny", "labels": {"chart": "base"}},
+        let deny =
+            [json!({"kind": "NetworkPolicy", "metadata": {"name": "deny", "labels": {"chart": "base"}},
             "spec": {"podSelector": {}, "policyTypes": ["Ingress"]}})];
         let scoped = scoped_policies(&set(), &deny, &[]);
         let expected = json!({"kind": "NetworkPolicy", "metadata": {"name": "deny-db", "namespace": ""},

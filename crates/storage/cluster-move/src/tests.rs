@@ -98,7 +98,8 @@ fn source_never_starts_on_partly_overwritten_data() {
 
 #[test]
 fn undo_stops_if_the_result_would_mix_or_discard_data() {
-    let (mut source, mut destination) = (side("a", Some(Phase::Moved), 0), side("b", Some(Phase::Arrived), 2));
+    let (mut source, mut destination) =
+        (side("a", Some(Phase::Moved), 0), side("b", Some(Phase::Arrived), 2));
     source.pods.push(json!({"metadata": {"name": "import"}, "spec": mounts(DATA[0], false)}));
     destination.claims[1]["status"]["phase"] = "Pending".into();
     let plan = plan_undo(&source, &destination, false);
@@ -113,16 +114,20 @@ fn undo_stops_if_the_result_would_mix_or_discard_data() {
 #[test]
 fn undo_of_a_scaled_or_upgraded_set_is_a_move_back() {
     let source = side("a", Some(Phase::Moved), 0);
-    for (replicas, image, expected) in
-        [(2, "registry.example/postgres:16", false), (0, "postgres:16", false), (3, "postgres:16", true), (2, "postgres:17", true)]
-    {
+    for (replicas, image, expected) in [
+        (2, "registry.example/postgres:16", false),
+        (0, "postgres:16", false),
+        (3, "postgres:16", true),
+        (2, "postgres:17", true),
+    ] {
         let mut destination = side("b", Some(Phase::Arrived), replicas);
         set_of(&mut destination)["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
         assert_eq!(undo::needs_reversal(&source, &destination), expected, "{replicas} {image}");
     }
     let (mut receiving, stopped) = (side("a", Some(Phase::Receiving), 0), side("b", Some(Phase::Stopped), 0));
     assert!(!undo::needs_reversal(&receiving, &stopped), "an ordinary move is not resumed by --undo");
-    let state = State { phase: Phase::Receiving, other_id: other("a"), is_reversal: true, ..State::default() };
+    let state =
+        State { phase: Phase::Receiving, other_id: other("a"), is_reversal: true, ..State::default() };
     set_of(&mut receiving)["metadata"]["annotations"][ANNOTATION] = state.to_string().into();
     assert!(undo::needs_reversal(&receiving, &stopped));
 }
@@ -133,7 +138,10 @@ fn move_overwrites_only_outdated_copies_and_its_former_source() {
     let check = |destination: &Side| hazards::of_overwriting(&source, destination, &claims_of(&source));
     let mut undone = side("b", Some(Phase::Receiving), 0);
     mark(&mut undone, 0, None);
-    assert_eq!(check(&undone)[0].message, "the move would overwrite writes that the source lacks, in pvc/data-db-1 in b");
+    assert_eq!(
+        check(&undone)[0].message,
+        "the move would overwrite writes that the source lacks, in pvc/data-db-1 in b"
+    );
     assert_eq!(reasons(&check(&Side { set: None, ..side("b", None, 0) })), [hazards::OTHER_WRITES]);
     mark(&mut undone, 1, None);
     assert_eq!(check(&undone), []);
@@ -179,13 +187,17 @@ fn data_and_objects_that_would_stay_behind_are_hazards() {
 #[test]
 fn copy_gets_no_external_traffic_no_preemption_and_no_archive() {
     let isolation = Isolation { is_enabled: false, is_stead: true };
-    let service = isolation.adapt(json!({"kind": "Service", "spec": {"type": "LoadBalancer", "externalIPs": ["192.0.2.1"]}}));
+    let service = isolation
+        .adapt(json!({"kind": "Service", "spec": {"type": "LoadBalancer", "externalIPs": ["192.0.2.1"]}}));
     assert_eq!(service["spec"], json!({"type": "NodePort"}));
     let archive = isolation
         .adapt(json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"stead-recovered-from": ""}}));
     assert_eq!(archive["data"]["stead-recovered-from"], "a copy");
     let set = isolation.adapt(side("a", None, 2).set.unwrap());
-    assert_eq!(set["spec"]["template"]["metadata"]["annotations"]["stead.dev/pod-priority"], "non-preempting");
+    assert_eq!(
+        set["spec"]["template"]["metadata"]["annotations"]["stead.dev/pod-priority"],
+        "non-preempting"
+    );
 }
 
 #[test]
@@ -202,7 +214,10 @@ fn copy_in_an_existing_namespace_reaches_only_itself_and_the_api() {
     assert_eq!(stead.hazards(&set, "b"), []);
 
     let kubernetes = Isolation { is_enabled: true, is_stead: false };
-    assert_eq!(kubernetes.policy(&set, "shop", true, Value::Null)["spec"]["egress"][1]["ports"][0]["port"], 53);
+    assert_eq!(
+        kubernetes.policy(&set, "shop", true, Value::Null)["spec"]["egress"][1]["ports"][0]["port"],
+        53
+    );
     let copied = kubernetes.adapt(json!({"kind": "NetworkPolicy", "spec": {"egress": [{}]}}));
     assert_eq!(copied["spec"], json!({}));
     set["spec"]["template"]["spec"]["hostNetwork"] = true.into();

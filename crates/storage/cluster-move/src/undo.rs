@@ -76,10 +76,14 @@ pub fn plan(source: &Side, destination: &Side, claims: &[Claim], keeps_source_da
         }
     }
     let with_choice = |hazard: Hazard| {
-        hazard.with_choice(&[KEEP_SOURCE_DATA], "uses the data of the source, and keeps that of the destination")
+        hazard.with_choice(
+            &[KEEP_SOURCE_DATA],
+            "uses the data of the source, and keeps that of the destination",
+        )
     };
     if !missing.is_empty() && !plan.returning.is_empty() {
-        let message = format!("only a part of the data can return: {} lacks {}", destination.place, missing.join(", "));
+        let message =
+            format!("only a part of the data can return: {} lacks {}", destination.place, missing.join(", "));
         plan.change.hazards.push(with_choice(Hazard::new("MissingData", message)));
     }
     if has_diverged && !keeps_source_data {

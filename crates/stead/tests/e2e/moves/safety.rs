@@ -48,7 +48,8 @@ fn writes_that_an_undo_leaves_at_the_destination_are_not_overwritten() {
     stead.run("delete volumesnapshotclass --all");
     let output = stead.run(&format!("{command} --overwrite"));
     assert_eq!(stead.shell(MOVED, "cat /data/rows"), "source\n");
-    let saved = output.lines().find_map(|line| line.strip_prefix("pvc/")?.split_once(" has the previous data"));
+    let saved =
+        output.lines().find_map(|line| line.strip_prefix("pvc/")?.split_once(" has the previous data"));
     stead.apply(&format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: reader, namespace: new}}, spec: {{restartPolicy: Never, \
          containers: [{{name: c, image: busybox, command: [tail, -n1, /data/rows], \
@@ -72,7 +73,10 @@ fn undo_returns_new_replicas_and_passwords_and_a_copy_is_isolated() {
     let command = move_command("db", "--to", &stead, "--to-namespace new");
     stead.run("annotate sts/db argocd.argoproj.io/tracking-id=shop:apps/StatefulSet:default/db");
     let error = stead.expect_failure(&command);
-    assert!(error.contains("Argo CD may manage statefulset/db") && error.contains("--gitops-paused"), "{error}");
+    assert!(
+        error.contains("Argo CD may manage statefulset/db") && error.contains("--gitops-paused"),
+        "{error}"
+    );
     stead.run(&format!("{command} --gitops-paused"));
 
     stead.run(r#"patch secret db -n new -p '{"stringData":{"password":"changed"}}'"#);

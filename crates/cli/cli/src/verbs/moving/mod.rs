@@ -134,7 +134,8 @@ impl Move {
             session.println("the replica count or the images have changed, so they return with the data")?;
             let mut survey = MovePlan::build(&new, &old, None, None).await?;
             survey.is_reversal = true;
-            let was_rolling = here.set.as_ref().and_then(State::from_set).is_some_and(|state| state.one_by_one);
+            let was_rolling =
+                here.set.as_ref().and_then(State::from_set).is_some_and(|state| state.one_by_one);
             if was_rolling && survey.replicas > 1 {
                 survey.mode = MoveMode::OneByOne;
             }
@@ -161,7 +162,13 @@ impl Move {
         }
     }
 
-    fn steps<'a>(&'a self, session: &'a Session, source: &'a Site, destination: &'a Site, survey: &'a MovePlan) -> Migration<'a> {
+    fn steps<'a>(
+        &'a self,
+        session: &'a Session,
+        source: &'a Site,
+        destination: &'a Site,
+        survey: &'a MovePlan,
+    ) -> Migration<'a> {
         Migration {
             source,
             destination,
@@ -198,7 +205,9 @@ impl Move {
     async fn finish(&self, steps: &Migration<'_>) -> Result<(), Error> {
         let name = &steps.source.set;
         if !steps.is_complete() {
-            return Err(Error::plain(format!("statefulset/{name} has not been moved yet: nothing was deleted")));
+            return Err(Error::plain(format!(
+                "statefulset/{name} has not been moved yet: nothing was deleted"
+            )));
         }
         if !steps.is_destination_ready() {
             return Err(Error::plain(format!(
@@ -208,7 +217,10 @@ impl Move {
             )));
         }
         let mut plan = ChangePlan::default();
-        plan.add_effect(format!("statefulset/{name}"), format!("will be deleted in {}", steps.source.describe()));
+        plan.add_effect(
+            format!("statefulset/{name}"),
+            format!("will be deleted in {}", steps.source.describe()),
+        );
         for claim in steps.own_claims() {
             plan.add_effect(format!("pvc/{claim}"), "will be deleted there");
         }
@@ -217,7 +229,12 @@ impl Move {
     }
 
     /// Prints the plan, prompts for confirmation, and starts or resumes the move or copy.
-    async fn move_or_copy(&self, steps: &Migration<'_>, source: &Side, destination: &Side) -> Result<(), Error> {
+    async fn move_or_copy(
+        &self,
+        steps: &Migration<'_>,
+        source: &Side,
+        destination: &Side,
+    ) -> Result<(), Error> {
         let (old, new, session, survey) = (steps.source, steps.destination, steps.session, steps.survey);
         let hint = if survey.is_reversal { "" } else { NEXT_STEPS_HINT };
         let state = State::from_set(&survey.set).unwrap_or_default();
@@ -226,7 +243,8 @@ impl Move {
                 if state.moving_back {
                     // This ends an undo that has not stopped the destination.
                     let moved = State { moving_back: false, run_id: steps.run_id.clone(), ..state };
-                    old.patch_set(Precondition::Unchanged(&survey.set), &annotation_patch(Some(&moved))).await?;
+                    old.patch_set(Precondition::Unchanged(&survey.set), &annotation_patch(Some(&moved)))
+                        .await?;
                 }
                 // The previous command may have exited before the cleanup.
                 steps.settle().await?;
@@ -234,10 +252,17 @@ impl Move {
                     Peers::new(old, new, survey).sync().await?;
                 }
             }
-            return session.println(format!("statefulset/{} has been moved to {} already{hint}", old.set, new.describe()));
+            return session.println(format!(
+                "statefulset/{} has been moved to {} already{hint}",
+                old.set,
+                new.describe()
+            ));
         }
         if state.phase == Phase::Leaving && !state.one_by_one {
-            return Err(Error::plain(format!("an undo of statefulset/{} was interrupted: repeat it first", old.set)));
+            return Err(Error::plain(format!(
+                "an undo of statefulset/{} was interrupted: repeat it first",
+                old.set
+            )));
         }
         if survey.mode == MoveMode::OneByOne {
             steps.check_one_by_one()?;

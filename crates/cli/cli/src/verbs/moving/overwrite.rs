@@ -19,7 +19,8 @@ impl Migration<'_> {
     pub(super) async fn prepare_overwrite(&self) -> Result<(), Error> {
         let all = self.destination.list("pvc").await?;
         let existing = self.claims.iter().filter_map(|claim| claim.counterpart(&all));
-        let current = self.with_claims(existing.filter(|claim| Outdated::of(&claim.object, &self.source.id()).is_none()));
+        let current = self
+            .with_claims(existing.filter(|claim| Outdated::of(&claim.object, &self.source.id()).is_none()));
         if self.saves_data && !current.claims.is_empty() {
             for (claim, saved) in current.claims.iter().zip(current.save().await?) {
                 let (kind, name) = match &saved {
@@ -71,13 +72,19 @@ impl Migration<'_> {
         let site = self.destination;
         for name in self.survey.originals.iter().filter(|object| has_passwords(object)).map(ObjectExt::name) {
             let url = site.url("secrets", Some(name)).await?;
-            let current = self.source.session.api.find(&self.source.url("secrets", Some(name)).await?).await?;
+            let current =
+                self.source.session.api.find(&self.source.url("secrets", Some(name)).await?).await?;
             let (Some(current), Some(old)) = (current, site.session.api.find(&url).await?) else { continue };
             if current["data"] != old["data"] {
                 let url = url.with("fieldManager", FIELD_MANAGER);
-                site.session.api.quiet().patch(&url, PatchType::Merge, &json!({"data": current["data"]})).await?;
+                site.session
+                    .api
+                    .quiet()
+                    .patch(&url, PatchType::Merge, &json!({"data": current["data"]}))
+                    .await?;
                 site.reassign_fields(&old).await?;
-                self.session.println(format!("secret/{name} in {} has the current passwords", site.describe()))?;
+                self.session
+                    .println(format!("secret/{name} in {} has the current passwords", site.describe()))?;
             }
         }
         Ok(())
@@ -94,7 +101,8 @@ impl Migration<'_> {
             return Ok(self.claims.iter().map(|claim| Saved::Snapshot(name(claim))).collect());
         };
         site.remove_snapshots().await.ok();
-        let cause = if error.is_not_found() { "it has no VolumeSnapshots".to_owned() } else { error.to_string() };
+        let cause =
+            if error.is_not_found() { "it has no VolumeSnapshots".to_owned() } else { error.to_string() };
         self.session.println(format!(
             "saving the data in {} to new PVCs, which --no-snapshot skips ({})",
             site.describe(),
@@ -118,7 +126,8 @@ impl Migration<'_> {
                     name.clone()
                 }
                 Saved::Snapshot(name) => {
-                    let snapshot = site.session.api.get(&site.url("volumesnapshots", Some(name)).await?).await?;
+                    let snapshot =
+                        site.session.api.get(&site.url("volumesnapshots", Some(name)).await?).await?;
                     let name = self.temporary_name(claim);
                     site.create(&claim.from_snapshot(&snapshot, &name, &site.set)).await?;
                     name
@@ -132,7 +141,11 @@ impl Migration<'_> {
     }
 
     /// Copies between PVCs of the destination that no pod uses.
-    async fn copy_within(&self, from: impl Fn(&Claim) -> String, to: impl Fn(&Claim) -> String) -> Result<(), Error> {
+    async fn copy_within(
+        &self,
+        from: impl Fn(&Claim) -> String,
+        to: impl Fn(&Claim) -> String,
+    ) -> Result<(), Error> {
         let site = self.destination;
         // The names of the pods must differ.
         let second = Migration { run_id: format!("to-{}", self.run_id), ..self.clone() };

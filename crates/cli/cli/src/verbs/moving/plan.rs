@@ -272,7 +272,10 @@ impl MovePlan {
                 Some(existing) => (sanitize(existing, namespace, &BTreeSet::new()), ObjectStatus::Same),
                 None => (isolation.policy(&self.set, namespace, !self.has_namespace, api), ObjectStatus::New),
             };
-            self.notes.push(format!("the copy cannot connect to other applications until you delete {}", id(&policy)));
+            self.notes.push(format!(
+                "the copy cannot connect to other applications until you delete {}",
+                id(&policy)
+            ));
             self.objects.push((policy.clone(), status));
             self.originals.push(policy);
         }
@@ -350,7 +353,10 @@ impl MovePlan {
 
     /// Returns whether the destination is the source of an earlier move.
     pub(super) fn is_move_back(&self) -> bool {
-        self.destination_set.as_ref().and_then(State::from_set).is_some_and(|state| state.phase == Phase::Moved)
+        self.destination_set
+            .as_ref()
+            .and_then(State::from_set)
+            .is_some_and(|state| state.phase == Phase::Moved)
     }
 
     /// Returns the Services that select the StatefulSet's pods.
@@ -402,7 +408,10 @@ impl MovePlan {
             };
             let used = estimate.used.get(&claim.name);
             let used = used.map_or_else(String::new, |used| format!(", {} used", format_bytes(*used)));
-            plan.add_effect(format!("pvc/{}", claim.name), format!("{status}, {} of class {class}{used}", claim.size()));
+            plan.add_effect(
+                format!("pvc/{}", claim.name),
+                format!("{status}, {} of class {class}{used}", claim.size()),
+            );
         }
         for (object, fate) in &self.objects {
             let fate = match fate {
@@ -419,12 +428,18 @@ impl MovePlan {
             plan.add_effect(id(object), fate);
         }
         let effect = match self.mode {
-            MoveMode::Together => "runs while its data is copied; then it stops, and starts at the destination",
+            MoveMode::Together => {
+                "runs while its data is copied; then it stops, and starts at the destination"
+            }
             MoveMode::OneByOne => "each replica in turn is copied, stopped and started at the destination",
             MoveMode::Copy => "keeps running, and a copy starts at the destination",
         };
         plan.add_effect(id(&self.set), effect);
-        plan.hazards.extend(hazards::of_overwriting(source, destination, self.claims.iter().map(|(claim, _)| claim)));
+        plan.hazards.extend(hazards::of_overwriting(
+            source,
+            destination,
+            self.claims.iter().map(|(claim, _)| claim),
+        ));
         if self.mode != MoveMode::Copy {
             plan.hazards.extend(hazards::of_restart(source, destination));
             plan.hazards.extend(hazards::of_unmoved_data(source));

@@ -287,7 +287,12 @@ impl Site {
     }
 
     /// Returns an object once it meets the condition.
-    pub(super) async fn wait_for(&self, kind: &str, name: &str, condition: impl Fn(&Value) -> bool) -> Result<Value, Error> {
+    pub(super) async fn wait_for(
+        &self,
+        kind: &str,
+        name: &str,
+        condition: impl Fn(&Value) -> bool,
+    ) -> Result<Value, Error> {
         let url = self.url(kind, None).await?.with("fieldSelector", format!("metadata.name={name}"));
         let deleted_error = || Error::plain(format!("{kind}/{name} was deleted in {}", self.describe()));
         let if_met = |object: &Value| Ok(condition(object).then(|| object.clone()));

@@ -70,7 +70,8 @@ impl Migration<'_> {
         let group = json!({"apiVersion": stead_api::API_VERSION, "kind": "GroupSnapshot",
             "metadata": {"name": name, "labels": {ANNOTATION: site.set}}, "spec": {"statefulSet": site.set}});
         site.create(&group).await?;
-        let has_ended = |group: &Value| matches!(group["status"]["phase"].as_str(), Some("Completed" | "Failed"));
+        let has_ended =
+            |group: &Value| matches!(group["status"]["phase"].as_str(), Some("Completed" | "Failed"));
         let group = site.wait_for("groupsnapshots.stead.dev", &name, has_ended).await?;
         let is_complete = group["status"]["phase"] == "Completed";
         let members = items(&group["status"]["snapshots"]);
@@ -82,7 +83,10 @@ impl Migration<'_> {
     /// Snapshots each volume that is not among `taken`, and returns copier pods that mount the restored snapshots.
     async fn copiers_of_snapshots(&self, taken: &[Value]) -> Result<Copiers<'_>, Error> {
         let all = self.claims.iter().map(async |claim| {
-            match taken.iter().find(|snapshot| snapshot["spec"]["source"]["persistentVolumeClaimName"] == *claim.name) {
+            match taken
+                .iter()
+                .find(|snapshot| snapshot["spec"]["source"]["persistentVolumeClaimName"] == *claim.name)
+            {
                 Some(snapshot) => Ok(snapshot.clone()),
                 None => self.source.snapshot(claim, &self.temporary_name(claim)).await,
             }
@@ -92,7 +96,9 @@ impl Migration<'_> {
         let instant = if is_atomic { " at one instant" } else { "" };
         self.session.println(format!("took a snapshot of each volume of {}{instant}", self.source.set))?;
         for (claim, snapshot) in self.claims.iter().zip(&snapshots) {
-            self.source.create(&claim.from_snapshot(snapshot, &self.temporary_name(claim), &self.source.set)).await?;
+            self.source
+                .create(&claim.from_snapshot(snapshot, &self.temporary_name(claim), &self.source.set))
+                .await?;
         }
         self.copiers_of(self.source, |_| Placement::Anywhere, |claim| self.temporary_name(claim)).await
     }
@@ -127,9 +133,12 @@ impl Site {
             "spec": {"source": {"persistentVolumeClaimName": claim.name}},
         });
         self.create(&snapshot).await?;
-        let failure = |cause: &str| Error::plain(format!("cannot take a snapshot of PVC {}: {cause}", claim.name));
+        let failure =
+            |cause: &str| Error::plain(format!("cannot take a snapshot of PVC {}: {cause}", claim.name));
         let observed = self.wait_for("volumesnapshots", name, |snapshot| snapshot["status"].is_object());
-        tokio::time::timeout(CONTROLLER_TIMEOUT, observed).await.map_err(|_| failure("no snapshot controller responds"))??;
+        tokio::time::timeout(CONTROLLER_TIMEOUT, observed)
+            .await
+            .map_err(|_| failure("no snapshot controller responds"))??;
         let has_ended = |snapshot: &Value| {
             snapshot["status"]["readyToUse"] == true || snapshot["status"]["error"]["message"].is_string()
         };

@@ -7,7 +7,9 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::size::format_bytes;
 use cluster_move::claims::Claim;
 use cluster_move::outdated::Outdated;
-use cluster_move::set::{Placement, copier_pod, image_check_pod, images, mutable_fields_patch, scaled_to_zero};
+use cluster_move::set::{
+    Placement, copier_pod, image_check_pod, images, mutable_fields_patch, scaled_to_zero,
+};
 use cluster_move::state::{
     ANNOTATION, Phase, State, annotation_patch, original_owners, replicas, start_patch, stop_patch,
 };
@@ -194,7 +196,13 @@ impl Migration<'_> {
         let mut patch = stop_patch(&state);
         // A move of one replica at a time leaves other ordinals, and the endpoints of the other cluster.
         patch["spec"]["ordinals"] = set["spec"]["ordinals"].clone();
-        if self.survey.destination_set.as_ref().and_then(State::from_set).is_some_and(|state| state.one_by_one) {
+        if self
+            .survey
+            .destination_set
+            .as_ref()
+            .and_then(State::from_set)
+            .is_some_and(|state| state.one_by_one)
+        {
             self.remove_mirrored_endpoints().await?;
         }
         self.create_set(set, &state, &patch).await

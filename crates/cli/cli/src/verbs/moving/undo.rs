@@ -61,7 +61,9 @@ impl Migration<'_> {
             Phase::Leaving => owned.one_by_one = false,
             _ => {}
         }
-        self.source.patch_set(Precondition::Unchanged(&self.survey.set), &annotation_patch(Some(&owned))).await?;
+        self.source
+            .patch_set(Precondition::Unchanged(&self.survey.set), &annotation_patch(Some(&owned)))
+            .await?;
         let Some(existing) = &self.survey.destination_set else { return Ok(()) };
         let owned = State { run_id: self.run_id.clone(), ..State::from_set(existing).unwrap_or_default() };
         self.destination.patch_set(Precondition::Unchanged(existing), &annotation_patch(Some(&owned))).await
