@@ -112,6 +112,10 @@ pub const STATEFUL_SET_STATE: [&str; 4] = [MOVE, LAST_BACKUP, SKIP_SNAPSHOT, EMP
 
 /// The template and options with which `stead new` generated a database.
 pub const TEMPLATE: &str = "stead.dev/template";
+/// The label of a generated database's objects with its random ID, which [`TEMPLATE`] also has.
+pub const DATABASE_ID: &str = "stead.dev/database-id";
+/// On a generated database's Secret: the fingerprints of its replaced passwords and user names, the latest first.
+pub const FORMER_PASSWORDS: &str = "stead.dev/former-passwords";
 /// The label of a namespace that overrides the PriorityClasses of its new pods.
 pub const POD_PRIORITY: &str = "stead.dev/pod-priority";
 /// The value of [`POD_PRIORITY`] with which pods keep their priority, but preempt no others.

@@ -316,6 +316,11 @@ pub fn parse_selection(entry: &str) -> Option<(&'static str, &str)> {
     Some((kind, name))
 }
 
+/// Returns the name of the copy of a generated database's Secret, which stays with its PVCs.
+pub fn kept_name(secret: &str) -> String {
+    format!("{secret}-kept")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

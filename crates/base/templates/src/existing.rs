@@ -17,6 +17,9 @@ const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 #[derive(Deserialize, Serialize)]
 pub(crate) struct Record {
     pub(crate) app: String,
+    /// Tells this database from others with its name. Those of releases before 0.6 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id: Option<String>,
     #[serde(flatten)]
     pub(crate) options: Options,
 }

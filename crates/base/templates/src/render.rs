@@ -15,6 +15,7 @@ use crate::{Catalog, Error, Existing, Options, edits};
 
 /// Leaves room for a suffix within the 52 characters of a StatefulSet's or CronJob's name.
 const MAX_NAME_LENGTH: usize = 40;
+const ID_LENGTH: usize = 12;
 
 /// The namespace of the applications that serve the whole cluster.
 pub const ADDON_NAMESPACE: &str = "kube-system";
@@ -65,7 +66,7 @@ impl Catalog {
             .map_err(|reason| Error::invalid("--namespace", request.namespace, reason))
     }
 
-    /// Renders a manifest. `new_password` is called only for passwords that `existing` lacks.
+    /// Renders a manifest. `new_password` is called only for the ID and the passwords that `existing` lacks.
     ///
     /// # Errors
     ///
@@ -85,6 +86,11 @@ impl Catalog {
         }
         let (options, mut variables) =
             request.options.resolve(&definition, previous.map(|record| &record.options))?;
+        let id = match previous {
+            Some(record) => record.id.clone(),
+            None if definition.passwords.is_empty() => None,
+            None => Some(new_password().to_lowercase().chars().take(ID_LENGTH).collect()),
+        };
         let mut secret = definition.credentials;
         secret.extend(existing.iter().flat_map(|existing| existing.secret.clone()));
         for key in definition.passwords {
@@ -97,7 +103,9 @@ impl Catalog {
         variables["name"] = json!(request.name);
         variables["namespace"] = json!(request.namespace);
         variables["secret"] = json!(secret);
-        variables["record"] = json!(yaml::to_string(&json!(Record { app: request.app.to_owned(), options })));
+        variables["id"] = json!(id);
+        let record = Record { app: request.app.to_owned(), id, options };
+        variables["record"] = json!(yaml::to_string(&json!(record)));
 
         let path = format!("{}/manifest.yaml.j2", request.app);
         // The objects contain their checksums, so the first pass only computes them.

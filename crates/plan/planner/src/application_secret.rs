@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use apimachinery::annotations::{CONNECT, TEMPLATE};
-use apimachinery::{names, yaml};
+use apimachinery::names::{self, kept_name};
+use apimachinery::yaml;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -25,11 +26,6 @@ use serde_json::{Value, json};
 pub const DATABASE_LABEL: &str = "stead.dev/database";
 /// All characters except RFC 3986's unreserved ones.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-
-/// Returns the name of the copy of a database's credentials.
-pub fn kept_name(secret: &str) -> String {
-    format!("{secret}-kept")
-}
 
 /// The fields of the annotation [`CONNECT`] that describe the Secret.
 #[derive(Deserialize)]

@@ -4,6 +4,7 @@
 
 mod annotations;
 mod data_warnings;
+mod databases;
 mod node_restriction;
 mod plugins;
 mod pod_security;

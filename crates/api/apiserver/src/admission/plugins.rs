@@ -37,6 +37,7 @@ impl AdmissionChain {
         author: &Author,
         write: &Write<'_>,
     ) -> Result<Vec<String>, Status> {
+        self.protect_database(author, write).await?;
         let (mut warnings, resource) = (Vec::new(), write.kind.resource());
         for plugin in PLUGINS {
             let Some(mut view) = self.plugin_view(*plugin, write).await? else { continue };

@@ -1,6 +1,7 @@
 //! Upstream's validating and mutating admission plugins that read other objects than the one being written. **A plugin
 //! is one file and one line in [`PLUGINS`].** The caller supplies the objects.
 
+pub mod databases;
 mod limit_ranger;
 pub(crate) mod pod_security;
 pub mod webhooks;

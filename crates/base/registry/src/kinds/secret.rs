@@ -60,25 +60,8 @@ impl Strategy for Rules {
         }
     }
 
-    /// A manifest that was generated before a password changed brings the old password back.
-    fn update_warnings(&self, new: &Value, old: &Value) -> Vec<String> {
-        use apimachinery::annotations::{LAST_APPLIED, TEMPLATE};
-        let annotations = &old["metadata"]["annotations"];
-        if annotations[TEMPLATE].is_null() {
-            return Vec::new();
-        }
-        let applied: Value =
-            serde_json::from_str(text(&new["metadata"]["annotations"][LAST_APPLIED])).unwrap_or_default();
-        let reverted = entries(&applied["stringData"]).filter(|(key, value)| {
-            let encoded = BASE64_STANDARD.encode(text(value));
-            new["data"][key] == encoded && old["data"][key].as_str().is_some_and(|before| before != encoded)
-        });
-        let warning = |key| {
-            format!(
-                "data[{key}]: the manifest has replaced the database's current value: if it is outdated, set the value again and regenerate it with `stead new`"
-            )
-        };
-        reverted.map(|(key, _)| warning(key)).collect()
+    fn prepare_for_update(&self, new: &mut Value, old: &Value) {
+        crate::admission::databases::record_former_passwords(new, old);
     }
 
     fn receives_secret_data(&self, secret: &Value) -> bool {

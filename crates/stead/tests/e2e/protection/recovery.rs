@@ -17,7 +17,7 @@ fn passwords_outlive_the_manifest_but_not_the_volumes() {
     stead.run(r#"patch secret cache-credentials -p '{"stringData": {"password": "second"}}'"#);
     stead.wait(&format!("jsonpath={{.data.password}}={}", password()), "secret/cache-credentials-kept");
     let reverted = stead.run_with_stdin("apply --dry-run=server -f -", &manifest);
-    assert_contains(&String::from_utf8_lossy(&reverted.stderr), "has replaced the database's current value");
+    assert_contains(&String::from_utf8_lossy(&reverted.stderr), "would bring back a former value");
     let second = password();
     assert_ne!(first, second);
 
