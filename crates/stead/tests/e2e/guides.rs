@@ -10,6 +10,7 @@ mod mongodb;
 mod mysql;
 mod mysql_lifecycle;
 mod mysql_outage;
+mod passwords;
 mod postgres;
 mod postgres_import;
 mod postgres_lifecycle;

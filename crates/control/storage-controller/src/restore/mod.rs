@@ -6,6 +6,7 @@
 mod access;
 mod choose;
 mod cleanup;
+mod databases;
 mod gitops;
 mod groups;
 mod imports;
@@ -107,7 +108,7 @@ impl Job {
                 })
             }
             // Loading can take long, so the step is chosen again afterwards.
-            (_, None) => self.load_source().await.map(|source| *cache = Some(source)),
+            (_, None) => self.load_source().await.map(|source| self.adjust_databases(cache.insert(source))),
             (Step::Resolve, Some(source)) => self.resolve(source).await,
             (Step::CreateClaim(claim), Some(source)) => self.create_claim(source, claim).await,
             (Step::Stage, Some(source)) => {
@@ -121,7 +122,10 @@ impl Job {
                 self.enter(RestorePhase::Starting).await
             }
             (Step::Start, Some(source)) => {
+                // A password may have changed while the data was staged.
+                self.adjust_databases(source);
                 self.restore_objects(source).await?;
+                self.reset_positions(source).await?;
                 // The objects come first. Otherwise a pod of the newer template could start, and migrate the older
                 // data.
                 self.release_claims().await?;

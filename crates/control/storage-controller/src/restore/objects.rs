@@ -1,5 +1,6 @@
 //! Creates and reverts the objects of a restore.
 
+use apimachinery::annotations::TEMPLATE;
 use apimachinery::meta::ObjectExt;
 use http::Method;
 use k8s_openapi::ByteString;
@@ -187,8 +188,9 @@ impl Job {
                 continue;
             };
             let Some(mut live) = self.get(object).await? else { continue };
-            // The annotations of a StatefulSet describe its members, which are reverted too.
-            let annotations = (kind(object) == "StatefulSet").then(|| live["metadata"]["annotations"].take());
+            // These annotations describe the members of a set or the options of a database, which are reverted too.
+            let is_described = kind(object) == "StatefulSet" || live.annotation(TEMPLATE).is_some();
+            let annotations = is_described.then(|| live["metadata"]["annotations"].take());
             live["metadata"] = json!({"name": object.name(), "annotations": annotations,
                 "managedFields": live["metadata"]["managedFields"]});
             let mut secret = undo_secret(&restore, index);

@@ -7,7 +7,7 @@ use plan_core::operator::Kinds;
 use serde_json::{Value, json};
 use storage_plan::restore::RestoreSource;
 use storage_plan::restore::adapt::{CLAIM, api_version, id, is_built_in, kind};
-use storage_plan::restore::operators::{self, PAUSED_BY_RESTORE, identity, record};
+use storage_plan::restore::operators::{self, PAUSED_BY_RESTORE, identity, patroni, record};
 
 use super::Job;
 use super::source::{Data, Source};
@@ -153,6 +153,17 @@ impl Job {
             {
                 let annotations = json!({pause: object.annotation(pause), PAUSED_BY_RESTORE: null});
                 self.patch(object, "", &json!({"metadata": {"annotations": annotations}})).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes Patroni's records of the data that was replaced. Its pods must be stopped.
+    pub(super) async fn reset_positions(&self, source: &Source) -> Result<()> {
+        let records = patroni::records(&self.cx.informers.world(), &self.namespace, &source.selected());
+        for record in records {
+            if let Some(patch) = self.get(&record).await?.as_ref().and_then(patroni::reset) {
+                self.patch(&record, "", &patch).await?;
             }
         }
         Ok(())

@@ -3,6 +3,10 @@
 //! A restore creates these *companions* if they are missing, and never changes one that exists: the WAL archive of
 //! PostgreSQL is what recovers the commits that the restore discards.
 
+mod credentials;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeSet;
 
 use apimachinery::annotations::{ARCHIVE, CONNECT};
@@ -14,12 +18,21 @@ use serde_json::Value;
 
 use super::adapt::{CLAIM, id, is_built_in, kind};
 use super::selection;
+use crate::backup::ancestry::Provenance;
 use crate::group::Group;
+use crate::update::record::find_live;
+pub use credentials::keep_current;
 
 /// The labels that all objects of a generated database share.
 const IDENTITY_LABELS: [&str; 2] = ["app.kubernetes.io/name", "app.kubernetes.io/instance"];
 /// The endings of the ConfigMaps in which Patroni records the roles of the servers. It recreates them.
 const ROLE_RECORDS: [&str; 3] = ["-failover", "-leader", "-sync"];
+
+/// The key of a ConfigMap that suspends the writes to an archive unless it is empty. Manifests do not set it, so
+/// applying one changes nothing.
+pub const SUSPENDED_KEY: &str = "stead-recovered-from";
+/// The key of that ConfigMap with the archive's location.
+const ARCHIVE_URL_KEY: &str = "stead-archive-url";
 
 fn is_database(object: &Value) -> bool {
     kind(object) == "StatefulSet"
@@ -63,6 +76,38 @@ pub fn companions(saved: &[Value], selected: &[Value]) -> Vec<Value> {
     found.retain(|object| !registry::serving_cert::is_managed(object) && seen.insert(id(object)));
     selection::sort(&mut found);
     found
+}
+
+/// Keeps a clone of a database from writing to the original's archive in S3. Returns whether the object is the
+/// ConfigMap that controls this.
+///
+/// The value names the original's location, so that another one needs no further step. The manifests of releases
+/// before 0.6 do not state it: they get `origin`, which suspends any location.
+pub fn suspend_archive(object: &mut Value, origin: &str) -> bool {
+    let data = &object["data"];
+    let value = data[ARCHIVE_URL_KEY].as_str().or_else(|| data[SUSPENDED_KEY].as_str().map(|_| origin));
+    let Some(value) = value.filter(|_| kind(object) == "ConfigMap" && is_built_in(object)).map(Value::from) else {
+        return false;
+    };
+    object["data"][SUSPENDED_KEY] = value;
+    true
+}
+
+/// Suspends the archives among the objects of a restore if it creates clones. Otherwise an existing archive stays
+/// suspended or active, which depends on the cluster and not on the data.
+pub fn protect_archives(world: &World, provenance: Provenance, objects: &mut [Value]) {
+    let is_archive = |object: &Value| [ARCHIVE_URL_KEY, SUSPENDED_KEY].iter().any(|key| object["data"][*key].is_string());
+    for object in objects.iter_mut().filter(|object| kind(object) == "ConfigMap" && is_archive(object)) {
+        match find_live(world, object.namespace(), object) {
+            Some(live) if provenance.is_ancestor() => match live["data"].get(SUSPENDED_KEY) {
+                Some(current) => object["data"][SUSPENDED_KEY] = current.clone(),
+                None if object["data"][SUSPENDED_KEY].is_string() => object["data"][SUSPENDED_KEY] = "".into(),
+                None => {}
+            },
+            _ if provenance == Provenance::Own => {}
+            _ => _ = suspend_archive(object, "another cluster"),
+        }
+    }
 }
 
 /// Returns the name of the StatefulSet that keeps or monitors a workload's archive.

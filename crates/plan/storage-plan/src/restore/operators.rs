@@ -6,6 +6,7 @@
 //!
 //! **Invariant: an operator never sees restored data under other roles or another identity than it had.**
 
+pub mod patroni;
 pub mod record;
 
 use apimachinery::meta::ObjectExt;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use apimachinery::annotations::{MEMBERS, REPLICATION, SCALING, TEMPLATE_REVISION};
+use apimachinery::annotations::{MEMBERS, REPLICATION, SCALING, TEMPLATE, TEMPLATE_REVISION};
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
 use plan_core::objects::controller_of;
@@ -158,6 +158,10 @@ impl Reverter {
             } else if live[field] != saved[field] {
                 remove(&mut reverted, &[field]);
             }
+        }
+        // The options of a generated database describe its pod template, which is reverted too.
+        if let Some(options) = saved.annotation(TEMPLATE).filter(|_| live.annotation(TEMPLATE).is_some()) {
+            reverted["metadata"]["annotations"][TEMPLATE] = options.into();
         }
         let users: Vec<_> = self.others.iter().filter(|workload| uses(workload, None)).map(id).collect();
         let effects = [

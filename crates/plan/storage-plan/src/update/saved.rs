@@ -155,7 +155,7 @@ impl SavedObjects {
 
     fn add_configuration(&mut self, world: &World, workload: Workload<'_>, active: &Revision<'_>) {
         let current = configuration(world, workload, active);
-        let mut recorded = baseline::read(world, workload, active).unwrap_or_default();
+        let recorded = baseline::read(world, workload, active).unwrap_or_default();
         let unrecorded: Vec<_> =
             current.iter().map(id).filter(|one| !recorded.iter().any(|old| id(old) == *one)).collect();
         if !unrecorded.is_empty() && !workload.is_observed() {
@@ -163,10 +163,6 @@ impl SavedObjects {
                 "saved only after the update, and may already be the new version: {}",
                 unrecorded.join(", ")
             ));
-        }
-        // A generated database applies a new password to its data at once.
-        if annotation(workload.metadata(), TEMPLATE_REVISION).is_some() {
-            recorded.retain(|object| kind(object) != "Secret");
         }
         self.add_distinct(recorded.into_iter().chain(current));
     }

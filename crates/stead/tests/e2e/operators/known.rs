@@ -250,6 +250,16 @@ fn annotations_of_a_crd_and_the_labels_of_spilo_link_the_parts() {
     assert_contains(&stead.run("status -n default"), ": 2, of which backed up: 2");
 
     assert_contains(&stead.run("restore postgresql/acid --dry-run"), "pvc/data-acid-0");
+    let records = [("Endpoints", "acid", "optime"), ("ConfigMap", "acid-config", "history")];
+    for (kind, name, outdated) in records {
+        let metadata = json!({"name": name, "annotations": {outdated: "83886080", "ttl": "30"}});
+        create(&stead, "v1", kind, &metadata, json!({}));
+    }
+    stead.run("backup restore --only sts/acid --yes");
+    for (kind, name, _) in records {
+        assert_eq!(stead.field(&format!("{kind}/{name}"), ".metadata.annotations"), r#"{"ttl":"30"}"#);
+    }
+    stead.wait("create", "pod/acid-0");
     stead.run("label pod/acid-0 --overwrite spilo-role=master");
     assert_contains(&stead.expect_failure("restore acid --yes"), "`stead delete postgresql/acid -n default`");
     set_status(&stead, "ledger/books", &json!({"leader": "b"}));

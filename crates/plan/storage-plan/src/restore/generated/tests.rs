@@ -1,0 +1,106 @@
+use apimachinery::annotations::TEMPLATE;
+use apimachinery::meta::ObjectExt;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use plan_core::World;
+use serde_json::{Map, Value, json};
+
+use super::credentials::keep_current;
+use super::{SUSPENDED_KEY, protect_archives};
+use crate::backup::ancestry::Provenance;
+use crate::restore::revert::Reverter;
+
+const LEAKED: &str = "0123456789abcdefLEAKED";
+const URL: &str = "https://s3.test/bucket";
+
+fn object(kind: &str, name: &str, data: Value) -> Value {
+    let metadata = json!({"name": name, "namespace": "ns", "uid": name, "resourceVersion": "1"});
+    let mut object = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata});
+    object["data"] = data;
+    object
+}
+
+fn secret(name: &str, entries: &[(&str, &str)]) -> Value {
+    let data = entries.iter().map(|(key, text)| ((*key).to_owned(), BASE64_STANDARD.encode(text).into()));
+    object("Secret", name, Map::from_iter(data).into())
+}
+
+fn credentials(name: &str, options: &str, entries: &[(&str, &str)]) -> Value {
+    let mut secret = secret(name, entries);
+    secret["metadata"]["annotations"][TEMPLATE] = options.into();
+    secret
+}
+
+fn world_with(object: &Value) -> World {
+    let mut world = World::default();
+    let kind = World::KINDS.iter().find(|known| object["kind"] == known.1).unwrap();
+    world.apply(*kind, object.clone()).unwrap();
+    world
+}
+
+#[test]
+fn logins_and_exposure_stay_while_the_cluster_id_and_other_options_follow_the_data() {
+    let then = [("username", "a"), ("password", LEAKED), ("previous-password", "older"), ("cluster-id", "first")];
+    let saved = credentials("db-credentials", "{app: kafka, memory: 1Gi, serviceType: NodePort}", &then);
+    // The Secret may have been deleted, which leaves its copy.
+    for name in ["db-credentials", "db-credentials-kept"] {
+        let now = [("username", "b"), ("password", "new"), ("cluster-id", "second")];
+        let live = credentials(name, "{app: kafka, id: x, memory: 2Gi, serviceType: ClusterIP}", &now);
+        let mut objects = [saved.clone()];
+        for _ in 0..2 {
+            keep_current(&world_with(&live), "ns", &[], &mut objects);
+        }
+        let reverted = Reverter::default().revert(&live, &objects[0]).reverted.unwrap();
+        let expected = [("username", "b"), ("password", "new"), ("cluster-id", "first"), ("revoked-username", "a")];
+        assert_eq!(reverted["data"], secret("", &expected)["data"]);
+        let options = apimachinery::yaml::parse(reverted.annotation(TEMPLATE).unwrap()).unwrap();
+        assert_eq!(options, [json!({"app": "kafka", "id": "x", "memory": "1Gi", "serviceType": "ClusterIP"})]);
+    }
+}
+
+#[test]
+fn other_objects_get_the_current_login_also_without_the_saved_secret() {
+    let login = |user, password, admin| [("username", user), ("password", password), ("admin-password", admin)];
+    let former = credentials("db-credentials", "app: a", &login("app", LEAKED, "postgres"));
+    let mut live = credentials("db-credentials", "app: a", &login("app2", "n@w", "root"));
+    let unrecorded = live.clone();
+    registry::by_gvk("v1", "Secret").unwrap().strategy.prepare_for_update(&mut live, &former);
+    let application = |user: &str, password: &str, encoded: &str, admin: &str| {
+        let url = format!("x://{user}:{encoded}@db/app");
+        let file = format!("image=postgres\npassword: \"{password}\"\n");
+        let entries = [("URL", &*url), ("file", &*file), ("DB_USER", user), ("DB_NAME", "app"), ("ROOT_PASS", admin),
+            ("KIND", "postgres"), ("SMTP_PASSWORD", "of-another-service")];
+        let containers = json!([{"env": [{"name": "KEY", "value": password}, {"name": "FROM", "valueFrom": {}}]}]);
+        let deployment = json!({"kind": "Deployment", "spec": {"template": {"spec": {"containers": containers}}}});
+        [secret("web", &entries), object("ConfigMap", "web", json!({"url": url})), deployment]
+    };
+    for (live, backed_up) in [(live, Vec::new()), (unrecorded, vec![former])] {
+        let mut objects = application("app", LEAKED, LEAKED, "postgres");
+        keep_current(&world_with(&live), "ns", &backed_up, &mut objects);
+        assert_eq!(objects, application("app2", "n@w", "n%40w", "root"));
+    }
+}
+
+#[test]
+fn only_a_clone_has_its_archive_suspended_and_a_restore_never_resumes_it() {
+    let archive = |suspended: Option<&str>| {
+        let mut map = object("ConfigMap", "db-archive", json!({"stead-archive-url": URL}));
+        if let Some(value) = suspended {
+            map["data"][SUSPENDED_KEY] = value.into();
+        }
+        map
+    };
+    let of_earlier_release = object("ConfigMap", "db-archive", json!({SUSPENDED_KEY: ""}));
+    for (saved, live, provenance, expected) in [
+        (archive(None), None, Provenance::Own, None),
+        (archive(None), None, Provenance::Inherited, Some(URL)),
+        (archive(None), Some(archive(None)), Provenance::Inherited, None),
+        (archive(None), Some(archive(Some(""))), Provenance::Diverged, Some(URL)),
+        (archive(None), Some(archive(Some(URL))), Provenance::Own, Some(URL)),
+        (archive(Some(URL)), Some(archive(None)), Provenance::Own, Some("")),
+        (of_earlier_release, None, Provenance::Foreign, Some("another cluster")),
+    ] {
+        let mut objects = [saved];
+        protect_archives(&live.as_ref().map(world_with).unwrap_or_default(), provenance, &mut objects);
+        assert_eq!(objects[0]["data"][SUSPENDED_KEY].as_str(), expected, "{provenance:?} over {live:?}");
+    }
+}
