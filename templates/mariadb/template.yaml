@@ -32,3 +32,5 @@ fixes:
 - a member with damaged files copies the data again
 - probes and the administrator get in while the application holds all its connections
 - the members report whether they accept writes, so an outage raises an alert
+- snapshots are consistent on file systems such as ZFS
+- a restore does not bring back a replaced user

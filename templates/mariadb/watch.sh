@@ -17,10 +17,11 @@ apply_accounts() {
   [ -z "${secret[previous-password]}" ] || app+=" OR $(method previous-password)" || return
   # Even with IF NOT EXISTS, this statement would abort the database's open transactions
   sql 'DO 1' --database="$database" 2> /dev/null || sql "CREATE DATABASE \`$database\`" || return
+  ! has_revoked_user || sql "ALTER USER IF EXISTS $(literal revoked-username) ACCOUNT LOCK" || return
   sql "CREATE USER IF NOT EXISTS root IDENTIFIED VIA $admin, $user IDENTIFIED VIA $app;
     GRANT ALL ON *.* TO root WITH GRANT OPTION;
     GRANT ALL ON \`${database//_/\\_}\`.* TO $user;
-    ALTER USER root IDENTIFIED VIA $admin, $user IDENTIFIED VIA $app"
+    ALTER USER root IDENTIFIED VIA $admin, $user IDENTIFIED VIA $app ACCOUNT UNLOCK"
 }
 
 applied='' loaded=$(< /tls/tls.crt) published='' publisher=''

@@ -186,6 +186,12 @@ async function applyUsers() {
     const command = exists ? {updateUser: user, pwd} : {createUser: user, pwd, roles};
     await run({...command, writeConcern: {w: "majority", wtimeout: 20000}}, database);
   }
+  // A restore sets this key if its data has the user that `username` has replaced since
+  const revoked = fs.existsSync(`${version}/revoked-username`) && secret("revoked-username");
+  if (revoked && users.every(([, user]) => user !== revoked)) {
+    const exists = (await run({usersInfo: revoked}, secret("database"))).users.length > 0;
+    if (exists) await run({dropUser: revoked, writeConcern: {w: "majority", wtimeout: 20000}}, secret("database"));
+  }
   appliedUsers = desired;
   console.log("Applied the passwords");
 }

@@ -30,3 +30,4 @@ fixes:
 - a member that is too stale or has damaged files copies the data again
 - replication batches and index builds follow --memory
 - the members report whether they accept writes, so an outage raises an alert
+- a restore does not bring back a replaced user

@@ -104,6 +104,7 @@ apply_accounts() {
     GRANT ALL ON \`${database//_/\\_}\`.* TO $user;
     ALTER USER root IDENTIFIED BY $(literal admin-password),
       replication IDENTIFIED BY $(literal replication-password) ACCOUNT UNLOCK" || return
+  ! has_revoked_user || sql "ALTER USER IF EXISTS $(literal revoked-username) ACCOUNT LOCK" || return
   if [ -z "${secret[previous-password]}" ]; then
     sql "ALTER USER $user IDENTIFIED BY $(literal password) ACCOUNT UNLOCK; ALTER USER $user DISCARD OLD PASSWORD"
   elif ! accepts password || ! accepts previous-password; then

@@ -62,3 +62,5 @@ fixes:
 - an idle server needs less CPU time
 - a group starts without a deadlock when its second member joins
 - the members report whether they accept writes, so an outage raises an alert
+- snapshots are consistent on file systems such as ZFS
+- a restore does not bring back a replaced user

@@ -14,6 +14,14 @@ fixes:
 - a session pool admits as many clients as the server
 - an idle server needs less CPU time
 - the members report whether they accept writes, so an outage raises an alert
+- a clone never writes to the original's archive in S3, also after its manifest is applied again
+secret-keys:
+  AWS_ACCESS_KEY_ID: &all-keys
+    create a Secret with the keys AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and password, and keep them outside the
+    cluster too. The password encrypts the archive. If another database uses this Secret, select a new one with
+    --set s3-secret=NAME
+  AWS_SECRET_ACCESS_KEY: *all-keys
+  password: *all-keys
 reserved:
   archive_(mode|command|library)|restore_command: use --set archive and --set archive-url
   listen_addresses|port|unix_socket_.*|cluster_name: the Services and scripts depend on it, so leave it unset
@@ -61,9 +69,15 @@ parameters:
     default: ""
     pattern: 'https://[-.A-Za-z0-9]+(:[0-9]{1,5})?(/[A-Za-z0-9][-._A-Za-z0-9]*)+/?'
   s3-secret:
-    description: the Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and optionally ca.crt and password
+    description: the Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, password and optionally ca.crt
     default: postgres-s3
     pattern: '[a-z0-9]([-.a-z0-9]*[a-z0-9])?'
+  s3-password:
+    description: required, or optional to permit an unencrypted archive in S3
+    default: required
+    existing: optional
+    existing-if: archive-url
+    pattern: required|optional
   s3-region:
     description: the bucket's region, such as eu-central-1
     default: us-east-1

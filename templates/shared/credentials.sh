@@ -6,7 +6,7 @@ is_mariadb() { hash mariadb 2> /dev/null; }
 
 read_secret() {
   local key
-  for key in username database password previous-password admin-password replication-password; do
+  for key in username database password previous-password admin-password replication-password revoked-username; do
     secret[$key]=''
     [ ! -e "/credentials/$key" ] || IFS='' read -rd '' "secret[$key]" < "/credentials/$key" || true
   done
@@ -22,6 +22,12 @@ has_changed() {
 literal() {
   local text=${secret[$1]//\\/\\\\}
   echo "'${text//\'/\'\'}'"
+}
+
+# A restore sets this key if its data has the user that `username` has replaced since
+has_revoked_user() {
+  [[ ${secret[revoked-username]} && ${secret[revoked-username]} != "${secret[username]}" &&
+    ! ${secret[revoked-username]} =~ ^(root|mysql|replication)$ ]]
 }
 
 # The readiness probe of a starting server prints this status, so it appears in the pod's events

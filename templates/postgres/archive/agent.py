@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 import psycopg2
-from archive import AGENT_PORT, CONFIG, URL, Backup, Failure, Stanza, backups, duration, cause, log, stanzas, tls
+from archive import (AGENT_PORT, CONFIG, NAME, NAMESPACE, URL, Backup, Failure, Stanza, backups, cause, duration, log,
+                     stanzas, tls)
 from history import REMOTE, History, gaps, listing, queue
 from repository import expire
 
@@ -34,6 +35,12 @@ def session() -> Iterator[Any]:
     with closing(psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=5, options=options)) as server:
         server.autocommit = True
         yield server.cursor()
+
+
+def is_suspended() -> bool:
+    """Returns whether the archive may belong to the original of this clone. A value that is no URL matches any."""
+    original = RECOVERED.read_text() if RECOVERED.exists() else ""
+    return URL == f"{original}/{NAMESPACE}/{NAME}" if original.startswith("https://") else bool(original)
 
 
 class Primary:
@@ -79,9 +86,10 @@ class Primary:
     def attach(self) -> None:
         """Compares the archive with this server. A restarted archive may have lost data."""
         TARGET.unlink(missing_ok=True)
-        if RECOVERED.exists() and RECOVERED.read_text():
-            raise Failure("it is suspended since a recovery: unless the original still runs, empty the key "
-                          f"{RECOVERED.name} of configmap/{os.environ.get('DATABASE')}-archive")
+        if is_suspended():
+            raise Failure("it is suspended since a recovery or a copy: choose another archive-url. If the original no "
+                          "longer runs, run `stead backup confirm --replacement` after a recovery, or else empty the "
+                          f"key {RECOVERED.name} of configmap/{NAME}-archive")
         self.repository = repository
         stanza = self.history.select_stanza()
         if stanza != self.stanza:

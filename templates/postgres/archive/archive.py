@@ -15,6 +15,7 @@ NAME, NAMESPACE = os.environ["DATABASE"], os.environ["NAMESPACE"]
 WRITE_PORT, READ_PORT, AGENT_PORT = 8432, 8433, 8434
 CONFIG = os.environ["PGBACKREST_CONFIG"]
 URL = os.environ.get("S3_URL")  # Unset if the archive is a volume
+UNENCRYPTED = "the archive is not encrypted, but the s3-secret has the key password"
 Stanza = dict[str, Any]  # An item of `pgbackrest info`
 
 os.environ.pop("PGBACKREST_STANZA", None)
@@ -77,7 +78,7 @@ def password_problem(message: str) -> str | Literal[False] | None:
     if "PGBACKREST_REPO1_CIPHER_PASS" not in os.environ:
         return "Salted__" in message and "the archive is encrypted, and the s3-secret lacks the key password"
     if "cipher header invalid" in message:
-        return "the archive is not encrypted, but the s3-secret has the key password"
+        return UNENCRYPTED
     if re.search("CryptoError|FormatError", message):
         return "the password in the s3-secret does not decrypt the archive"
     return None

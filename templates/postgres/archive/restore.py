@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import IO, Any, cast
 
 import cluster
-from archive import (NAME, NAMESPACE, READ_PORT, URL, Backup, Failure, Stanza, backups, call_primary, log, pgbackrest,
-                     remote, stanzas, wal_directory)
+from archive import (NAME, NAMESPACE, READ_PORT, UNENCRYPTED, URL, Backup, Failure, Stanza, backups, call_primary, log,
+                     pgbackrest, remote, stanzas, wal_directory)
 from history import gaps, listing
 
 TIME, REMOTE = os.environ["RESTORE_TIME"], remote(READ_PORT)
@@ -55,6 +55,10 @@ def read_archive(primary: dict[str, Any]) -> dict[str, Stanza]:
     except Failure as failure:
         if not URL:
             raise moved or Failure(f"its archive, the pod {NAME}-archive-0, is unavailable: {failure}") from None
+        if str(failure) == UNENCRYPTED:  # The password is for the copy's own archive
+            del os.environ["PGBACKREST_REPO1_CIPHER_PASS"]
+            REMOTE[:] = remote(READ_PORT)
+            return read_archive(primary)
         if "s3-secret" in str(failure):
             raise Impossible(failure, "correct that Secret, and the recovery starts again") from None
         if not re.search(r"unable to (connect|get address)|timeout|\[5\d\d\]", str(failure)):
@@ -122,6 +126,8 @@ def check_gap(gap: str | None, end: int | None = None) -> None:
 
 def restore() -> None:
     target = parse(TIME) if TIME else None
+    if URL and URL == os.environ.get("OWN_URL"):
+        raise Impossible("the copy would write to this archive", "choose another archive-url")
     has_original = Path("/tls/tls.key").exists()
     if not has_original and not URL:
         raise Impossible(f"the namespace {NAMESPACE} has no such database (the Secret {NAME}-tls is missing)")

@@ -68,6 +68,11 @@ impl Catalog {
         Ok(self.definition(app)?.addon)
     }
 
+    /// Returns the template's advice for a key that the user's own Secret lacks.
+    pub fn advice_for_key(&self, app: &str, key: &str) -> Option<String> {
+        self.definition(app).ok()?.secret_keys.remove(key)
+    }
+
     /// Returns the fixes that a generated StatefulSet lacks, if there are any.
     pub fn outdated(&self, set: &Value) -> Option<Outdated> {
         set.annotation(CONNECT)?;

@@ -29,6 +29,9 @@ pub(crate) struct Definition {
     /// Patterns of the engine settings that the template controls, each with advice.
     #[serde(default)]
     reserved: BTreeMap<String, String>,
+    /// The advice for each key that the user's own Secret may lack.
+    #[serde(default, rename = "secret-keys")]
+    pub(crate) secret_keys: BTreeMap<String, String>,
     /// The template's fixes, oldest first. Their number is its revision.
     #[serde(default)]
     pub(crate) fixes: Vec<String>,
@@ -129,6 +132,9 @@ pub(crate) struct Parameter {
     pub(crate) default: String,
     /// The default for a database that was generated before the parameter existed.
     pub(crate) existing: Option<String>,
+    /// Limits `existing` to the databases that have set this other parameter.
+    #[serde(rename = "existing-if")]
+    pub(crate) existing_if: Option<String>,
     pattern: String,
     #[serde(default)]
     immutable: bool,

@@ -10,6 +10,7 @@ mod connect;
 mod definition;
 pub mod edits;
 mod existing;
+pub mod hazards;
 mod options;
 mod render;
 

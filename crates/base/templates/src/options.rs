@@ -50,10 +50,13 @@ pub struct Options {
 }
 
 impl Options {
-    fn defaults(definition: &Definition, exists: bool) -> Self {
+    fn defaults(definition: &Definition, previous: Option<&Self>) -> Self {
         let parameters = definition.parameters.iter().map(|(key, parameter)| {
+            let has_set = |options: &Self, key: &String| options.parameters.get(key).is_some_and(|value| !value.is_empty());
+            let is_older = previous
+                .is_some_and(|previous| parameter.existing_if.as_ref().is_none_or(|other| has_set(previous, other)));
             let value = match &parameter.existing {
-                Some(value) if exists => value,
+                Some(value) if is_older => value,
                 _ => &parameter.default,
             };
             (key.clone(), value.clone())
@@ -106,7 +109,7 @@ impl Options {
             return Err(Error::invalid("--set", key, reason));
         }
         self.check_applicable(definition)?;
-        let base = previous.cloned().unwrap_or_default().or(Self::defaults(definition, previous.is_some()));
+        let base = previous.cloned().unwrap_or_default().or(Self::defaults(definition, previous));
         let options = self.clone().or(base.clone());
         for (key, parameter) in &definition.parameters {
             parameter.check(key, &options.parameters[key], previous.and(base.parameters.get(key)))?;

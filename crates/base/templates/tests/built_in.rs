@@ -207,6 +207,29 @@ fn plaintext_stays_inside_the_cluster_and_only_new_databases_expose_ipv6() {
 }
 
 #[test]
+fn only_an_existing_archive_in_s3_may_lack_a_password() {
+    let requires_password = |record: Option<&str>, options| {
+        let secret = |record| json!({"metadata": {"annotations": {"stead.dev/template": record}}});
+        let existing = record.map(|record| Existing::read(&secret(record), None).unwrap());
+        let objects = render("postgres", "shop", options, existing.as_ref()).unwrap().objects;
+        templates::hazards::required_keys(&objects).contains(&("postgres-s3", "password"))
+    };
+    let in_s3 = json!({"parameters": {"archive-url": "https://s3.test/b"}});
+    assert!(requires_password(None, in_s3.clone()));
+    assert!(requires_password(Some("{app: postgres, parameters: {archive-url: ''}}"), in_s3));
+    assert!(!requires_password(Some("{app: postgres, parameters: {archive-url: 'https://s3.test/b'}}"), json!({})));
+    assert!(!requires_password(None, json!({"parameters": {"restore-url": "https://s3.test/b/ns/shop"}})));
+}
+
+#[test]
+fn innodb_has_no_writes_that_outlive_a_freeze() {
+    for app in ["mysql", "mariadb"] {
+        let objects = render(app, "shop", json!({}), None).unwrap().objects;
+        assert!(find(&objects, "StatefulSet", "shop").to_string().contains("innodb-use-native-aio=OFF"), "{app}");
+    }
+}
+
+#[test]
 fn accounts_cannot_use_all_connections_of_mysql_and_mariadb() {
     for app in ["mysql", "mariadb"] {
         for (setting, limit) in

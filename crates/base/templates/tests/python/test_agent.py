@@ -44,6 +44,14 @@ def test_a_recovered_cluster_does_not_write_to_the_archive(clock, monkeypatch, p
     assert agent.TARGET.exists()
 
 
+@pytest.mark.parametrize("own, suspended", [("https://s3.test/b", True), ("https://s3.test/b/2", False)])
+def test_a_clone_writes_only_to_another_location(monkeypatch, primary, tmp_path, own, suspended):
+    monkeypatch.setattr(agent, "RECOVERED", write(tmp_path / "recovered", "https://s3.test/b"))
+    monkeypatch.setattr(agent, "URL", f"{own}/shop/db")
+    primary.step()
+    assert agent.TARGET.exists() != suspended
+
+
 def test_archiving_is_enabled_for_this_run_of_the_server(clock, primary):
     primary.step()
     clock.sleep(4)

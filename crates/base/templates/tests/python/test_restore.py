@@ -121,3 +121,11 @@ def test_a_time_before_a_gap_is_recovered(monkeypatch, run, tmp_path):
     archive_segments(monkeypatch, 1, 3)
     run("2023-11-14 11:00:00+00", PROMOTED)
     assert (tmp_path / "termination-log").read_text() == "recovered db as of 2023-11-14 11:00:00+00"
+
+
+def test_a_copy_never_writes_to_the_archive_that_it_reads(monkeypatch, run, tmp_path):
+    monkeypatch.setattr(restore, "URL", "https://s3.test/b/shop/db")
+    monkeypatch.setenv("OWN_URL", restore.URL)
+    with pytest.raises(SystemExit):
+        run("")
+    assert "the copy would write to this archive" in (tmp_path / "termination-log").read_text()

@@ -3,6 +3,7 @@
 use super::Guide;
 use super::postgres_recovery::{IMAGE, ROWS, SMALL, Shop};
 use crate::alerts::{FAST, Receiver};
+use crate::backups::OffsiteStorage;
 use crate::backups::bucket::Bucket;
 use crate::harness::{Hosts, Stead, until};
 
@@ -173,4 +174,42 @@ fn nightly_a_missing_segment_stops_a_recovery_and_raises_an_alert() {
     lose(&written[0].0);
     shop.expect_output("why sts/shop-s3", &format!("has lost the WAL file {}", written[0].0));
     receiver.expect("firing StatefulSetDegraded shop-s3");
+}
+
+#[test]
+#[ignore = "needs root, image timescaledb-ha"]
+fn nightly_a_clone_leaves_the_archive_alone_and_an_unencrypted_one_stays_readable() {
+    let (hosts, dir, offsite) = (Hosts::new(3), tempfile::tempdir().unwrap(), OffsiteStorage::new());
+    let (_bucket, ca) = serve_bucket(&hosts, dir.path());
+    let info = |stead: &Stead, name: &str| {
+        stead.run(&format!("exec {name}-s3-0 -- python3 /archive-scripts/archive.py info"))
+    };
+    let first = hosts.up(0, &[IMAGE], &[]);
+    let original = Shop(&first);
+    store_credentials(&first, &ca);
+    first.run(r#"patch secret postgres-s3 -p '{"data": {"password": null}}'"#);
+    first.run(&format!(
+        "new postgres shop --replicas 1 {SMALL} --set archive-url={URL} --set s3-password=optional --apply"
+    ));
+    original.sql("shop", "create table orders (n int primary key)");
+    original.insert(1);
+    first.run(&offsite.backup_command("create", "--init"));
+    original.insert(2);
+    original.switch_wal(1);
+    original.wait_until_archived();
+
+    let second = hosts.up(1, &[IMAGE], &[]);
+    let clone = Shop(&second);
+    second.run(&offsite.backup_command("restore", "--only sts/shop --yes"));
+    clone.expect_output("why sts/shop-s3", "it is suspended since a recovery or a copy");
+    clone.insert(3);
+    second.run(&format!("new postgres shop --set archive-url={URL}/2 --apply"));
+    let archive = info(&first, "shop");
+    assert!(archive.contains("cipher: none") && archive.matches("stanza: ").count() == 1, "{archive}");
+
+    second.run(r#"patch secret postgres-s3 -p '{"stringData": {"password": "secret"}}'"#);
+    let urls = format!("--set restore-url={URL}/default/shop --set archive-url={URL}/3");
+    second.run(&format!("new postgres new --replicas 1 {SMALL} {urls} --apply"));
+    assert_eq!(clone.sql("new", ROWS), "1,2");
+    assert!(info(&second, "new").contains("cipher: aes-256-cbc"));
 }
