@@ -27,6 +27,7 @@ pub fn required_keys(objects: &[Value]) -> BTreeSet<(&str, &str)> {
     let references = variables.map(|variable| &variable["valueFrom"]["secretKeyRef"]);
     let required = references.filter(|reference| reference["optional"] == false);
     let keys = required.filter_map(|reference| reference["name"].as_str().zip(reference["key"].as_str()));
-    let is_generated = |name: &str| objects.iter().any(|object| object["kind"] == "Secret" && object.name() == name);
+    let is_generated =
+        |name: &str| objects.iter().any(|object| object["kind"] == "Secret" && object.name() == name);
     keys.filter(|(name, _)| !is_generated(name)).collect()
 }

@@ -52,9 +52,12 @@ pub struct Options {
 impl Options {
     fn defaults(definition: &Definition, previous: Option<&Self>) -> Self {
         let parameters = definition.parameters.iter().map(|(key, parameter)| {
-            let has_set = |options: &Self, key: &String| options.parameters.get(key).is_some_and(|value| !value.is_empty());
-            let is_older = previous
-                .is_some_and(|previous| parameter.existing_if.as_ref().is_none_or(|other| has_set(previous, other)));
+            let has_set = |options: &Self, key: &String| {
+                options.parameters.get(key).is_some_and(|value| !value.is_empty())
+            };
+            let is_older = previous.is_some_and(|previous| {
+                parameter.existing_if.as_ref().is_none_or(|other| has_set(previous, other))
+            });
             let value = match &parameter.existing {
                 Some(value) if is_older => value,
                 _ => &parameter.default,

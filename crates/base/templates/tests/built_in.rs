@@ -217,7 +217,10 @@ fn only_an_existing_archive_in_s3_may_lack_a_password() {
     let in_s3 = json!({"parameters": {"archive-url": "https://s3.test/b"}});
     assert!(requires_password(None, in_s3.clone()));
     assert!(requires_password(Some("{app: postgres, parameters: {archive-url: ''}}"), in_s3));
-    assert!(!requires_password(Some("{app: postgres, parameters: {archive-url: 'https://s3.test/b'}}"), json!({})));
+    assert!(!requires_password(
+        Some("{app: postgres, parameters: {archive-url: 'https://s3.test/b'}}"),
+        json!({})
+    ));
     assert!(!requires_password(None, json!({"parameters": {"restore-url": "https://s3.test/b/ns/shop"}})));
 }
 
@@ -225,7 +228,10 @@ fn only_an_existing_archive_in_s3_may_lack_a_password() {
 fn innodb_has_no_writes_that_outlive_a_freeze() {
     for app in ["mysql", "mariadb"] {
         let objects = render(app, "shop", json!({}), None).unwrap().objects;
-        assert!(find(&objects, "StatefulSet", "shop").to_string().contains("innodb-use-native-aio=OFF"), "{app}");
+        assert!(
+            find(&objects, "StatefulSet", "shop").to_string().contains("innodb-use-native-aio=OFF"),
+            "{app}"
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the client without a cluster. Because this test exists, cargo also builds the binary for the end-to-end tests.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -41,6 +42,17 @@ fn kubeconfig_is_found_as_by_kubectl() {
     check("missing:first:second", "get pods", "/first refused");
     check("first", "get pods --kubeconfig second", "/second refused");
     check("missing:absent", "get pods", "none of the files in KUBECONFIG exists");
+}
+
+#[test]
+fn only_its_owner_can_read_a_saved_manifest() {
+    let home = tempfile::tempdir().unwrap();
+    let file = fs::File::create(home.path().join("shop.yaml")).unwrap();
+    file.set_permissions(fs::Permissions::from_mode(0o644)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_stead-client"));
+    command.env_clear().env("HOME", home.path()).args(["new", "postgres", "shop", "--offline"]);
+    assert!(command.stdout(file.try_clone().unwrap()).status().unwrap().success());
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
 }
 
 #[test]

@@ -28,7 +28,9 @@ pub fn secret_to_check(new: &Value, old: &Value) -> Option<String> {
 }
 
 fn is_credentials(object: &Value) -> bool {
-    object["kind"] == "Secret" && object.name().ends_with(SECRET_SUFFIX) && object.annotation(TEMPLATE).is_some()
+    object["kind"] == "Secret"
+        && object.name().ends_with(SECRET_SUFFIX)
+        && object.annotation(TEMPLATE).is_some()
 }
 
 /// Returns the database ID that a write adds or changes. Controllers copy labels to the objects that they derive.
@@ -45,7 +47,8 @@ fn added_id<'a>(new: &'a Value, old: &Value) -> Option<&'a str> {
 /// Returns the reason why the write is forbidden.
 pub fn validate(new: &Value, old: &Value, secret: &Value, is_manifest: bool) -> Result<(), String> {
     let Some(record) = secret.annotation(TEMPLATE) else { return Ok(()) };
-    let record = yaml::parse(record).ok().and_then(|documents| documents.into_iter().next()).unwrap_or_default();
+    let record =
+        yaml::parse(record).ok().and_then(|documents| documents.into_iter().next()).unwrap_or_default();
     let name = new.label("app.kubernetes.io/instance").unwrap_or_default();
     let command = format!("stead new {} {name} -n {}", text(&record["app"]), secret.namespace());
     if added_id(new, old).is_some_and(|id| record["id"] != id) {
@@ -107,7 +110,9 @@ fn logins(secret: &Value) -> impl Iterator<Item = (&String, String)> {
     let decode = |value: &Value| String::from_utf8(BASE64_STANDARD.decode(text(value)).ok()?).ok();
     let encoded = entries(&secret["data"]).filter_map(move |(key, value)| Some((key, decode(value)?)));
     let plain = entries(&secret["stringData"]).map(|(key, value)| (key, text(value).to_owned()));
-    encoded.chain(plain).filter(|(key, value)| !value.is_empty() && (key.ends_with("password") || *key == "username"))
+    encoded
+        .chain(plain)
+        .filter(|(key, value)| !value.is_empty() && (key.ends_with("password") || *key == "username"))
 }
 
 fn fingerprint(key: &str, value: &str) -> String {

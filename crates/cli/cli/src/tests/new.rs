@@ -174,8 +174,10 @@ async fn edits_are_discarded_only_on_request() {
     let edited = stead.ok(&new).await.replace("image: a}", "image: a, workingDir: /mine}");
     stead.ok(&format!("apply -f {}", stead.manifest("shop.yaml", &edited).display())).await;
     assert_fails(&stead, &apply, "statefulset.apps/shop (spec.template.spec.containers.a.workingDir)").await;
-    let printed = stead.run(&Vec::from_iter(new.split(' '))).await;
-    assert!(printed.code == 0 && printed.err.contains("would discard your edits"), "{printed:?}");
+    for print in [new.clone(), format!("{new} --from {}/shop.yaml", stead.dir().display())] {
+        assert_fails(&stead, &print, "would discard your edits").await;
+        assert!(!stead.ok(&format!("{print} --discard-edits")).await.contains("/mine"));
+    }
 
     let update_template =
         |image| stead.manifest("templates/test/manifest.yaml.j2", &MANIFEST.replace("image: a", image));
@@ -194,12 +196,81 @@ async fn edits_are_discarded_only_on_request() {
 }
 
 #[tokio::test]
-async fn changes_to_an_object_without_a_checksum_are_printed() {
+async fn object_without_a_checksum_is_changed_only_on_request() {
     let (stead, new) = start().await;
     let edited = stead.ok(&new).await.replace("stead.dev/checksum", "#").replace("image: a", "image: mine");
     stead.ok(&format!("apply -f {}", stead.manifest("shop.yaml", &edited).display())).await;
-    let applied = stead.run(&Vec::from_iter(format!("{new} {APPLY}").split(' '))).await;
-    assert!(applied.code == 0 && applied.err.contains("\n-      - image: mine\n"), "{applied:?}");
+    assert_fails(&stead, &format!("{new} {APPLY}"), "statefulset.apps/shop (if you edited its manifest)")
+        .await;
+    stead.ok(&format!("{new} {APPLY} --discard-edits")).await;
+}
+
+#[tokio::test]
+async fn manifest_of_another_database_changes_no_object() {
+    let (stead, new) = start().await;
+    stead.ok("create namespace shop").await;
+    stead.ok(&format!("{new} {APPLY} -n shop --replicas 5")).await;
+    let state = async || stead.ok("get secrets,sts,svc -n shop -o json").await;
+    for deleted in ["", "sts/shop svc/shop"] {
+        if !deleted.is_empty() {
+            stead.ok(&format!("delete {deleted} -n shop")).await;
+        }
+        let before = state().await;
+        for (print, apply) in [("", "apply"), (" --offline", "apply --server-side --force-conflicts")] {
+            let other = stead.manifest("other.yaml", &stead.ok(&format!("{new}{print}")).await);
+            let apply = format!("{apply} -n shop -f {}", other.display());
+            assert_fails(&stead, &apply, "generate it with `stead new test shop -n shop`").await;
+        }
+        assert_eq!(state().await, before);
+    }
+    stead.ok(&format!("{new} {APPLY} -n shop")).await;
+}
+
+#[tokio::test]
+async fn outdated_manifest_does_not_bring_back_a_password() {
+    let (stead, new) = start().await;
+    let set = async |password: &str| {
+        stead
+            .ok(&format!(r#"patch secret shop-credentials -p {{"stringData":{{"password":"{password}"}}}}"#))
+            .await
+    };
+    stead.ok(&format!("{new} {APPLY}")).await;
+    set("leaked").await;
+    let text = stead.ok(&new).await;
+    let outdated = stead.manifest("shop.yaml", &text);
+    set("current").await;
+    stead.ok(&format!("{new} {APPLY}")).await;
+    for apply in ["apply", "apply --server-side --force-conflicts"] {
+        assert_fails(
+            &stead,
+            &format!("{apply} -f {}", outdated.display()),
+            "a former value of data[password]",
+        )
+        .await;
+    }
+    assert!(stead.ok("connect shop --url").await.contains(":current@"));
+    stead
+        .ok(&format!("apply -f {}", stead.manifest("shop.yaml", &text.replace("leaked", "edited")).display()))
+        .await;
+    set("current").await;
+    assert!(stead.ok("connect shop --url").await.contains(":current@"));
+}
+
+#[tokio::test]
+async fn archive_in_s3_needs_a_password() {
+    let stead = Stead::start().await;
+    let new = format!("new postgres shop {APPLY} --set archive-url=https://s3.test/b");
+    assert_fails(&stead, &new, "secret/postgres-s3 does not exist: create a Secret with the keys").await;
+    let keys = "--from-literal AWS_ACCESS_KEY_ID=a --from-literal AWS_SECRET_ACCESS_KEY=b";
+    stead.ok(&format!("create secret generic postgres-s3 {keys}")).await;
+    assert_fails(&stead, &new, "secret/postgres-s3 lacks the key password").await;
+    assert_eq!(stead.ok("get sts -o name").await, "");
+    stead.ok(&format!("create secret generic own {keys} --from-literal password=c")).await;
+    stead.ok(&format!("{new} --set s3-secret=own")).await;
+
+    stead.ok(r#"patch cm shop-archive -p {"data":{"stead-recovered-from":"suspended"}}"#).await;
+    stead.ok(&format!("{new} --memory 2Gi")).await;
+    assert_eq!(stead.ok("get cm shop-archive -o jsonpath={.data.stead-recovered-from}").await, "suspended");
 }
 
 #[tokio::test]
@@ -262,6 +333,7 @@ async fn members_are_removed_only_while_the_others_are_ready() {
     let shrink = format!("{new} {APPLY} --replicas 1");
     stead.ok("run shop-0 --image a").await;
     assert_fails(&stead, &shrink, "--replicas 1 is unsafe while pod/shop-0 is not Ready").await;
+    assert_fails(&stead, &format!("{new} --replicas 1"), "--replicas 1 is unsafe").await;
     stead.ok(r#"patch pod shop-0 --subresource status -p {"status":{"conditions":[{"type":"Ready","status":"True"}]}}"#).await;
     stead.ok("run shop-3 --image a").await;
     assert_fails(&stead, &shrink, "pod/shop-3 has not left").await;

@@ -86,7 +86,8 @@ pub fn companions(saved: &[Value], selected: &[Value]) -> Vec<Value> {
 pub fn suspend_archive(object: &mut Value, origin: &str) -> bool {
     let data = &object["data"];
     let value = data[ARCHIVE_URL_KEY].as_str().or_else(|| data[SUSPENDED_KEY].as_str().map(|_| origin));
-    let Some(value) = value.filter(|_| kind(object) == "ConfigMap" && is_built_in(object)).map(Value::from) else {
+    let Some(value) = value.filter(|_| kind(object) == "ConfigMap" && is_built_in(object)).map(Value::from)
+    else {
         return false;
     };
     object["data"][SUSPENDED_KEY] = value;
@@ -96,12 +97,15 @@ pub fn suspend_archive(object: &mut Value, origin: &str) -> bool {
 /// Suspends the archives among the objects of a restore if it creates clones. Otherwise an existing archive stays
 /// suspended or active, which depends on the cluster and not on the data.
 pub fn protect_archives(world: &World, provenance: Provenance, objects: &mut [Value]) {
-    let is_archive = |object: &Value| [ARCHIVE_URL_KEY, SUSPENDED_KEY].iter().any(|key| object["data"][*key].is_string());
+    let is_archive =
+        |object: &Value| [ARCHIVE_URL_KEY, SUSPENDED_KEY].iter().any(|key| object["data"][*key].is_string());
     for object in objects.iter_mut().filter(|object| kind(object) == "ConfigMap" && is_archive(object)) {
         match find_live(world, object.namespace(), object) {
             Some(live) if provenance.is_ancestor() => match live["data"].get(SUSPENDED_KEY) {
                 Some(current) => object["data"][SUSPENDED_KEY] = current.clone(),
-                None if object["data"][SUSPENDED_KEY].is_string() => object["data"][SUSPENDED_KEY] = "".into(),
+                None if object["data"][SUSPENDED_KEY].is_string() => {
+                    object["data"][SUSPENDED_KEY] = "".into()
+                }
                 None => {}
             },
             _ if provenance == Provenance::Own => {}

@@ -48,7 +48,9 @@ impl Database {
         self.stead.run("restore db --from leaked --yes");
         self.wait_for_logins(user, password);
         // A server that is down would reject it too.
-        until("the leaked password is rejected", || !self.accepts("app", LEAKED) && self.accepts(user, password));
+        until("the leaked password is rejected", || {
+            !self.accepts("app", LEAKED) && self.accepts(user, password)
+        });
     }
 
     fn check(&self) {
@@ -104,7 +106,8 @@ fn nightly_mongodb_keeps_its_passwords() {
 #[test]
 #[ignore = "needs root"]
 fn nightly_etcd_keeps_its_passwords() {
-    let login = "exec db-0 -- etcdctl --cacert /tls/ca.crt --endpoints https://db:2379 --user USER:PASSWORD get key";
+    let login =
+        "exec db-0 -- etcdctl --cacert /tls/ca.crt --endpoints https://db:2379 --user USER:PASSWORD get key";
     let flags = "--memory 256Mi --set busybox-image=busybox:latest";
     Database::create("etcd", &["etcd", "busybox"], flags, login, "user list").check();
 }

@@ -4,6 +4,7 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::yaml;
 use serde_json::Value;
 use similar::TextDiff;
+use stead_api::change::Hazard;
 use templates::edits::{self, Original};
 
 use crate::api::Url;
@@ -70,40 +71,14 @@ impl Changes {
         self.0.iter().map(|change| change.diff.as_str()).collect()
     }
 
-    /// Fails if an edit would be discarded. Prints the changes that may discard one.
-    pub(super) fn check_edits(&self, session: &Session) -> Result<(), Error> {
-        if let Some(edits) = self.discarded() {
-            return Err(Error::plain(format!(
-                "this would discard your edits of {edits}: review them with --diff, then express them as options \
-                 such as --setting and add --discard-edits, or repeat them in the printed manifest"
-            )));
-        }
-        for change in self.0.iter().filter(|change| change.is_uncertain) {
-            session.eprintln(format!(
-                "Warning: if you edited the manifest of {}, this change may discard your edits:\n{}",
-                change.id, change.diff
-            ))?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn warn_about_edits(&self, session: &Session) -> Result<(), Error> {
-        match self.discarded() {
-            Some(edits) => {
-                session.eprintln(format!("Warning: applying this would discard your edits of {edits}"))
-            }
-            None if self.0.iter().any(|change| change.is_uncertain) => session.eprintln(
-                "Warning: if you edited the earlier manifest, applying this may discard your edits",
-            ),
-            None => Ok(()),
-        }
-    }
-
-    fn discarded(&self) -> Option<String> {
-        let edited = self.0.iter().filter(|change| !change.discarded.is_empty());
-        let edited =
-            Vec::from_iter(edited.map(|change| format!("{} ({})", change.id, change.discarded.join(", "))));
-        (!edited.is_empty()).then(|| edited.join(" and "))
+    /// Returns the hazard if the changes discard an edit, or may do so.
+    pub(super) fn hazard(&self) -> Option<Hazard> {
+        let describe = |change: &Change| match &change.discarded[..] {
+            [] => change.is_uncertain.then(|| format!("{} (if you edited its manifest)", change.id)),
+            fields => Some(format!("{} ({})", change.id, fields.join(", "))),
+        };
+        let edited = Vec::from_iter(self.0.iter().filter_map(describe));
+        (!edited.is_empty()).then(|| templates::hazards::discarded_edits(&edited.join(" and ")))
     }
 }
 

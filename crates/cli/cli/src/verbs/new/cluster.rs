@@ -2,7 +2,8 @@
 
 use apimachinery::meta::ObjectExt;
 use serde_json::Value;
-use templates::{Existing, Manifest, Request};
+use stead_api::change::Hazard;
+use templates::{Catalog, Existing, Manifest, Request};
 
 use crate::api::PatchType;
 use crate::apply::with_last_applied;
@@ -34,7 +35,7 @@ pub(super) async fn find_existing(
 
 /// Returns the copy of the Secret that stays with the PVCs, while one of them exists.
 async fn find_kept(session: &Session, request: &Request<'_>) -> Result<Option<Value>, Error> {
-    let name = planner::application_secret::kept_name(&templates::secret_name(request.name));
+    let name = apimachinery::names::kept_name(&templates::secret_name(request.name));
     let Some(kept) = session.api.find(&session.url("secrets", &name).await?).await? else { return Ok(None) };
     for owner in kept.owner_references() {
         let claim =
@@ -92,6 +93,31 @@ async fn check_no_claims(session: &Session, request: &Request<'_>, prefix: &str)
         ))),
         None => Ok(()),
     }
+}
+
+/// Returns the hazard if the servers would not start, because one of the user's Secrets lacks a key. Unless
+/// `must_exist` is set, the user may still create a missing Secret.
+pub(super) async fn find_missing_key(
+    session: &Session,
+    catalog: &Catalog,
+    request: &Request<'_>,
+    manifest: &Manifest,
+    must_exist: bool,
+) -> Result<Option<Hazard>, Error> {
+    for (name, key) in templates::hazards::required_keys(&manifest.objects) {
+        let problem = match session.api.find(&session.url("secrets", name).await?).await? {
+            Some(secret) if secret["data"][key].as_str().is_none_or(str::is_empty) => {
+                format!("lacks the key {key}")
+            }
+            None if must_exist => "does not exist".to_owned(),
+            _ => continue,
+        };
+        let advice = catalog
+            .advice_for_key(request.app, key)
+            .unwrap_or_else(|| format!("create it with the key {key}"));
+        return Ok(Some(Hazard::new("MissingSecret", format!("secret/{name} {problem}: {advice}"))));
+    }
+    Ok(None)
 }
 
 /// Looks up the resources of a manifest's objects.

@@ -2,6 +2,7 @@
 
 use apimachinery::meta::ObjectExt;
 use serde_json::{Value, json};
+use stead_api::change::ChangePlan;
 use templates::Request;
 
 use crate::error::Error;
@@ -50,6 +51,11 @@ pub(super) async fn run(
     for resource in &resources {
         found.extend(list(resource).await?);
     }
+    let mut plan = ChangePlan::default();
+    for claim in found.iter().filter(|one| with_data && one.resource.kind == "PersistentVolumeClaim") {
+        plan.add_effect(claim.type_and_name(), "its data is deleted");
+    }
+    super::gate(&session.out, &plan)?;
     let is_workload =
         |one: &mut FetchedObject| resources[..WORKLOADS.len()].iter().any(|it| it.kind == one.resource.kind);
     delete_all(session, &Vec::from_iter(found.extract_if(.., is_workload)), "Foreground").await?;

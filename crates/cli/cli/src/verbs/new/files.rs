@@ -6,7 +6,8 @@ use std::path::Path;
 use apimachinery::meta::ObjectExt;
 use apimachinery::yaml;
 use serde_json::Value;
-use templates::{Catalog, Existing, Request, belongs_to, edits};
+use stead_api::change::Hazard;
+use templates::{Catalog, Existing, Request, belongs_to, edits, hazards};
 
 use crate::error::Error;
 use crate::text;
@@ -49,19 +50,16 @@ pub(super) fn read_manifest(path: &Path, name: &str) -> Result<(Existing, Option
     Ok((Existing::read(secret, find("StatefulSet", name))?, namespace))
 }
 
-/// Names the database's objects that were edited in a saved manifest.
-pub(super) fn warn_about_edits(path: &Path, request: &Request<'_>) -> Result<(), Error> {
+/// Returns the hazard if objects of the database were edited in a saved manifest.
+pub(super) fn find_edits(path: &Path, request: &Request<'_>) -> Result<Option<Hazard>, Error> {
+    let mut edited = Vec::new();
     for object in read_objects(path)? {
         if belongs_to(&object, request.app, request.name) && edits::is_edited(&object) {
-            let kind = object["kind"].as_str().unwrap_or_default();
-            eprintln!(
-                "Warning: the output lacks your edits of the {kind} {} in {}",
-                object.name(),
-                path.display()
-            );
+            edited.push(format!("the {} {}", object["kind"].as_str().unwrap_or_default(), object.name()));
         }
     }
-    Ok(())
+    let edits = format!("{} in {}", edited.join(" and "), path.display());
+    Ok((!edited.is_empty()).then(|| hazards::discarded_edits(&edits)))
 }
 
 fn read_objects(path: &Path) -> Result<Vec<Value>, Error> {

@@ -14,8 +14,9 @@ use std::path::PathBuf;
 use jiff::SignedDuration;
 use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
-use stead_console::Out;
-use templates::{Catalog, Existing, Options, Request};
+use stead_api::change::{ChangePlan, Hazard};
+use stead_console::{Consent, Out};
+use templates::{Catalog, Existing, Manifest, Options, Request};
 
 use crate::duration;
 use crate::error::Error;
@@ -72,8 +73,8 @@ pub struct New {
     /// Show what --apply would change, without changing it
     #[arg(long, requires = "app", group = "mode")]
     diff: bool,
-    /// With --apply, overwrite your own edits of the generated objects
-    #[arg(long, requires = "apply")]
+    /// Continue although the manifest lacks your own edits of the generated objects
+    #[arg(long)]
     discard_edits: bool,
     /// Apply the manifest instead of printing it
     #[arg(long, requires = "app", group = "mode")]
@@ -134,8 +135,8 @@ impl New {
         catalog.check_names(&request)?;
         let manifest = match session {
             _ if self.offline || existing.is_some() => {
-                if let Some(path) = &self.from {
-                    files::warn_about_edits(path, &request)?;
+                if let Some(path) = self.from.as_ref().filter(|_| !self.discard_edits) {
+                    check_hazards(&out, Vec::from_iter(files::find_edits(path, &request)?))?;
                 }
                 let manifest = catalog.render(&request, existing.as_ref(), new_password)?;
                 if let Some(scaler) = Scaler::of(&request, existing.as_ref(), &manifest, self.timeout)
@@ -151,9 +152,7 @@ impl New {
             {
                 let manifest = catalog.render(&request, None, new_password)?;
                 if addon.is_none() {
-                    eprintln!(
-                        "Warning: {cause}, so the passwords are new; do not apply this over an existing database"
-                    );
+                    eprintln!("Warning: {cause}, so this manifest is for a new database, with new passwords");
                 }
                 manifest
             }
@@ -162,7 +161,7 @@ impl New {
             }
             session => return self.run_on_cluster(&session?, &catalog, &request).await,
         };
-        Ok(out.write(manifest.text.as_bytes())?)
+        print(&out, &manifest)
     }
 
     async fn delete(&self, session: &Session, catalog: &Catalog, request: &Request<'_>) -> Result<(), Error> {
@@ -193,15 +192,7 @@ impl New {
         {
             session.eprintln(warning)?;
         }
-        let mut problem = members::unsafe_scale_down(session, request, existing.as_ref()).await?;
-        if let Some(class) = self.storage_class.as_ref().filter(|class| !class.is_empty()) {
-            problem = problem.or(storage_class::problem(session, class).await?);
-        }
-        match problem {
-            Some(reason) if self.apply => return Err(Error::plain(reason)),
-            Some(reason) => session.eprintln(format!("Warning: {reason}"))?,
-            None => {}
-        }
+        let mut hazards = self.find_hazards(session, catalog, request, existing.as_ref(), &manifest).await?;
         members::warn_about_majority(session, &manifest).await?;
         let previous =
             existing.as_ref().map(|existing| regenerate(catalog, request, existing)).unwrap_or_default();
@@ -217,18 +208,24 @@ impl New {
             if existing.is_some()
                 && let Ok((changes, _)) = preview().await
             {
-                changes.warn_about_edits(session)?;
+                hazards.extend(changes.hazard().filter(|_| !self.discard_edits));
             }
-            return session.print(&manifest.text);
+            check_hazards(&session.out, hazards)?;
+            return print(&session.out, &manifest);
+        }
+        // The dry runs may fail for the same reason, with a less useful message.
+        if self.apply {
+            check_hazards(&session.out, std::mem::take(&mut hazards))?;
         }
         let (changes, mut objects) = preview().await?;
+        hazards.extend(changes.hazard().filter(|_| !self.discard_edits));
         if self.diff {
             session.print_escaped(changes.diff())?;
-            return changes.warn_about_edits(session);
+            return hazards
+                .iter()
+                .try_for_each(|hazard| session.eprintln(format!("Warning: {}", hazard.message)));
         }
-        if !self.discard_edits {
-            changes.check_edits(session)?;
-        }
+        check_hazards(&session.out, hazards)?;
         if let Some(scaler) = &scaler {
             scaler.before_apply(session, self.wait).await?;
             scaler.permit(session, &mut objects).await?;
@@ -236,6 +233,32 @@ impl New {
         cluster::apply(session, &objects, existing.is_none()).await?;
         cluster::report_leftovers(session, &previous, &manifest).await?;
         self.finish(session, catalog, request, &objects, scaler).await
+    }
+
+    /// Returns the hazards that follow from the state of the cluster.
+    async fn find_hazards(
+        &self,
+        session: &Session,
+        catalog: &Catalog,
+        request: &Request<'_>,
+        existing: Option<&Existing>,
+        manifest: &Manifest,
+    ) -> Result<Vec<Hazard>, Error> {
+        let mut hazards = Vec::new();
+        if let Some(reason) = members::unsafe_scale_down(session, request, existing).await? {
+            hazards.push(Hazard::new("UnsafeScaleDown", reason));
+        }
+        // The user may create the class and the Secrets before applying a printed manifest.
+        if let Some(class) = self.storage_class.as_ref().filter(|class| !class.is_empty())
+            && let Some(reason) = storage_class::problem(session, class).await?
+        {
+            if self.apply {
+                return Err(Error::plain(reason));
+            }
+            session.eprintln(format!("Warning: {reason}"))?;
+        }
+        hazards.extend(cluster::find_missing_key(session, catalog, request, manifest, self.apply).await?);
+        Ok(hazards)
     }
 
     /// Waits until the applied objects are ready, and the data has moved.
@@ -285,6 +308,23 @@ impl New {
             settings: self.setting.iter().cloned().collect(),
         }
     }
+}
+
+/// Passes a plan through the gate. The flags of `new` state its effects, so it never asks.
+fn gate(out: &Out, plan: &ChangePlan) -> Result<(), Error> {
+    stead_console::gate(out, plan, Consent::Given).map_err(|error| Error::plain(format!("{error:#}")))
+}
+
+fn check_hazards(out: &Out, hazards: Vec<Hazard>) -> Result<(), Error> {
+    gate(out, &ChangePlan { effects: Vec::new(), hazards })
+}
+
+/// Prints a manifest. If it has passwords, only the owner can read the file that receives it.
+fn print(out: &Out, manifest: &Manifest) -> Result<(), Error> {
+    if manifest.objects.iter().any(|object| object["kind"] == "Secret" && object["stringData"].is_object()) {
+        stead_console::restrict_stdout().map_err(|error| Error::plain(format!("{error:#}")))?;
+    }
+    Ok(out.write(manifest.text.as_bytes())?)
 }
 
 /// Returns the label selector of a database's objects.

@@ -32,7 +32,8 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 
 /// Gives the objects of a restore in place the current logins. `backed_up` may reveal further former ones.
 pub fn keep_current(world: &World, namespace: &str, backed_up: &[Value], objects: &mut [Value]) {
-    let generated = world.secrets.in_namespace(namespace).filter(|one| annotation(&one.metadata, TEMPLATE).is_some());
+    let generated =
+        world.secrets.in_namespace(namespace).filter(|one| annotation(&one.metadata, TEMPLATE).is_some());
     let secrets = Vec::from_iter(generated.map(|secret| to_value(&**secret)));
     let is_copy = |secret: &&Value| secrets.iter().any(|other| kept_name(other.name()) == secret.name());
     for secret in secrets.iter().filter(|secret| !is_copy(secret)) {
@@ -84,7 +85,8 @@ impl Database<'_> {
     fn update_own_secret(&self, saved: &mut Value) {
         let current = &self.secret["data"];
         let mut data = saved["data"].as_object().cloned().unwrap_or_default();
-        let is_replaced = |user: &&Value| **user != current["username"] && **user != current["previous-username"];
+        let is_replaced =
+            |user: &&Value| **user != current["username"] && **user != current["previous-username"];
         let revoked = data.get("username").filter(is_replaced).or(data.get(REVOKED_USERNAME));
         let revoked = revoked.or(current.get(REVOKED_USERNAME)).cloned();
         data.extend(revoked.map(|user| (REVOKED_USERNAME.to_owned(), user)));
@@ -134,7 +136,9 @@ impl Database<'_> {
         if is_password && let Some(current) = self.successor(whole) {
             return Some(text.replacen(whole, &current, 1));
         }
-        let urls = Vec::from_iter(text.split("://").map(|rest| self.update_url(rest).unwrap_or_else(|| rest.to_owned())));
+        let urls = Vec::from_iter(
+            text.split("://").map(|rest| self.update_url(rest).unwrap_or_else(|| rest.to_owned())),
+        );
         let mut updated = String::new();
         for piece in urls.join("://").split_inclusive(DELIMITERS) {
             let word = piece.trim_end_matches(DELIMITERS);
@@ -197,8 +201,13 @@ fn named_values(object: &mut Value) -> Vec<(String, &mut Value)> {
         return data.map(|(key, value)| (key.clone(), value)).collect();
     }
     let pod = pod_spec_pointer(kind(object)).and_then(|pointer| object.pointer_mut(pointer)?.as_object_mut());
-    let lists = pod.into_iter().flatten().filter(|(field, _)| matches!(field.as_str(), "containers" | "initContainers"));
+    let lists = pod
+        .into_iter()
+        .flatten()
+        .filter(|(field, _)| matches!(field.as_str(), "containers" | "initContainers"));
     let containers = lists.filter_map(|(_, list)| list.as_array_mut()).flatten();
     let variables = containers.filter_map(|container| container.get_mut("env")?.as_array_mut()).flatten();
-    variables.filter_map(|variable| Some((variable["name"].as_str()?.to_owned(), variable.get_mut("value")?))).collect()
+    variables
+        .filter_map(|variable| Some((variable["name"].as_str()?.to_owned(), variable.get_mut("value")?)))
+        .collect()
 }

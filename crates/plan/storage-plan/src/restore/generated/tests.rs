@@ -39,7 +39,8 @@ fn world_with(object: &Value) -> World {
 
 #[test]
 fn logins_and_exposure_stay_while_the_cluster_id_and_other_options_follow_the_data() {
-    let then = [("username", "a"), ("password", LEAKED), ("previous-password", "older"), ("cluster-id", "first")];
+    let then =
+        [("username", "a"), ("password", LEAKED), ("previous-password", "older"), ("cluster-id", "first")];
     let saved = credentials("db-credentials", "{app: kafka, memory: 1Gi, serviceType: NodePort}", &then);
     // The Secret may have been deleted, which leaves its copy.
     for name in ["db-credentials", "db-credentials-kept"] {
@@ -50,16 +51,21 @@ fn logins_and_exposure_stay_while_the_cluster_id_and_other_options_follow_the_da
             keep_current(&world_with(&live), "ns", &[], &mut objects);
         }
         let reverted = Reverter::default().revert(&live, &objects[0]).reverted.unwrap();
-        let expected = [("username", "b"), ("password", "new"), ("cluster-id", "first"), ("revoked-username", "a")];
+        let expected =
+            [("username", "b"), ("password", "new"), ("cluster-id", "first"), ("revoked-username", "a")];
         assert_eq!(reverted["data"], secret("", &expected)["data"]);
         let options = apimachinery::yaml::parse(reverted.annotation(TEMPLATE).unwrap()).unwrap();
-        assert_eq!(options, [json!({"app": "kafka", "id": "x", "memory": "1Gi", "serviceType": "ClusterIP"})]);
+        assert_eq!(
+            options,
+            [json!({"app": "kafka", "id": "x", "memory": "1Gi", "serviceType": "ClusterIP"})]
+        );
     }
 }
 
 #[test]
 fn other_objects_get_the_current_login_also_without_the_saved_secret() {
-    let login = |user, password, admin| [("username", user), ("password", password), ("admin-password", admin)];
+    let login =
+        |user, password, admin| [("username", user), ("password", password), ("admin-password", admin)];
     let former = credentials("db-credentials", "app: a", &login("app", LEAKED, "postgres"));
     let mut live = credentials("db-credentials", "app: a", &login("app2", "n@w", "root"));
     let unrecorded = live.clone();
@@ -67,10 +73,19 @@ fn other_objects_get_the_current_login_also_without_the_saved_secret() {
     let application = |user: &str, password: &str, encoded: &str, admin: &str| {
         let url = format!("x://{user}:{encoded}@db/app");
         let file = format!("image=postgres\npassword: \"{password}\"\n");
-        let entries = [("URL", &*url), ("file", &*file), ("DB_USER", user), ("DB_NAME", "app"), ("ROOT_PASS", admin),
-            ("KIND", "postgres"), ("SMTP_PASSWORD", "of-another-service")];
-        let containers = json!([{"env": [{"name": "KEY", "value": password}, {"name": "FROM", "valueFrom": {}}]}]);
-        let deployment = json!({"kind": "Deployment", "spec": {"template": {"spec": {"containers": containers}}}});
+        let entries = [
+            ("URL", &*url),
+            ("file", &*file),
+            ("DB_USER", user),
+            ("DB_NAME", "app"),
+            ("ROOT_PASS", admin),
+            ("KIND", "postgres"),
+            ("SMTP_PASSWORD", "of-another-service"),
+        ];
+        let containers =
+            json!([{"env": [{"name": "KEY", "value": password}, {"name": "FROM", "valueFrom": {}}]}]);
+        let deployment =
+            json!({"kind": "Deployment", "spec": {"template": {"spec": {"containers": containers}}}});
         [secret("web", &entries), object("ConfigMap", "web", json!({"url": url})), deployment]
     };
     for (live, backed_up) in [(live, Vec::new()), (unrecorded, vec![former])] {

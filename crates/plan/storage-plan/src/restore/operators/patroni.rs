@@ -43,7 +43,8 @@ pub fn records(world: &World, namespace: &str, source: &Selected<'_>) -> Vec<Val
     let sets = sets.filter(|set| source.claims.iter().any(|claim| ordinal_of_claim(set, claim).is_some()));
     let parts = claims.map(|claim| &claim.metadata).chain(sets.map(|set| &set.metadata));
     let resources = parts.filter_map(|meta| kinds.linked(|key| label(meta, key)));
-    let clusters = BTreeSet::from_iter(resources.filter(|one| one.group == OPERATOR_GROUP).map(|one| one.name));
+    let clusters =
+        BTreeSet::from_iter(resources.filter(|one| one.group == OPERATOR_GROUP).map(|one| one.name));
     let mut records = Vec::new();
     for cluster in clusters {
         for (kind, ending) in RECORDS {

@@ -25,8 +25,10 @@ fn upgrade(app: &str, name: &str) {
     let (stead, new, why) =
         (&cluster.stead, format!("new {app} {}", entry.set), format!("why sts/{}", entry.set));
     assert!(stead.run(&why).contains(&format!("{app} {} -n default --diff", entry.set)));
-    let guide =
-        Guide::open("databases/overview.md").replace("postgres shop", &format!("{app} {}", entry.set));
+    // That release wrote no checksums, so edits cannot be ruled out.
+    let guide = Guide::open("databases/overview.md")
+        .replace("shop --apply", "shop --apply --discard-edits")
+        .replace("postgres shop", &format!("{app} {}", entry.set));
     assert!(guide.run(stead, "Updating to a newer template").contains("+    stead.dev/template-revision:"));
     assert_eq!(stead.run(&format!("{new} --diff")), "");
     assert!(!stead.run(&why).contains("older template"));
