@@ -50,7 +50,8 @@ impl Isolation {
         if !self.is_stead
             && let Value::Array(rules) = &mut policy["spec"]["egress"]
         {
-            rules.push(json!({"ports": ["UDP", "TCP"].map(|protocol| json!({"protocol": protocol, "port": DNS_PORT}))}));
+            let ports = ["UDP", "TCP"].map(|protocol| json!({"protocol": protocol, "port": DNS_PORT}));
+            rules.push(json!({"ports": ports}));
         }
         policy
     }
