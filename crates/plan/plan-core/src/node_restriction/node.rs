@@ -6,6 +6,7 @@ use apimachinery::meta::ObjectExt;
 use serde_json::Value;
 
 use super::{Denial, Lookup, NodeWrite, check_changes, require};
+use crate::host_path::REFUSED;
 use crate::image_sharing::IMPORTED_IMAGES;
 use crate::nodes::{DATA_DIR, SERVER, is_worker};
 use crate::objects::{annotation, name};
@@ -19,8 +20,18 @@ use crate::storage::provisioner::HOSTNAME_LABEL;
 use crate::world::World;
 
 /// The `stead.dev/` annotations that a node reports itself. The others define the control plane's membership.
-const SELF_REPORTED: &[&str] =
-    &[DATA_DIR, ENDPOINT, IMPORTED_IMAGES, LINK_LOCAL, POD_CIDR, POD_CIDR_V6, PUBLIC_KEY, STORAGE, TRANSPORT];
+const SELF_REPORTED: &[&str] = &[
+    DATA_DIR,
+    ENDPOINT,
+    IMPORTED_IMAGES,
+    LINK_LOCAL,
+    POD_CIDR,
+    POD_CIDR_V6,
+    PUBLIC_KEY,
+    REFUSED,
+    STORAGE,
+    TRANSPORT,
+];
 
 pub(super) fn lookups(write: &NodeWrite<'_>) -> Vec<Lookup> {
     let affects_others = new_ranges(write).next().is_some()

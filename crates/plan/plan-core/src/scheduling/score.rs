@@ -6,7 +6,9 @@ use k8s_openapi::api::core::v1::{Node, Pod, Toleration};
 use super::affinity::{term_matches, tolerates};
 use super::resources::{NodeInfo, ResourceAmounts, SCORED_RESOURCES, default_requests, requests};
 use super::{inter_pod_affinity, spread};
+use crate::host_path;
 use crate::nodes::taints;
+use crate::objects::name;
 use crate::pods::spec;
 use crate::world::World;
 use crate::world::pod_index::PodIndex;
@@ -39,12 +41,18 @@ pub(super) fn best_node(
         (1, nodes.iter().map(|info| balanced_allocation(&pod_requests, info)).collect()),
         // Not upstream. It outweighs spreading when a volume could hold only a small part of its request.
         (5, space),
+        // Not upstream. It outweighs all others, because on another node the pod would wait for its data.
+        (20, node_objects.iter().map(|node| host_data_score(world, pod, node)).collect()),
     ];
     let total = |index: usize| -> i64 {
         plugins.iter().map(|(weight, scores)| weight * scores.get(index).copied().unwrap_or(0)).sum()
     };
     // Iterate in reverse, because `max_by_key` returns the last of equal maxima.
     (0..nodes.len()).rev().max_by_key(|index| total(*index)).unwrap_or(0)
+}
+
+fn host_data_score(world: &World, pod: &Pod, node: &Node) -> i64 {
+    if host_path::has_data_on(world, pod, name(&node.metadata)) { MAX_SCORE } else { 0 }
 }
 
 /// Scales the scores relative to the highest (`DefaultNormalizeScore`).
