@@ -154,7 +154,9 @@ fn set_up_built_in(
     for (name, source) in planned {
         let disk_error = |error| SetUpError::Disk { volume: name.clone(), source: error };
         if let Source::HostPath { path, .. } = &source {
-            check_disk_is_mounted(path).map_err(|reason| VolumeNotReady { volume: name.clone(), reason })?;
+            check_disk_is_mounted(path)
+                .and_then(|()| host_path::check_data(host, pod, &name, path, in_use))
+                .map_err(|reason| VolumeNotReady { volume: name.clone(), reason })?;
         }
         let content_digest = digest(&source);
         let (path, read_only) = match source {

@@ -9,6 +9,7 @@ pub(crate) mod expired_snapshots;
 pub(crate) mod failure;
 mod group_copy;
 pub(crate) mod group_requests;
+pub(crate) mod host_paths;
 mod pod_mounts;
 mod report;
 pub(crate) mod snapshots;
@@ -67,7 +68,7 @@ pub(crate) async fn run(host: Arc<Host>) {
     }
     let reporter = FailureReporter::default();
     let report = report::run(&host, reporter.failed_claims.subscribe());
-    tokio::join!(provision(&host, &changed, reporter), empty_trash(&host), report);
+    tokio::join!(provision(&host, &changed, reporter), empty_trash(&host), report, host_paths::run(&host));
 }
 
 async fn provision(host: &Arc<Host>, changed: &Notify, mut reporter: FailureReporter) {

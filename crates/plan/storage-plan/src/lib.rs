@@ -38,5 +38,6 @@ pub static PLANNERS: &[&dyn Planner] = &[
     &standby::StandbyPlanner,
     &backup::BackupSchedulePlanner,
     &backup::BackupPlanner,
+    &backup::HostPathPlanner,
     &backup::maintenance::MaintenancePlanner,
 ];

@@ -60,6 +60,9 @@ pub struct ProtectedWorkload {
     /// Whether a part is skipped only until the next measurement of a disk.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_measurement: bool,
+    /// Whether backups skip one of its PVCs that is not excluded.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_backups: bool,
 }
 
 impl Protection {

@@ -1,9 +1,29 @@
-//! The type checks of `hostPath` volumes.
+//! The checks of `hostPath` volumes.
 
 use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
+use k8s_openapi::api::core::v1::Pod;
+use plan_core::host_path::Found;
+
 use super::SetUpError;
+use crate::host::Host;
+
+/// Checks that a hostPath has not lost its data. If `in_use`, the pod has accepted an empty directory before.
+pub(super) fn check_data(
+    host: &Host,
+    pod: &Pod,
+    volume: &str,
+    path: &Path,
+    in_use: bool,
+) -> Result<(), String> {
+    let found = match std::fs::read_dir(path).map(|mut entries| entries.next().is_none()) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Found::Nothing,
+        Ok(true) if !in_use => Found::Empty,
+        _ => Found::Data,
+    };
+    plan_core::host_path::check_data(&host.informers.world(), pod, volume, &path.to_string_lossy(), found)
+}
 
 /// Checks a hostPath against its `type`. Without a type, a missing path is created as a directory, as container
 /// runtimes do (containerd's `WithMounts`).

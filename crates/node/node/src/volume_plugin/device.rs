@@ -13,6 +13,7 @@ use volumes::{BlockDevice, DeviceError};
 
 use super::spec::Spec;
 use crate::host::Host;
+use crate::provisioning::host_paths;
 
 /// Returns the device whose file system the volume refers to, if any.
 pub(super) fn find(spec: &Spec) -> Option<BlockDevice> {
@@ -46,6 +47,8 @@ pub(super) fn error_message(device: &BlockDevice, error: &DeviceError) -> String
 pub(crate) struct StaticVolumeData {
     pub(crate) path: PathBuf,
     temporary_dir: Option<PathBuf>,
+    /// Whether the directory was created for a restore. If it stays empty, its pods must go on waiting for their data.
+    is_new: bool,
 }
 
 impl StaticVolumeData {
@@ -53,22 +56,45 @@ impl StaticVolumeData {
     pub(crate) fn open(host: &Host, path: &Path, for_writing: bool) -> Result<Self, String> {
         static NEXT_ID: AtomicU64 = AtomicU64::new(0);
         super::check_disk_is_mounted(path)?;
+        if is_host_path(host, path) {
+            return Self::open_host_path(host, path, for_writing);
+        }
         let Some(device) = volume_at(host, path).as_ref().and_then(find) else {
-            return Ok(Self { path: path.to_owned(), temporary_dir: None });
+            return Ok(Self { path: path.to_owned(), temporary_dir: None, is_new: false });
         };
         // After a crash, this is removed like the directory of an orphaned pod.
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let dir = host.pod_dir(&format!("device-{}-{id}", crate::clock::now().as_millisecond()));
-        let data = Self { path: dir.join("data"), temporary_dir: Some(dir.clone()) };
+        let data = Self { path: dir.join("data"), temporary_dir: Some(dir.clone()), is_new: false };
         match mount(&device, &dir, "data", for_writing) {
             Ok(()) | Err(DeviceError::Blank) => Ok(data),
             Err(error) => Err(error_message(&device, &error)),
         }
     }
+
+    fn open_host_path(host: &Host, path: &Path, for_writing: bool) -> Result<Self, String> {
+        let path =
+            host_paths::resolve(host, path).map_err(|refusal| refusal.describe(&path.to_string_lossy()))?;
+        let is_new = for_writing && !path.exists();
+        if is_new {
+            std::fs::create_dir_all(&path)
+                .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+        }
+        Ok(Self { path, temporary_dir: None, is_new })
+    }
+}
+
+fn is_host_path(host: &Host, path: &Path) -> bool {
+    let world = host.informers.world();
+    world.volumes.iter().any(|volume| plan_core::host_path::path(volume).map(Path::new) == Some(path))
 }
 
 impl Drop for StaticVolumeData {
     fn drop(&mut self) {
+        if self.is_new {
+            // This fails unless it is empty.
+            let _ = std::fs::remove_dir(&self.path);
+        }
         if let Some(Err(error)) = self.temporary_dir.as_deref().map(volumes::tear_down) {
             tracing::warn!("{error}");
         }

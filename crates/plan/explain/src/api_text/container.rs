@@ -36,6 +36,8 @@ pub fn unsupported_feature(error: &str) -> Option<(&str, &str)> {
                 "cannot mount NFS export ",
                 "cannot mount device ",
                 "does not select node ",
+                "the data of hostPath ",
+                "a rehearsal cannot isolate ",
             ],
         )
     })

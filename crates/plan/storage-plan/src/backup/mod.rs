@@ -8,6 +8,7 @@ pub mod checkpoints;
 pub mod coverage;
 pub mod csi;
 mod history;
+mod host_path;
 pub mod maintenance;
 pub mod missed;
 pub mod recovery;
@@ -22,6 +23,7 @@ mod tests;
 
 pub use apimachinery::annotations::SUSPENDED_BY_RESTORE;
 pub use history::{BackupExt, BackupPlanner, LAST_BACKUP_ANNOTATION, LastBackup};
+pub use host_path::HostPathPlanner;
 pub use repository::{RepositoryError, resolve_repository};
 pub use schedule::{BackupSchedulePlanner, bandwidth_limit, scheduled_backup};
 pub use stead_api::backup::*;

@@ -10,7 +10,7 @@ use plan_core::snapshots::{MANAGED_BY, work};
 use plan_core::storage::inventory::{bound_claim, pods_using_claim};
 use plan_core::storage::matching::volume_of;
 use plan_core::storage::provisioner::{PROVISIONER, is_provisioned_by_stead};
-use plan_core::{Key, World};
+use plan_core::{Key, World, host_path};
 
 use super::EXCLUDE_ANNOTATION;
 use super::gaps::{Gap, GapKind};
@@ -27,7 +27,7 @@ pub struct Source {
     pub node: String,
     /// The bound PVC. Without one, no pod writes to the data.
     pub claim: Option<Key>,
-    /// The path of a `local` PV that stead did not provision.
+    /// The path of a `local` or `hostPath` PV that stead did not provision.
     pub local_path: Option<String>,
     /// Whether a CSI driver has the data, which `node` mounts.
     pub is_csi: bool,
@@ -178,7 +178,13 @@ pub fn claim_source(world: &World, claim: &PersistentVolumeClaim) -> Option<Resu
             Err(reason) => Err(source.gap(GapKind::Missing, reason)),
         });
     }
-    Some(if is_excluded { Err(excluded(&source)) } else { locate(source, volume) })
+    Some(if is_excluded { Err(excluded(&source)) } else { locate(world, source, volume) })
+}
+
+/// Returns the reason why every backup skips a PVC that the user has not excluded.
+pub fn skip_reason(world: &World, claim: &PersistentVolumeClaim) -> Option<String> {
+    let gap = claim_source(world, claim)?.err()?;
+    (gap.kind == GapKind::Skipped && !is_excluded(world, claim)).then_some(gap.reason)
 }
 
 /// Returns whether the user has excluded a PVC or its PV from backups.
@@ -200,6 +206,7 @@ fn retained_source(world: &World, volume: &PersistentVolume) -> Option<Result<So
     }
     let node = node_name(world, volume).unwrap_or_default();
     Some(locate(
+        world,
         Source { label: format!("pv:{name}"), volume: name.to_owned(), node, ..Source::default() },
         volume,
     ))
@@ -233,19 +240,26 @@ fn excluded(source: &Source) -> Gap {
 }
 
 /// Completes a source with the location of its PV's data.
-fn locate(mut source: Source, volume: &PersistentVolume) -> Result<Source, Gap> {
+fn locate(world: &World, mut source: Source, volume: &PersistentVolume) -> Result<Source, Gap> {
     let spec = volume.spec.as_ref();
     if annotation(&volume.metadata, EXCLUDE_ANNOTATION) == Some("true") {
         return Err(excluded(&source));
     }
-    if !is_provisioned_by_stead(volume) {
+    if let Some(path) = host_path::path(volume) {
+        let writer = host_path::data_node(world, volume).filter(|node| !node.is_empty());
+        source.node = writer.map_or(source.node, str::to_owned);
+        if let Some(refusal) = host_path::refusal(world, volume, &source.node) {
+            return Err(source.gap(GapKind::Skipped, refusal.describe(path)));
+        }
+        if writer.is_none() {
+            return Err(source.gap(GapKind::Skipped, format!("no pod has written to its hostPath {path}")));
+        }
+        source.local_path = Some(path.to_owned());
+    } else if !is_provisioned_by_stead(volume) {
         source.local_path = spec.and_then(|spec| Some(spec.local.as_ref()?.path.clone()));
         if source.local_path.is_none() {
-            let at = spec
-                .and_then(|spec| Some(format!(" at {}", spec.host_path.as_ref()?.path)))
-                .unwrap_or_default();
             let reason =
-                format!("stead did not provision its volume {}{at}; back it up separately", source.volume);
+                format!("stead did not provision its volume {}; back it up separately", source.volume);
             return Err(source.gap(GapKind::Skipped, reason));
         }
     }

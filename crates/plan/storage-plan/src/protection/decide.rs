@@ -17,6 +17,7 @@ use plan_core::{World, related};
 use super::groups::Protected;
 use super::space::{Budget, Margin, Shortage};
 use super::{Desired, Entry, LABEL, schedule_key, standby_interval};
+use crate::backup::selection::skip_reason;
 use crate::backup::{EXCLUDE_ANNOTATION, ProtectedWorkload};
 use crate::placement::home;
 use crate::restore::application::rehearsal::needs_operator;
@@ -67,7 +68,7 @@ pub(super) fn decide<'w>(
     now: Timestamp,
 ) -> Desired<'w> {
     let mut desired = Desired::default();
-    let mut entries: Vec<Vec<Entry>> = groups.iter().map(|group| group.entries(budget)).collect();
+    let mut entries: Vec<Vec<Entry>> = groups.iter().map(|group| group.entries(world, budget)).collect();
     // Small groups come first, so that the space goes to as many as possible.
     let mut by_size: Vec<_> = groups.iter().zip(&mut entries).collect();
     by_size.sort_by_key(|(group, _)| group.bytes());
@@ -134,12 +135,19 @@ fn keep_standby(world: &World, volumes: &[&PersistentVolume], budget: &mut Budge
 
 impl<'w> Protected<'w> {
     /// Returns an entry without copies for each workload.
-    fn entries(&self, budget: &Budget<'_>) -> Vec<Entry> {
+    fn entries(&self, world: &World, budget: &Budget<'_>) -> Vec<Entry> {
+        let without_backups = |claim: &String| {
+            let reason = skip_reason(world, world.claims.get(&self.group.namespace, claim)?)?;
+            Some(format!("no backups of pvc/{claim}: {reason}"))
+        };
+        let skipped: Vec<String> = self.group.claims.iter().filter_map(without_backups).collect();
         let short_disk = self.sizes.keys().copied().find(|disk| budget.is_short(*disk));
         let entry = |workload: WorkloadRef<'_>| {
             let status = ProtectedWorkload {
                 namespace: self.group.namespace.clone(),
                 workload: workload.argument(),
+                lacks_backups: !skipped.is_empty(),
+                skipped: skipped.clone(),
                 lacks_room_to_restore: self.shortage.is_some(),
                 limits: Vec::from_iter(self.workloads.is_empty().then(|| OPERATOR_LIMIT.to_owned())),
                 ..ProtectedWorkload::default()

@@ -13,7 +13,7 @@ use plan_core::storage::matching::volume_of;
 use plan_core::storage::new_volume::NewVolume;
 use plan_core::storage::provisioner::{is_on_node, node_of};
 use plan_core::workload::Workload;
-use plan_core::{World, csi, nodes};
+use plan_core::{World, csi, host_path, nodes};
 
 use super::capacity::SavedVolume;
 use super::{Rejection, Restore};
@@ -88,6 +88,10 @@ pub fn locate<'w>(
     {
         let node = restore_node(world, bound, volume)
             .map_err(|reason| Rejection::Csi { claim: claim.to_owned(), reason: reason.to_string() })?;
+        return Ok((volume, node));
+    }
+    if let Some(node) = host_path::data_node(world, volume).filter(|node| world.nodes.get("", node).is_some())
+    {
         return Ok((volume, node));
     }
     let is_anywhere = volume.spec.as_ref().is_some_and(|spec| spec.node_affinity.is_none());

@@ -14,7 +14,7 @@ const MANUAL: &str = "
 {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: manual}, spec: {storageClassName: manual,
   accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}
 ";
-const SKIPPED: &str = "skipped: PVC default/manual (stead did not provision its volume disk at /mnt/disk";
+const SKIPPED: &str = "skipped: PVC default/manual (no pod has written to its hostPath /mnt/disk";
 
 /// Starts a pod with a PVC of the same name, and returns the name of its volume.
 fn start_pod(server: &Stead, name: &str, node: &str) -> String {

@@ -15,6 +15,7 @@ use plan_core::workload::Workload;
 use plan_core::{Key, World, inventory};
 use serde_json::Value;
 use storage_plan::backup::retention::Retention;
+use storage_plan::backup::selection::skip_reason;
 use storage_plan::backup::{API_VERSION, BackupSchedule, bandwidth_limit};
 use storage_plan::group::{self, SnapshotSchedule};
 use storage_plan::protection::{
@@ -189,8 +190,10 @@ fn print_disk_needs(
                 rows.push(vec![ns.to_owned(), subject, size, "none".to_owned()]);
             }
             Some(_) => {}
-            None => notes
-                .push(format!("{subject} in namespace {ns} gets only backups, because no workload has it")),
+            None => notes.push(match data.claims().find_map(|claim| skip_reason(world, claim)) {
+                Some(reason) => format!("{subject} in namespace {ns} gets no backups: {reason}"),
+                None => format!("{subject} in namespace {ns} gets only backups, because no workload has it"),
+            }),
         }
     }
     if rows.len() > 1 {
@@ -213,13 +216,14 @@ pub(super) fn print_copies(session: &Session, schedule: &BackupSchedule) {
     let out = &session.out;
     for entry in &schedule.status.protected {
         let parts = [
-            (true, "backups"),
+            (!entry.lacks_backups, "backups"),
             (entry.rehearsal, "rehearsals"),
             (entry.snapshots, "snapshots"),
             (entry.standby, "standby copies"),
         ];
         let parts = Vec::from_iter(parts.into_iter().filter(|(is_on, _)| *is_on).map(|(_, part)| part));
-        writeln!(out, "{} in namespace {} gets {}", entry.workload, entry.namespace, parts.join(", "));
+        let copies = if parts.is_empty() { "no copies".to_owned() } else { parts.join(", ") };
+        writeln!(out, "{} in namespace {} gets {copies}", entry.workload, entry.namespace);
         entry.skipped.iter().for_each(|reason| writeln!(out, "  skipped, {reason}"));
         entry.limits.iter().for_each(|limit| writeln!(out, "  {limit}"));
     }
