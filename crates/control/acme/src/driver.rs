@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use plan_core::identity::object_ref;
 use plan_core::namespaces::is_namespace_terminating;
+use plan_core::recovery::Purpose;
 use plan_core::{Action, Key, ObjectRef, Planner, World};
 use registry::ingress::NAMESPACE;
 use serde_json::{Value, json};
@@ -131,6 +132,10 @@ pub async fn run_orders(clients: Clients, informers: Arc<Informers>, host: Strin
 /// Returns the certificates of the classes that can respond to a challenge.
 pub(crate) fn jobs(world: &World) -> Vec<Job> {
     let (mut jobs, mut seen) = (Vec::new(), BTreeSet::new());
+    // The challenges would reach the original, and their failures count against its rate limits.
+    if Purpose::of(world) == Purpose::Rehearsal {
+        return jobs;
+    }
     for class in Class::all(world).filter(|class| class.outage().is_none()) {
         let orders = world.config_maps.get(NAMESPACE, &class.generated("orders"));
         let Some((key, orders)) = class.account_key().zip(orders) else { continue };

@@ -44,6 +44,8 @@ impl Planner for IngressController {
             Object::Ingress(_) | Object::IngressClass(_) => true,
             _ if Class::all(world).next().is_none() => false,
             Object::ConfigMap(_) => ns == NAMESPACE,
+            // It has the purpose of the cluster.
+            Object::Namespace(system) => system.metadata.name.as_deref() == Some(NAMESPACE),
             Object::Secret(_) | Object::Service(_) | Object::EndpointSlice(_) => {
                 ns == NAMESPACE || world.ingresses.in_namespace(ns).next().is_some()
             }

@@ -4,6 +4,7 @@ use plan_core::cause::BackupWait;
 use plan_core::cause::Sentence::{self, Clause, Predicate};
 use plan_core::nodes::is_ready;
 use plan_core::objects::{is_terminating, label};
+use plan_core::recovery::CONFIRM_REPLACEMENT;
 use plan_core::snapshots::MANAGED_BY;
 use plan_core::workload::Workload;
 use plan_core::{Key, Object, Planner};
@@ -34,6 +35,7 @@ pub(crate) fn sentence(wait: &BackupWait) -> Sentence {
         BackupWait::Suspended { restored_from: Some(backup) } => format!(
             "is suspended because it was restored from backup {backup}, and the original may still be running"
         ),
+        BackupWait::Rehearsal => return suspended_in_rehearsal(),
         BackupWait::LastIncomplete => return Clause("the latest backup did not complete".to_owned()),
         BackupWait::RetryScheduled { time } => {
             return Clause(format!("the latest backup did not complete, and is retried at {time}"));
@@ -46,6 +48,10 @@ pub(crate) fn sentence(wait: &BackupWait) -> Sentence {
         }
         BackupWait::Repository { error } => return Clause(error.clone()),
     })
+}
+
+pub(crate) fn suspended_in_rehearsal() -> Sentence {
+    Predicate(format!("does not run, because this cluster is a rehearsal; `{CONFIRM_REPLACEMENT}` ends that"))
 }
 
 /// Advises a new backup of `namespace`, or of the cluster.

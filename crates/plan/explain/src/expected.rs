@@ -17,6 +17,8 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
         WaitCause::Job(JobWait::ManagedBy { .. } | JobWait::PodsRunning { .. } | JobWait::Backoff { .. })
         | WaitCause::Rollout(RolloutWait::MinReadySeconds { .. } | RolloutWait::PodsUnavailable { .. })
         | WaitCause::Rollout(RolloutWait::RelatedSnapshots)
+        | WaitCause::Job(JobWait::Rehearsal)
+        | WaitCause::Backup(BackupWait::Rehearsal)
         | WaitCause::NewPodsUnavailable { .. }
         | WaitCause::ScalingDisabled { .. }
         | WaitCause::Storage(StorageWait::SnapshotCopying)
@@ -39,6 +41,8 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
         WaitCause::Rollout(RolloutWait::UpdateSnapshot { is_running, .. }) => *is_running,
         WaitCause::Standby(StandbyWait::FirstSync { error, .. }) => error.is_empty(),
         WaitCause::Move(MoveWait::Reported(_)) => waiting.fix.is_none(),
+        // No user has asked for this suspension.
+        WaitCause::Backup(BackupWait::Suspended { restored_from: Some(_) }) => false,
         _ => waiting.fix == Some(SuggestedFix::Unsuspend),
     }
 }

@@ -38,6 +38,8 @@ pub enum Remedy {
     ImportImage,
     /// Repeats a backup that failed, is partial or is overdue.
     CreateBackup,
+    /// Declares a recovered cluster a replacement or a rehearsal.
+    ConfirmRecovery,
     /// Returns to the image that can read the data.
     RestoreImage,
     /// Resumes a paused rollout.
@@ -143,8 +145,14 @@ pub enum Remedy {
 impl Remedy {
     /// Returns whether the command can destroy or pass over data, or let two pods run with one identity.
     pub(crate) fn endangers_data(self) -> bool {
-        matches!(self, Self::ChooseCopy | Self::NodeOff | Self::ForceDeletePod | Self::StartEmpty)
-            || self.data_loss().is_some()
+        matches!(
+            self,
+            Self::ChooseCopy
+                | Self::ConfirmRecovery
+                | Self::NodeOff
+                | Self::ForceDeletePod
+                | Self::StartEmpty
+        ) || self.data_loss().is_some()
     }
 
     /// Returns the warning that is printed with a command that destroys data.

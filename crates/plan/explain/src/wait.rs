@@ -72,6 +72,7 @@ fn job(wait: &JobWait, blocker: &str) -> Sentence {
         JobWait::Failed { reason, message } => {
             Predicate(format!("has failed permanently: {message} ({reason})"))
         }
+        JobWait::Rehearsal => crate::backup::suspended_in_rehearsal(),
         JobWait::ScheduleSuspended => Predicate("is suspended (spec.suspend)".to_owned()),
         JobWait::InvalidSchedule { error } => Clause(format!("its schedule is invalid: {error}")),
         JobWait::ConcurrencyForbidden { due } => Clause(format!(

@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use crate::inventory::writable_mounts;
 use crate::objects::{annotation, controller_of, name, namespace};
 use crate::pods::{claimed_volumes, node_name, phase, spec};
-use crate::storage::inventory::bound_claim;
 use crate::storage::matching::volume_of;
 use crate::storage::provisioner::is_provisioned_by_stead;
 use crate::world::World;
@@ -31,7 +30,7 @@ pub const REFUSED: &str = "stead.dev/refused-host-paths";
 pub const ACCEPT: &str = "stead.dev/accept-host-paths";
 
 /// The directories that belong to the system, with everything below them.
-const SYSTEM_TREES: [&str; 18] = [
+const SYSTEM_TREES: [&str; 17] = [
     "/bin",
     "/boot",
     "/dev",
@@ -40,7 +39,6 @@ const SYSTEM_TREES: [&str; 18] = [
     "/lib32",
     "/lib64",
     "/proc",
-    "/root/.ssh",
     "/run",
     "/sbin",
     "/sys",
@@ -52,7 +50,7 @@ const SYSTEM_TREES: [&str; 18] = [
     "/var/run",
 ];
 /// The directories that belong to the system, but whose subdirectories can hold data.
-const SHARED_DIRS: [&str; 3] = ["/home", "/tmp", "/var/tmp"];
+const SHARED_DIRS: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
 
 /// The reason why backups and restores leave a path alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,7 +69,8 @@ impl Refusal {
     pub fn of(path: &Path, own: &[PathBuf]) -> Option<Self> {
         let overlaps = |dir: &Path| path.starts_with(dir) || dir.starts_with(path);
         let is_system = SYSTEM_TREES.iter().any(|dir| overlaps(Path::new(dir)))
-            || SHARED_DIRS.iter().any(|dir| path == Path::new(dir));
+            || SHARED_DIRS.iter().any(|dir| path == Path::new(dir))
+            || path.iter().any(|component| component == ".ssh");
         if is_system {
             return Some(Self::System);
         }
@@ -133,10 +132,13 @@ pub fn writes_to(pod: &Pod, claim: &str) -> bool {
 /// Returns the value that [`DATA_NODE`] should have. It stays while no pod runs, and follows the running writers.
 pub fn data_node<'w>(world: &'w World, volume: &'w PersistentVolume) -> Option<&'w str> {
     path(volume)?;
-    let (ns, claim) = bound_claim(world, name(&volume.metadata))?;
-    let pods: Vec<&Pod> = world.pods.mounting(&ns, &claim).collect();
+    let reference = volume.spec.as_ref()?.claim_ref.as_ref()?;
+    let (ns, claim) = reference.namespace.as_deref().zip(reference.name.as_deref())?;
+    volume_of(world, world.claims.get(ns, claim)?)
+        .filter(|bound| bound.metadata.name == volume.metadata.name)?;
+    let pods: Vec<&Pod> = world.pods.mounting(ns, claim).collect();
     let writers = |wanted: &str| -> Vec<&'w str> {
-        let found = pods.iter().copied().filter(|pod| phase(pod) == wanted && writes_to(pod, &claim));
+        let found = pods.iter().copied().filter(|pod| phase(pod) == wanted && writes_to(pod, claim));
         found.filter_map(node_name).collect()
     };
     let running = writers("Running");
@@ -162,7 +164,7 @@ fn recorded_node<'w>(world: &'w World, pod: &Pod, claim: &str) -> Option<&'w str
 
 /// The state of a path on a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum PathContent {
     /// It does not exist.
     Nothing,
     /// It is a directory without entries.
@@ -186,18 +188,26 @@ pub fn accept_command(pod: &Pod) -> String {
 /// # Errors
 ///
 /// Returns the problem, and after a semicolon the ways out.
-pub fn check_data(world: &World, pod: &Pod, volume: &str, path: &str, found: Found) -> Result<(), String> {
-    if found == Found::Data || is_accepted(pod) {
+pub fn check_data(
+    world: &World,
+    pod: &Pod,
+    volume: &str,
+    path: &str,
+    found: PathContent,
+) -> Result<(), String> {
+    if found == PathContent::Data || is_accepted(pod) {
         return Ok(());
     }
     let here = node_name(pod).unwrap_or_default();
     let ns = namespace(&pod.metadata);
     let claim = claimed_volumes(pod).find(|(other, _)| other.name == volume).map(|(_, claim)| claim);
     let advice = match claim.as_deref().map(|claim| (claim, recorded_node(world, pod, claim))) {
-        None if found == Found::Nothing && is_unrestored(world, pod, path) => "copy it there".to_owned(),
+        None if found == PathContent::Nothing && is_unrestored(world, pod, path) => {
+            "copy it there".to_owned()
+        }
         None | Some((_, None)) => return Ok(()),
         // The pods may not have written anything yet.
-        Some((_, Some(node))) if node == here && found == Found::Empty => return Ok(()),
+        Some((_, Some(node))) if node == here && found == PathContent::Empty => return Ok(()),
         Some((claim, Some(node))) if node == here || node.is_empty() => {
             format!("mount its disk, copy it there, or run `stead backup restore --only pvc/{claim} -n {ns}`")
         }

@@ -86,6 +86,15 @@ fn private_names_are_not_ordered_and_can_use_the_default_certificate() {
 }
 
 #[test]
+fn a_rehearsal_orders_no_certificates() {
+    let mut cluster = Cluster::new();
+    assert!(!cluster.orders().is_empty());
+    let annotations = json!({plan_core::recovery::ANNOTATION: "rehearsal"});
+    cluster.put("Namespace", "/kube-system", &json!({"metadata": {"annotations": annotations}}));
+    assert!(cluster.orders().is_empty());
+}
+
+#[test]
 fn an_ingress_without_orders_gets_its_own_challenges() {
     let mut cluster = Cluster::new();
     let is_excluded = |cluster: &Cluster| {

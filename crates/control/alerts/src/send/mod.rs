@@ -16,6 +16,7 @@ use apimachinery::annotations::SUSPENDED_BY_RESTORE;
 use http::Method;
 use k8s_openapi::ByteString;
 use plan_core::objects::{namespace, uid};
+use plan_core::recovery::{CONFIRM_REPLACEMENT, Purpose};
 use planner::alert::{Alert, AlertReceiver, CA_KEY, ReceiverFormat, URL_KEY};
 use rustls::CertificateError;
 use rustls::pki_types::CertificateDer;
@@ -68,12 +69,10 @@ pub(crate) async fn send(
     if !is_within_limit(&cx.informers.world(), receiver) {
         return Err(format!("the namespace has more than {MAX_RECEIVERS} receivers: remove one").into());
     }
-    let meta = &receiver.metadata;
-    if plan_core::objects::annotation(meta, SUSPENDED_BY_RESTORE).is_some() {
-        let target = format!("{} -n {}", plan_core::objects::name(meta), plan_core::objects::namespace(meta));
-        let resume = format!("stead annotate alertreceiver {target} {SUSPENDED_BY_RESTORE}-");
+    let is_rehearsal = Purpose::of(&cx.informers.world()) == Purpose::Rehearsal;
+    if is_rehearsal || plan_core::objects::annotation(&receiver.metadata, SUSPENDED_BY_RESTORE).is_some() {
         return Err(format!(
-            "it is suspended since a recovery: unless the original still runs, run `{resume}`"
+            "it is suspended since a recovery: if the original is gone, run `{CONFIRM_REPLACEMENT}`"
         )
         .into());
     }

@@ -1,5 +1,6 @@
 //! `stead backup restore`: creates the data directory of a new cluster's first machine from a backup.
 
+mod decisions;
 mod disks;
 mod report;
 mod repository;
@@ -16,6 +17,7 @@ use cluster::dual_stack;
 use datadir::Instance;
 use jiff::Timestamp;
 use plan_core::overlay::addresses::POD_CIDR;
+use plan_core::recovery::Purpose;
 use restic_repo::settings::{RETRY_SECONDS, Settings};
 use restic_repo::{Contents, Error};
 use serde_json::Value;
@@ -48,12 +50,20 @@ pub(super) fn run(request: &RestoreArgs, host: &LocalHost) -> Result<()> {
         host.open_with_password(args, &data_dir, Settings::from_iter(retry_period))?;
     let source = Source { url: absolute_url(location)?, password, settings: args.settings(location)? };
     let _repository_lock = repository.lock_for_reading()?;
-    let selected = select(&repository, request)?;
+    let mut selected = select(&repository, request)?;
+    let purpose = decisions::purpose(request)?;
+    decisions::settle(&mut selected, request, purpose, &data_dir)?;
     let backup = &selected.base.backup;
     // The flags determine which volumes belong on this machine.
-    let identity = serde_json::json!([backup.full_id(), flags.node_name, flags.keep_nodes, flags.map_node]);
+    let identity = serde_json::json!([
+        backup.full_id(),
+        flags.node_name,
+        flags.keep_nodes,
+        flags.map_node,
+        Vec::from_iter(selected.volumes.keys())
+    ]);
     let (instance, _lock) = Instance::begin_restore(&data_dir, &identity.to_string())?;
-    let restored = restore_files(&instance, &selected, &source, flags).and_then(|report| {
+    let restored = restore_files(&instance, &selected, &source, flags, purpose).and_then(|report| {
         host.runtime.block_on(populate_store(
             &instance,
             &report.recovered.objects,
@@ -72,7 +82,7 @@ pub(super) fn run(request: &RestoreArgs, host: &LocalHost) -> Result<()> {
         instance.purge().context("cannot remove the incomplete restore")?;
     }
     let report = restored.context("nothing was restored")?;
-    report.print(&backup.id, &instance);
+    report.print(&backup.id, &instance, purpose);
     report.check_complete()
 }
 
@@ -87,9 +97,10 @@ fn restore_files(
     selected: &Selected,
     source: &Source,
     flags: &NodeFlags,
+    purpose: Purpose,
 ) -> Result<Report> {
     let node = datadir::node_name(flags.node_name.as_deref(), instance)?;
-    let Selected { base, metadata, assembly, volumes } = selected;
+    let Selected { base, metadata, assembly, volumes, .. } = selected;
     let Opened { backup, contents } = &**base;
     let objects = assembly.objects.clone();
     let (mut specs, mut failed) = volume_specs(selected)?;
@@ -110,6 +121,7 @@ fn restore_files(
         gaps: assembly.gaps.iter().cloned().chain(unreadable).collect(),
         repository: source.name(&objects),
         cluster: new_uid(),
+        purpose,
         nodes: NodeChoice {
             local: node.clone(),
             renamed: flags.map_node.iter().cloned().collect(),
@@ -127,15 +139,7 @@ fn restore_files(
     recovered.objects.iter_mut().filter(|object| is_core(object, "Pod")).for_each(mark_unready);
     recovered.objects.iter_mut().for_each(complete_metadata);
 
-    contents.restore(PKI_PATH.as_ref(), &instance.dir.join("pki"))?;
-    // A new etcd must not trust the old members.
-    let etcd_ca = instance.dir.join("pki/etcd");
-    if etcd_ca.exists() {
-        std::fs::remove_dir_all(&etcd_ca).with_context(|| format!("cannot remove {}", etcd_ca.display()))?;
-    }
-    if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
-        contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
-    }
+    restore_keys_and_images(instance, contents)?;
     save_identity(instance, &recovered.objects, &node)?;
     let [applied, mut omitted] = restore_settings(instance, contents)?;
     for spec in specs.iter_mut().filter(|spec| spec.snapshot.is_none()) {
@@ -154,6 +158,19 @@ fn restore_files(
         failed,
         sources: report::describe_sources(selected, &specs),
     })
+}
+
+fn restore_keys_and_images(instance: &Instance, contents: &Contents) -> Result<()> {
+    contents.restore(PKI_PATH.as_ref(), &instance.dir.join("pki"))?;
+    // A new etcd must not trust the old members.
+    let etcd_ca = instance.dir.join("pki/etcd");
+    if etcd_ca.exists() {
+        std::fs::remove_dir_all(&etcd_ca).with_context(|| format!("cannot remove {}", etcd_ca.display()))?;
+    }
+    if !contents.list_dir(IMAGES_PATH.as_ref())?.is_empty() {
+        contents.restore(IMAGES_PATH.as_ref(), &instance.dir.join("images"))?;
+    }
+    Ok(())
 }
 
 /// Saves the node's name and address ranges. They come from the objects, which the backups of all releases have.

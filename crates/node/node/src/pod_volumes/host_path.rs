@@ -4,7 +4,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-use plan_core::host_path::Found;
+use plan_core::host_path::PathContent;
 
 use super::SetUpError;
 use crate::host::Host;
@@ -18,9 +18,9 @@ pub(super) fn check_data(
     in_use: bool,
 ) -> Result<(), String> {
     let found = match std::fs::read_dir(path).map(|mut entries| entries.next().is_none()) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Found::Nothing,
-        Ok(true) if !in_use => Found::Empty,
-        _ => Found::Data,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => PathContent::Nothing,
+        Ok(true) if !in_use => PathContent::Empty,
+        _ => PathContent::Data,
     };
     plan_core::host_path::check_data(&host.informers.world(), pod, volume, &path.to_string_lossy(), found)
 }

@@ -147,6 +147,7 @@ impl Worker {
         let pod = self.handle.pod();
         let oci_runtime = runtime_handlers::select(&self.host, &pod)?;
         plan_core::state_restore::check_start(&self.host.informers.world(), &pod)?;
+        plan_core::recovery::check_start(&self.host.informers.world(), &pod)?;
         claims::check_start(&self.host, &pod)?;
         security::isolation::check_pod(&pod)?;
         crate::ipv6::prepare_sandbox(&self.host).await?;

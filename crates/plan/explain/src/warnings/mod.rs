@@ -18,6 +18,7 @@ mod measured;
 mod nodes;
 mod protection;
 mod receivers;
+mod recovery;
 mod recovery_window;
 mod replicas;
 mod standby;
@@ -166,6 +167,7 @@ impl Evaluator {
         workloads::evaluate(inputs, &self.logs, &mut found);
         receivers::evaluate(inputs, &mut found);
         backups::evaluate(inputs, &mut found);
+        recovery::evaluate(inputs, &mut found);
         archive::evaluate(inputs, &mut found);
         recovery_window::evaluate(inputs, &mut found);
         standby::evaluate(inputs, &mut found);

@@ -57,6 +57,8 @@ pub enum AlertName {
     BackupPartial,
     /// A scheduled time has passed without a complete backup.
     BackupOverdue,
+    /// A recovered cluster is not known to be a replacement or a rehearsal.
+    RecoveryUnconfirmed,
     /// The StatefulSet of a database's continuous archive is deleted or has no replicas.
     ArchiveMissing,
     /// A database has removed logs that a point-in-time recovery needs, to keep its volume from filling.
@@ -132,6 +134,7 @@ impl AlertName {
             | Self::StatefulSetDegraded
             | Self::WorkloadDegraded => "workload",
             Self::BackupFailed | Self::BackupPartial | Self::BackupOverdue => "backup",
+            Self::RecoveryUnconfirmed => "recovery",
             Self::ArchiveMissing => "archive",
             Self::RecoveryWindowShortened => "log",
             Self::StandbyStale => "standby",

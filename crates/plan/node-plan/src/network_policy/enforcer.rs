@@ -4,15 +4,23 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use codec::Codec;
 use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::networking::v1::NetworkPolicy;
 use plan_core::objects::{name, uid};
 use plan_core::pods::{is_terminal, long_running_containers, node_name};
+use plan_core::recovery::{Purpose, api_egress};
 use plan_core::{Change, Key, Object, World};
+use serde_json::json;
+use stead_api::SYSTEM_NAMESPACE;
+use stead_api::restore::EXCLUSIVE_POLICY;
 
 use super::compact::Aliases;
 use super::{Direction, DirectionRules, NamedPort, PodRules, Policy, is_selectable};
 use crate::pod_ips::pod_ips;
 use crate::protocol::Protocol;
+
+const REHEARSAL_POLICY: &str = "stead-rehearsal";
 
 /// The changes that the enforcer has yet to process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +46,19 @@ impl PendingChanges {
         let is_same = old.zip(new).is_some_and(|(old, new)| uid(old) == uid(new) && old.labels == new.labels);
         match object {
             Object::NetworkPolicy(_) => self.policies = true,
+            Object::Namespace(namespace)
+                if old.map(Purpose::read).unwrap_or_default()
+                    != new.map(Purpose::read).unwrap_or_default() =>
+            {
+                self.policies |= name(&namespace.metadata) == SYSTEM_NAMESPACE;
+                self.namespaces.insert(name(&namespace.metadata).to_owned());
+            }
+            // The policy of a rehearsal has the addresses of the API.
+            Object::EndpointSlice(slice)
+                if Key::from_meta(&slice.metadata) == Key::new("default", "kubernetes") =>
+            {
+                self.policies = true;
+            }
             Object::Namespace(namespace) if !is_same => {
                 self.namespaces.insert(name(&namespace.metadata).to_owned());
             }
@@ -68,6 +89,19 @@ fn remote_ip_changed(change: &Change, local_node: &str) -> bool {
         _ => Vec::new(),
     };
     ip_of(&change.old) != ip_of(&change.new)
+}
+
+/// Returns the policy that limits the pods of a rehearsal to each other, DNS and the API. It is in no namespace, and
+/// applies to all.
+fn rehearsal_policy(world: &World) -> Option<NetworkPolicy> {
+    if Purpose::of(world) != Purpose::Rehearsal {
+        return None;
+    }
+    let mut egress = api_egress(world);
+    egress.push(json!({"to": [{"namespaceSelector": {}}]}));
+    let policy = json!({"metadata": {"name": REHEARSAL_POLICY, "annotations": {EXCLUSIVE_POLICY: "true"}},
+        "spec": {"podSelector": {}, "policyTypes": ["Egress"], "egress": egress}});
+    Codec::read(policy.into()).ok()
 }
 
 /// Tracks the last computed rules of all pods.
@@ -135,7 +169,8 @@ impl Enforcer {
         self.rule_cache.clear();
         self.policies.clear();
         self.aliases = Aliases::default();
-        for object in world.network_policies.iter() {
+        let rehearsal = rehearsal_policy(world);
+        for object in world.network_policies.iter().map(|object| &**object).chain(&rehearsal) {
             let (key, mut policy) = (Key::from_meta(&object.metadata), Policy::parse(object));
             let version = object.metadata.resource_version.as_deref().unwrap_or_default();
             self.aliases.compact(&mut policy, &format!("{}/{}@{version}", key.namespace, key.name));
@@ -191,7 +226,12 @@ impl Enforcer {
             .take_while(|(policy, _)| policy.namespace == key.namespace)
             .filter(|(_, policy)| policy.rules(direction).is_some() && policy.selects(pod));
         let (exclusive, additive): (Vec<_>, Vec<_>) = matching.partition(|(_, policy)| policy.is_exclusive);
-        let effective = if exclusive.is_empty() { additive } else { exclusive };
+        let rehearsal = self.policies.get_key_value(&Key::new("", REHEARSAL_POLICY));
+        let effective = match rehearsal.filter(|_| direction == Direction::Egress) {
+            _ if !exclusive.is_empty() => exclusive,
+            Some(rehearsal) => vec![rehearsal],
+            None => additive,
+        };
         let names: Vec<Key> = effective.into_iter().map(|(policy, _)| policy.clone()).collect();
         if names.is_empty() {
             return None;

@@ -45,6 +45,8 @@ pub enum BackupWait {
         /// The ID of the backup whose restore suspended it.
         restored_from: Option<String>,
     },
+    /// The cluster is a rehearsal, in which no schedule runs.
+    Rehearsal,
     /// The repository is not configured or cannot be opened.
     Repository {
         /// The error message.

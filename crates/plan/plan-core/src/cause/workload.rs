@@ -170,6 +170,8 @@ pub enum JobWait {
     },
     /// The CronJob is suspended.
     ScheduleSuspended,
+    /// The cluster is a rehearsal, in which no CronJob runs.
+    Rehearsal,
     /// The CronJob's schedule cannot be parsed.
     InvalidSchedule {
         /// The error message.

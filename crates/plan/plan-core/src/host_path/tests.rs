@@ -30,7 +30,7 @@ fn cluster(recorded: Option<&str>, pods: &[(&str, &str, bool)]) -> World {
 fn directories_of_the_system_and_of_stead_are_refused() {
     let own = [PathBuf::from("/srv/stead")];
     for (paths, expected) in [
-        ("/ /etc /etc/ssl/ /var /var/lib /var/log/app /root /home /tmp", Some(Refusal::System)),
+        ("/ /etc /etc/ssl/ /var /var/lib /var/log/app /root /home /tmp /srv/git/.ssh", Some(Refusal::System)),
         ("/srv /srv/stead /srv/stead/pki", Some(Refusal::Stead)),
         ("/mnt/data /tmp/data /etcetera /var/lib/mysql /home/ann/db /srv/steady", None),
     ] {
@@ -63,15 +63,15 @@ fn data_node_follows_the_pods_that_write() {
 #[test]
 fn pod_waits_only_for_data_that_has_existed() {
     for (recorded, volume, path, found, expected) in [
-        (None, "claim", "/mnt/data", Found::Nothing, None),
-        (Some("a"), "claim", "/mnt/data", Found::Empty, None),
-        (Some("a"), "claim", "/mnt/data", Found::Nothing, Some("--only pvc/data -n shop")),
-        (Some(""), "claim", "/mnt/data", Found::Empty, Some("--only pvc/data -n shop")),
-        (Some("b"), "claim", "/mnt/data", Found::Empty, Some("run the pod on node b")),
-        (Some("b"), "claim", "/mnt/data", Found::Data, None),
-        (None, "inline", "/srv/b", Found::Nothing, Some("copy it there")),
-        (None, "inline", "/srv/b", Found::Empty, None),
-        (None, "inline", "/srv/new", Found::Nothing, None),
+        (None, "claim", "/mnt/data", PathContent::Nothing, None),
+        (Some("a"), "claim", "/mnt/data", PathContent::Empty, None),
+        (Some("a"), "claim", "/mnt/data", PathContent::Nothing, Some("--only pvc/data -n shop")),
+        (Some(""), "claim", "/mnt/data", PathContent::Empty, Some("--only pvc/data -n shop")),
+        (Some("b"), "claim", "/mnt/data", PathContent::Empty, Some("run the pod on node b")),
+        (Some("b"), "claim", "/mnt/data", PathContent::Data, None),
+        (None, "inline", "/srv/b", PathContent::Nothing, Some("copy it there")),
+        (None, "inline", "/srv/b", PathContent::Empty, None),
+        (None, "inline", "/srv/new", PathContent::Nothing, None),
     ] {
         let world = cluster(recorded, &[("a", "Pending", false)]);
         let mut pod = Pod::clone(world.pods.get("shop", "a").unwrap());

@@ -14,7 +14,9 @@ use k8s_openapi::api::batch::v1::{CronJob, CronJobSpec, Job};
 use plan_core::cause::JobWait;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{controller_of, name, namespace};
+use plan_core::recovery::Purpose;
 use plan_core::{Key, KindName, Object, Plan, Planner, SuggestedFix, World};
+use storage_plan::backup::SYSTEM_NAMESPACE;
 
 use due::ScheduledRun;
 
@@ -56,6 +58,10 @@ impl Planner for CronJobPlanner {
             Object::Job(job) => {
                 let owner = controller_of(&job.metadata).filter(|owner| owner.kind == "CronJob");
                 owner.map(|owner| Key::new(namespace(&job.metadata), &owner.name)).into_iter().collect()
+            }
+            // This namespace has the purpose of the cluster.
+            Object::Namespace(ns) if name(&ns.metadata) == SYSTEM_NAMESPACE => {
+                world.cron_jobs.iter().map(|cron| Key::from_meta(&cron.metadata)).collect()
             }
             Object::Namespace(ns) => {
                 let crons = world.cron_jobs.in_namespace(name(&ns.metadata));
@@ -107,6 +113,10 @@ impl CronJobView<'_> {
         if self.spec.suspend == Some(true) {
             plan.wait(cron, cron, reasons::SUSPENDED, JobWait::ScheduleSuspended);
             plan.suggest_fix(SuggestedFix::Unsuspend);
+            return None;
+        }
+        if Purpose::of(self.world) == Purpose::Rehearsal {
+            plan.wait(cron, cron, reasons::SUSPENDED, JobWait::Rehearsal);
             return None;
         }
         let schedule = match due::schedule(&self.spec) {

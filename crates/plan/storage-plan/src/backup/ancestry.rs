@@ -12,6 +12,7 @@ use std::fmt;
 use apimachinery::hash::fnv1a_32;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, uid};
+use plan_core::recovery::Purpose;
 use plan_core::state_restore::REVISION_BUMP;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,9 @@ pub struct Ancestry {
     /// The number of resets and restores of the state.
     #[serde(skip)]
     epoch: u64,
+    /// The purpose of the cluster.
+    #[serde(skip)]
+    pub purpose: Purpose,
 }
 
 impl Ancestry {
@@ -116,6 +120,7 @@ impl Ancestry {
         let mut ancestry = recorded.unwrap_or_else(|| Self::named(uid(system)));
         let revision = system.resource_version.as_ref().and_then(|text| text.parse::<u64>().ok());
         ancestry.epoch = revision.unwrap_or(0) / REVISION_BUMP;
+        ancestry.purpose = Purpose::read(system);
         if !ancestry.cluster.starts_with(uid(system)) {
             ancestry.rename(uid(system).to_owned());
         }

@@ -6,6 +6,7 @@
 pub mod assembly;
 pub mod choice;
 mod csi;
+mod host_data;
 mod nodes;
 mod outside;
 #[cfg(test)]
@@ -18,19 +19,23 @@ use apimachinery::meta::ObjectExt;
 use apimachinery::value::text;
 use jiff::Timestamp;
 pub use plan_core::nodes::is_awaited;
+use plan_core::recovery::{self, Purpose};
 use plan_core::relocation::Relocation;
 use plan_core::snapshots::MANAGED_BY;
 use plan_core::storage::provisioner::{BACKING, HOSTNAME_LABEL, PROVISIONED_BY, PROVISIONER};
 use plan_core::storage::{BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE};
 use serde_json::{Value, json};
+use stead_api::change::{ChangePlan, Hazard};
 
 use super::gaps::{Gap, GapKind};
 use super::maintenance::RecoverSpec;
-use super::{API_VERSION, SUSPENDED_BY_RESTORE, SYSTEM_NAMESPACE};
+use super::{API_VERSION, SYSTEM_NAMESPACE};
 use crate::copies::Version;
 use crate::placement;
 use crate::restore::HOLD;
+pub use host_data::HostVolume;
 pub use nodes::NodeChoice;
+pub use outside::resumption;
 
 /// The annotation of a BackupRepository that exists only until all nodes are restored. One is needed if the backup was
 /// read from a location that the cluster does not know.
@@ -61,6 +66,8 @@ pub struct Recovery {
     pub cluster: String,
     /// The nodes of the new cluster.
     pub nodes: NodeChoice,
+    /// The purpose of the new cluster.
+    pub purpose: Purpose,
 }
 
 /// The new cluster, and the changes to report.
@@ -76,16 +83,12 @@ pub struct Recovered {
     pub servers: BTreeSet<String>,
     /// The old nodes that were merged into another.
     pub merged_nodes: Vec<String>,
-    /// The `local` and CSI PVs that stead now manages.
+    /// The `local`, `hostPath` and CSI PVs that stead now manages.
     pub adopted_volumes: Vec<String>,
     /// The workloads whose scheduling constraints were adapted.
     pub adapted_workloads: Vec<String>,
     /// The flags of the floating addresses that were removed.
     pub floating_addresses: Vec<String>,
-    /// `NAMESPACE/NAME` of the schedules that were suspended.
-    pub suspended_schedules: Vec<String>,
-    /// The commands that resume the other suspended writers, each as its verb and its arguments.
-    pub resumptions: Vec<(&'static str, String)>,
 }
 
 impl Recovery {
@@ -96,6 +99,7 @@ impl Recovery {
     /// Returns a message if the choice of nodes does not fit the backup.
     pub fn plan(&self, mut objects: Vec<Value>) -> Result<Recovered, String> {
         csi::localize(&mut objects, &self.volumes);
+        host_data::mark_unrestored(&mut objects);
         // A witness has nothing to restore, and belongs to the old control plane.
         objects.retain(|object| {
             !is_core(object, "Node") || object.annotation(plan_core::nodes::WITNESS).is_none()
@@ -127,6 +131,10 @@ impl Recovery {
             match (text(&object["apiVersion"]), text(&object["kind"])) {
                 ("v1", "Namespace") if name == SYSTEM_NAMESPACE => {
                     object["metadata"]["uid"] = json!(self.cluster);
+                    remove(object, "/metadata/annotations", &[recovery::ANNOTATION]);
+                    if let Some(value) = self.purpose.value() {
+                        object["metadata"]["annotations"][recovery::ANNOTATION] = value.into();
+                    }
                     result.floating_addresses = take_floating_addresses(object);
                 }
                 ("v1", "PersistentVolume") if self.volumes.contains_key(&name) && !is_managed(object) => {
@@ -138,11 +146,6 @@ impl Recovery {
                 {
                     let holder = format!("{SYSTEM_NAMESPACE}/{}", run_name(target(&volume)));
                     object["metadata"]["annotations"][HOLD] = holder.into();
-                }
-                (API_VERSION, "BackupSchedule") if object["spec"]["suspend"] != true => {
-                    object["spec"]["suspend"] = true.into();
-                    object["metadata"]["annotations"][SUSPENDED_BY_RESTORE] = json!(self.backup);
-                    result.suspended_schedules.push(format!("{}/{name}", object.namespace()));
                 }
                 (API_VERSION, "BackupRepository") => {
                     if let Some(node) = names.get(text(&object["spec"]["node"])) {
@@ -156,9 +159,8 @@ impl Recovery {
                 )),
             }
             self.update_system_owner(object);
+            outside::prepare(object, self.purpose, &self.backup);
         }
-        result.resumptions =
-            objects.iter_mut().filter_map(|object| outside::suspend(object, &self.backup)).collect();
         self.mark_volumes(&mut objects, &result);
         objects.extend(result.awaited_nodes.iter().map(|(node, volumes)| self.run(node, volumes)));
         Ok(Recovered { objects, ..result })
@@ -226,6 +228,18 @@ impl Recovery {
             }
         }
     }
+}
+
+/// Returns the hazards of a recovery: the `surviving` directories and the `damaged` backups may have newer data than it
+/// restores. It replaces nothing, so it has no effects to confirm.
+pub fn change_plan(surviving: &[HostVolume], damaged: &[String]) -> ChangePlan {
+    let mut hazards = Vec::from_iter(HostVolume::hazard(surviving));
+    if !damaged.is_empty() {
+        let message = format!("the newest data of some volumes is damaged in {}", damaged.join(", "));
+        let hazard = Hazard::new("DamagedBackup", message);
+        hazards.push(hazard.with_choice(&["--skip-damaged"], "takes those volumes from older backups"));
+    }
+    ChangePlan { hazards, ..ChangePlan::default() }
 }
 
 /// Removes the addresses that the original cluster may still announce, and returns them as flags.

@@ -10,6 +10,7 @@ use plan_core::cause::BackupWait;
 use plan_core::identity::object_ref;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{annotation, controller_ref, guarded_patch, name, namespace, status_patch};
+use plan_core::recovery::Purpose;
 use plan_core::{Action, EventType, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
 use serde_json::json;
 
@@ -50,6 +51,7 @@ impl Planner for BackupSchedulePlanner {
                 all().filter(|key| key.namespace == namespace(&backup.metadata)).collect()
             }
             Object::BackupRepository(_) => all().collect(),
+            Object::Namespace(system) if name(&system.metadata) == super::SYSTEM_NAMESPACE => all().collect(),
             _ => Vec::new(),
         }
     }
@@ -64,12 +66,16 @@ impl Planner for BackupSchedulePlanner {
         }
         let mut status = schedule.status.clone();
         status.last_successful_time = last_success(world, schedule, now).map(Time);
+        let is_rehearsal = Purpose::of(world) == Purpose::Rehearsal;
         status.overdue = !schedule.spec.suspend
+            && !is_rehearsal
             && next_deadline(world, schedule, now).is_some_and(|(_, deadline)| deadline <= now);
         let restored_from = annotation(meta, SUSPENDED_BY_RESTORE).map(str::to_owned);
         if schedule.spec.suspend {
             plan.wait(schedule, schedule, reasons::SUSPENDED, BackupWait::Suspended { restored_from });
             plan.suggest_fix(SuggestedFix::Unsuspend);
+        } else if is_rehearsal {
+            plan.wait(schedule, schedule, reasons::SUSPENDED, BackupWait::Rehearsal);
         } else {
             if restored_from.is_some() {
                 let patch = json!({"metadata": {"annotations": {SUSPENDED_BY_RESTORE: null}}});

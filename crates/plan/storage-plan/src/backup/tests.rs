@@ -207,3 +207,32 @@ fn backup_that_is_dated_in_the_future_covers_nothing() {
     assert_eq!(newest("ahead", 72), "backup ahead is dated in the future");
     assert_eq!(newest("later", 0), "later");
 }
+
+#[test]
+fn recovered_cluster_prunes_only_as_a_replacement_and_a_rehearsal_schedules_nothing() {
+    use plan_core::recovery::{ANNOTATION, Purpose};
+    for (purpose, backs_up, prunes) in [
+        (Purpose::Production, true, true),
+        (Purpose::Unconfirmed, true, false),
+        (Purpose::Rehearsal, false, false),
+    ] {
+        let mut run = Run::new(json!({}));
+        let annotations =
+            std::collections::BTreeMap::from_iter(purpose.value().map(|value| (ANNOTATION, value)));
+        run.objects.push(
+            json!({"kind": "Namespace", "metadata": {"name": SYSTEM_NAMESPACE, "annotations": annotations}}),
+        );
+        run.load();
+        if backs_up {
+            assert_eq!(run.advance(60), "03:00");
+        } else {
+            assert!(run.plans().iter().all(|plan| plan.actions.is_empty()));
+            assert_eq!(run.wait(), BackupWait::Rehearsal.into());
+        }
+        assert_eq!(
+            run.objects.iter().any(|object| object["spec"]["prune"].is_object()),
+            prunes,
+            "{purpose:?}"
+        );
+    }
+}

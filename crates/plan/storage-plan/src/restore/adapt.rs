@@ -191,15 +191,7 @@ pub fn host_access(object: &Value) -> Option<&'static str> {
 /// Returns the policy that limits a copy to its namespace, DNS and the API.
 pub fn isolation_policy(world: &World, namespace: &str) -> Value {
     let mut egress = vec![json!({"to": [{"podSelector": {}}]})];
-    if let Some(api) = world.endpoint_slices.get("default", "kubernetes") {
-        let api = plan_core::world::to_value(&**api);
-        let endpoints = api["endpoints"].as_array().into_iter().flatten();
-        egress.extend(endpoints.filter_map(|endpoint| {
-            let address: std::net::Ipv4Addr = endpoint["addresses"][0].as_str()?.parse().ok()?;
-            let port = api["ports"][0]["port"].as_i64()?;
-            Some(json!({"to": [{"ipBlock": {"cidr": format!("{address}/32")}}], "ports": [{"port": port}]}))
-        }));
-    }
+    egress.extend(plan_core::recovery::api_egress(world));
     json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
         "metadata": {"name": ISOLATION_POLICY, "namespace": namespace, "annotations": {EXCLUSIVE_POLICY: "true"}},
         "spec": {"podSelector": {}, "policyTypes": ["Ingress", "Egress"],

@@ -113,7 +113,7 @@ fn restore_onto_one(offsite: &OffsiteStorage) -> String {
         "--links=vxlan",
         "--listen=10.0.0.2:6443",
         "gone: --load-balancer-range=10.0.0.200-10.0.0.201 --node-ip",
-        "are suspended",
+        "backup confirm --replacement",
     ] {
         assert!(output.contains(text), "{text}: {output}");
     }
@@ -121,8 +121,8 @@ fn restore_onto_one(offsite: &OffsiteStorage) -> String {
     assert_eq!(stead.run("get nodes -o name"), "node/one\n");
     assert_eq!(stead.field("node/one", ".spec.providerID"), "");
     assert!(!stead.run("get namespace kube-system -o json").contains("10.0.0.200"));
-    let explanation = stead.run("why sts/db");
-    assert!(explanation.contains("is suspended because it was restored"), "{explanation}");
+    let explanation = stead.run("why backupschedule/backups -n kube-system");
+    assert!(explanation.contains("runs next at"), "{explanation}");
 
     // The copy prunes its own backups, and the original's only on request.
     let original = offsite.list(&stead);
@@ -183,7 +183,7 @@ fn single(name: &str, class: &str) -> String {
     set.replace("{accessModes", &format!("{{storageClassName: {class}, accessModes")) + "---"
 }
 
-fn wait_for_why(stead: &Stead, object: &str, expected: &str) -> String {
+pub(super) fn wait_for_why(stead: &Stead, object: &str, expected: &str) -> String {
     poll(|| match stead.run(&format!("why {object}")) {
         text if text.contains(expected) => Ok(text),
         text => Err(text),

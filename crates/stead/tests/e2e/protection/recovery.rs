@@ -1,8 +1,8 @@
 //! What a deletion or a disaster recovery keeps, and what it suspends.
 
-use super::{assert_contains, output_of};
+use super::assert_contains;
 use crate::backups::OffsiteStorage;
-use crate::harness::Stead;
+use crate::harness::{Stead, until};
 
 #[test]
 #[ignore = "needs root"]
@@ -32,7 +32,7 @@ fn passwords_outlive_the_manifest_but_not_the_volumes() {
 
 #[test]
 #[ignore = "needs root"]
-fn recovery_suspends_heartbeats_and_archives_until_its_commands_are_run() {
+fn recovery_suspends_heartbeats_and_archives_until_it_is_confirmed() {
     let offsite = OffsiteStorage::new();
     let mut stead = Stead::start("suspended-original", &[]);
     stead.apply(
@@ -55,9 +55,11 @@ fn recovery_suspends_heartbeats_and_archives_until_its_commands_are_run() {
         ]
     };
     assert_eq!(is_suspended(), [true, true]);
-    report
-        .lines()
-        .filter(|line| line.contains(" alertreceiver ") || line.contains(" configmap "))
-        .for_each(crate::advice::paste);
+    assert_contains(&report, "backup confirm --replacement");
+    until("the alert asks", || stead.run("alerts").contains("RecoveryUnconfirmed"));
+    let why = stead.run("why -A");
+    let advice = why.split([';', '\n']).find_map(|step| step.split_once("is gone for good: "));
+    crate::advice::paste(advice.expect(&why).1);
+    until("the question is settled", || !stead.run("why -A").contains("does it replace the original"));
     assert_eq!(is_suspended(), [false, false]);
 }

@@ -1,6 +1,7 @@
 //! `stead backup`: creates and follows the objects that the leader's backup controller acts on.
 
 pub(super) mod access;
+mod confirm;
 pub(super) mod create;
 mod flags;
 mod host;
@@ -13,9 +14,11 @@ pub(crate) mod selective;
 pub(super) mod storage;
 mod takeover;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
+use plan_core::recovery::Purpose;
 
+pub use self::confirm::{PurposeFlags, describe as describe_purpose};
 pub use self::flags::RepositoryArgs;
 pub(crate) use self::flags::{CredentialArgs, RetentionArgs, parse_cron, parse_time_zone};
 pub use self::host::{DirectRepository, Host, LocalInstance, OpenError};
@@ -44,6 +47,8 @@ enum BackupCommand {
     Prune(maintenance::PruneArgs),
     /// Restore part of a backup into the running cluster (--only), or all of it into a new data directory
     Restore(Box<RestoreArgs>),
+    /// Confirm whether a recovered cluster replaces its original, or is a rehearsal
+    Confirm(PurposeFlags),
 }
 
 /// Flags of `stead backup restore`.
@@ -62,12 +67,35 @@ pub struct RestoreArgs {
     /// The nodes of a new cluster.
     #[command(flatten)]
     pub nodes: NodeFlags,
+    /// The purpose of a new cluster.
+    #[command(flatten)]
+    pub purpose: PurposeFlags,
+    /// The data for `local` and `hostPath` PVs whose directories may have survived
+    #[arg(long, value_name = "DATA", conflicts_with = "selective")]
+    pub host_volumes: Option<HostVolumes>,
+    /// Use older data in place of the backups that are damaged
+    #[arg(long, conflicts_with = "selective")]
+    pub skip_damaged: bool,
+}
+
+/// The values of `--host-volumes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum HostVolumes {
+    /// The data in those directories
+    Keep,
+    /// The data in the backup, as new volumes
+    Restore,
 }
 
 impl RestoreArgs {
     /// Returns `--at`.
     pub fn at(&self) -> Option<Timestamp> {
         self.selective.at
+    }
+
+    /// Returns `--yes`.
+    pub fn yes(&self) -> bool {
+        self.selective.yes
     }
 }
 
@@ -106,7 +134,12 @@ impl Backup {
             BackupCommand::Ls(args) => maintenance::list(args, env).await,
             BackupCommand::Verify(args) => maintenance::verify(args, env).await,
             BackupCommand::Prune(args) => maintenance::prune(args, env).await,
+            BackupCommand::Confirm(flags) => confirm::run(flags, env).await,
             BackupCommand::Restore(args) if args.selective.is_selective() => {
+                ensure!(
+                    args.purpose.purpose() == Purpose::Unconfirmed,
+                    "--replacement and --rehearsal apply only to a whole cluster: to test one workload, use --rehearse"
+                );
                 selective::run(&args.selective, &args.repository, args.backup.as_deref(), env).await
             }
             BackupCommand::Restore(args) => {

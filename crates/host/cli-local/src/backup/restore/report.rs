@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use apimachinery::time::format_seconds;
-use cli::data::backup::format_volume_count;
+use cli::data::backup::{describe_purpose, format_volume_count};
 use datadir::Instance;
+use plan_core::recovery::Purpose;
 use stead_console::outln;
 use storage_plan::backup::gaps::{self, Gap};
 use storage_plan::backup::recovery::Recovered;
@@ -38,7 +39,7 @@ pub(super) fn describe_sources(selected: &Selected, specs: &[VolumeSpec]) -> Vec
 }
 
 impl Report {
-    pub(super) fn print(&self, backup: &str, instance: &Instance) {
+    pub(super) fn print(&self, backup: &str, instance: &Instance, purpose: Purpose) {
         let Self { recovered, gaps, flags: [applied, omitted], .. } = self;
         outln!(
             "{}backup {backup} is restored to {}, with {} and {} objects: start it with `{}`",
@@ -58,30 +59,27 @@ impl Report {
                 &recovered.adapted_workloads,
                 ", ",
             ),
-            ("CSI and local PVs whose data is now in the data directory", &recovered.adopted_volumes, ", "),
+            (
+                "CSI, local and hostPath PVs whose data is now in the data directory",
+                &recovered.adopted_volumes,
+                ", ",
+            ),
         ] {
             if !items.is_empty() {
                 outln!("{label}: {}", items.join(separator));
             }
         }
         self.print_joins(instance);
-        if !recovered.suspended_schedules.is_empty() {
-            outln!("the backup schedules are suspended; unless this is a rehearsal, resume them:");
-        }
-        for (namespace, name) in recovered.suspended_schedules.iter().filter_map(|key| key.split_once('/')) {
-            let patch = r#"--type merge -p '{"spec":{"suspend":false}}'"#;
-            outln!("  {} backupschedule {name} -n {namespace} {patch}", instance.command("patch"));
-        }
-        if !recovered.resumptions.is_empty() {
+        if !gaps.is_empty() {
             outln!(
-                "heartbeats and external archives are suspended; unless this is a rehearsal, resume them:"
+                "this data is not restored; pods wait for a missing volume or hostPath, and excluded PVCs start empty:{}",
+                gaps::lines(gaps)
             );
         }
-        for (verb, arguments) in &recovered.resumptions {
-            outln!("  {} {arguments}", instance.command(verb));
-        }
-        if !gaps.is_empty() {
-            outln!("warning: this data is not in the backup and was not restored:{}", gaps::lines(gaps));
+        outln!("{}", describe_purpose(purpose));
+        if purpose == Purpose::Unconfirmed {
+            outln!("  {}  # the original is gone for good", instance.command("backup confirm --replacement"));
+            outln!("  {}  # this is a test", instance.command("backup confirm --rehearsal"));
         }
     }
 

@@ -34,6 +34,8 @@ pub(super) struct Selected {
     pub(super) assembly: Assembly,
     /// The backup of each volume and snapshot, by its name.
     pub(super) volumes: BTreeMap<String, Rc<Opened>>,
+    /// The damaged backups that would have supplied volumes, each with its error.
+    pub(super) damaged: Vec<String>,
 }
 
 /// Returns the contents of the backup that is named alone, or else the newest that the repository has of each group.
@@ -70,12 +72,13 @@ struct Reader<'r> {
     backups: BTreeMap<&'r str, &'r Backup>,
     catalog: Catalog<'r>,
     cache: Option<Contents>,
+    damaged: Vec<String>,
 }
 
 impl<'r> Reader<'r> {
     fn new(repository: &'r Repository, backups: &'r [Backup]) -> Self {
         let backups = backups.iter().map(|backup| (&*backup.id, backup)).collect();
-        Self { repository, backups, catalog: Catalog::new(repository), cache: None }
+        Self { repository, backups, catalog: Catalog::new(repository), cache: None, damaged: Vec::new() }
     }
 
     fn open(&self, id: &str) -> Result<Rc<Opened>> {
@@ -105,14 +108,14 @@ impl<'r> Reader<'r> {
             let own = assembly.sources.iter().filter(|(_, source)| *source == id);
             volumes.extend(own.map(|(name, _)| (name.clone(), Rc::clone(&opened))));
         }
-        Ok(Selected { base, metadata, assembly, volumes })
+        Ok(Selected { base, metadata, assembly, volumes, damaged: std::mem::take(&mut self.damaged) })
     }
 
     /// A damaged backup must not prevent the recovery of the groups that do not need it.
     fn offer(&mut self, assembly: &mut Assembly, backup: &Listed) -> Result<()> {
         match self.try_offer(assembly, self.backups[&*backup.id]) {
             Err(error) if matches!(error.downcast_ref(), Some(Error::Damaged { .. })) => {
-                eprintln!("warning: backup {} is not used: {error}", backup.id);
+                self.damaged.push(format!("backup {} ({error})", backup.id));
                 Ok(())
             }
             result => result,

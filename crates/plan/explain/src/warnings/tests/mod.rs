@@ -175,6 +175,17 @@ fn a_running_database_needs_its_archive() {
 }
 
 #[test]
+fn recovered_cluster_alerts_until_its_purpose_is_confirmed() {
+    let mut cluster = Cluster::new();
+    let purpose =
+        |value: &str| json!({"metadata": {"annotations": {plan_core::recovery::ANNOTATION: value}}});
+    cluster.put("Namespace", "/kube-system", purpose("unconfirmed"));
+    assert_eq!(cluster.step(0), "+RecoveryUnconfirmed namespace/kube-system");
+    cluster.put("Namespace", "/kube-system", purpose("rehearsal"));
+    assert_eq!(cluster.step(1), "-namespace/kube-system");
+}
+
+#[test]
 fn a_shortened_binary_log_is_reported_for_a_day() {
     let mut cluster = Cluster::new();
     let annotated = |key: &str, value: &str| json!({"metadata": {"annotations": {key: value}}});

@@ -4,6 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use plan_core::cause::BackupWait;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{annotation, controller_ref, delete, label, name, namespace};
+use plan_core::recovery::Purpose;
 use plan_core::{Action, Key, KindName, Object, Plan, Planner, SuggestedFix, World};
 use serde_json::{Value, json};
 
@@ -38,6 +39,13 @@ impl Planner for MaintenancePlanner {
     }
 
     fn keys(&self, world: &World, object: &Object) -> Vec<Key> {
+        if matches!(object, Object::Namespace(system) if name(&system.metadata) == SYSTEM_NAMESPACE) {
+            return world
+                .backup_schedules
+                .iter()
+                .map(|schedule| Key::from_meta(&schedule.metadata))
+                .collect();
+        }
         if !matches!(object, Object::Backup(_) | Object::BackupSchedule(_) | Object::BackupMaintenance(_)) {
             return Vec::new();
         }
@@ -101,7 +109,9 @@ fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<
     let meta = &schedule.metadata;
     let spec = &schedule.spec;
     let runs = || world.backup_maintenances.owned_by(meta);
+    let purpose = Purpose::of(world);
     if spec.suspend
+        || purpose == Purpose::Rehearsal
         || is_self_or_namespace_terminating(world, meta)
         || runs().any(|run| !run.status.phase.is_finished())
     {
@@ -117,7 +127,7 @@ fn next_run(world: &World, schedule: &BackupSchedule, now: Timestamp) -> Option<
         }))
     };
     let prune = |backup: &str| {
-        if spec.retention.is_empty() {
+        if spec.retention.is_empty() || purpose != Purpose::Production {
             return None;
         }
         let options = json!({"retention": schedule.retention(), "schedule": name(meta)});

@@ -9,6 +9,7 @@
 mod tests;
 
 use jiff::Timestamp;
+use plan_core::recovery::Purpose;
 
 use crate::backup::ancestry::{Ancestry, Stamp};
 use crate::copies::{Position, Version, Versions, order, rank};
@@ -117,16 +118,25 @@ impl Tip<'_> {
 
     /// Returns whether the user can mean only this backup, and not the other.
     fn supersedes(&self, other: &Self, all: &[&Listed]) -> bool {
+        let is_other_cluster = other.backup.cluster != self.backup.cluster;
         if self.follows(other.backup) {
+            // Only a confirmed replacement outranks its original.
+            return !is_other_cluster || self.ancestry.purpose == Purpose::Production;
+        }
+        let is_original =
+            self.backup.cluster.as_ref().is_some_and(|cluster| other.ancestry.descends_from(cluster));
+        if is_original && other.ancestry.purpose == Purpose::Rehearsal {
             return true;
         }
         if other.follows(self.backup) || !self.backup.came_after(other.backup) {
             return false;
         }
-        let Some(cluster) = &self.backup.cluster else { return true };
-        if other.backup.cluster != self.backup.cluster {
-            // The original has outlasted a rehearsal.
-            return other.ancestry.descends_from(cluster);
+        if self.backup.cluster.is_none() {
+            return true;
+        }
+        if is_other_cluster {
+            // The original has outlasted its copy.
+            return is_original;
         }
         // The server's disk was reverted, unless both states have made backups at the same time.
         let mut own = all.iter().filter(|backup| backup.cluster == self.backup.cluster);

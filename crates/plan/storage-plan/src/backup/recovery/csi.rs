@@ -1,15 +1,16 @@
-//! Turns the CSI volumes of a backup into local ones. The driver's storage may be lost, newer than the backup, or still
-//! in use by the original cluster.
+//! Turns the CSI and `hostPath` volumes of a backup into local ones. Their storage may be lost, newer than the backup,
+//! or still in use by the original cluster.
 
 use std::collections::BTreeMap;
 
 use apimachinery::meta::ObjectExt;
 use apimachinery::value::text;
+use plan_core::host_path::DATA_NODE;
 use serde_json::{Value, json};
 
 use super::{HOSTNAME_LABEL, is_core, remove};
 
-/// Converts the CSI PVs among `volumes` (names and new paths) to `local` PVs on the nodes of their pods.
+/// Converts such PVs among `volumes` (names and new paths) to `local` PVs on the nodes of their pods.
 pub(super) fn localize(objects: &mut Vec<Value>, volumes: &BTreeMap<String, String>) {
     // A driver would detach the original cluster's volumes.
     objects.retain(|object| {
@@ -17,17 +18,23 @@ pub(super) fn localize(objects: &mut Vec<Value>, volumes: &BTreeMap<String, Stri
             || !matches!(text(&object["kind"]), "VolumeAttachment" | "CSINode" | "CSIStorageCapacity")
     });
     let nodes = consumer_nodes(objects);
-    for volume in objects
-        .iter_mut()
-        .filter(|object| is_core(object, "PersistentVolume") && object["spec"]["csi"].is_object())
+    let is_unplaced =
+        |volume: &Value| volume["spec"]["csi"].is_object() || volume["spec"]["hostPath"].is_object();
+    for volume in
+        objects.iter_mut().filter(|object| is_core(object, "PersistentVolume") && is_unplaced(object))
     {
         let Some(path) = volumes.get(volume.name()) else { continue };
-        remove(volume, "/spec", &["csi", "mountOptions", "nodeAffinity", "volumeAttributesClassName"]);
+        let node = data_node(volume, &nodes);
+        remove(volume, "/metadata/annotations", &[DATA_NODE]);
+        remove(
+            volume,
+            "/spec",
+            &["csi", "hostPath", "mountOptions", "nodeAffinity", "volumeAttributesClassName"],
+        );
         volume["spec"]["local"] = json!({"path": path});
         // The driver's sidecars would never remove their finalizers.
         volume["metadata"]["finalizers"] = json!(["kubernetes.io/pv-protection"]);
-        let claim = ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field]).to_owned());
-        if let Some(node) = nodes.get(&claim) {
+        if let Some(node) = node {
             let host = json!({"key": HOSTNAME_LABEL, "operator": "In", "values": [node]});
             volume["spec"]["nodeAffinity"] =
                 json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [host]}]}});
@@ -35,8 +42,15 @@ pub(super) fn localize(objects: &mut Vec<Value>, volumes: &BTreeMap<String, Stri
     }
 }
 
+/// Returns the node on which pods have used a PV.
+pub(super) fn data_node(volume: &Value, consumers: &BTreeMap<[String; 2], String>) -> Option<String> {
+    let claim = ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field]).to_owned());
+    let recorded = volume.annotation(DATA_NODE).filter(|node| !node.is_empty());
+    recorded.map(str::to_owned).or_else(|| consumers.get(&claim).cloned())
+}
+
 /// Returns the node of a pod for each PVC in use, by namespace and name.
-fn consumer_nodes(objects: &[Value]) -> BTreeMap<[String; 2], String> {
+pub(super) fn consumer_nodes(objects: &[Value]) -> BTreeMap<[String; 2], String> {
     let mut nodes = BTreeMap::new();
     for pod in objects.iter().filter(|object| is_core(object, "Pod")) {
         let Some(node) = pod["spec"]["nodeName"].as_str() else { continue };

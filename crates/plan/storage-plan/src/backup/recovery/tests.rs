@@ -110,3 +110,57 @@ fn pod_without_a_controller_is_gated_if_its_volume_may_be_elsewhere() {
         assert_eq!(pod["spec"]["schedulingGates"][0]["name"] == placement::LOCATION_GATE, keep);
     }
 }
+
+#[test]
+fn only_a_replacement_writes_to_the_archives_of_the_original() {
+    const KEY: &str = "stead-recovered-from";
+    let archive =
+        |origin| json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {}, "data": {KEY: origin}});
+    let recover = |purpose, objects: Vec<Value>| {
+        let (recovery, mut all) = backup("x");
+        all.extend(objects);
+        let mut all = Recovery { purpose, backup: "b1".to_owned(), ..recovery }.plan(all).unwrap().objects;
+        all.retain(|object| is_core(object, "ConfigMap"));
+        all
+    };
+    let origins =
+        |objects: &[Value]| Vec::from_iter(objects.iter().map(|object| object["data"][KEY].clone()));
+    for purpose in [Purpose::Unconfirmed, Purpose::Rehearsal] {
+        let suspended = recover(purpose, vec![archive(""), archive("clone")]);
+        assert_eq!(origins(&suspended), ["b1", "clone"]);
+        assert_eq!(origins(&recover(Purpose::Production, suspended)), ["", "clone"]);
+    }
+}
+
+#[test]
+fn host_path_is_adopted_on_its_node_or_marked_as_missing() {
+    use plan_core::host_path::{DATA_NODE, UNRESTORED};
+    let (mut recovery, mut objects) = backup("a");
+    recovery.nodes.keep = true;
+    recovery.volumes.insert("stored".to_owned(), "/new".to_owned());
+    for name in ["stored", "lost"] {
+        objects.push(json!({"apiVersion": "v1", "kind": "PersistentVolume",
+            "metadata": {"name": name, "annotations": {DATA_NODE: "c"}}, "spec": {"hostPath": {"path": "/mnt"}}}));
+        objects
+            .push(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": {"volumeName": name}}));
+    }
+    let spec = json!({"containers": [{"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/uploads"}]}],
+        "volumes": [{"name": "v", "hostPath": {"path": "/srv/uploads"}}]});
+    objects.push(json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "shop", "name": "p"}, "spec": spec}));
+    objects.push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}));
+    let recovered = recovery.plan(objects).unwrap();
+    let find = |name: &str| recovered.objects.iter().find(|object| object.name() == name).unwrap();
+    assert_eq!(recovered.awaited_nodes["c"], ["c", "stored"]);
+    assert!(is_managed(find("stored")) && find("stored")["spec"]["hostPath"].is_null());
+    assert_eq!(find("lost").annotation(DATA_NODE), Some(""));
+    assert_eq!(find("shop").annotation(UNRESTORED), Some("/srv/uploads"));
+}
+
+#[test]
+fn newer_data_that_a_recovery_would_pass_over_is_a_hazard() {
+    assert_eq!(change_plan(&[], &[]), ChangePlan::default());
+    let surviving = HostVolume { name: "db".to_owned(), path: "/mnt".to_owned(), node: "b".to_owned() };
+    let hazards = change_plan(&[surviving], &["backup b1".to_owned()]).hazards;
+    let flags = hazards.iter().flat_map(|hazard| &hazard.choices).map(|choice| choice.arguments.join(" "));
+    assert_eq!(Vec::from_iter(flags), ["--host-volumes=keep", "--host-volumes=restore", "--skip-damaged"]);
+}

@@ -39,7 +39,7 @@ pub(crate) struct Flags {
     dry_run: bool,
     /// Do not ask for confirmation
     #[arg(short, long)]
-    pub(super) yes: bool,
+    pub(crate) yes: bool,
     #[command(flatten)]
     rehearsal: RehearsalFlags,
 }

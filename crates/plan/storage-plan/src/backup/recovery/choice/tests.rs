@@ -34,7 +34,10 @@ impl Repository {
         let number = u32::try_from(self.backups.len()).unwrap() + 1;
         let mut ancestry = Ancestry::read(state);
         let stamp = Some(ancestry.count_backup(None, number));
-        state.annotations = Some([(ANNOTATION.to_owned(), serde_json::json!(ancestry).to_string())].into());
+        state
+            .annotations
+            .get_or_insert_default()
+            .insert(ANNOTATION.to_owned(), serde_json::json!(ancestry).to_string());
         self.states.insert(id.to_owned(), state.clone());
         let time = Timestamp::from_second(3600 * (self.clock)(number.into())).unwrap();
         let version = version(self.has_sequences.then_some(number.into()), time);
@@ -133,6 +136,27 @@ fn drill_that_ran_beside_the_original_never_wins() {
         let mut replacement = repository.recover("o3", "new");
         repository.back_up(&mut replacement, "n1");
         assert_eq!(repository.choose(Some("original")), "[n1] o3 o2 o1");
+    }
+}
+
+#[test]
+fn only_a_confirmed_replacement_outranks_its_original() {
+    for (purpose, expected) in [
+        (Purpose::Production, "[c2] c1 o1"),
+        (Purpose::Unconfirmed, "copy or o1"),
+        (Purpose::Rehearsal, "[o1]"),
+    ] {
+        for mut repository in Repository::all() {
+            repository.back_up(&mut cluster("original"), "o1");
+            let mut copy = repository.recover("o1", "copy");
+            let answer =
+                purpose.value().map(|value| (plan_core::recovery::ANNOTATION.to_owned(), value.to_owned()));
+            copy.annotations.get_or_insert_default().extend(answer);
+            repository.back_up(&mut copy, "c1");
+            repository.back_up(&mut copy, "c2");
+            assert_eq!(repository.choose(None), expected);
+            assert_eq!(repository.choose(Some("copy")), "[c2] c1 o1");
+        }
     }
 }
 
