@@ -84,7 +84,7 @@ impl List {
                 });
                 let rows = std::iter::once(["NAME", "NAMESPACE", "ROLE", "EXPIRES"]).chain(rows);
                 session.print_escaped(align(
-                    &rows.map(|row| row.map(str::to_owned).to_vec()).collect::<Vec<_>>(),
+                    &rows.map(|row| row.map(stead_console::local_times).to_vec()).collect::<Vec<_>>(),
                 ))
             }
         }
