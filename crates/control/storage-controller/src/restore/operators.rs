@@ -7,6 +7,7 @@ use plan_core::operator::Kinds;
 use serde_json::{Value, json};
 use storage_plan::restore::RestoreSource;
 use storage_plan::restore::adapt::{CLAIM, api_version, id, is_built_in, kind};
+use storage_plan::restore::hazards::Hazard;
 use storage_plan::restore::operators::{self, PAUSED_BY_RESTORE, identity, patroni, record};
 
 use super::Job;
@@ -59,7 +60,7 @@ impl Job {
     }
 
     /// Fails if an operator has moved on since the copy was made, and would misread its data. Returns the warnings.
-    pub(super) async fn check_operators(&self, source: &Source) -> Result<Vec<String>> {
+    pub(super) async fn check_operators(&self, source: &Source, hazards: &mut Vec<Hazard>) -> Result<Vec<String>> {
         let world = self.cx.informers.snapshot();
         let kinds = Kinds::of(&world);
         let selected = source.selected();
@@ -67,7 +68,8 @@ impl Job {
         // Where a backup only supplies the missing objects, its roles are not those of the data.
         let from_backup = source.data.values().any(|data| matches!(data, Data::Backup { .. }));
         let roles = if from_backup { &source.saved } else { &source.recorded };
-        let mut warnings = Vec::from_iter(operators::check_roles(&world, &self.namespace, roles, &selected)?);
+        hazards.extend(operators::check_roles(&world, &self.namespace, roles, &selected)?);
+        let mut warnings = Vec::new();
         if matches!(spec.source(), RestoreSource::GroupSnapshot(_)) {
             operators::check_members(&world, &self.namespace, &source.recorded, &selected)?;
         }

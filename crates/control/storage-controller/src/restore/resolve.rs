@@ -61,7 +61,7 @@ impl Job {
             check::plan(&self.cx.informers.snapshot(), &self.restore, &source.selected(), &mut hazards)?;
         hazards.extend(self.check_versions(source).await);
         let mut warnings = [source.warnings.clone(), planned].concat();
-        warnings.extend(self.check_operators(source).await?);
+        warnings.extend(self.check_operators(source, &mut hazards).await?);
         if self.restore.is_copy() && self.restore.spec.no_isolation {
             warnings.extend(production::references(&source.saved, &source.objects));
         }

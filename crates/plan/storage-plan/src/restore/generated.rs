@@ -104,7 +104,7 @@ pub fn protect_archives(world: &World, provenance: Provenance, objects: &mut [Va
             Some(live) if provenance.is_ancestor() => match live["data"].get(SUSPENDED_KEY) {
                 Some(current) => object["data"][SUSPENDED_KEY] = current.clone(),
                 None if object["data"][SUSPENDED_KEY].is_string() => {
-                    object["data"][SUSPENDED_KEY] = "".into()
+                    object["data"][SUSPENDED_KEY] = "".into();
                 }
                 None => {}
             },

@@ -20,10 +20,14 @@ use serde_json::{Map, Value};
 use super::Rejection;
 use super::adapt::{CLAIM, id, kind};
 use super::check::Selected;
+use super::hazards::{self, Hazard};
 use crate::backup::selection::is_excluded;
 
 /// The annotation of a custom resource that a restore has paused, and that it resumes at its end.
 pub const PAUSED_BY_RESTORE: &str = "stead.dev/paused-by-restore";
+
+/// The hazard of a copy that does not record the roles of its members.
+const UNKNOWN_PRIMARY: &str = "UnknownPrimary";
 
 /// Returns whether a label can tell the primary from the replicas, such as `cnpg.io/instanceRole` or `spilo-role`.
 fn is_role(label: &str) -> bool {
@@ -90,7 +94,7 @@ fn live_parts<'w>(
     claims.map(|claim| (CLAIM, &claim.metadata)).chain(pods.map(|pod| ("Pod", &pod.metadata))).collect()
 }
 
-/// Compares the role labels of the restored PVCs, and of their pods, with those in `saved`. Returns a warning if that
+/// Compares the role labels of the restored PVCs, and of their pods, with those in `saved`. Returns a hazard if that
 /// lacks them.
 ///
 /// # Errors
@@ -102,7 +106,7 @@ pub fn check_roles(
     namespace: &str,
     saved: &[Value],
     source: &Selected<'_>,
-) -> Result<Option<String>, Rejection> {
+) -> Result<Option<Hazard>, Rejection> {
     let kinds = Kinds::of(world);
     let mut with_roles = None;
     let mut is_recorded = false;
@@ -127,10 +131,11 @@ pub fn check_roles(
     }
     let Some(resource) = with_roles else { return Ok(None) };
     Ok((!is_recorded && source.claims.len() > 1).then(|| {
-        format!(
+        let message = format!(
             "the copy does not record which member of {resource} was the primary: if that has changed since, the \
              writes that the current primary lacked then are lost"
-        )
+        );
+        hazards::new(UNKNOWN_PRIMARY, message, "confirms that the primary is the same")
     }))
 }
 
@@ -191,4 +196,24 @@ pub fn check_members(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::restore::selection::world_of;
+
+    #[test]
+    fn a_copy_without_roles_is_a_hazard() {
+        let claims = [("pg-1", "primary"), ("pg-2", "replica")].map(|(name, role)| {
+            let labels = json!({"cnpg.io/cluster": "pg", "cnpg.io/instanceRole": role});
+            json!({"apiVersion": "v1", "kind": CLAIM, "metadata": {"name": name, "namespace": "ns", "labels": labels}})
+        });
+        let source = Selected { objects: &[], claims: ["pg-1", "pg-2"].into() };
+        let check = |saved: &[Value]| check_roles(&world_of(&claims), "ns", saved, &source).unwrap();
+        assert_eq!(check(&[]).unwrap().reason, UNKNOWN_PRIMARY);
+        assert_eq!(check(&claims), None);
+    }
 }
