@@ -60,7 +60,11 @@ impl Job {
     }
 
     /// Fails if an operator has moved on since the copy was made, and would misread its data. Returns the warnings.
-    pub(super) async fn check_operators(&self, source: &Source, hazards: &mut Vec<Hazard>) -> Result<Vec<String>> {
+    pub(super) async fn check_operators(
+        &self,
+        source: &Source,
+        hazards: &mut Vec<Hazard>,
+    ) -> Result<Vec<String>> {
         let world = self.cx.informers.snapshot();
         let kinds = Kinds::of(&world);
         let selected = source.selected();
