@@ -32,10 +32,9 @@ pub fn is_declared(meta: &ObjectMeta) -> bool {
         || label(meta, &format!("{FLUX_KUSTOMIZE}/name")).is_some()
 }
 
-/// Returns whether Helm or Argo CD manages an object. Their hooks run before they change it.
-pub fn may_have_hooks(meta: &ObjectMeta) -> bool {
-    [TRACKING_ID, "meta.helm.sh/release-name"].iter().any(|key| annotation(meta, key).is_some())
-        || label(meta, "app.kubernetes.io/managed-by") == Some("Helm")
+/// Returns whether an object has the mark of an Application of Argo CD.
+pub fn is_tracked_by_argo_cd(object: &Value) -> bool {
+    tracking_application(object).is_some()
 }
 
 /// A cluster's objects of the [`RESOURCES`].
@@ -89,6 +88,12 @@ impl Managers {
             "Argo CD is still refreshing or syncing Application {namespace}/{name}; wait, or disable it if it is \
              stuck: stead annotate applications.{ARGO_CD} {name} -n {namespace} --overwrite {SKIP_RECONCILE}=true"
         ))
+    }
+
+    /// Returns the resources and hooks of the last sync of an object's Application, if that is among these.
+    pub fn last_sync(&self, object: &Value) -> Option<&[Value]> {
+        let application = self.0.iter().find(|manager| kind(manager) == "Application" && manages(manager, object))?;
+        application["status"]["operationState"]["syncResult"]["resources"].as_array().map(Vec::as_slice)
     }
 
     /// Returns the tool that has marked an object, if its manager is not among these.

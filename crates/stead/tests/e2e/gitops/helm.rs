@@ -133,25 +133,24 @@ spec:
 
 #[test]
 #[ignore = "needs root, x86-64"]
-fn undo_returns_to_a_snapshot_before_the_migration_hook_or_warns() {
+fn undo_returns_to_a_snapshot_before_the_migration_hook_or_stops() {
     let stead = Stead::start("gitops-undo", &["busybox"]);
     let deploy = |version| {
         upgrade(&stead, HELM_4, &[&database(version), MIGRATION], "db -n shop").unwrap();
         versions_in_data(&stead, "shop", version)
     };
-    let undo_warns = || {
-        let output = stead.try_run("rollout undo sts/db -n shop --with-data --yes");
-        assert!(output.status.success(), "{output:?}");
-        String::from_utf8_lossy(&output.stderr).contains("may contain the migration")
-    };
+    let undo = "rollout undo sts/db -n shop --with-data --yes";
     deploy("v1");
     stead.run("annotate sts/db -n shop stead.dev/snapshot-before-update=true");
     stead.run("volume snapshot sts/db -n shop --before-update");
     assert_eq!(deploy("v2"), "v-migrated v1 v2");
-    assert!(!undo_warns());
+    stead.run(undo);
     assert_eq!(versions_in_data(&stead, "shop", "v1"), "v1");
 
     deploy("v3");
-    assert!(undo_warns());
+    let refusal = stead.expect_failure(undo);
+    assert!(refusal.contains("Helm ran the hook migrate before it"), "{refusal}");
+    assert_eq!(versions_in_data(&stead, "shop", "v3"), "v-migrated v1 v3");
+    stead.run(&format!("{undo} --accept MigrationHook"));
     assert_eq!(versions_in_data(&stead, "shop", "v1"), "v-migrated v1");
 }

@@ -61,11 +61,17 @@ fn undo_restores_a_related_database_only_on_request() {
 
     let undo = "--as=ann rollout undo app --with-data";
     assert_contains(&stead.expect_failure(&format!("{undo} --include report")), "has no PVC");
-    let error = stead.expect_failure(&format!("{undo} --yes --timeout=5s"));
-    assert_contains(
-        &error,
-        "statefulset/db keeps its data, although the configuration of deployment/app names",
-    );
+    let refusal = stead.expect_failure(&format!("{undo} --yes"));
+    for text in [
+        "nothing was changed: the update may have migrated statefulset/db (the configuration of deployment/app names",
+        "--yes --include sts/db  # restores that data too; deployment/report uses statefulset/db",
+        "--yes --alone",
+    ] {
+        assert_contains(&refusal, text);
+    }
+    assert_eq!(stead.run("get restores -o name"), "");
+    expect_log(&stead, "deploy/app", "1-1-1 2-2-2");
+    let error = stead.expect_failure(&format!("{undo} --yes --alone --timeout=5s"));
     assert_contains(&error, "the data was restored, but deployment/app is not Ready");
     stead.shell("db", "test -e /data/migrated");
     assert_eq!(reporter(), before);
@@ -83,15 +89,12 @@ fn undo_restores_a_related_database_only_on_request() {
 
     stead.run("delete sts/db");
     let undo = "rollout undo app --with-data --to-revision 1 --yes";
-    assert_contains(
-        &output_of(&stead, &format!("{undo} --dry-run")),
-        "statefulset/db was deleted after the update",
-    );
+    assert_contains(&stead.expect_failure(undo), "statefulset/db was deleted after the update");
     // Without its database, the application never becomes Ready.
     std::thread::scope(|scope| {
         let restores = || stead.field("restores", ".items[*].status.phase").matches("Completed").count();
         let before = restores();
-        let undo = scope.spawn(|| stead.expect_failure(undo));
+        let undo = scope.spawn(|| stead.expect_failure(&format!("{undo} --alone")));
         until("the data is restored", || restores() > before);
         stead.run("delete deploy/app");
         assert_contains(&undo.join().expect("an error"), "deployment/app is not Ready: it was deleted");

@@ -1,17 +1,24 @@
 //! Decides which related databases an undo restores too.
 //!
-//! **Invariant: one outside the workload's group is restored only if the user names it or agrees.**
+//! **Invariant: one outside the workload's group is restored only if the user names it, and the old version starts
+//! beside it only if the user accepts that.**
 
 use anyhow::{Result, bail};
+use apimachinery::annotations::SNAPSHOT_BEFORE_UPDATE;
+use jiff::Timestamp;
 use plan_core::group::{self, Group};
-use plan_core::objects::name;
-use plan_core::workload::Workload;
+use plan_core::objects::{annotation, name};
+use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{World, related};
+use stead_api::change::{ChangePlan, Choice, Hazard};
 use storage_plan::group::GroupSnapshot;
 use storage_plan::update::{databases, history};
 
 use crate::data::restore::{find_workload, lost_writes};
 use crate::session::Session;
+
+/// The reason of the hazards.
+const MIGRATED_DATABASE: &str = "MigratedDatabase";
 
 /// A related database with its snapshot from before the update.
 pub(super) struct Database<'w> {
@@ -26,6 +33,8 @@ pub(super) struct Databases<'w> {
     application: Workload<'w>,
     /// The revision that the update has replaced.
     revision: i64,
+    /// The time of the snapshot before the update.
+    time: Timestamp,
     all: Vec<Database<'w>>,
     /// The snapshots of those that have been deleted since.
     deleted: Vec<&'w GroupSnapshot>,
@@ -40,7 +49,7 @@ impl<'w> Databases<'w> {
             Some(Database { workload, group: group::of_workload(world, ns, snapshot.workload())?, snapshot })
         });
         let deleted = databases::of_deleted(world, &history::entries(world, application), entry);
-        Self { world, application, revision: entry.revision.number, all: all.collect(), deleted }
+        Self { world, application, revision: entry.revision.number, time: entry.time, all: all.collect(), deleted }
     }
 
     /// Returns whether any of them is in `group` by now.
@@ -48,47 +57,93 @@ impl<'w> Databases<'w> {
         self.all.iter().any(|database| group.contains(database.workload.reference()))
     }
 
-    /// Returns those to restore with `group`. `named` is the answer of the flags.
-    pub(super) fn choose(
-        &self,
-        session: &Session,
-        group: &Group,
-        named: Option<&[String]>,
-        may_ask: bool,
-    ) -> Result<Vec<&Database<'w>>> {
-        let named = named.map(|names| self.resolve(group, names)).transpose()?;
+    /// Returns those to restore with `group`: its members, and those of `--include`.
+    pub(super) fn choose(&self, group: &Group, names: &[String]) -> Result<Vec<&Database<'w>>> {
+        let named = self.resolve(group, names)?;
+        let is_included = |database: &&Database<'w>| {
+            group.contains(database.workload.reference())
+                || named.iter().any(|one| database.group.contains(one.reference()))
+        };
+        Ok(self.all.iter().filter(is_included).collect())
+    }
+
+    /// Returns the effects on the included databases. Unless `alone` is set, each other one is a hazard.
+    pub(super) fn plan(&self, session: &Session, group: &Group, included: &[&Database<'w>], alone: bool) -> ChangePlan {
+        let mut plan = ChangePlan::default();
+        for database in included {
+            let lost = database.snapshot.taken_at().map(lost_writes).unwrap_or_default();
+            let change = format!("returns to its state before that update: {lost}");
+            plan.add_effect(database.workload.reference().to_string(), change);
+        }
+        if alone {
+            return plan;
+        }
+        let is_restored = |reference: WorkloadRef<'_>| {
+            group.contains(reference) || included.iter().any(|database| database.group.contains(reference))
+        };
+        let mut others = self.all.iter().filter(|database| !is_restored(database.workload.reference())).peekable();
+        if others.peek().is_some() {
+            plan.hazards.push(self.not_included(others));
+        }
+        for database in self.without_snapshot().filter(|database| !is_restored(*database)) {
+            let restore = session.suggest(&format!("restore {} --at TIME", database.argument()));
+            plan.hazards.push(keep(format!(
+                "the update may have migrated {database}, which has no snapshot from before it; after the undo, \
+                 `{restore}` returns it to another copy"
+            )));
+        }
         for snapshot in &self.deleted {
             let database = snapshot.workload();
             let restore = format!("restore {} --from {}", database.argument(), name(&snapshot.metadata));
-            writeln!(
-                session.err,
-                "warning: {database} was deleted after the update, and is not restored: `{}` returns it",
+            plan.hazards.push(keep(format!(
+                "{database} was deleted after the update, and the old version may need it; `{}` returns it",
                 session.suggest(&restore)
-            );
+            )));
         }
-        let must_ask = named.is_none() && may_ask && stead_console::can_ask(&session.out);
-        let mut included = Vec::new();
-        for database in &self.all {
+        plan
+    }
+
+    /// Returns one hazard for all databases that could be included, so that one command decides on them all.
+    fn not_included<'d>(&self, databases: impl Iterator<Item = &'d Database<'w>>) -> Hazard
+    where
+        'w: 'd,
+    {
+        let application = self.application.reference();
+        let related = related::of(self.world, self.application);
+        let mut described = Vec::new();
+        let mut arguments = Vec::new();
+        let mut result = "restores that data too".to_owned();
+        for database in databases {
             let reference = database.workload.reference();
-            let is_named = named.iter().flatten().any(|one| database.group.contains(one.reference()));
-            if group.contains(reference) || is_named || (must_ask && self.ask(session, database)?) {
-                let lost = database.snapshot.taken_at().map(lost_writes).unwrap_or_default();
-                writeln!(session.out, "{reference} returns to its state before that update: {lost}");
-                included.push(database);
+            let found = related.iter().find(|other| database.group.contains(other.workload.reference()));
+            let evidence = found.map(|other| format!(" ({})", other.describe(application))).unwrap_or_default();
+            described.push(format!("{reference}{evidence}"));
+            arguments.extend(["--include".to_owned(), reference.argument()]);
+            for (user, _) in related::users(self.world, self.application.namespace(), &database.group) {
+                if user.workload() != Some(application) {
+                    result += &format!("; {user} uses {reference}, and loses its writes");
+                }
             }
         }
-        if named.is_none()
-            && !must_ask
-            && let Some(command) = self.command_for_others(session, &included)
-        {
-            writeln!(
-                session.err,
-                "warning: the update may have migrated a database outside the group of {}; to restore that too, run \
-                 `{command}`",
-                self.application.reference()
-            );
-        }
-        Ok(included)
+        let message = format!(
+            "the update may have migrated {}, so the old version of {application} would start on the new schema",
+            described.join(" and ")
+        );
+        let mut hazard = keep(message);
+        hazard.choices.insert(0, Choice { arguments, result });
+        hazard
+    }
+
+    /// Returns the databases that existed at the update, but whose snapshot was skipped. Those that opt out are exempt.
+    fn without_snapshot(&self) -> impl Iterator<Item = WorkloadRef<'w>> {
+        let all = related::databases(self.world, self.application).into_iter().map(|one| one.workload);
+        let lacking = all.filter(|database| {
+            let meta = database.metadata();
+            meta.creation_timestamp.as_ref().is_some_and(|created| created.0 <= self.time)
+                && annotation(meta, SNAPSHOT_BEFORE_UPDATE) != Some("false")
+                && !self.all.iter().any(|other| other.group.contains(database.reference()))
+        });
+        lacking.map(Workload::reference)
     }
 
     /// Returns the workloads of `--include`.
@@ -120,21 +175,6 @@ impl<'w> Databases<'w> {
         Ok(workloads)
     }
 
-    fn ask(&self, session: &Session, database: &Database<'w>) -> Result<bool> {
-        let application = self.application.reference();
-        let reference = database.workload.reference();
-        let mut related = related::of(self.world, self.application).into_iter();
-        let found = related.find(|other| database.group.contains(other.workload.reference()));
-        let evidence = found.map(|other| format!(": {}", other.describe(application))).unwrap_or_default();
-        writeln!(session.out, "the update may have migrated {reference}{evidence}");
-        for (user, _) in related::users(self.world, self.application.namespace(), &database.group) {
-            if user.workload() != Some(application) {
-                writeln!(session.out, "  {user} uses it too, and would lose its writes");
-            }
-        }
-        Ok(stead_console::ask(&session.out, &format!("Restore {reference} too?"))?)
-    }
-
     /// Returns the command that repeats the undo with all databases, unless `included` has them all.
     pub(super) fn command_for_others(&self, session: &Session, included: &[&Database<'w>]) -> Option<String> {
         let workload = self.application.reference().argument();
@@ -144,4 +184,9 @@ impl<'w> Databases<'w> {
         }
         (included.len() < self.all.len()).then(|| session.suggest(&arguments))
     }
+}
+
+/// Returns a hazard that `--alone` accepts.
+fn keep(message: String) -> Hazard {
+    Hazard::new(MIGRATED_DATABASE, message).with_choice(&["--alone"], "leaves that data as it is")
 }

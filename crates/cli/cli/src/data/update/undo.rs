@@ -7,11 +7,13 @@ use apimachinery::annotations::SNAPSHOT_BEFORE_UPDATE;
 use plan_core::objects::name;
 use plan_core::update_hold::PendingUpdate;
 use plan_core::workload::{Workload, WorkloadRef};
-use plan_core::{World, gitops, group, related};
+use plan_core::{World, group, related};
+use stead_console::{Consent, gate};
 use storage_plan::restore::RestoreSpec;
 use storage_plan::update::{history, is_automatic};
 
 use super::databases::Databases;
+use super::hooks::{self, MIGRATION_HOOK};
 use super::readiness::{self, Outcome};
 use crate::data::backup::selective;
 use crate::data::restore::lost_writes;
@@ -24,8 +26,12 @@ const KINDS: [&str; 3] = ["ControllerRevision", "GroupSnapshot", "Restore"];
 pub(crate) struct Undo {
     /// The revision to return to, or 0 for the one before the last update.
     pub(crate) revision: i64,
-    /// The related databases to restore too, or `None` if the user has not said.
-    pub(crate) include: Option<Vec<String>>,
+    /// The related databases to restore too.
+    pub(crate) include: Vec<String>,
+    /// Whether the other related databases keep their data.
+    pub(crate) alone: bool,
+    /// The reasons of the hazards that the user accepts.
+    pub(crate) accept: Vec<String>,
     /// The time for the pods to become Ready. Zero does not wait.
     pub(crate) timeout: Duration,
     pub(crate) dry_run: bool,
@@ -49,21 +55,20 @@ impl Undo {
         let number = entry.revision.number;
         let lost = lost_writes(source.time);
         writeln!(session.out, "{reference} returns to revision {number} and snapshot {snapshot}: {lost}");
-        if is_automatic(source.snapshot) && gitops::may_have_hooks(workload.metadata()) {
-            writeln!(
-                session.err,
-                "warning: the snapshot may contain the migration, because the hooks of Helm and Argo CD run before the \
-                 template changes: see docs/apps/updates.md"
-            );
+        let included = databases.choose(&group, &self.include)?;
+        let mut plan = databases.plan(session, &group, &included, self.alone);
+        if is_automatic(source.snapshot) && !self.accept.iter().any(|reason| reason == MIGRATION_HOOK) {
+            plan.hazards.extend(hooks::hazard(session, &world, workload, source.time).await?);
         }
-        let included =
-            databases.choose(session, &group, self.include.as_deref(), !self.yes && !self.dry_run)?;
+        // The Restore's own plan asks for the confirmation.
+        gate(&session.out, &plan, Consent::Given)?;
         let mut only = vec![reference.argument()];
         only.extend(included.iter().map(|database| database.workload.reference().argument()));
         let spec = RestoreSpec {
             group_snapshot: Some(snapshot.to_owned()),
             include: included.iter().map(|database| name(&database.snapshot.metadata).to_owned()).collect(),
             only,
+            accept: self.accept.clone(),
             dry_run: self.dry_run,
             ..RestoreSpec::default()
         };

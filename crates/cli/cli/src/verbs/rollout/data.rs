@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use apimachinery::meta::ObjectExt;
 use jiff::SignedDuration;
 use plan_core::World;
-use plan_core::inventory::{self, SharedVolume, Storage};
+use plan_core::inventory::{self, Storage};
 use plan_core::objects::name;
 use plan_core::workload::{Workload, WorkloadRef};
+use stead_api::change::{ChangePlan, Hazard};
+use stead_console::{Consent, gate};
 use storage_plan::restore::{Rehearsal, adapt};
 use storage_plan::update::history;
 
@@ -104,32 +106,19 @@ pub(super) async fn snapshots(
     Ok(described.collect())
 }
 
-/// Warns of a restart that would damage or lose data, and asks on a terminal.
-pub(super) async fn confirm_restart(
-    session: &Session,
-    found: &FetchedObject,
-    yes: bool,
-) -> Result<(), Error> {
+/// Fails if a restart would delete data.
+pub(super) async fn check_restart(session: &Session, found: &FetchedObject) -> Result<(), Error> {
     let Some(reference) = reference(found) else { return Ok(()) };
-    let world =
-        world(session, found, &[reference.kind(), "PersistentVolumeClaim", "Pod", "ReplicaSet"]).await?;
+    let world = world(session, found, &[reference.kind(), "Pod", "ReplicaSet"]).await?;
     let Some(workload) = Workload::find(&world, found.object.namespace(), reference) else { return Ok(()) };
-    let must_ask = !yes && stead_console::can_ask(&session.out);
-    let lost = inventory::of_workload(&world, workload)
-        .into_iter()
-        .filter(|path| path.storage == Storage::Container);
-    let mut warnings =
-        Vec::from_iter(lost.map(|path| format!("this deletes the data in {path}: {}", path.advice())));
-    // Without a question, the server's response has this warning.
-    if must_ask && let Workload::Deployment(deployment) = workload {
-        warnings.extend(SharedVolume::of(&world, deployment).map(|shared| shared.to_string()));
-    }
-    for warning in &warnings {
-        session.eprintln(format!("Warning: {reference}: {warning}"))?;
-    }
-    if must_ask && !warnings.is_empty() {
-        stead_console::confirm(&session.out).map_err(|error| plain(&error))
-    } else {
-        Ok(())
-    }
+    gate(&session.out, &restart_plan(&world, workload), Consent::Given).map_err(|error| plain(&error))
+}
+
+fn restart_plan(world: &World, workload: Workload<'_>) -> ChangePlan {
+    let paths = inventory::of_workload(world, workload).into_iter();
+    let hazards = paths.filter(|path| path.storage == Storage::Container).map(|path| {
+        let message = format!("a restart of {} deletes the data in {path}: {}", workload.reference(), path.advice());
+        Hazard::new("UnmountedData", message).with_choice(&["--discard-data"], "deletes that data")
+    });
+    ChangePlan { effects: Vec::new(), hazards: hazards.collect() }
 }

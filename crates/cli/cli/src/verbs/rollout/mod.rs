@@ -41,8 +41,11 @@ pub enum Rollout {
     Restart {
         #[command(flatten)]
         change: Change,
-        /// Do not ask for confirmation if the restart puts data at risk
-        #[arg(long, short)]
+        /// Restart even if that deletes files in a VOLUME of the image on which nothing is mounted
+        #[arg(long)]
+        discard_data: bool,
+        /// Has no effect, because a restart never asks
+        #[arg(long, short, hide = true)]
         yes: bool,
     },
     /// Pause a rollout: no more pods are replaced until resume
@@ -75,9 +78,12 @@ pub struct Undo {
     /// With --with-data: also restore this related database, and stop its other users; can be repeated
     #[arg(long, value_name = "WORKLOAD", requires = "with_data", value_parser = parse_workload)]
     include: Vec<String>,
-    /// With --with-data: leave the related databases outside the workload's group unchanged
-    #[arg(long, requires = "with_data", conflicts_with = "include")]
+    /// With --with-data: leave the related databases that are not included unchanged
+    #[arg(long, requires = "with_data")]
     alone: bool,
+    /// With --with-data: continue despite the hazard that a refusal names; can be repeated
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',', requires = "with_data")]
+    accept: Vec<String>,
     /// With --with-data: how long to wait for the pods to become Ready (default: 5m); 0 does not wait
     #[arg(long, value_name = "TIME", requires = "with_data", value_parser = duration::parse)]
     timeout: Option<SignedDuration>,
@@ -155,9 +161,9 @@ impl Rollout {
                     failures.record(session, verb.run_one(session, &found).await)?;
                 }
             }
-            Self::Restart { change: verb, yes } => {
+            Self::Restart { change: verb, discard_data, .. } => {
                 for found in verb.targets.fetch(session).await? {
-                    failures.record(session, verb.restart(session, &found, *yes).await)?;
+                    failures.record(session, verb.restart(session, &found, *discard_data).await)?;
                 }
             }
             Self::Pause(verb) => {
@@ -220,7 +226,9 @@ impl Undo {
         if self.with_data {
             let undo = crate::data::update::Undo {
                 revision: self.to_revision,
-                include: (self.alone || !self.include.is_empty()).then(|| self.include.clone()),
+                include: self.include.clone(),
+ alone: self.alone,
+ accept: self.accept.clone(),
                 timeout: self.timeout.map_or(READY_TIMEOUT, SignedDuration::unsigned_abs),
                 dry_run: self.report.dry_run != DryRun::None,
                 yes: self.yes,
@@ -241,14 +249,16 @@ impl Undo {
 }
 
 impl Change {
-    async fn restart(&self, session: &Session, found: &FetchedObject, yes: bool) -> Result<(), Error> {
+    async fn restart(&self, session: &Session, found: &FetchedObject, discard_data: bool) -> Result<(), Error> {
         if found.resource.kind == "Deployment" && rollout::is_paused(&found.object) {
             let name = found.object.name();
             return Err(Error::plain(format!(
                 "deployments.apps {name:?} can't restart paused deployment (run rollout resume first)"
             )));
         }
-        data::confirm_restart(session, found, yes || self.report.dry_run != DryRun::None).await?;
+        if !discard_data {
+ data::check_restart(session, found).await?;
+ }
         let now = time::format_seconds(Timestamp::now());
         let patch = json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: now}}}}});
         change(session, found, &self.report, &patch, "restarted").await
