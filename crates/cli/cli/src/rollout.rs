@@ -7,7 +7,7 @@ use apimachinery::annotations::{LAST_APPLIED, PAUSED};
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::strategic;
 use apimachinery::schema::Schema;
-use plan_core::pods;
+use plan_core::{pods, update_hold};
 use plan_core::workload::{POD_TEMPLATE_HASH, REVISION};
 use planner::conditions;
 use serde_json::{Value, json};
@@ -156,7 +156,8 @@ pub(crate) fn is_paused(object: &Value) -> bool {
 /// Whether the rollout is stalled or stuck, so that its cause should be reported immediately.
 pub(crate) fn needs_attention(set: &Value) -> bool {
     let reason = condition(set, conditions::PROGRESSING).and_then(|progress| progress["reason"].as_str());
-    is_stalled(set) || reason.is_some_and(pods::is_stuck_reason)
+    let hold = condition(set, update_hold::HELD).and_then(|hold| hold["reason"].as_str());
+    is_stalled(set) || reason.is_some_and(pods::is_stuck_reason) || hold.is_some_and(update_hold::is_blocked)
 }
 
 /// Whether the `Stalled` condition is true.
@@ -166,7 +167,8 @@ fn is_stalled(set: &Value) -> bool {
 
 /// Returns the condition message that explains what the rollout is waiting for, followed by a `stead why` hint.
 pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
-    if !is_observed(set) {
+    let is_held = condition(set, update_hold::HELD).is_some();
+    if !is_held && !is_observed(set) {
         return None;
     }
     let (resource_name, short) = match kind {
@@ -175,6 +177,7 @@ pub(crate) fn cause(kind: &str, set: &Value) -> Option<String> {
         _ => ("statefulset", "sts"),
     };
     let (condition_type, prefix) = match is_stalled(set) {
+        _ if is_held => (update_hold::HELD, ""),
         true => (conditions::STALLED, "stalled: "),
         false => (conditions::PROGRESSING, ""),
     };

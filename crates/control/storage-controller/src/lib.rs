@@ -22,6 +22,7 @@ mod group_snapshot;
 pub mod layout;
 pub mod maintenance;
 mod metrics;
+mod new_pods;
 mod operations;
 mod operator_state;
 pub mod protection;

@@ -49,7 +49,8 @@ pub async fn run(cx: Arc<Context>, stop: CancellationToken) {
     let surveys = stop.run_until_cancelled(volume_moves::run_surveys(&cx).boxed());
     let recording = stop.run_until_cancelled(cx.record_machine().boxed());
     let images = stop.run_until_cancelled(volume_moves::fetch_for_servers(&cx).boxed());
-    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys, recording, images);
+    let updates = stop.run_until_cancelled(crate::new_pods::run(Arc::clone(&cx)).boxed());
+    tokio::join!(run_tasks(Arc::clone(&cx), stop.clone()), surveys, recording, images, updates);
 }
 
 async fn run_tasks(cx: Arc<Context>, stop: CancellationToken) {

@@ -8,6 +8,7 @@ use codec::Codec;
 use k8s_openapi::api::core::v1::Pod;
 use node_plan::pod_actions::is_terminal;
 use parking_lot::Mutex;
+use plan_core::replacement::shares_files;
 use plan_core::{Change, Key, Object, World};
 use runtime::SandboxStatus;
 use serde_json::json;
@@ -74,9 +75,10 @@ impl Manager {
                 manager.on_change(world, change);
             }
         });
-        // Start with the pods that were already running, so that they keep their resources.
+        // Start with the pods that were already running, so that they keep their resources. Among them, a terminating
+        // pod precedes its replacement, which must wait for it.
         let mut pods = self.assigned_pods();
-        pods.sort_by_key(|pod| !has_started(pod));
+        pods.sort_by_key(|pod| (!has_started(pod), pod.metadata.deletion_timestamp.is_none()));
         for pod in pods {
             self.ensure_worker(pod);
         }
@@ -240,7 +242,7 @@ impl Manager {
         if ran_before {
             self.host.admission.admit_running(&handle);
         }
-        if workers.values().any(|other| other.key == handle.key) {
+        if is_name_in_use(&workers, &handle) || (recovered.is_none() && is_claim_in_use(&workers, &handle)) {
             handle.set_predecessor(true);
         }
         workers.insert(uid, Arc::clone(&handle));
@@ -295,11 +297,28 @@ impl Manager {
         let is_pending =
             |other: &&Arc<Handle>| other.key.namespace == handle.key.namespace && !other.has_run();
         workers.values().filter(is_pending).for_each(|pending| pending.dependency_changed());
-        let mut same_name = workers.values().filter(|other| other.key == handle.key);
-        if let (Some(successor), None) = (same_name.next(), same_name.next()) {
-            successor.set_predecessor(false);
+        for successor in workers.values().filter(|other| other.has_predecessor()) {
+            if !is_name_in_use(&workers, successor) && !is_claim_in_use(&workers, successor) {
+                successor.set_predecessor(false);
+            }
         }
     }
+}
+
+/// Returns whether another pod of the same name still has a worker.
+fn is_name_in_use(workers: &HashMap<String, Arc<Handle>>, handle: &Handle) -> bool {
+    workers.values().any(|other| other.key == handle.key && other.uid != handle.uid)
+}
+
+/// Returns whether a deleted replica of the pod's workload may still write to one of its PVCs. If another replica keeps
+/// running there, the application shares its files anyway.
+fn is_claim_in_use(workers: &HashMap<String, Arc<Handle>>, handle: &Handle) -> bool {
+    let pod = handle.pod();
+    let others = workers.values().filter(|other| other.uid != handle.uid);
+    let (deleted, kept): (Vec<&Arc<Handle>>, Vec<&Arc<Handle>>) = others
+        .filter(|other| shares_files(&pod, &other.pod()) && !other.has_terminated())
+        .partition(|other| other.is_removed() || other.pod().metadata.deletion_timestamp.is_some());
+    !deleted.is_empty() && !kept.iter().any(|other| other.has_run())
 }
 
 fn uid_of(pod: &Pod) -> &str {

@@ -16,7 +16,7 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
         WaitCause::Hold(hold) => !matches!(hold, HoldWait::DeletingWithPods | HoldWait::DeletingStatefulSet),
         WaitCause::Job(JobWait::ManagedBy { .. } | JobWait::PodsRunning { .. } | JobWait::Backoff { .. })
         | WaitCause::Rollout(RolloutWait::MinReadySeconds { .. } | RolloutWait::PodsUnavailable { .. })
-        | WaitCause::Rollout(RolloutWait::RelatedSnapshots)
+        | WaitCause::Rollout(RolloutWait::NewPodImages)
         | WaitCause::Job(JobWait::Rehearsal)
         | WaitCause::Backup(BackupWait::Rehearsal)
         | WaitCause::NewPodsUnavailable { .. }
@@ -38,7 +38,7 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
                 || is_queued
                 || backup.is_some_and(|backup| backup.queued_behind(world).is_some())
         }
-        WaitCause::Rollout(RolloutWait::UpdateSnapshot { is_running, .. }) => *is_running,
+        WaitCause::Rollout(RolloutWait::UpdateSnapshot { is_in_time, .. } | RolloutWait::RelatedSnapshots { is_in_time }) => *is_in_time,
         WaitCause::Standby(StandbyWait::FirstSync { error, .. }) => error.is_empty(),
         WaitCause::Move(MoveWait::Reported(_)) => waiting.fix.is_none(),
         // No user has asked for this suspension.

@@ -110,6 +110,7 @@ impl Explainer<'_> {
             .or_else(|| self.unbound_claims(pod, namespace, name))
             .or_else(|| self.unavailable_disk(pod))
             .or_else(|| self.unattached_volumes(pod))
+            .or_else(|| self.terminating_replica(pod))
     }
 
     /// Explains a Ready pod, including any pending resize, port conflict or PVC deletion.

@@ -21,6 +21,7 @@ pub(crate) fn render(world: &World, waiting: &Waiting) -> Option<Fix> {
         SuggestedFix::ResumeStatefulSet => resume("sts"),
         SuggestedFix::ResumeDeployment => resume("deploy"),
         SuggestedFix::SkipSnapshot(snapshot) => skip_snapshot(waiting, snapshot, &flag),
+        SuggestedFix::CorrectTemplate => correct_template(name, namespace),
         SuggestedFix::LowerPartition => lower_partition(name, &flag),
         SuggestedFix::ReplacePod(pod) => {
             replace_pod("to update the next one", world.pods.get(namespace, pod)?)
@@ -126,6 +127,11 @@ fn skip_snapshot(waiting: &Waiting, snapshot: &str, flag: &str) -> Fix {
     }
     let command = format!("stead delete groupsnapshot {snapshot}{flag}");
     Fix::run(Remedy::RetrySnapshot, "correct the cause, then take the snapshot again", command).then(skip)
+}
+
+fn correct_template(deployment: &str, namespace: &str) -> Fix {
+    let text = "correct that or the template; with the strategy Recreate, the old pod stops regardless";
+    edit_fix(text, &format!("deploy {deployment}"), namespace)
 }
 
 fn lower_partition(name: &str, flag: &str) -> Fix {

@@ -1,12 +1,16 @@
 //! The parts of an explanation that StatefulSets and Deployments share, and the rest for a Deployment.
 
-use plan_core::objects::name;
-use plan_core::pods::{is_running_and_ready, stuck_reason};
+use k8s_openapi::api::core::v1::Pod;
+use plan_core::objects::{is_terminating, name, namespace};
+use plan_core::pods::{claim_names, container_statuses, is_running_and_ready, stuck_reason};
+use plan_core::replacement::{Unprepared, shares_files};
+use plan_core::storage::consumers::consumers;
 use plan_core::update_hold::has_served;
 use plan_core::workload::Workload;
 use storage_plan::update::history;
+use storage_plan::update::preparation::Request;
 
-use super::{Cause, Explainer, Fix, Remedy, namespace_flag};
+use super::{Cause, Explainer, Fix, Remedy, container, namespace_flag, references};
 
 impl Explainer<'_> {
     /// Explains a Deployment from its planner, with the advice to undo a stuck rollout.
@@ -17,6 +21,10 @@ impl Explainer<'_> {
         let is_paused = deployment.spec.as_ref().is_some_and(|spec| spec.paused == Some(true));
         if cause.is_stuck() && !is_paused && self.has_stuck_update(workload) {
             cause.fix = Some(cause.fix.take().unwrap_or_default().then(self.undo_fix(workload)));
+        }
+        let blocked = Unprepared::of(self.world, workload).filter(|update| !is_paused && update.obstacle().is_some());
+        if let Some(request) = blocked.as_ref().and_then(Request::of) {
+            cause = cause.because(references::missing(self.world, &request.new_pod()));
         }
         let mut causes = vec![cause];
         causes.extend(self.terminating_claims_of(workload));
@@ -30,6 +38,19 @@ impl Explainer<'_> {
         !has_served(workload, &active)
             && workload.revisions(self.world).iter().any(|revision| revision.number < active.number)
             && pods.any(|pod| active.has_created(pod) && stuck_reason(pod, self.now).is_some())
+    }
+
+    /// Explains a pod that its node holds back, because the replica that it replaces still writes to its PVC.
+    pub(crate) fn terminating_replica(&mut self, pod: &Pod) -> Option<Cause> {
+        let (world, ns) = (self.world, namespace(&pod.metadata));
+        if container_statuses(pod).any(container::has_run) {
+            return None;
+        }
+        let is_predecessor = |other: &&Pod| is_terminating(&other.metadata) && shares_files(pod, other);
+        let old = claim_names(pod).find_map(|claim| consumers(world, ns, &claim).find(is_predecessor))?;
+        let (new, old) = (name(&pod.metadata), name(&old.metadata));
+        let text = format!("pod/{new} starts once pod/{old}, which writes to the same PVC, has terminated");
+        Some(Cause::expected(text).because([self.explain_object("Pod", ns, old)]))
     }
 
     /// Advises undoing the last update, also with its data if it has a snapshot.

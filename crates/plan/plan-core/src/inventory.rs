@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec, Volume};
 use crate::identity::{ObjectRef, object_ref};
 use crate::objects::controller_of;
 use crate::pods::{condition, is_terminal};
+use crate::replacement;
 use crate::workload::Workload;
 use crate::world::World;
 
@@ -180,29 +181,20 @@ impl SharedVolume {
     /// Finds such a PVC. One that does not exist yet counts as `ReadWriteOnce`, because manifests come in any order.
     pub fn of(world: &World, deployment: &Deployment) -> Option<Self> {
         let workload = Workload::Deployment(deployment);
-        let strategy =
-            deployment.spec.as_ref()?.strategy.as_ref().and_then(|strategy| strategy.type_.as_deref());
         let is_during_updates = workload.replicas() <= 1;
-        if is_during_updates && strategy == Some("Recreate") {
+        if is_during_updates && !replacement::requests_overlap(deployment) {
             return None;
         }
-        let is_exclusive = |claim: &str| {
-            let found = world.claims.get(workload.namespace(), claim);
-            let modes = found.and_then(|found| found.spec.as_ref()?.access_modes.as_ref());
-            !modes.into_iter().flatten().any(|mode| matches!(&**mode, "ReadWriteMany" | "ReadWriteOncePod"))
-        };
-        let source = writable_mounts(workload.pod_spec()?)
-            .filter_map(|(volume, _)| volume.persistent_volume_claim.as_ref())
-            .find(|source| source.read_only != Some(true) && is_exclusive(&source.claim_name))?;
-        Some(Self { claim: source.claim_name.clone(), is_during_updates })
+        let claim = replacement::written_claim_without(world, workload, &["ReadWriteMany", "ReadWriteOncePod"])?;
+        Some(Self { claim: claim.to_owned(), is_during_updates })
     }
 }
 
 impl fmt::Display for SharedVolume {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (writers, advice) = match self.is_during_updates {
-            true => ("a rolling update runs two pods", "set spec.strategy.type to Recreate"),
-            false => ("several replicas run", "use a StatefulSet, or one replica and the strategy Recreate"),
+            true => ("with maxUnavailable: 0, an update runs two pods", "set spec.strategy.type to Recreate"),
+            false => ("several replicas run", "use a StatefulSet, or one replica"),
         };
         write!(f, "{writers} on pvc/{} at once, which corrupts a database: {advice}", self.claim)
     }

@@ -44,6 +44,7 @@ pub mod references;
 pub mod related;
 pub mod releases;
 pub mod relocation;
+pub mod replacement;
 pub mod scheduling;
 pub mod servers;
 pub mod services;

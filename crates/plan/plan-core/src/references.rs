@@ -9,13 +9,16 @@ pub type Reference<'p> = (&'static str, &'p str, Option<&'p str>);
 
 /// Returns the first required object that does not exist, such as `secret/db`.
 pub fn missing_object(world: &World, namespace: &str, spec: &PodSpec) -> Option<String> {
-    let containers = || spec.init_containers.iter().flatten().chain(&spec.containers);
-    let volumes = spec.volumes.iter().flatten().filter(|volume| is_used(spec, &volume.name));
-    let of_volumes = volumes.flat_map(volume_references);
-    let mut references = containers().flat_map(container_references).chain(of_volumes);
-    let (kind, name, _) = references
+    let (kind, name, _) = required(spec)
         .find(|(kind, name, _)| !world.is_hidden(kind) && world.find(kind, namespace, name).is_none())?;
     Some(format!("{}/{name}", kind.to_lowercase()))
+}
+
+/// Returns the references of all containers and of the volumes that they use.
+pub fn required(spec: &PodSpec) -> impl Iterator<Item = Reference<'_>> {
+    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let volumes = spec.volumes.iter().flatten().filter(move |volume| is_used(spec, &volume.name));
+    containers.flat_map(container_references).chain(volumes.flat_map(volume_references))
 }
 
 /// Returns whether any container mounts the named volume, has it as a device, or reads its environment from it.

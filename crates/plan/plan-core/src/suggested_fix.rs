@@ -11,6 +11,8 @@ pub enum SuggestedFix {
     ResumeDeployment,
     /// Let the waiting workload's update continue without the named GroupSnapshot.
     SkipSnapshot(String),
+    /// Correct the pod template of the waiting Deployment, or its strategy.
+    CorrectTemplate,
     /// Set the StatefulSet's partition to 0.
     LowerPartition,
     /// Delete the named outdated pod, which its controller recreates.

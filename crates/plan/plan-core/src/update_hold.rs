@@ -9,7 +9,8 @@
 use std::collections::BTreeSet;
 
 use apimachinery::annotations::{EXCLUDE_FROM_BACKUP, SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
-use k8s_openapi::api::apps::v1::Deployment;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use stead_api::backup::{BackupSchedule, Phase, ProtectedWorkload};
 use stead_api::group::GroupSnapshot;
@@ -18,10 +19,13 @@ use stead_api::restore::REHEARSAL_LABEL;
 use crate::cause::{RolloutWait, Waiting};
 use crate::identity::{Key, object_ref};
 use crate::namespaces::is_self_or_namespace_terminating;
-use crate::objects::{annotation, label, name, namespace, uid};
+use crate::objects::{annotation, controller_of, label, name, namespace, uid};
 use crate::phases::claim_phase;
 use crate::plan::Plan;
+use crate::pods::{is_running_and_ready, unready_since};
 use crate::related::{self, Related};
+use crate::storage::matching::volume_of;
+use crate::storage::provisioner::is_provisioned_by_stead;
 use crate::suggested_fix::SuggestedFix;
 use crate::workload::{Revision, Workload, WorkloadRef};
 use crate::world::{Object, World};
@@ -33,7 +37,17 @@ pub mod reasons {
     pub const AWAITING_SNAPSHOT: &str = "UpdateWaitsForSnapshot";
     /// The snapshot has failed, and the workload requires it.
     pub const SNAPSHOT_FAILED: &str = "UpdateSnapshotFailed";
+    /// The only pod of a Deployment keeps running until its node has the images of the new one.
+    pub const PREPARING: &str = "UpdateWaitsForImages";
+    /// The only pod of a Deployment keeps running, because the new one could not start.
+    pub const CANNOT_START: &str = "NewPodCannotStart";
 }
+
+/// The condition of a workload whose update has not begun, with one of the [`reasons`]. Unlike the other conditions, it
+/// is about the current spec even if `status.observedGeneration` is older.
+pub const HELD: &str = "stead.dev/UpdateHeld";
+/// The time for which an optional snapshot delays an update. A required one counts as late after it.
+pub const SNAPSHOT_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 
 /// The part of a workload's name that fits into the names of its snapshots and Secrets.
 const MAX_PREFIX_LEN: usize = 30;
@@ -49,6 +63,8 @@ pub const NEW_REPLICA_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
 pub enum Policy {
     /// The update is held.
     Required,
+    /// The update is held, unless the workload has a pod that is not Ready or a volume without snapshots.
+    Protective,
     /// The update continues without it.
     BestEffort,
 }
@@ -59,8 +75,8 @@ pub struct PendingUpdate<'w> {
     pub workload: Workload<'w>,
     /// The revision that has written the data.
     pub active: Revision<'w>,
-    /// The effect of a failure.
-    pub policy: Policy,
+    /// The time from which the update may begin without the snapshots that it lacks. The maximum means never.
+    pub optional_from: Timestamp,
     /// The name of the GroupSnapshot. Further changes share it until one of them begins.
     pub snapshot_name: String,
     /// The GroupSnapshot, once it exists.
@@ -83,7 +99,27 @@ pub fn policy(world: &World, workload: Workload<'_>) -> Option<Policy> {
             && workload.claims(world).next().is_none()
             && world.claims.in_namespace(ns).next().is_some()
             && databases(world, workload).iter().any(|database| gets_snapshots(world, database.workload)));
-    is_protected.then_some(Policy::BestEffort)
+    is_protected.then_some(Policy::Protective)
+}
+
+/// Returns the time from which a policy lets an update do without a workload's snapshot.
+fn optional_from(world: &World, workload: Workload<'_>, policy: Option<Policy>) -> Timestamp {
+    match policy {
+        Some(Policy::Required) => Timestamp::MAX,
+        Some(Policy::Protective) if supports_snapshots(world, workload) => {
+            // A pod that is starting, or that fails one probe while it is frozen, must not release the update.
+            let unready = workload.pods(world).into_iter().filter(|pod| !is_running_and_ready(pod));
+            let since = unready.filter_map(unready_since).min();
+            since.and_then(|since| since.checked_add(SNAPSHOT_TIMEOUT).ok()).unwrap_or(Timestamp::MAX)
+        }
+        _ => Timestamp::MIN,
+    }
+}
+
+fn supports_snapshots(world: &World, workload: Workload<'_>) -> bool {
+    let names = claims_before_update(world, workload);
+    let claims = names.iter().filter_map(|claim| world.claims.get(workload.namespace(), claim));
+    claims.filter_map(|claim| volume_of(world, claim)).all(|volume| is_provisioned_by_stead(volume))
 }
 
 /// A protection lists a new workload only after its next measurement, and the first update may come sooner.
@@ -96,9 +132,13 @@ fn gets_snapshots(world: &World, workload: Workload<'_>) -> bool {
         schedule.covers(ns)
             && schedule.spec.protection.as_ref().is_some_and(|one| one.selects(workload.reference()))
     };
+    // A new template may have no bound PVC yet.
+    let active = if workload.is_observed() { None } else { workload.active_revision(world) };
+    let previous = active.iter().flat_map(Revision::shared_claims);
+    let previous = previous.filter_map(|claim| world.claims.get(ns, claim)).map(|claim| &**claim);
     world.backup_schedules.iter().any(|schedule| selects(schedule))
         && world.namespaces.get("", ns).is_none_or(|found| label(&found.metadata, REHEARSAL_LABEL).is_none())
-        && workload.claims(world).any(|claim| {
+        && workload.claims(world).chain(previous).any(|claim| {
             claim_phase(claim) == Some("Bound")
                 && annotation(&claim.metadata, EXCLUDE_FROM_BACKUP) != Some("true")
         })
@@ -157,6 +197,22 @@ pub fn is_rolled_out(deployment: &Deployment) -> bool {
     conditions.any(|condition| condition.reason.as_deref() == Some(NEW_REPLICA_SET_AVAILABLE))
 }
 
+/// Returns a Deployment's condition [`HELD`].
+pub fn hold_of(deployment: &Deployment) -> Option<&DeploymentCondition> {
+    deployment.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == HELD)
+}
+
+/// Returns the wait that the condition [`HELD`] reports.
+pub fn reported_wait(plan: &Plan) -> Option<&Waiting> {
+    let is_pending = |reason| [reasons::AWAITING_SNAPSHOT, reasons::PREPARING].contains(&reason);
+    plan.waiting_on.iter().find(|waiting| is_blocked(waiting.reason) || is_pending(waiting.reason))
+}
+
+/// Returns whether a hold with this reason needs the user's attention.
+pub fn is_blocked(reason: &str) -> bool {
+    [reasons::SNAPSHOT_FAILED, reasons::CANNOT_START].contains(&reason)
+}
+
 /// Returns a prefix for the names of a workload's objects, which a successor with the same name does not share.
 pub fn name_prefix(workload: Workload<'_>) -> String {
     let name = name(workload.metadata()).replace('.', "-");
@@ -188,7 +244,11 @@ impl<'w> PendingUpdate<'w> {
             policy = Policy::BestEffort;
         }
         let snapshot = world.group_snapshots.get(workload.namespace(), &snapshot_name).map(|found| &**found);
-        Some(Self { workload, active, policy, snapshot_name, snapshot })
+        let mut from = optional_from(world, workload, Some(policy));
+        if let Some(own) = snapshot.filter(|own| own.taken_at().is_some()) {
+            from = from.min(related_optional_from(world, workload, own));
+        }
+        Some(Self { workload, active, optional_from: from, snapshot_name, snapshot })
     }
 
     /// Returns the pending update if it must not begin yet.
@@ -199,20 +259,29 @@ impl<'w> PendingUpdate<'w> {
     }
 
     /// Reports the hold.
-    pub fn report(&self, plan: &mut Plan) {
-        let waiter = self.workload.object_ref();
-        let has_failed = self.policy == Policy::Required
-            && self.snapshot.is_some_and(|snapshot| snapshot.status.phase == Phase::Failed);
-        let snapshot = self.snapshot_name.clone();
-        let cause = match self.snapshot {
-            Some(own) if own.taken_at().is_some() => RolloutWait::RelatedSnapshots,
-            own => RolloutWait::UpdateSnapshot {
-                snapshot: snapshot.clone(),
-                is_running: own.is_some_and(GroupSnapshot::has_work),
-            },
+    pub fn report(&self, world: &World, now: Timestamp, plan: &mut Plan) {
+        let is_failed = |snapshot: &GroupSnapshot| snapshot.status.phase == Phase::Failed;
+        let complete = self.snapshot.filter(|own| own.taken_at().is_some());
+        let awaited = match complete {
+            Some(own) => {
+                let related = world.group_snapshots.owned_by(&own.metadata).map(|snapshot| &**snapshot);
+                related.filter(|snapshot| snapshot.taken_at().is_none()).max_by_key(|one| is_failed(one))
+            }
+            None => self.snapshot,
         };
+        let is_in_time = awaited.or(complete).is_some_and(|snapshot| {
+            let created = snapshot.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
+            !is_failed(snapshot) && now.duration_since(created) < SNAPSHOT_TIMEOUT
+        });
+        let snapshot = self.snapshot_name.clone();
+        let cause = match complete {
+            Some(_) => RolloutWait::RelatedSnapshots { is_in_time },
+            None => RolloutWait::UpdateSnapshot { snapshot: snapshot.clone(), is_in_time },
+        };
+        let has_failed = self.optional_from == Timestamp::MAX && awaited.is_some_and(is_failed);
+        let waiter = self.workload.object_ref();
         plan.waiting_on.push(Waiting {
-            blocker: self.snapshot.map_or_else(|| waiter.clone(), object_ref),
+            blocker: awaited.map_or_else(|| waiter.clone(), object_ref),
             waiter,
             reason: if has_failed { reasons::SNAPSHOT_FAILED } else { reasons::AWAITING_SNAPSHOT },
             cause: cause.into(),
@@ -222,7 +291,19 @@ impl<'w> PendingUpdate<'w> {
     }
 }
 
-/// A protection drops a workload whose new template has no bound PVC yet. That must not release its update.
+/// Returns the time from which an update may do without the databases that have no complete snapshot below `own`.
+fn related_optional_from(world: &World, workload: Workload<'_>, own: &GroupSnapshot) -> Timestamp {
+    let has_snapshot = |database: Workload<'_>| {
+        let mut owned = world.group_snapshots.owned_by(&own.metadata);
+        owned.any(|snapshot| snapshot.workload() == database.reference() && snapshot.taken_at().is_some())
+    };
+    let all = databases(world, workload).into_iter().map(|database| database.workload);
+    let lacking = all.filter(|database| !has_snapshot(*database));
+    let times = lacking.map(|database| optional_from(world, database, policy(world, database)));
+    times.max().unwrap_or(Timestamp::MIN)
+}
+
+/// A snapshot that is running still has its time if the protection ends meanwhile.
 fn policy_of_running_snapshot(world: &World, workload: Workload<'_>) -> Option<Policy> {
     let prefix = Key::new(workload.namespace(), &format!("{}-r", name_prefix(workload)));
     let mut snapshots = world.group_snapshots.with_prefix(prefix);
@@ -265,13 +346,19 @@ fn has_data(world: &World, workload: Workload<'_>) -> bool {
 }
 
 /// Returns the workloads of one kind whose hold depends on `object`.
-pub fn keys(object: &Object, kind: &str) -> Vec<Key> {
+pub fn keys(world: &World, object: &Object, kind: &str) -> Vec<Key> {
     let key = |ns: &str, workload: WorkloadRef<'_>| {
         (workload.kind() == kind).then(|| Key::new(ns, workload.name()))
     };
     match object {
         Object::GroupSnapshot(snapshot) if snapshot.spec.before_update => {
             Vec::from_iter(key(namespace(&snapshot.metadata), snapshot.workload()))
+        }
+        // The snapshot of a related database.
+        Object::GroupSnapshot(snapshot) => {
+            let ns = namespace(&snapshot.metadata);
+            let owner = controller_of(&snapshot.metadata).and_then(|owner| world.group_snapshots.get(ns, &owner.name));
+            Vec::from_iter(owner.and_then(|owner| key(ns, owner.workload())))
         }
         Object::BackupSchedule(schedule) => {
             let entries = schedule.status.protected.iter();

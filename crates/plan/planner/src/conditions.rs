@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::Pod;
 use plan_core::numbers::time;
 use plan_core::objects::{is_terminating, name};
 use plan_core::pods::{has_failed_before, is_ready, is_stuck_reason, stuck_reason};
+use plan_core::update_hold::{self, HELD};
 use plan_core::{Action, EventType, ObjectRef, Plan, RejectedWrite, Waiting};
 
 use crate::stateful_set::reasons::{BEING_DELETED, ON_DELETE, PARTITION_HOLDS, PAUSED};
@@ -136,8 +137,12 @@ impl ConditionInputs<'_> {
             (PROGRESSING, progress),
             (STALLED, stalled.unwrap_or_else(|| ConditionState::new(false, reasons::NOT_STALLED, ""))),
         ];
+        let hold = update_hold::reported_wait(plan).map(|waiting| {
+            (HELD, ConditionState::new(true, waiting.reason, waiting.condition_message().unwrap_or_default()))
+        });
         let mut conditions = self.current.to_vec();
-        for (kind, state) in managed {
+        conditions.retain(|condition| condition.type_ != HELD || hold.is_some());
+        for (kind, state) in managed.into_iter().chain(hold) {
             let desired = condition(kind, state, self.now);
             match conditions.iter_mut().find(|existing| existing.type_ == kind) {
                 Some(existing) if existing.status == desired.status => {

@@ -19,12 +19,15 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: db}}]
 ";
 
+const OVERLAP: &str = "rollingUpdate: {maxUnavailable: 0}";
+
 #[tokio::test]
 async fn apply_warns_only_about_data_at_risk() {
     let stead = Stead::start().await;
     let claim = "persistentVolumeClaim: {claimName: db}";
     for (from, to, expected) in [
-        ("", "", "set spec.strategy.type to Recreate"),
+        ("", "", ""),
+        ("type: RollingUpdate", OVERLAP, "set spec.strategy.type to Recreate"),
         ("RollingUpdate", "Recreate", ""),
         ("strategy: {type: RollingUpdate}", "replicas: 2", "use a StatefulSet"),
         ("/data}", "/data, readOnly: true}", ""),
@@ -43,7 +46,8 @@ async fn apply_warns_only_about_data_at_risk() {
 #[tokio::test]
 async fn restart_warns_about_a_shared_volume_and_why_finds_a_bare_name() {
     let stead = Stead::start().await;
-    stead.run(&["apply", "-f", stead.manifest("db.yaml", DEPLOYMENT).to_str().unwrap()]).await;
+    let manifest = stead.manifest("db.yaml", &DEPLOYMENT.replace("type: RollingUpdate", OVERLAP));
+    stead.run(&["apply", "-f", manifest.to_str().unwrap()]).await;
     let restarted = stead.run(&["rollout", "restart", "deploy/db"]).await;
     assert!(restarted.code == 0 && restarted.err.contains("Recreate"), "{restarted:?}");
     let explained = stead.run(&["why", "db"]).await;

@@ -27,7 +27,7 @@ const CONFIRM_INTERVAL: Duration = Duration::from_mins(1);
 const STANDBY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(30));
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     /// The node has tried all sources.
     #[error(
         "node {node} cannot get an image of pod/{pod} ({reason}): fix the pull, or run `stead image import` on that node"
@@ -151,7 +151,7 @@ async fn report(cx: &Context, copy: &StandbyCopy, fetched: &[Prefetch], error: S
 }
 
 /// Has the node fetch the images.
-async fn fetch(cx: &Context, node: &str, requests: &[Prefetch]) -> Result<(), Error> {
+pub(crate) async fn fetch(cx: &Context, node: &str, requests: &[Prefetch]) -> Result<(), Error> {
     for request in requests {
         let exchange = async {
             let mut stream = cx.nodes.open(node, services::IMAGE_PREFETCH).await?;

@@ -22,7 +22,7 @@ use jiff::Timestamp;
 use storage_plan::operation::milliseconds;
 use tokio::sync::{Mutex, Notify, Semaphore};
 
-pub(crate) use images::fetch_for_servers;
+pub(crate) use images::{Error as ImageError, fetch as fetch_images, fetch_for_servers};
 pub(crate) use kept::keep_trashed;
 pub(crate) use standby::commit::before_listing as complete_standby_commit;
 pub(crate) use standby::run as run_standby;

@@ -202,8 +202,13 @@ impl TestNode {
 
     /// Creates a pod with one container, `main`, on this node, and returns its UID.
     pub(crate) fn create(&self, name: &str, spec: &Value) -> String {
+        self.create_with_metadata(&json!({"name": name}), spec)
+    }
+
+    /// Like [`Self::create`], for a pod with more than a name.
+    pub(crate) fn create_with_metadata(&self, metadata: &Value, spec: &Value) -> String {
         let mut pod = json!({
-            "metadata": {"name": name},
+            "metadata": metadata,
             "spec": {"nodeName": "n", "hostNetwork": true,
                 "containers": [{"name": "main", "image": "app", "command": ["run"]}]},
         });

@@ -205,3 +205,34 @@ fn ephemeral_volume_rejects_pvc_not_owned_by_pod() {
     let expected = "PVC default/db-scratch was not created for pod default/db (pod is not owner)";
     assert!(message.ends_with(expected), "{message}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn replica_waits_for_the_processes_of_a_deleted_one_that_writes_to_its_claim() {
+    let fixture = TestNode::start();
+    fixture.runtime.fake.script(|_| runtime::fake::Script { ignores_sigterm: true, ..Default::default() });
+    let host = tempfile::tempdir().unwrap();
+    fixture.bind_volume("data", &json!({"hostPath": {"path": host.path()}}));
+    let create = |name: &str, deployment: &str, hash: &str| {
+        let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("{deployment}-{hash}"),
+            "uid": hash, "controller": true});
+        let metadata = json!({"name": name, "labels": {"pod-template-hash": hash}, "ownerReferences": [owner]});
+        let mut spec = mounting(&json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]));
+        spec["terminationGracePeriodSeconds"] = 3600.into();
+        fixture.create_with_metadata(&metadata, &spec)
+    };
+    let old = create("old", "db", "aaa");
+    fixture.wait_ready("old");
+    fixture.delete("old", 3600);
+    fixture.runtime_until(|runtime| !runtime.fake.signals().is_empty());
+    let new = create("new", "db", "bbb");
+    create("unrelated", "db-backup", "ccc");
+    fixture.wait_ready("unrelated");
+    fixture.pod_until("new", |pod| pod.status.as_ref().is_some_and(|status| status.start_time.is_some()));
+    assert!(!fixture.sandboxes().contains(&new));
+
+    // A forced deletion removes the object at once, and the processes later.
+    fixture.delete("old", 0);
+    fixture.wait_ready("new");
+    assert!(!fixture.sandboxes().contains(&old));
+}

@@ -11,7 +11,7 @@ use plan_core::jobs::finished;
 use plan_core::objects::{controller_of, is_terminating, name, namespace};
 use plan_core::pods::{is_running_and_ready, is_terminal};
 use plan_core::stateful_sets::ordinals::replicas;
-use plan_core::{Key, Plan, Planner, World};
+use plan_core::{Key, Plan, Planner, World, update_hold};
 use planner::alert::Severity;
 use planner::conditions::reasons::FAILED_CREATE;
 use planner::conditions::{AVAILABLE, PROGRESSING, STALLED};
@@ -32,6 +32,8 @@ struct Workload<'w> {
     pods: Vec<&'w Pod>,
     /// The kind and name of the controller that cannot create its pods, unless that is a StatefulSet.
     refused: Option<(&'static str, &'w str)>,
+    /// Whether it is a Deployment whose update cannot begin without the user.
+    is_blocked: bool,
     /// The scheduler's plan, which all workloads share because it covers all pods.
     scheduling: Rc<OnceCell<Plan>>,
 }
@@ -68,7 +70,10 @@ fn workloads<'w>(inputs: &Inputs<'w>) -> impl Iterator<Item = Workload<'w>> {
             .stateful_sets
             .get(ns, name)
             .filter(|set| kind == "StatefulSet" && !is_terminating(&set.metadata));
+        let deployment = world.deployments.get(ns, name).filter(|_| kind == "Deployment");
+        let hold = deployment.and_then(|deployment| update_hold::hold_of(deployment)?.reason.as_deref());
         Workload {
+            is_blocked: hold.is_some_and(update_hold::is_blocked),
             subject: Subject::new(kind, ns, name),
             set: set.map(|set| &**set),
             pods,
@@ -221,6 +226,9 @@ impl Workload<'_> {
         if self.refused.is_some() {
             return Some((AlertName::WorkloadDegraded, "cannot create its pods".to_owned()));
         }
+        if self.is_blocked && !has_failed_pods {
+            return Some((AlertName::WorkloadDegraded, "cannot be updated".to_owned()));
+        }
         let Some(set) = self.set else {
             let problem = if self.is_job() { "has a pod that cannot start" } else { "is degraded" };
             return has_failed_pods.then(|| (AlertName::WorkloadDegraded, problem.to_owned()));
@@ -238,7 +246,7 @@ impl Workload<'_> {
     fn explain(&self, explainer: &mut Explainer<'_>, crashes: &[Crash<'_>], failed: &[&Pod]) -> Vec<Cause> {
         let Subject { kind, namespace, name: workload } = &self.subject;
         let mut causes = Vec::new();
-        if self.set.is_some() && crashes.first().is_none_or(Crash::is_backing_off) {
+        if (self.set.is_some() || self.is_blocked) && crashes.first().is_none_or(Crash::is_backing_off) {
             causes = explainer.explain(kind, namespace, workload).causes;
             causes.retain(|cause| !cause.is_healthy());
         }

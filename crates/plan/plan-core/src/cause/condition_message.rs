@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use apimachinery::annotations::PAUSED;
+use apimachinery::annotations::{PAUSED, SKIP_SNAPSHOT};
 
 use self::Sentence::{Clause, Named, Predicate};
 use super::{ExpansionObstacle, ExpansionProgress, HoldWait, RolloutWait, WaitCause, Waiting};
@@ -58,6 +58,9 @@ impl Waiting {
             Some(SuggestedFix::LowerPartition) => {
                 format!("{text}; lower spec.updateStrategy.rollingUpdate.partition to update them")
             }
+            Some(SuggestedFix::SkipSnapshot(snapshot)) => {
+                format!("{text}; to update without a snapshot, set the annotation {SKIP_SNAPSHOT}={snapshot}")
+            }
             Some(SuggestedFix::ReplacePod(pod)) => format!("{text}, for instance: delete pod {pod}"),
             _ => text,
         })
@@ -71,8 +74,14 @@ impl RolloutWait {
             Self::UpdateSnapshot { snapshot, .. } => {
                 Clause(format!("the update is held until groupsnapshot/{snapshot} is complete"))
             }
-            Self::RelatedSnapshots => {
-                Clause("the update is held for up to a minute, until its databases have snapshots".to_owned())
+            Self::RelatedSnapshots { .. } => {
+                Clause("the update is held until its databases have snapshots".to_owned())
+            }
+            Self::NewPodImages => {
+                Clause("the old pod keeps running until the images of the new one are present".to_owned())
+            }
+            Self::NewPodCannotStart { obstacle } => {
+                Clause(format!("the old pod keeps running, because the new one could not start: {obstacle}"))
             }
             Self::PodsUnavailable { count: 1 } => Clause(format!("{blocker} is not available yet")),
             Self::PodsUnavailable { count } => {

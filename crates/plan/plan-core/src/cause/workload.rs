@@ -9,11 +9,21 @@ pub enum RolloutWait {
     UpdateSnapshot {
         /// The name of the GroupSnapshot.
         snapshot: String,
-        /// Whether it exists and has not failed.
-        is_running: bool,
+        /// Whether it exists, and has neither failed nor become late.
+        is_in_time: bool,
     },
     /// An update has its own snapshot, and needs those of the related databases.
-    RelatedSnapshots,
+    RelatedSnapshots {
+        /// Whether they have neither failed nor become late.
+        is_in_time: bool,
+    },
+    /// The old pod of a Deployment keeps running until the images of the new one are present.
+    NewPodImages,
+    /// The old pod of a Deployment keeps running, because the new one could not start.
+    NewPodCannotStart {
+        /// The first obstacle, as a clause.
+        obstacle: String,
+    },
     /// Pods are not available.
     PodsUnavailable {
         /// The number of such objects, including the blocker.

@@ -216,6 +216,27 @@ impl<'w> Cluster<'w> {
         self.filter_node(&state, info, index, removed).is_empty()
     }
 
+    /// Returns the pod's filter failures on a node once the pods that are leaving that node have terminated.
+    pub fn failures_without(
+        &self,
+        pod: &Pod,
+        claims: &PodClaims<'w>,
+        index: usize,
+        is_leaving: impl Fn(&Pod) -> bool,
+    ) -> Vec<FilterFailure<'w>> {
+        let node = self.node(index);
+        let mut info = NodeInfo::new(node);
+        let mut removed = RemovedPods::default();
+        for other in crate::nodes::pods_on(self.world, name(&node.metadata)).filter(|other| !is_terminal(other)) {
+            if is_leaving(other) {
+                removed.remove(other, name(&node.metadata));
+            } else {
+                info.add(other);
+            }
+        }
+        self.filter_node(&self.pre_filter(pod, claims, &removed, None), &info, index, &removed)
+    }
+
     /// Returns whether the pod is terminating or preempted by this plan.
     pub fn is_being_deleted(&self, pod: &Pod) -> bool {
         is_terminating(&pod.metadata) || self.evicted.contains(uid(&pod.metadata))

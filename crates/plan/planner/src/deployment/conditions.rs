@@ -6,6 +6,7 @@ use k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus};
 use plan_core::Plan;
 use plan_core::numbers::time;
 use plan_core::objects::name;
+use plan_core::update_hold::{self, HELD};
 
 use super::rollout::Rollout;
 use super::{reasons, status};
@@ -181,6 +182,16 @@ pub(super) fn sync_replica_failure(rollout: &mut Rollout<'_>) {
         type_: REPLICA_FAILURE.to_owned(),
     };
     set_condition(&mut rollout.conditions, condition);
+}
+
+/// Sets the condition [`HELD`] from the plan's waits, or removes it.
+pub(super) fn sync_hold(conditions: &mut Vec<DeploymentCondition>, plan: &Plan, now: Timestamp) {
+    let Some(waiting) = update_hold::reported_wait(plan) else {
+        return conditions.retain(|condition| condition.type_ != HELD);
+    };
+    let message = waiting.condition_message().unwrap_or_default();
+    conditions.retain(|condition| condition.type_ != HELD || condition.message.as_ref() == Some(&message));
+    set_condition(conditions, condition(HELD, "True", waiting.reason, message, now));
 }
 
 /// Returns the conditions with `Available` set from the replica count (`calculateStatus`).

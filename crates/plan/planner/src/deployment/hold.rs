@@ -2,12 +2,13 @@
 
 use plan_core::identity::object_ref;
 use plan_core::objects::{annotation, name};
+use plan_core::replacement::Unprepared;
 use plan_core::update_hold::{PendingUpdate, SERVED, is_rolled_out};
 use plan_core::{Action, Plan};
 use serde_json::json;
 
 use super::rollout::{ReplicaSetId, Rollout};
-use super::{revisions, scale, status};
+use super::{replace, revisions, scale, status};
 
 /// Records the new revision without pods, and scales the earlier ones.
 pub(super) fn do_plan(mut rollout: Rollout<'_>, update: &PendingUpdate<'_>, plan: &mut Plan) {
@@ -23,8 +24,11 @@ pub(super) fn do_plan(mut rollout: Rollout<'_>, update: &PendingUpdate<'_>, plan
     rollout.conditions.retain(|condition| condition.type_ != crate::conditions::PROGRESSING);
     rollout.do_plan_writes(plan);
     plan.actions.extend(record_served(&rollout, update));
+    match Unprepared::of(rollout.world, update.workload) {
+        Some(unprepared) => replace::report(&rollout, &unprepared, plan),
+        None => update.report(rollout.world, rollout.now, plan),
+    }
     status::do_plan_status(&rollout, plan);
-    update.report(plan);
 }
 
 /// Returns the write that keeps what the `Progressing` condition says about the active revision.

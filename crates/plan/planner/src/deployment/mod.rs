@@ -9,6 +9,7 @@ mod conditions;
 mod history;
 mod hold;
 mod recreate;
+mod replace;
 mod revisions;
 mod rolling_update;
 mod rollout;
@@ -23,6 +24,7 @@ use plan_core::cause::HoldWait;
 use plan_core::namespaces::is_self_or_namespace_terminating;
 use plan_core::objects::{controller_of, is_terminating, name, namespace, selector, uid};
 use plan_core::pods::availability_summary;
+use plan_core::replacement::stops_old_pod_first;
 use plan_core::update_hold::{self, PendingUpdate};
 use plan_core::workload::Workload;
 use plan_core::{Key, KindName, Object, Plan, Planner, World};
@@ -59,7 +61,7 @@ pub mod reasons {
 pub mod waits {
     /// Pods of the new ReplicaSet are not available yet.
     pub const NEW_PODS_UNAVAILABLE: &str = "NewPodsUnavailable";
-    /// The strategy is `Recreate` and pods of old ReplicaSets still exist.
+    /// Pods of old ReplicaSets still exist, and the strategy is `Recreate` or one replica writes to a PVC.
     pub const OLD_PODS_RUNNING: &str = "OldPodsRunning";
     /// The rollout is paused.
     pub const PAUSED: &str = "Paused";
@@ -91,11 +93,16 @@ impl Planner for DeploymentPlanner {
                 None => deployments_that_select(world, set),
             },
             Object::Pod(pod) => recreated_deployment(world, pod).into_iter().collect(),
+            // Its access modes decide whether the old pod stops first.
+            Object::PersistentVolumeClaim(claim) => {
+                let users = world.deployments.sharing(namespace(&claim.metadata), name(&claim.metadata));
+                users.map(|deployment| Key::from_meta(&deployment.metadata)).collect()
+            }
             Object::Namespace(ns) => {
                 let deployments = world.deployments.in_namespace(name(&ns.metadata));
                 deployments.map(|deployment| Key::from_meta(&deployment.metadata)).collect()
             }
-            _ => update_hold::keys(object, "Deployment"),
+            _ => update_hold::keys(world, object, "Deployment"),
         }
     }
 
@@ -141,6 +148,8 @@ fn plan_deployment(world: &World, deployment: &Deployment, now: Timestamp) -> Pl
     } else {
         if rollout.is_recreate() {
             recreate::step(&mut rollout, &mut plan);
+        } else if stops_old_pod_first(world, deployment) {
+            replace::step(&mut rollout, &mut plan);
         } else {
             rolling_update::step(&mut rollout);
         }
@@ -173,7 +182,7 @@ fn deployments_that_select(world: &World, set: &ReplicaSet) -> Vec<Key> {
     deployments.filter(|deployment| selects(deployment)).map(|d| Key::from_meta(&d.metadata)).collect()
 }
 
-/// Returns the pod's Deployment if it uses `Recreate`, and so waits for old pods to be deleted.
+/// Returns the pod's Deployment if it waits for old pods to be deleted.
 fn recreated_deployment(world: &World, pod: &Pod) -> Option<Key> {
     let owner = controller_of(&pod.metadata).filter(|owner| owner.kind == "ReplicaSet")?;
     let set = world.replica_sets.get(namespace(&pod.metadata), &owner.name)?;
@@ -182,5 +191,5 @@ fn recreated_deployment(world: &World, pod: &Pod) -> Option<Key> {
     }
     let key = deployment_of(&set.metadata)?;
     let deployment = world.deployments.get(&key.namespace, &key.name)?;
-    rollout::is_recreate(deployment).then_some(key)
+    (rollout::is_recreate(deployment) || stops_old_pod_first(world, deployment)).then_some(key)
 }

@@ -13,8 +13,9 @@ use super::{conditions, revisions, waits};
 pub(super) fn do_plan_status(rollout: &Rollout<'_>, plan: &mut Plan) {
     let counts = counts(rollout);
     let available = counts.available_replicas.unwrap_or(0);
-    let status =
-        DeploymentStatus { conditions: Some(conditions::with_availability(rollout, available)), ..counts };
+    let mut conditions = conditions::with_availability(rollout, available);
+    conditions::sync_hold(&mut conditions, plan, rollout.now);
+    let status = DeploymentStatus { conditions: Some(conditions), ..counts };
     let deployment = rollout.deployment;
     let revision = revisions::unrecorded_revision(rollout);
     if deployment.status.as_ref() == Some(&status) && revision.is_none() {

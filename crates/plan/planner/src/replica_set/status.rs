@@ -6,10 +6,11 @@ use k8s_openapi::api::core::v1::Pod;
 use plan_core::numbers::{self, time, unless_zero};
 use plan_core::objects::{is_terminating, label};
 use plan_core::pods::{is_ready, is_terminal};
+use plan_core::replacement::PREPARED;
 use plan_core::world::to_value;
 use plan_core::{Action, Plan, RejectedWrite};
 
-use super::{REPLICA_FAILURE, ReplicaSetView, Replicated};
+use super::{REPLICA_FAILURE, ReplicaSetView, Replicated, replicas};
 
 /// Computes the status and writes it if it has changed.
 pub(super) fn do_plan_status(view: &ReplicaSetView<'_, impl Replicated>, plan: &mut Plan) {
@@ -68,6 +69,10 @@ fn status(view: &ReplicaSetView<'_, impl Replicated>) -> ReplicaSetStatus {
     if view.is_complete() {
         conditions = conditions
             .map(|existing| existing.into_iter().filter(|existing| !is_failure(existing)).collect());
+    }
+    // A later return to this template needs another check.
+    if let Some(existing) = conditions.as_mut().filter(|_| replicas(&**view.set) > 0) {
+        existing.retain(|existing| existing.type_ != PREPARED);
     }
     let terminating = view.pods.iter().filter(|pod| is_terminating(&pod.metadata) && !is_terminal(pod));
     ReplicaSetStatus {

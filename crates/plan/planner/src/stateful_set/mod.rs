@@ -75,7 +75,7 @@ impl Planner for StatefulSetPlanner {
             Object::Namespace(_) => {
                 world.stateful_sets.in_namespace(name(meta)).map(|s| Key::from_meta(&s.metadata)).collect()
             }
-            _ => update_hold::keys(object, "StatefulSet"),
+            _ => update_hold::keys(world, object, "StatefulSet"),
         }
     }
 
@@ -147,7 +147,7 @@ fn plan_set(
     let mut revisions = revisions::do_plan_revisions(snapshot, &mut plan);
     if let Some(update) = PendingUpdate::held(world, Workload::StatefulSet(snapshot.set)) {
         revisions.hold_at(snapshot, name(update.active.metadata));
-        update.report(&mut plan);
+        update.report(world, now, &mut plan);
     }
     let view = SetView::new(snapshot, &revisions, now);
     if snapshot.is_terminating {

@@ -1,6 +1,7 @@
 //! Tests of the snapshots before updates: the hold, its exceptions, the saved configuration and the retention.
 
-use apimachinery::annotations::SNAPSHOT_BEFORE_UPDATE;
+use apimachinery::annotations::{SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
+use plan_core::update_hold::{HELD, PendingUpdate};
 use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::json;
 use storage_plan::update::history;
@@ -8,6 +9,7 @@ use storage_plan::update::saved::SavedObjects;
 
 use crate::script::run_line;
 use crate::sim::Sim;
+use crate::why::alerts::alerts;
 use crate::why::why;
 
 fn run(sim: &mut Sim, line: &str) {
@@ -91,7 +93,7 @@ fn annotated_deployment() -> Sim {
     sim
 }
 
-fn create_claim(sim: &mut Sim, name: &str) {
+pub(crate) fn create_claim(sim: &mut Sim, name: &str) {
     let spec = json!({"accessModes": ["ReadWriteOnce"], "storageClassName": "local",
         "resources": {"requests": {"storage": "1Gi"}}});
     let metadata = json!({"name": name, "namespace": "default"});
@@ -100,7 +102,7 @@ fn create_claim(sim: &mut Sim, name: &str) {
     );
 }
 
-fn set_deployment_image(sim: &mut Sim, image: &str) {
+pub(crate) fn set_deployment_image(sim: &mut Sim, image: &str) {
     sim.edit("Deployment", "web", |object| {
         object["spec"]["template"]["spec"]["containers"][0]["image"] = image.into();
     });
@@ -201,17 +203,70 @@ fn undo_after_a_plain_rollback_offers_the_data_from_before_the_update() {
     }
 }
 
-#[test]
-fn update_is_held_before_the_protection_has_listed_its_workload() {
-    let mut sim = Sim::new();
-    run(&mut sim, "up claims replicas=1");
+/// Starts a protection, which lists no workload yet.
+pub(crate) fn protect(sim: &mut Sim) {
     let spec = json!({"schedule": "@yearly", "suspend": true, "protection": {}});
     let metadata = json!({"name": "protect", "namespace": "default"});
     sim.create_object(
         json!({"apiVersion": "stead.dev/v1", "kind": "BackupSchedule", "metadata": metadata, "spec": spec}),
     );
+    sim.settle();
+}
+
+/// Returns a protected set whose update has begun to wait for its snapshot.
+fn protected_update() -> Sim {
+    let mut sim = Sim::new();
+    run(&mut sim, "up claims replicas=1");
+    protect(&mut sim);
     run(&mut sim, "image web:2");
-    assert_eq!(run_pods(&mut sim), "web:1");
+    sim
+}
+
+#[test]
+fn protected_update_waits_for_a_failed_or_late_snapshot_until_it_is_skipped() {
+    for has_failed in [true, false] {
+        let mut sim = protected_update();
+        assert_eq!(alerts(&sim), "");
+        if has_failed {
+            end_snapshot(&mut sim, "Failed");
+        }
+        run(&mut sim, "tick 3600");
+        assert_eq!(run_pods(&mut sim), "web:1");
+        assert!(alerts(&sim).contains("statefulset/web"), "{}", alerts(&sim));
+        let snapshot = sim.names("GroupSnapshot").remove(0);
+        let command = format!("stead annotate statefulset/web --overwrite {SKIP_SNAPSHOT}={snapshot}");
+        assert!(why(&sim, "sts/web").contains(&command), "{}", why(&sim, "sts/web"));
+        let conditions = |sim: &Sim| sim.get("StatefulSet", "default", "web").unwrap()["status"].to_string();
+        assert!(conditions(&sim).contains(HELD) && conditions(&sim).contains(&snapshot));
+
+        sim.edit("StatefulSet", "web", |set| set["metadata"]["annotations"][SKIP_SNAPSHOT] = snapshot.into());
+        assert_eq!(run_pods(&mut sim), "web:2");
+        assert!(!conditions(&sim).contains(HELD));
+    }
+}
+
+#[test]
+fn protected_update_waits_a_minute_for_a_pod_that_is_not_ready() {
+    let mut sim = protected_update();
+    end_snapshot(&mut sim, "Failed");
+    let unready = json!([{"type": "Ready", "status": "False", "lastTransitionTime": sim.now}]);
+    sim.edit("Pod", "web-0", |pod| pod["status"]["conditions"] = unready);
+    sim.settle();
+    run(&mut sim, "tick 59");
+    assert!(!web(&sim).is_observed());
+    run(&mut sim, "tick 1");
+    assert!(web(&sim).is_observed());
+}
+
+#[test]
+fn protected_update_does_not_wait_for_a_volume_without_snapshots() {
+    let mut sim = protected_update();
+    let volume = sim.names("PersistentVolume").remove(0);
+    sim.edit("PersistentVolume", &volume, |volume| {
+        volume["metadata"]["annotations"]["pv.kubernetes.io/provisioned-by"] = "example.com/other".into();
+    });
+    end_snapshot(&mut sim, "Failed");
+    assert_eq!(run_pods(&mut sim), "web:2");
 }
 
 #[test]
@@ -329,6 +384,25 @@ fn update_waits_for_the_snapshot_of_a_related_database_unless_that_fails_is_late
         assert_eq!(sim.names("GroupSnapshot").len(), snapshots, "{outcome}");
     }
     let mut sim = update_with_database(&json!({SNAPSHOT_BEFORE_UPDATE: "false"}));
+    assert_eq!(run_pods(&mut sim), "db:1 web:2");
+}
+
+#[test]
+fn update_keeps_waiting_for_the_snapshot_of_a_protected_database() {
+    let mut sim = update_with_database(&json!({}));
+    protect(&mut sim);
+    run(&mut sim, "tick 3600");
+    assert_eq!(run_pods(&mut sim), "db:1 web:1");
+    assert!(alerts(&sim).contains("statefulset/web"), "{}", alerts(&sim));
+    end_snapshot(&mut sim, "Failed");
+    assert_eq!(run_pods(&mut sim), "db:1 web:1");
+    let explanation = why(&sim, "sts/web");
+    assert!(explanation.contains("no space") && explanation.contains(SKIP_SNAPSHOT), "{explanation}");
+
+    let own = PendingUpdate::of(&sim.world, web(&sim)).expect("an update").snapshot_name;
+    sim.remove("GroupSnapshot", &own, &[]);
+    sim.settle();
+    (0..2).for_each(|_| end_snapshot(&mut sim, "Completed"));
     assert_eq!(run_pods(&mut sim), "db:1 web:2");
 }
 

@@ -7,13 +7,13 @@
 use jiff::Timestamp;
 use plan_core::identity::object_ref;
 use plan_core::objects::{controller_of, controller_ref, is_terminating, namespace, uid};
-use plan_core::update_hold::{self, reasons};
+use plan_core::update_hold::{self, SNAPSHOT_TIMEOUT, reasons};
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Action, EventType, Plan, World, template};
 use serde_json::json;
 
 use super::history::{self, Entry};
-use super::{BEST_EFFORT_TIMEOUT, new_snapshot};
+use super::{has_come, new_snapshot};
 use crate::backup::Phase;
 use crate::group::snapshot::do_plan_expiry;
 use crate::group::{self, AWAITS_RELATED, GroupSnapshot};
@@ -69,20 +69,22 @@ pub fn of_deleted<'w>(world: &'w World, entries: &[Entry<'w>], entry: &Entry<'w>
     found
 }
 
-/// Takes the snapshots that `owner` waits for, and releases it once they have ended or are late.
+/// Takes the snapshots that `owner` waits for, and releases it once they have ended or are late, but not before
+/// `optional_from`.
 pub(super) fn do_plan(
     world: &World,
     workload: Workload<'_>,
     owner: &GroupSnapshot,
+    optional_from: Timestamp,
     now: Timestamp,
     plan: &mut Plan,
 ) {
     let missing = missing(world, workload, owner);
     let started = owner.status.completion_time.as_ref().map_or(now, |time| time.0);
-    let remaining = BEST_EFFORT_TIMEOUT - now.duration_since(started).abs();
+    let remaining = SNAPSHOT_TIMEOUT - now.duration_since(started).abs();
     let is_waiting = !missing.is_empty() || owned(world, owner).any(GroupSnapshot::has_work);
-    if !is_waiting || !remaining.is_positive() {
-        let cause = format!("timed out after {} s", BEST_EFFORT_TIMEOUT.as_secs());
+    if (!is_waiting || !remaining.is_positive()) && has_come(optional_from, now, plan) {
+        let cause = format!("timed out after {} s", SNAPSHOT_TIMEOUT.as_secs());
         return do_plan_release(world, workload, owner, &cause, plan);
     }
     for database in missing {
@@ -93,7 +95,9 @@ pub(super) fn do_plan(
         snapshot["metadata"]["ownerReferences"] = json!([controller_ref(owner)]);
         plan.actions.push(Action::Create(snapshot));
     }
-    plan.requeue(remaining);
+    if remaining.is_positive() {
+ plan.requeue(remaining);
+}
 }
 
 fn missing<'w>(world: &'w World, workload: Workload<'w>, owner: &'w GroupSnapshot) -> Vec<WorkloadRef<'w>> {

@@ -9,16 +9,18 @@
 pub mod baseline;
 pub mod databases;
 pub mod history;
+pub mod preparation;
 pub mod record;
 pub mod saved;
 
 use std::collections::BTreeSet;
 
 use apimachinery::annotations::{SKIP_SNAPSHOT, SNAPSHOT_BEFORE_UPDATE};
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{annotation, is_terminating, label, name, namespace};
-use plan_core::update_hold::{self, PendingUpdate, Policy};
+use plan_core::replacement::Unprepared;
+use plan_core::update_hold::{self, PendingUpdate, SNAPSHOT_TIMEOUT};
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{Action, EventType, Key, Object, Plan, Planner, RejectedWrite, World};
 use serde_json::{Value, json};
@@ -31,8 +33,6 @@ const USER: &str = "system:serviceaccount:kube-system:update-snapshot-controller
 /// The value of [`SCHEDULE_LABEL`] for these snapshots, which no schedule can have as its name. Like scheduled ones,
 /// they leave a reserve on the disk, and backups omit them.
 pub(crate) const SCHEDULE: &str = "before_update";
-/// The time for which an optional snapshot delays an update.
-const BEST_EFFORT_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
 
 /// Returns whether the snapshot was taken at the change of the template, and not on request before it.
 pub fn is_automatic(snapshot: &GroupSnapshot) -> bool {
@@ -72,6 +72,32 @@ fn workload_keys(world: &World, object: &Object) -> Vec<Key> {
     Vec::from_iter(is_relevant.then(|| key_of(workload.namespace(), workload.reference())))
 }
 
+/// Returns the keys of the updates that wait for related databases, if `object` is a workload and so may be one.
+fn held_beside(world: &World, object: &Object) -> Vec<Key> {
+    let ns = namespace(object.metadata());
+    let is_workload = matches!(object, Object::StatefulSet(_) | Object::Deployment(_));
+    if !is_workload || world.group_snapshots.in_namespace(ns).next().is_none() {
+        return Vec::new();
+    }
+    let unobserved = Workload::in_namespace(world, ns).filter(|workload| !workload.is_observed());
+    let held = unobserved.filter(|workload| history::all(world, *workload).any(GroupSnapshot::awaits_related));
+    held.map(|workload| key_of(ns, workload.reference())).collect()
+}
+
+/// Returns the time from which `snapshot` need not wait for related databases. No update waits for a requested one.
+fn optional_from(pending: Option<&PendingUpdate<'_>>, snapshot: &GroupSnapshot) -> Timestamp {
+    let update = pending.filter(|update| update.snapshot_name == name(&snapshot.metadata));
+    update.map_or(Timestamp::MIN, |update| update.optional_from)
+}
+
+/// Returns whether `time` has come, and requeues for it otherwise. The maximum never comes.
+fn has_come(time: Timestamp, now: Timestamp, plan: &mut Plan) -> bool {
+    if now < time && time < Timestamp::MAX {
+        plan.requeue(time.duration_since(now));
+    }
+    time <= now
+}
+
 /// The planner. A key names a workload, such as `sts/db`.
 pub struct UpdateSnapshotPlanner;
 
@@ -97,7 +123,11 @@ impl Planner for UpdateSnapshotPlanner {
                 .in_namespace(restore.source_namespace())
                 .filter_map(|found| key(found))
                 .collect(),
-            _ => workload_keys(world, object),
+            _ => {
+                let mut keys = workload_keys(world, object);
+                keys.extend(held_beside(world, object));
+                keys
+            }
         }
     }
 
@@ -116,7 +146,8 @@ impl Planner for UpdateSnapshotPlanner {
             if is_abandoned(snapshot) {
                 do_plan_removal(world, snapshot, &mut plan);
             } else if snapshot.awaits_related() && snapshot.taken_at().is_some() {
-                databases::do_plan(world, workload, snapshot, now, &mut plan);
+                let from = optional_from(pending.as_ref(), snapshot);
+ databases::do_plan(world, workload, snapshot, from, now, &mut plan);
             }
         }
         for snapshot in history::expired(world, workload) {
@@ -134,27 +165,22 @@ impl Planner for UpdateSnapshotPlanner {
         rejection: &RejectedWrite,
         world: &World,
         key: &Key,
-        _now: Timestamp,
+        now: Timestamp,
     ) -> Plan {
         let mut plan = Plan::default();
         let Some(workload) = find(world, key) else { return plan };
+        let held = PendingUpdate::held(world, workload);
         let mut complete = history::all(world, workload).filter(|snapshot| snapshot.taken_at().is_some());
-        if let Some(owner) = complete.find(|snapshot| snapshot.awaits_related()) {
-            databases::do_plan_release(world, workload, owner, &rejection.message, &mut plan);
-            return plan;
-        }
-        let Some(update) = PendingUpdate::held(world, workload) else { return plan };
-        match update.policy {
-            Policy::BestEffort => do_plan_skip(&update, &rejection.message, &mut plan),
-            Policy::Required => {
-                let reason = update_hold::reasons::SNAPSHOT_FAILED;
-                plan.record(
-                    &update.workload.object_ref(),
-                    EventType::Warning,
-                    reason,
-                    rejection.message.clone(),
-                );
+        match (complete.find(|snapshot| snapshot.awaits_related()), &held) {
+            (Some(owner), _) if optional_from(held.as_ref(), owner) <= now => {
+                databases::do_plan_release(world, workload, owner, &rejection.message, &mut plan);
             }
+            (_, Some(update)) if update.optional_from <= now => do_plan_skip(update, &rejection.message, &mut plan),
+            (_, Some(_)) => {
+                let reason = update_hold::reasons::SNAPSHOT_FAILED;
+                plan.record(&workload.object_ref(), EventType::Warning, reason, rejection.message.clone());
+            }
+            (_, None) => {}
         }
         plan
     }
@@ -176,6 +202,10 @@ fn new_snapshot(namespace: &str, name: &str, workload: WorkloadRef<'_>) -> Value
 fn do_plan_snapshot(world: &World, update: &PendingUpdate<'_>, now: Timestamp, plan: &mut Plan) {
     let Some(snapshot) = update.snapshot else {
         let workload = update.workload;
+        // The old pod keeps writing until the new one could start, and an undo would lose those writes.
+        if Unprepared::of(world, workload).is_some() {
+            return;
+        }
         let mut snapshot = new_snapshot(workload.namespace(), &update.snapshot_name, workload.reference());
         snapshot["spec"]["beforeUpdate"] = true.into();
         if !update_hold::databases(world, workload).is_empty() {
@@ -183,17 +213,17 @@ fn do_plan_snapshot(world: &World, update: &PendingUpdate<'_>, now: Timestamp, p
         }
         return plan.actions.push(Action::Create(snapshot));
     };
-    if update.policy == Policy::Required || snapshot.taken_at().is_some() {
+    if snapshot.taken_at().is_some() || !has_come(update.optional_from, now, plan) {
         return;
     }
     let created = snapshot.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
-    let remaining = BEST_EFFORT_TIMEOUT - now.duration_since(created).abs();
+    let remaining = SNAPSHOT_TIMEOUT - now.duration_since(created).abs();
     if snapshot.status.phase == Phase::Failed {
         do_plan_skip(update, &snapshot.status.message, plan);
     } else if remaining.is_positive() {
         plan.requeue(remaining);
     } else {
-        do_plan_skip(update, &format!("timed out after {} s", BEST_EFFORT_TIMEOUT.as_secs()), plan);
+        do_plan_skip(update, &format!("timed out after {} s", SNAPSHOT_TIMEOUT.as_secs()), plan);
     }
 }
 

@@ -25,7 +25,8 @@ pub struct Prefetch {
 }
 
 impl Prefetch {
-    fn new(world: &World, pod: &Pod, target: &str) -> Option<Self> {
+    /// Creates the request for a pod's images on node `target`.
+    pub fn new(world: &World, pod: &Pod, target: &str) -> Option<Self> {
         let mut spec = pod.spec.clone()?;
         spec.node_name = Some(target.to_owned());
         spec.ephemeral_containers = None;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{assert_contains, deploy, findings, manifest, output_of};
+use super::{assert_contains, container_of, expect_log, findings, manifest, output_of, workload_of};
 use crate::backups::OffsiteStorage;
 use crate::guides::Guide;
 use crate::harness::{Stead, until};
@@ -40,23 +40,59 @@ fn unprotected_paths_are_named_by_status_risks_backups_and_rehearsals() {
         assert_contains(&output, "/uploads");
     }
     assert_contains(&output_of(&stead, "backup restore --rehearse sts/db"), "/var/lib/postgresql/data");
-    assert_contains(&output_of(&stead, "rollout restart sts/db"), beside);
+    assert_contains(&stead.expect_failure("rollout restart sts/db --yes"), beside);
+    assert_eq!(stead.field("sts/db", ".metadata.generation"), "1");
+    stead.run("rollout restart sts/db --discard-data");
 }
 
 #[test]
 #[ignore = "needs root"]
-fn restart_that_would_share_a_volume_asks_on_a_terminal() {
+fn two_pods_of_a_deployment_write_to_its_volume_only_on_request() {
     let stead = Stead::start("shared-volume", &["busybox"]);
-    deploy(&stead, "deploy/app", "1");
-    stead.apply(&manifest("deploy/app", "1").to_string().replace("Recreate", "RollingUpdate"));
-    let generation = stead.field("deploy/app", ".metadata.generation");
+    // A pod logs its start and, two seconds after SIGTERM, its end.
+    let version = |version: &str| {
+        let mut list = manifest("deploy/app", version);
+        let script = format!(
+            "trap 'sleep 2; echo -{version} >>/data/log; exit' TERM; echo +{version} >>/data/log; touch /started; \
+             sleep 9999 & wait"
+        );
+        container_of(&mut list)["command"][2] = script.into();
+        let spec = &mut workload_of(&mut list)["spec"];
+        spec["strategy"] = json!({});
+        spec["template"]["spec"]["terminationGracePeriodSeconds"] = 60.into();
+        list
+    };
+    stead.apply(&version("1").to_string());
+    stead.run("rollout status app");
 
-    let shell = |line: &str| Guide::open("backup/protect.md").shell(&stead, line);
-    let declined = shell("! script -qec 'stead rollout restart deploy/app' /dev/null <<<n");
-    assert_contains(&declined, "set spec.strategy.type to Recreate");
-    assert_eq!(stead.field("deploy/app", ".metadata.generation"), generation);
+    let mut second = version("2");
+    container_of(&mut second)["image"] = "absent:1".into();
+    container_of(&mut second)["env"] =
+        json!([{"name": "KEY", "valueFrom": {"secretKeyRef": {"name": "later", "key": "key"}}}]);
+    workload_of(&mut second)["spec"]["template"]["spec"]["serviceAccountName"] = "later".into();
+    stead.apply(&second.to_string());
+    for (obstacle, repair) in [
+        ("serviceaccount", "create serviceaccount later"),
+        ("secret/later does not exist", "create secret generic later --from-literal=key=1"),
+        ("cannot get its image", "set image deploy/app main=busybox"),
+    ] {
+        let cause = || output_of(&stead, "rollout status app --watch=false");
+        until(obstacle, || cause().contains(obstacle));
+        expect_log(&stead, "deploy/app", "+1");
+        stead.run(repair);
+    }
+    stead.run("rollout status app");
+    expect_log(&stead, "deploy/app", "+1 -1 +2");
+    stead.run("delete pods -l app=app --wait=false");
+    expect_log(&stead, "deploy/app", "+1 -1 +2 -2 +2");
 
-    shell("stead status -n default | grep -o 'stead patch.*' | sh");
+    let mut third = version("3");
+    workload_of(&mut third)["spec"]["strategy"] = json!({"rollingUpdate": {"maxUnavailable": 0}});
+    stead.apply(&third.to_string());
+    stead.run("rollout status app");
+    until("the old pod has ended", || stead.run("get pods -l app=app -o name").lines().count() == 1);
+    assert_eq!(stead.shell("deploy/app", "tail -n 2 /data/log | xargs").trim(), "+3 -2");
+    Guide::open("backup/protect.md").shell(&stead, "stead status -n default | grep -o 'stead patch.*' | sh");
     assert_eq!(stead.field("deploy/app", ".spec.strategy.type"), "Recreate");
     assert!(!findings(&stead, "").concat().contains("Recreate"));
 }

@@ -2,6 +2,7 @@
 //! the first template), and the script drives the kubelet.
 
 mod properties;
+mod replacements;
 mod rollouts;
 
 use serde_json::{Value, json};

@@ -1,0 +1,120 @@
+//! Replaces the only pod of a Deployment so that two pods never write to its volume.
+//!
+//! `ReadWriteOnce` admits all pods of one node, so upstream's rolling update runs two databases on the same files. Here
+//! the old pod stops first, but only after the leader has found that the new one can start, and has set [`PREPARED`]
+//! (`storage_plan::update::preparation`). A node also holds back a pod that [`shares_files`] with a terminating one.
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetCondition};
+use k8s_openapi::api::core::v1::{Pod, PodSpec};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+
+use crate::objects::{controller_of, is_terminating, label, name, namespace};
+use crate::pods::phase;
+use crate::workload::{POD_TEMPLATE_HASH, Workload};
+use crate::world::World;
+
+/// The condition of a ReplicaSet without replicas whose pod could start in place of the running one. If it is false,
+/// its message has the obstacle.
+pub const PREPARED: &str = "stead.dev/Prepared";
+
+/// Returns the PVCs that a container can write to.
+pub fn written_claims(spec: &PodSpec) -> BTreeSet<&str> {
+    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let is_written = |volume: &str| {
+        let mut mounts = containers().flat_map(|container| container.volume_mounts.iter().flatten());
+        let mut devices = containers().flat_map(|container| container.volume_devices.iter().flatten());
+        mounts.any(|mount| mount.name == volume && mount.read_only != Some(true))
+            || devices.any(|device| device.name == volume)
+    };
+    let volumes = spec.volumes.iter().flatten().filter(|volume| is_written(&volume.name));
+    let sources = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
+    sources.filter(|source| source.read_only != Some(true)).map(|source| &*source.claim_name).collect()
+}
+
+/// Returns a PVC that a workload's template writes to, and that has none of these access modes. One that does not exist
+/// yet has none, because manifests come in any order.
+pub fn written_claim_without<'w>(world: &World, workload: Workload<'w>, modes: &[&str]) -> Option<&'w str> {
+    written_claims(workload.pod_spec()?).into_iter().find(|claim| {
+        let found = world.claims.get(workload.namespace(), claim);
+        let declared = found.and_then(|found| found.spec.as_ref()?.access_modes.as_ref());
+        !declared.into_iter().flatten().any(|mode| modes.contains(&mode.as_str()))
+    })
+}
+
+/// Returns whether a Deployment has the strategy `RollingUpdate` with `maxUnavailable: 0`. The default is 25 %.
+pub fn requests_overlap(deployment: &Deployment) -> bool {
+    let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref());
+    match strategy.and_then(|strategy| strategy.rolling_update.as_ref()?.max_unavailable.as_ref()) {
+        Some(IntOrString::Int(count)) => *count == 0,
+        Some(IntOrString::String(percentage)) => percentage == "0%",
+        None => false,
+    }
+}
+
+/// Returns whether a Deployment's rolling update stops the old pod before it creates the new one.
+pub fn stops_old_pod_first(world: &World, deployment: &Deployment) -> bool {
+    let workload = Workload::Deployment(deployment);
+    let strategy = deployment.spec.as_ref().and_then(|spec| spec.strategy.as_ref()?.type_.as_deref());
+    workload.replicas() == 1
+        && strategy != Some("Recreate")
+        && !requests_overlap(deployment)
+        && written_claim_without(world, workload, &["ReadWriteMany"]).is_some()
+}
+
+/// An update that would stop a running pod, and that lacks the condition [`PREPARED`].
+pub struct Unprepared<'w> {
+    /// The pod that keeps running.
+    pub old_pod: &'w Pod,
+    /// The ReplicaSet of the new template, once it exists.
+    pub next: Option<&'w ReplicaSet>,
+}
+
+impl<'w> Unprepared<'w> {
+    /// Returns a workload's update if its old pod must not stop yet.
+    pub fn of(world: &'w World, workload: Workload<'w>) -> Option<Self> {
+        let Workload::Deployment(deployment) = workload else { return None };
+        if !stops_old_pod_first(world, deployment) {
+            return None;
+        }
+        let template = workload.template()?;
+        let newest = workload.revisions(world).into_iter().rfind(|revision| revision.has_template(template));
+        let next = newest.and_then(|revision| world.replica_sets.get(workload.namespace(), name(revision.metadata)));
+        let next = next.map(|set| &**set);
+        let is_old = |set: &ReplicaSet| {
+            next.is_none_or(|next| next.metadata.uid != set.metadata.uid)
+                && set.spec.as_ref().is_some_and(|spec| spec.replicas != Some(0))
+        };
+        let old_sets = world.replica_sets.owned_by(&deployment.metadata).filter(|set| is_old(set));
+        let mut old_pods = old_sets.flat_map(|set| world.pods.owned_by(&set.metadata));
+        let old_pod = old_pods.find(|pod| phase(pod) == "Running" && !is_terminating(&pod.metadata))?;
+        let is_prepared = next.and_then(prepared).is_some_and(|condition| condition.status == "True");
+        (!is_prepared).then_some(Self { old_pod, next })
+    }
+
+    /// Returns the reason why the new pod could not start, if the leader has found one.
+    pub fn obstacle(&self) -> Option<&'w str> {
+        prepared(self.next?)?.message.as_deref()
+    }
+}
+
+fn prepared(set: &ReplicaSet) -> Option<&ReplicaSetCondition> {
+    set.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == PREPARED)
+}
+
+/// Returns whether two pods are replicas of one Deployment, ReplicaSet or ReplicationController, and write to one PVC.
+pub fn shares_files(one: &Pod, other: &Pod) -> bool {
+    let (Some(one_spec), Some(other_spec)) = (&one.spec, &other.spec) else { return false };
+    replica_of(one).is_some_and(|owner| replica_of(other) == Some(owner))
+        && !written_claims(one_spec).is_disjoint(&written_claims(other_spec))
+}
+
+/// Returns the namespace and name of a replica's workload. A node does not see ReplicaSets, but the name of a
+/// Deployment's one ends with the hash of its template.
+fn replica_of(pod: &Pod) -> Option<(&str, &str)> {
+    let owner = controller_of(&pod.metadata)?;
+    let hash = label(&pod.metadata, POD_TEMPLATE_HASH).unwrap_or_default();
+    let workload = owner.name.strip_suffix(hash).unwrap_or(&owner.name);
+    matches!(&*owner.kind, "ReplicaSet" | "ReplicationController").then_some((namespace(&pod.metadata), workload))
+}

@@ -1,0 +1,138 @@
+//! Tests of the updates of one replica that writes to a `ReadWriteOnce` PVC.
+
+use plan_core::objects::name;
+use serde_json::{Value, json};
+use storage_plan::update::preparation::{self, Request};
+
+use crate::sim::Sim;
+use crate::update_snapshots::{create_claim, end_snapshot, protect, run_pods, set_deployment_image};
+use crate::why::alerts::alerts;
+use crate::why::why;
+
+/// Returns a Deployment with the default strategy, whose pod has the PVC `data`, a host port and most of the node.
+fn running(options: &[&str], access_mode: &str, is_read_only: bool) -> Sim {
+    let mut sim = Sim::new();
+    create_claim(&mut sim, "data");
+    sim.edit("PersistentVolumeClaim", "data", |claim| claim["spec"]["accessModes"] = json!([access_mode]));
+    let mut deployment = super::deployment(&[&["replicas=1"], options].concat());
+    let spec = &mut deployment["spec"]["template"]["spec"];
+    spec["volumes"] = json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]);
+    let container = &mut spec["containers"][0];
+    container["volumeMounts"] = json!([{"name": "data", "mountPath": "/data", "readOnly": is_read_only}]);
+    container["ports"] = json!([{"containerPort": 80, "hostPort": 80}]);
+    container["resources"] = json!({"requests": {"memory": "6Gi"}});
+    sim.create_object(deployment);
+    sim.settle();
+    run_pods(&mut sim);
+    sim
+}
+
+/// Checks the new pod as the leader would, if its images are present.
+fn check(sim: &mut Sim) {
+    let update = preparation::awaited(&sim.world).next().expect("an update");
+    let request = Request::of(&update).expect("a ReplicaSet");
+    let obstacle = preparation::select_node(&sim.world, &request.new_pod(), &request.old_pod).err();
+    let conditions = preparation::status(obstacle.as_deref())["conditions"].take();
+    sim.edit("ReplicaSet", name(&request.next.metadata), |set| set["status"]["conditions"] = conditions);
+    sim.settle();
+}
+
+/// Returns the images of the pods, with a `-` for a terminating one.
+fn pods(sim: &Sim) -> String {
+    let describe = |pod: &Value| {
+        let image = pod["spec"]["containers"][0]["image"].as_str().expect("an image");
+        format!("{}{image}", if super::is_terminating(pod) { "-" } else { "" })
+    };
+    let mut pods = Vec::from_iter(sim.names("Pod").iter().map(|pod| describe(sim.pod(pod).expect("a pod"))));
+    pods.sort();
+    pods.join(" ")
+}
+
+#[test]
+fn old_pod_is_gone_before_the_new_one_is_created() {
+    for access_mode in ["ReadWriteOnce", "ReadWriteOncePod"] {
+        let mut sim = running(&[], access_mode, false);
+        // The later changes return to earlier ReplicaSets.
+        for [old, new] in [["web:1", "web:2"], ["web:2", "web:1"], ["web:1", "web:2"]] {
+            set_deployment_image(&mut sim, new);
+            assert_eq!(pods(&sim), old);
+            assert!(why(&sim, "deploy/web").contains("until the images of the new one are present"));
+            check(&mut sim);
+            assert_eq!(pods(&sim), format!("-{old}"));
+            assert_eq!(run_pods(&mut sim), new);
+            assert!(super::status(&sim).ends_with("NewReplicaSetAvailable"), "{}", super::status(&sim));
+        }
+    }
+}
+
+#[test]
+fn pods_overlap_on_request_and_without_an_exclusive_writable_claim() {
+    for (options, access_mode, is_read_only) in [
+        (&["unavailable=0"][..], "ReadWriteOnce", false),
+        (&["unavailable=0%"], "ReadWriteOnce", false),
+        (&[], "ReadWriteMany", false),
+        (&[], "ReadWriteOnce", true),
+    ] {
+        let mut sim = running(options, access_mode, is_read_only);
+        set_deployment_image(&mut sim, "web:2");
+        assert_eq!(pods(&sim), "web:1 web:2", "{options:?} {access_mode}");
+    }
+}
+
+#[test]
+fn old_pod_keeps_running_while_the_new_one_could_not_start() {
+    let key = |key: &str| json!([{"name": "A", "valueFrom": {"configMapKeyRef": {"name": "settings", "key": key}}}]);
+    for (field, value, obstacle) in [
+        ("/containers/0/envFrom", json!([{"secretRef": {"name": "absent"}}]), "secret/absent does not exist"),
+        ("/containers/0/env", key("absent"), "configmap/settings has no key \"absent\""),
+        ("/containers/0/resources", json!({"requests": {"memory": "9Gi"}}), "Insufficient memory"),
+        ("/volumes/0/persistentVolumeClaim", json!({"claimName": "absent"}), "\"absent\" not found"),
+    ] {
+        let mut sim = running(&[], "ReadWriteOnce", false);
+        let metadata = json!({"name": "settings", "namespace": "default"});
+        sim.create_object(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"a": "1"}}));
+        let template = sim.get("Deployment", "default", "web").unwrap()["spec"]["template"].clone();
+        let (parent, field) = field.rsplit_once('/').unwrap();
+        sim.edit("Deployment", "web", |deployment| {
+            deployment["spec"]["template"]["spec"].pointer_mut(parent).unwrap()[field] = value;
+        });
+        sim.settle();
+        check(&mut sim);
+        assert_eq!(pods(&sim), "web:1");
+        assert!(why(&sim, "deploy/web").contains(obstacle), "{}", why(&sim, "deploy/web"));
+        assert_eq!(alerts(&sim), "WorkloadDegraded deployment/web");
+
+        let pod = sim.names("Pod");
+        sim.edit("Deployment", "web", |deployment| deployment["spec"]["template"] = template);
+        sim.settle();
+        assert_eq!((sim.names("Pod"), pods(&sim), alerts(&sim)), (pod, "web:1".to_owned(), String::new()));
+    }
+}
+
+#[test]
+fn snapshot_is_taken_after_the_check_and_before_the_old_pod_stops() {
+    let mut sim = running(&[], "ReadWriteOnce", false);
+    protect(&mut sim);
+    set_deployment_image(&mut sim, "web:2");
+    assert_eq!(sim.names("GroupSnapshot"), [""; 0]);
+    check(&mut sim);
+    end_snapshot(&mut sim, "Failed");
+    assert_eq!(pods(&sim), "web:1");
+    assert!(alerts(&sim).contains("WorkloadDegraded deployment/web"), "{}", alerts(&sim));
+
+    let failed = sim.names("GroupSnapshot").remove(0);
+    sim.remove("GroupSnapshot", &failed, &[]);
+    sim.settle();
+    end_snapshot(&mut sim, "Completed");
+    assert_eq!(pods(&sim), "-web:1");
+    assert_eq!(run_pods(&mut sim), "web:2");
+}
+
+#[test]
+fn pod_that_has_not_started_is_replaced_without_a_check() {
+    let mut sim = running(&[], "ReadWriteOnce", false);
+    let pod = sim.names("Pod").remove(0);
+    sim.pod_status(&pod, &json!({"phase": "Pending"}));
+    set_deployment_image(&mut sim, "web:2");
+    assert_eq!(pods(&sim), "-web:1");
+}
