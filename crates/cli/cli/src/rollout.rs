@@ -7,8 +7,8 @@ use apimachinery::annotations::{LAST_APPLIED, PAUSED};
 use apimachinery::meta::ObjectExt;
 use apimachinery::patch::strategic;
 use apimachinery::schema::Schema;
-use plan_core::{pods, update_hold};
 use plan_core::workload::{POD_TEMPLATE_HASH, REVISION};
+use plan_core::{pods, update_hold};
 use planner::conditions;
 use serde_json::{Value, json};
 

@@ -70,7 +70,9 @@ async fn check(cx: &Context, request: &Request) -> Result<(), String> {
     let node = preparation::select_node(&cx.informers.world(), &pod, &request.old_pod)?;
     let images = Prefetch::new(&cx.informers.world(), &pod, &node);
     fetch_images(cx, &node, images.as_slice()).await.map_err(|error| match error {
-        ImageError::Unavailable { node, reason, .. } => format!("node {node} cannot get its image ({reason})"),
+        ImageError::Unavailable { node, reason, .. } => {
+            format!("node {node} cannot get its image ({reason})")
+        }
         ImageError::Disconnected(..) => error.to_string(),
     })
 }

@@ -38,7 +38,9 @@ pub(crate) fn is_expected(world: &World, waiting: &Waiting) -> bool {
                 || is_queued
                 || backup.is_some_and(|backup| backup.queued_behind(world).is_some())
         }
-        WaitCause::Rollout(RolloutWait::UpdateSnapshot { is_in_time, .. } | RolloutWait::RelatedSnapshots { is_in_time }) => *is_in_time,
+        WaitCause::Rollout(
+            RolloutWait::UpdateSnapshot { is_in_time, .. } | RolloutWait::RelatedSnapshots { is_in_time },
+        ) => *is_in_time,
         WaitCause::Standby(StandbyWait::FirstSync { error, .. }) => error.is_empty(),
         WaitCause::Move(MoveWait::Reported(_)) => waiting.fix.is_none(),
         // No user has asked for this suspension.

@@ -22,7 +22,8 @@ impl Explainer<'_> {
         if cause.is_stuck() && !is_paused && self.has_stuck_update(workload) {
             cause.fix = Some(cause.fix.take().unwrap_or_default().then(self.undo_fix(workload)));
         }
-        let blocked = Unprepared::of(self.world, workload).filter(|update| !is_paused && update.obstacle().is_some());
+        let blocked =
+            Unprepared::of(self.world, workload).filter(|update| !is_paused && update.obstacle().is_some());
         if let Some(request) = blocked.as_ref().and_then(Request::of) {
             cause = cause.because(references::missing(self.world, &request.new_pod()));
         }

@@ -92,7 +92,8 @@ impl Managers {
 
     /// Returns the resources and hooks of the last sync of an object's Application, if that is among these.
     pub fn last_sync(&self, object: &Value) -> Option<&[Value]> {
-        let application = self.0.iter().find(|manager| kind(manager) == "Application" && manages(manager, object))?;
+        let application =
+            self.0.iter().find(|manager| kind(manager) == "Application" && manages(manager, object))?;
         application["status"]["operationState"]["syncResult"]["resources"].as_array().map(Vec::as_slice)
     }
 

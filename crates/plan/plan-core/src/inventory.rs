@@ -185,7 +185,8 @@ impl SharedVolume {
         if is_during_updates && !replacement::requests_overlap(deployment) {
             return None;
         }
-        let claim = replacement::written_claim_without(world, workload, &["ReadWriteMany", "ReadWriteOncePod"])?;
+        let claim =
+            replacement::written_claim_without(world, workload, &["ReadWriteMany", "ReadWriteOncePod"])?;
         Some(Self { claim: claim.to_owned(), is_during_updates })
     }
 }

@@ -80,7 +80,8 @@ impl<'w> Unprepared<'w> {
         }
         let template = workload.template()?;
         let newest = workload.revisions(world).into_iter().rfind(|revision| revision.has_template(template));
-        let next = newest.and_then(|revision| world.replica_sets.get(workload.namespace(), name(revision.metadata)));
+        let next =
+            newest.and_then(|revision| world.replica_sets.get(workload.namespace(), name(revision.metadata)));
         let next = next.map(|set| &**set);
         let is_old = |set: &ReplicaSet| {
             next.is_none_or(|next| next.metadata.uid != set.metadata.uid)
@@ -116,5 +117,6 @@ fn replica_of(pod: &Pod) -> Option<(&str, &str)> {
     let owner = controller_of(&pod.metadata)?;
     let hash = label(&pod.metadata, POD_TEMPLATE_HASH).unwrap_or_default();
     let workload = owner.name.strip_suffix(hash).unwrap_or(&owner.name);
-    matches!(&*owner.kind, "ReplicaSet" | "ReplicationController").then_some((namespace(&pod.metadata), workload))
+    matches!(&*owner.kind, "ReplicaSet" | "ReplicationController")
+        .then_some((namespace(&pod.metadata), workload))
 }

@@ -357,7 +357,8 @@ pub fn keys(world: &World, object: &Object, kind: &str) -> Vec<Key> {
         // The snapshot of a related database.
         Object::GroupSnapshot(snapshot) => {
             let ns = namespace(&snapshot.metadata);
-            let owner = controller_of(&snapshot.metadata).and_then(|owner| world.group_snapshots.get(ns, &owner.name));
+            let owner = controller_of(&snapshot.metadata)
+                .and_then(|owner| world.group_snapshots.get(ns, &owner.name));
             Vec::from_iter(owner.and_then(|owner| key(ns, owner.workload())))
         }
         Object::BackupSchedule(schedule) => {

@@ -216,7 +216,8 @@ fn replica_waits_for_the_processes_of_a_deleted_one_that_writes_to_its_claim() {
     let create = |name: &str, deployment: &str, hash: &str| {
         let owner = json!({"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("{deployment}-{hash}"),
             "uid": hash, "controller": true});
-        let metadata = json!({"name": name, "labels": {"pod-template-hash": hash}, "ownerReferences": [owner]});
+        let metadata =
+            json!({"name": name, "labels": {"pod-template-hash": hash}, "ownerReferences": [owner]});
         let mut spec = mounting(&json!([{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]));
         spec["terminationGracePeriodSeconds"] = 3600.into();
         fixture.create_with_metadata(&metadata, &spec)

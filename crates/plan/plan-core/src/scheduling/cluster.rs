@@ -227,7 +227,9 @@ impl<'w> Cluster<'w> {
         let node = self.node(index);
         let mut info = NodeInfo::new(node);
         let mut removed = RemovedPods::default();
-        for other in crate::nodes::pods_on(self.world, name(&node.metadata)).filter(|other| !is_terminal(other)) {
+        for other in
+            crate::nodes::pods_on(self.world, name(&node.metadata)).filter(|other| !is_terminal(other))
+        {
             if is_leaving(other) {
                 removed.remove(other, name(&node.metadata));
             } else {

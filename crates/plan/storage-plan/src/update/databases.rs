@@ -96,8 +96,8 @@ pub(super) fn do_plan(
         plan.actions.push(Action::Create(snapshot));
     }
     if remaining.is_positive() {
- plan.requeue(remaining);
-}
+        plan.requeue(remaining);
+    }
 }
 
 fn missing<'w>(world: &'w World, workload: Workload<'w>, owner: &'w GroupSnapshot) -> Vec<WorkloadRef<'w>> {

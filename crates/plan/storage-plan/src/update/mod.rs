@@ -80,7 +80,8 @@ fn held_beside(world: &World, object: &Object) -> Vec<Key> {
         return Vec::new();
     }
     let unobserved = Workload::in_namespace(world, ns).filter(|workload| !workload.is_observed());
-    let held = unobserved.filter(|workload| history::all(world, *workload).any(GroupSnapshot::awaits_related));
+    let held =
+        unobserved.filter(|workload| history::all(world, *workload).any(GroupSnapshot::awaits_related));
     held.map(|workload| key_of(ns, workload.reference())).collect()
 }
 
@@ -147,7 +148,7 @@ impl Planner for UpdateSnapshotPlanner {
                 do_plan_removal(world, snapshot, &mut plan);
             } else if snapshot.awaits_related() && snapshot.taken_at().is_some() {
                 let from = optional_from(pending.as_ref(), snapshot);
- databases::do_plan(world, workload, snapshot, from, now, &mut plan);
+                databases::do_plan(world, workload, snapshot, from, now, &mut plan);
             }
         }
         for snapshot in history::expired(world, workload) {
@@ -175,7 +176,9 @@ impl Planner for UpdateSnapshotPlanner {
             (Some(owner), _) if optional_from(held.as_ref(), owner) <= now => {
                 databases::do_plan_release(world, workload, owner, &rejection.message, &mut plan);
             }
-            (_, Some(update)) if update.optional_from <= now => do_plan_skip(update, &rejection.message, &mut plan),
+            (_, Some(update)) if update.optional_from <= now => {
+                do_plan_skip(update, &rejection.message, &mut plan)
+            }
             (_, Some(_)) => {
                 let reason = update_hold::reasons::SNAPSHOT_FAILED;
                 plan.record(&workload.object_ref(), EventType::Warning, reason, rejection.message.clone());

@@ -70,8 +70,9 @@ pub fn select_node(world: &World, pod: &Pod, old_pod: &Pod) -> Result<String, St
     let spec = pod.spec.get_or_insert_default();
     for (kind, object, key) in references::required(spec) {
         let resource = kind.to_lowercase();
-        let entries = configuration::entries(world, namespace(&old_pod.metadata), (resource.as_str(), object))
-            .ok_or_else(|| format!("{resource}/{object} does not exist"))?;
+        let entries =
+            configuration::entries(world, namespace(&old_pod.metadata), (resource.as_str(), object))
+                .ok_or_else(|| format!("{resource}/{object} does not exist"))?;
         if let Some(key) = key.filter(|key| !entries.contains_key(key)) {
             return Err(format!("{resource}/{object} has no key {key:?}"));
         }

@@ -49,7 +49,14 @@ impl<'w> Databases<'w> {
             Some(Database { workload, group: group::of_workload(world, ns, snapshot.workload())?, snapshot })
         });
         let deleted = databases::of_deleted(world, &history::entries(world, application), entry);
-        Self { world, application, revision: entry.revision.number, time: entry.time, all: all.collect(), deleted }
+        Self {
+            world,
+            application,
+            revision: entry.revision.number,
+            time: entry.time,
+            all: all.collect(),
+            deleted,
+        }
     }
 
     /// Returns whether any of them is in `group` by now.
@@ -68,7 +75,13 @@ impl<'w> Databases<'w> {
     }
 
     /// Returns the effects on the included databases. Unless `alone` is set, each other one is a hazard.
-    pub(super) fn plan(&self, session: &Session, group: &Group, included: &[&Database<'w>], alone: bool) -> ChangePlan {
+    pub(super) fn plan(
+        &self,
+        session: &Session,
+        group: &Group,
+        included: &[&Database<'w>],
+        alone: bool,
+    ) -> ChangePlan {
         let mut plan = ChangePlan::default();
         for database in included {
             let lost = database.snapshot.taken_at().map(lost_writes).unwrap_or_default();
@@ -81,7 +94,8 @@ impl<'w> Databases<'w> {
         let is_restored = |reference: WorkloadRef<'_>| {
             group.contains(reference) || included.iter().any(|database| database.group.contains(reference))
         };
-        let mut others = self.all.iter().filter(|database| !is_restored(database.workload.reference())).peekable();
+        let mut others =
+            self.all.iter().filter(|database| !is_restored(database.workload.reference())).peekable();
         if others.peek().is_some() {
             plan.hazards.push(self.not_included(others));
         }
@@ -116,7 +130,8 @@ impl<'w> Databases<'w> {
         for database in databases {
             let reference = database.workload.reference();
             let found = related.iter().find(|other| database.group.contains(other.workload.reference()));
-            let evidence = found.map(|other| format!(" ({})", other.describe(application))).unwrap_or_default();
+            let evidence =
+                found.map(|other| format!(" ({})", other.describe(application))).unwrap_or_default();
             described.push(format!("{reference}{evidence}"));
             arguments.extend(["--include".to_owned(), reference.argument()]);
             for (user, _) in related::users(self.world, self.application.namespace(), &database.group) {

@@ -42,7 +42,9 @@ pub(super) async fn hazard(
     let object = workload.to_value();
     let evidence = if gitops::is_tracked_by_argo_cd(&object) {
         // A namespace user cannot read the Application.
-        let get = |path: String| async move { anyhow::Ok(session.find(&path).await.ok().flatten().unwrap_or_default()) };
+        let get = |path: String| async move {
+            anyhow::Ok(session.find(&path).await.ok().flatten().unwrap_or_default())
+        };
         argo_cd_evidence(list_managers(get).await?.last_sync(&object))
     } else {
         helm_evidence(world, workload, time)
@@ -71,7 +73,8 @@ fn helm_evidence(world: &World, workload: Workload<'_>, time: Timestamp) -> Opti
     let revisions = world.secrets.in_namespace(workload.namespace()).filter(|secret| {
         secret.type_.as_deref() == Some("helm.sh/release.v1")
             && label(&secret.metadata, "name") == Some(name)
-            && created(secret).is_some_and(|start| start <= time && time.duration_since(start) <= MAX_UPGRADE_TIME)
+            && created(secret)
+                .is_some_and(|start| start <= time && time.duration_since(start) <= MAX_UPGRADE_TIME)
     });
     // Helm stores a revision before it runs the hooks.
     let release = revisions.filter_map(|secret| decode(secret)).max_by_key(|release| release.version)?;
@@ -87,7 +90,8 @@ fn decode(secret: &Secret) -> Option<Release> {
 /// Returns the name of a hook that runs a program before the objects change. The first revision has changed none.
 fn upgrade_hook(release: &Release) -> Option<&str> {
     let is_early = |hook: &&Value| items(&hook["events"]).iter().any(|event| event == "pre-upgrade");
-    let hook = items(&release.hooks).iter().filter(is_early).find(|hook| KINDS.contains(&text(&hook["kind"])))?;
+    let hook =
+        items(&release.hooks).iter().filter(is_early).find(|hook| KINDS.contains(&text(&hook["kind"])))?;
     (release.version > 1).then(|| text(&hook["name"]))
 }
 
@@ -108,9 +112,12 @@ mod tests {
             let hooks = json!([{"name": "migrate", "kind": kind, "events": ["pre-install", event]}]);
             assert_eq!(upgrade_hook(&Release { version, hooks }), expected, "{version} {kind} {event}");
         }
-        for (kind, hook_type, expected) in
-            [("Job", "PreSync", true), ("Job", "PostSync", false), ("Job", "", false), ("Backup", "PreSync", false)]
-        {
+        for (kind, hook_type, expected) in [
+            ("Job", "PreSync", true),
+            ("Job", "PostSync", false),
+            ("Job", "", false),
+            ("Backup", "PreSync", false),
+        ] {
             let resources = [json!({"name": "migrate", "kind": kind, "hookType": hook_type})];
             assert_eq!(argo_cd_evidence(Some(&resources[..])).is_some(), expected, "{kind} {hook_type}");
         }

@@ -117,7 +117,8 @@ pub(super) async fn check_restart(session: &Session, found: &FetchedObject) -> R
 fn restart_plan(world: &World, workload: Workload<'_>) -> ChangePlan {
     let paths = inventory::of_workload(world, workload).into_iter();
     let hazards = paths.filter(|path| path.storage == Storage::Container).map(|path| {
-        let message = format!("a restart of {} deletes the data in {path}: {}", workload.reference(), path.advice());
+        let message =
+            format!("a restart of {} deletes the data in {path}: {}", workload.reference(), path.advice());
         Hazard::new("UnmountedData", message).with_choice(&["--discard-data"], "deletes that data")
     });
     ChangePlan { effects: Vec::new(), hazards: hazards.collect() }

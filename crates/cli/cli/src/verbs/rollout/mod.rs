@@ -227,8 +227,8 @@ impl Undo {
             let undo = crate::data::update::Undo {
                 revision: self.to_revision,
                 include: self.include.clone(),
- alone: self.alone,
- accept: self.accept.clone(),
+                alone: self.alone,
+                accept: self.accept.clone(),
                 timeout: self.timeout.map_or(READY_TIMEOUT, SignedDuration::unsigned_abs),
                 dry_run: self.report.dry_run != DryRun::None,
                 yes: self.yes,
@@ -249,7 +249,12 @@ impl Undo {
 }
 
 impl Change {
-    async fn restart(&self, session: &Session, found: &FetchedObject, discard_data: bool) -> Result<(), Error> {
+    async fn restart(
+        &self,
+        session: &Session,
+        found: &FetchedObject,
+        discard_data: bool,
+    ) -> Result<(), Error> {
         if found.resource.kind == "Deployment" && rollout::is_paused(&found.object) {
             let name = found.object.name();
             return Err(Error::plain(format!(
@@ -257,8 +262,8 @@ impl Change {
             )));
         }
         if !discard_data {
- data::check_restart(session, found).await?;
- }
+            data::check_restart(session, found).await?;
+        }
         let now = time::format_seconds(Timestamp::now());
         let patch = json!({"spec": {"template": {"metadata": {"annotations": {RESTARTED_AT: now}}}}});
         change(session, found, &self.report, &patch, "restarted").await

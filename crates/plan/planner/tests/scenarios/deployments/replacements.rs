@@ -90,7 +90,9 @@ fn old_pod_keeps_running_while_the_new_one_could_not_start() {
     ] {
         let mut sim = running(&[], "ReadWriteOnce", false);
         let metadata = json!({"name": "settings", "namespace": "default"});
-        sim.create_object(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"a": "1"}}));
+        sim.create_object(
+            json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"a": "1"}}),
+        );
         let template = sim.get("Deployment", "default", "web").unwrap()["spec"]["template"].clone();
         let (parent, field) = field.rsplit_once('/').unwrap();
         sim.edit("Deployment", "web", |deployment| {
