@@ -19,6 +19,8 @@ mod implicit;
 mod pax;
 #[path = "../../crates/storage/images/src/rootfs.rs"]
 mod rootfs;
+#[path = "../../crates/storage/images/src/trailer.rs"]
+mod trailer;
 #[path = "../../crates/storage/images/src/tree.rs"]
 mod tree;
 #[path = "../../crates/storage/images/src/unpack.rs"]

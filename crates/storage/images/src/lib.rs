@@ -51,6 +51,7 @@ mod retry;
 mod rootfs;
 mod store;
 mod tokens;
+mod trailer;
 mod transfer;
 mod tree;
 mod unpack;

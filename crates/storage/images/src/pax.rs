@@ -3,7 +3,7 @@
 
 use std::io;
 
-const BLOCK: usize = 512;
+use crate::trailer::BLOCK;
 
 /// A key and its value.
 pub(crate) type Record<'a> = (&'a [u8], &'a [u8]);

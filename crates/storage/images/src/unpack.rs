@@ -18,7 +18,7 @@ use tar::EntryType;
 use crate::attributes::{Attributes, attributes};
 use crate::disk::DiskGuard;
 use crate::tree::{ResolvedPath, Tree, clean, is_directory, is_whiteout};
-use crate::{implicit, pax};
+use crate::{implicit, pax, trailer};
 
 /// The maximum size in bytes of a tar header and its extensions (long names, attributes), which are held in memory.
 pub(crate) const MAX_HEADER: u64 = 1 << 20;
@@ -90,7 +90,14 @@ pub(crate) fn unpack(
 ) -> Result<(), UnpackError> {
     let (reader, budget) = HeaderGuard::new(reader);
     let headers = RefCell::default();
-    let reader = HeaderRecorder { inner: reader, budget: &budget, headers: &headers };
+    let position = Cell::new(0);
+    let reader = HeaderRecorder {
+        inner: reader,
+        budget: &budget,
+        headers: &headers,
+        position: &position,
+        has_failed: false,
+    };
     let tree =
         Tree::open(root).map_err(|cause| UnpackError::Write { path: root.display().to_string(), cause })?;
     let mut unpacker =
@@ -98,11 +105,15 @@ pub(crate) fn unpack(
     let mut archive = tar::Archive::new(reader);
     let mut entries = archive.entries().map_err(UnpackError::Read)?;
     let mut entry_count = 0;
-    loop {
+    let (padding, error) = loop {
         budget.set(Some(MAX_HEADER));
         headers.borrow_mut().clear();
-        let Some(entry) = entries.next() else { break };
-        let mut entry = entry.map_err(UnpackError::Read)?;
+        let padding = position.get().next_multiple_of(trailer::BLOCK as u64) - position.get();
+        let mut entry = match entries.next() {
+            Some(Ok(entry)) => entry,
+            Some(Err(error)) => break (padding, error),
+            None => break (padding, io::Error::other("its end-of-archive marker is malformed")),
+        };
         budget.set(None);
         entry_count += 1;
         if entry_count + unpacker.tree.implicit_directories() > limits.entries {
@@ -117,22 +128,35 @@ pub(crate) fn unpack(
         {
             return Err(UnpackError::TooBig { part: " in an entry that is not a file", limit: MAX_HEADER });
         }
+    };
+    let last = headers.take();
+    let last = last.get(padding as usize..).unwrap_or_default();
+    // A reader that has failed may report the end of its input afterwards.
+    let recorder = archive.into_inner();
+    if recorder.has_failed || !trailer::is_valid(last, recorder.inner.inner).map_err(UnpackError::Read)? {
+        return Err(UnpackError::Read(error));
     }
     unpacker.set_directory_times()
 }
 
-/// Keeps a copy of the bytes that are read while a header's budget is set.
+/// Keeps a copy of the bytes that are read while a header's budget is set. Otherwise the input must not end.
 struct HeaderRecorder<'a, R> {
     inner: R,
     budget: &'a Budget,
     headers: &'a RefCell<Vec<u8>>,
+    /// The number of bytes that have been read.
+    position: &'a Cell<u64>,
+    has_failed: bool,
 }
 
 impl<R: Read> Read for HeaderRecorder<'_, R> {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        let n = self.inner.read(buf)?;
+        let n = self.inner.read(buf).inspect_err(|_| self.has_failed = true)?;
+        self.position.set(self.position.get() + n as u64);
         if self.budget.get().is_some() {
             self.headers.borrow_mut().extend_from_slice(&buf[..n]);
+        } else if n == 0 && !buf.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
         Ok(n)
     }
@@ -319,9 +343,6 @@ impl Unpacker<'_> {
             written += n as u64;
             io::Write::write_all(&mut file, &buffer[..n])?;
         }
-        if written != entry.size() {
-            return Err(EntryError::Unpack(UnpackError::Read(io::ErrorKind::UnexpectedEof.into())));
-        }
         self.bytes += written;
         Ok(())
     }
@@ -397,6 +418,37 @@ mod tests {
         let expected = Err("the layer has more than 1000 bytes".to_owned());
         assert_eq!(unpack_files(&[400, 601], limits), expected);
         assert_eq!(unpack_files(&[1001], limits), expected);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn archive_may_end_exactly_where_go_accepts_it() {
+        let mut tar = tar::Builder::new(Vec::new());
+        for name in ["a".to_owned(), "b".repeat(120), ".wh.c".to_owned()] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(3);
+            header.set_mode(0o644);
+            tar.append_data(&mut header, name, &b"abc"[..]).unwrap();
+        }
+        let whole = tar.into_inner().unwrap();
+        let content_of_a = |bytes: &[u8]| {
+            let dir = tempfile::tempdir().unwrap();
+            unpack(bytes, dir.path(), LIMITS, &DiskGuard::new(dir.path(), None).unwrap()).ok()?;
+            Some(std::fs::read(dir.path().join("a")).unwrap())
+        };
+        // The padding of `a`, of the long name, of its file and of the whiteout; then one or two blocks of zeros.
+        let accepted = [515..=1024, 1657..=2048, 2563..=3072, 3587..=4096, 4608..=4608, 5120..=5120];
+        let edges = accepted.iter().flat_map(|range| [*range.start(), *range.end()]);
+        let lengths = edges.flat_map(|edge| [edge - 3, edge - 1, edge, edge + 1]);
+        for length in lengths.filter(|length| *length <= whole.len()) {
+            let expected = accepted.iter().any(|range| range.contains(&length)).then(|| b"abc".to_vec());
+            assert_eq!(content_of_a(&whole[..length]), expected, "{length}");
+        }
+        assert_eq!(
+            content_of_a(&[&whole[..4608], &whole].concat()),
+            None,
+            "entries follow one block of zeros"
+        );
     }
 
     #[test]
