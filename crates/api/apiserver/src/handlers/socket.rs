@@ -25,7 +25,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use crate::endpoints::body::Body;
 use crate::endpoints::request::Request;
 use crate::endpoints::respond::ApiResponse;
-use crate::streaming::protocols;
+use crate::streaming::{close_message, protocols};
 
 /// The maximum size of an incoming message. Clients are not expected to send any.
 const MAX_MESSAGE_BYTES: usize = 4 << 10;
@@ -134,7 +134,7 @@ async fn send_stream(
                 return;
             }
         }
-        let _ = tokio::time::timeout(SEND_TIMEOUT, sink.close()).await;
+        let _ = tokio::time::timeout(SEND_TIMEOUT, sink.send(close_message())).await;
     };
     // Discard incoming messages; read only to detect a disconnect.
     let reading = async { while let Some(Ok(_)) = stream.next().await {} };

@@ -14,3 +14,4 @@ mod websocket;
 pub(crate) use command::command;
 pub(crate) use port_forward::{Target as PortTarget, port_forward};
 pub(crate) use upgrade::{Protocols, Upgrade, protocols};
+pub(crate) use websocket::close_message;

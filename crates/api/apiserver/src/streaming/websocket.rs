@@ -130,7 +130,7 @@ pub(super) async fn serve(
 }
 
 /// Returns a normal close frame. Clients treat a close without a code as abnormal.
-pub(super) fn close_message() -> Message {
+pub(crate) fn close_message() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 

@@ -244,6 +244,16 @@ async fn websocket_subprotocol_token_authenticates() {
     let event = events.next().await.expect("an event").expect("a message").into_text().expect("text");
     assert!(event.starts_with(r#"{"type":"ADDED""#), "{event}");
     events.close(None).await.expect("said goodbye");
+    let expiring = format!("{watch}&timeoutSeconds=1");
+    let (mut events, _) = open(&expiring, format!("{token}, {PROTOCOL}")).await.expect("a WebSocket");
+    let close = loop {
+        if let tungstenite::Message::Close(frame) = events.next().await.expect("a frame").expect("a message")
+        {
+            break frame;
+        }
+    };
+    assert_eq!(close.map(|frame| u16::from(frame.code)), Some(1000));
+    drop(events);
 
     server.harness.post(PODS, &json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}})).await.expect(201);
     let log = format!("{PODS}/p/log");
