@@ -1,41 +1,94 @@
 //! The service that reads and writes single files of a volume, and reads those of its copies.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use node_rpc::files::node::{Action, CopyKind, Request, Selection};
-use node_rpc::files::{self, Failure, Message, Outcome, Totals};
+use futures::future::BoxFuture;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use node_rpc::files::node::{Action, CopyKind, Owner, Request, Selection};
+use node_rpc::files::{self, Change, Failure, Message, Outcome, Totals};
 use plan_core::holds::{held_by, holder};
-use plan_core::objects::name;
+use plan_core::objects::{name, namespace};
+use plan_core::pods::claimed_volumes;
 use plan_core::storage::matching::volume_of;
+use plan_core::storage::provisioner::is_provisioned_by_stead;
+use storage_plan::file_access::owner::{Owners, main_container};
 use tokio::io::BufReader;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
 use volumes::{FileChange, Purpose};
 
+use crate::freeze::Freezer;
 use crate::{Machine, Storage, blocking};
 
 /// The interval at which a transfer checks that no restore or move needs the volume.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The users of a node's containers.
+pub trait Users: Send + Sync {
+    /// Returns the user and the group that are to own the files of a pod's only container. This may pull its image.
+    fn user_of<'a>(&'a self, pod: &'a Pod) -> BoxFuture<'a, Result<(u32, u32), String>>;
+}
+
+impl Storage {
+    /// Prepares the volumes of a container that is about to start, and whose files belong to this user and group. Its
+    /// sandbox must exist, so that a later change of a database freezes it. Blocks while one is being replaced.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a database is only partly replaced, or if uploaded files cannot get their owner.
+    pub fn prepare_files(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        user: u32,
+        group: u32,
+    ) -> Result<(), String> {
+        for (_, claim) in claimed_volumes(pod) {
+            let Some(volume) = self.local_volume_name(namespace(&pod.metadata), &claim) else { continue };
+            let describe = |failure: Failure| format!("pvc/{claim}: {failure}");
+            self.volumes.finish_file_changes(&volume).map_err(describe)?;
+            if main_container(pod, &claim, "").is_some_and(|main| main.name == container.name) {
+                self.volumes.adopt_uploads(&volume, user, group).map_err(describe)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn local_volume_name(&self, namespace: &str, claim: &str) -> Option<String> {
+        let world = self.informers.world();
+        let volume = volume_of(&world, world.claims.get(namespace, claim)?)?;
+        is_provisioned_by_stead(volume).then(|| name(&volume.metadata).to_owned())
+    }
+}
 
 /// Serves a stream of [`node_rpc::services::VOLUME_FILES`]. Dropping the future ends a transfer, but not a commit.
 ///
 /// # Errors
 ///
 /// Fails if the stream is closed early.
-pub async fn serve(machine: Arc<dyn Machine>, stream: ServiceStream) -> io::Result<()> {
+pub async fn serve(machine: Arc<dyn Machine>, users: &dyn Users, stream: ServiceStream) -> io::Result<()> {
     let mut stream = BufReader::new(stream);
     let request: Request = node_rpc::receive(&mut stream).await?;
+    let owners = owners(users, &request.options.owner).await;
     let cancel = CancellationToken::new();
     let _cancel_on_drop = cancel.clone().drop_guard();
     let runtime = Handle::current();
     let (result, mut stream) = blocking(move || {
         let storage = machine.storage();
-        let mut session =
-            Session { storage, request: &request, stream, runtime, cancel, checked: Instant::now() };
-        (session.run(), session.stream)
+        let mut session = Session {
+            machine: &machine,
+            storage,
+            request: &request,
+            stream,
+            runtime,
+            cancel,
+            checked: Instant::now(),
+        };
+        (owners.and_then(|owners| session.run(owners)), session.stream)
     })
     .await;
     files::send(&mut stream, &Message::Done(result)).await?;
@@ -43,8 +96,21 @@ pub async fn serve(machine: Arc<dyn Machine>, stream: ServiceStream) -> io::Resu
     tokio::io::copy_buf(&mut stream, &mut tokio::io::sink()).await.map(drop)
 }
 
+async fn owners(users: &dyn Users, owner: &Owner) -> Result<Owners, Failure> {
+    let pod: Pod = match owner {
+        Owner::Sender => return Ok(Owners::Sender),
+        Owner::FirstPod => return Ok(Owners::FirstPod),
+        Owner::Pod(pod) => serde_json::from_value(pod.clone()).map_err(io::Error::from)?,
+    };
+    let (user, group) = users.user_of(&pod).await.map_err(|error| {
+        format!("the user of its pod is unknown ({error}): fix the image, or pass --keep-owners")
+    })?;
+    Ok(Owners::Pod(user, group))
+}
+
 /// A request that runs on a blocking thread.
 struct Session<'a> {
+    machine: &'a Arc<dyn Machine>,
     storage: &'a Storage,
     request: &'a Request,
     stream: BufReader<ServiceStream>,
@@ -55,7 +121,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    fn run(&mut self) -> Result<Outcome, Failure> {
+    fn run(&mut self, owners: Owners) -> Result<Outcome, Failure> {
         let request = self.request;
         let volumes = &self.storage.volumes;
         if self.uses_live_volume() {
@@ -63,12 +129,17 @@ impl Session<'_> {
         }
         match &request.action {
             Action::Read(place, extent) => {
-                let selection = Selection { path: request.path.as_bytes(), extent: *extent };
+                let companions = &request.options.companions;
+                let selection = Selection { path: request.path.as_bytes(), extent: *extent, companions };
                 volumes.read_files(request, *place, selection, &mut |message| self.send(&message))
             }
-            Action::Upload => self.write(Purpose::Upload, None),
-            Action::Restore(id, time) => self.write(Purpose::Restore(*time), id.as_deref()),
-            Action::Check => self.write(Purpose::Check, None),
+            Action::Upload => self.write(Purpose::Upload(owners), None, request.options.time),
+            Action::Restore(id, time) => self.write(Purpose::Restore, id.clone(), *time),
+            Action::Check => self.write(Purpose::Check, None, 0),
+            Action::Compare => {
+                self.send(&Message::Start(Totals::default()))?;
+                volumes.compare_files(&request.volume, &mut || self.receive())
+            }
             Action::Changes => {
                 Ok(Outcome { changes: volumes.file_changes(&request.volume)?, ..Outcome::default() })
             }
@@ -76,11 +147,13 @@ impl Session<'_> {
         }
     }
 
-    fn write(&mut self, purpose: Purpose, id: Option<&str>) -> Result<Outcome, Failure> {
-        let Request { volume, path, .. } = self.request;
+    fn write(&mut self, purpose: Purpose, id: Option<String>, time: i64) -> Result<Outcome, Failure> {
+        let Request { volume, path, options, .. } = self.request;
+        let id = id.unwrap_or_default();
+        let change = Change { id, path: path.clone(), time, copy: options.copy.clone(), ..Change::default() };
         let storage = self.storage;
         self.send(&Message::Start(Totals::default()))?;
-        let change = storage.volumes.stage_files(volume, path, purpose, id, &mut || self.receive())?;
+        let change = storage.volumes.stage_files(volume, change, purpose, &mut || self.receive())?;
         self.commit(change)
     }
 
@@ -88,7 +161,7 @@ impl Session<'_> {
     fn commit(&self, change: FileChange) -> Result<Outcome, Failure> {
         let _exclusive = self.storage.file_commits.of(&self.request.volume).blocking_lock_owned();
         self.check_available()?;
-        let outcome = change.commit()?;
+        let outcome = change.commit(|| self.freeze())?;
         let Request { volume, path, action, .. } = self.request;
         if *action != Action::Check {
             tracing::info!(
@@ -100,6 +173,16 @@ impl Session<'_> {
             );
         }
         Ok(outcome)
+    }
+
+    /// Freezes the pods that mount the volume, until the result is dropped.
+    fn freeze(&self) -> Result<Freezer, Failure> {
+        let Request { namespace, claim, .. } = self.request;
+        let mut freezer = Freezer::new(Arc::clone(self.machine), namespace.clone(), [claim.clone()].into());
+        let frozen = self.runtime.block_on(freezer.freeze(&BTreeSet::new()));
+        frozen
+            .map_err(|error| format!("its pods cannot be paused ({error}): try again, or stop them first"))?;
+        Ok(freezer)
     }
 
     fn uses_live_volume(&self) -> bool {

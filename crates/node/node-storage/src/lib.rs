@@ -75,6 +75,11 @@ impl Storage {
     /// Waits for a commit of single files that has passed its checks. The caller has made later ones fail them.
     async fn wait_for_file_commit(&self, volume: &str) {
         drop(self.file_commits.of(volume).lock_owned().await);
+        // Neither a copy nor later data may meet a database that a crash has left partly replaced.
+        let name = volume.to_owned();
+        if let Err(error) = self.on_disk(move |volumes| volumes.finish_file_changes(&name)).await {
+            tracing::warn!(volume, %error, "cannot complete a change of files");
+        }
     }
 
     /// Runs blocking work on the disk.

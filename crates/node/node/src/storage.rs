@@ -1,5 +1,7 @@
 //! Connects the services of `node-storage` to this node's runtime and workers.
 
+pub(crate) mod upload_owners;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -57,7 +59,7 @@ impl Node {
         tokio::select! {
             biased;
             () = self.host.work.stopped() => Ok(()),
-            served = node_storage::files::serve(Arc::clone(&self.host) as _, stream) => served,
+            served = node_storage::files::serve(Arc::clone(&self.host) as _, &*self.host, stream) => served,
         }
     }
 

@@ -43,7 +43,7 @@ pub enum Operation {
     Upload,
     /// Writes the tree at the path of a copy into the volume. Sends [`Message::Start`] and [`Message::Progress`].
     Restore,
-    /// Lists the restores that can be undone, in [`Outcome::changes`].
+    /// Lists the restores and uploads that can be undone, in [`Outcome::changes`].
     Changes,
     /// Reverts one of those, or applies it again if it has been undone.
     Undo,
@@ -84,6 +84,8 @@ pub struct Request {
     pub change: Option<String>,
     /// Whether a restore only runs its checks and counts the files.
     pub dry_run: bool,
+    /// Whether uploaded files keep the owners that the client sends, instead of getting the pod's.
+    pub keep_owners: bool,
 }
 
 impl Request {
@@ -100,6 +102,9 @@ impl Request {
             if let Some(value) = value {
                 let _ = write!(url, "&{key}={}", escape(value));
             }
+        }
+        if self.keep_owners {
+            url.push_str("&keepOwners=true");
         }
         if self.dry_run {
             url.push_str("&dryRun=All");
@@ -199,15 +204,31 @@ pub struct Outcome {
     pub totals: Totals,
     /// The number of existing files that have been replaced.
     pub replaced: u64,
-    /// The number of files that an undo has taken out of the volume, because the restore had added them.
+    /// The number of files that have been set aside: the newer ones of a database, or those that an undo takes back.
     pub removed: u64,
+    /// The descriptions of the first few databases that have been replaced as a whole.
+    pub databases: Vec<String>,
+    /// After a dry run, whether the restore would change anything.
+    pub difference: Difference,
     /// The restores that can be undone, newest first. After a restore or an undo, only that one.
     pub changes: Vec<Change>,
     /// Warnings for the user.
     pub warnings: Vec<String>,
 }
 
-/// A restore of files, whose node keeps what it has replaced.
+/// The result of comparing a copy's files with those of the volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Difference {
+    /// They differ, or have not been compared.
+    #[default]
+    Found,
+    /// Only their content remains to be compared.
+    InContentAtMost,
+    /// They are the same, except for their times.
+    None,
+}
+
+/// A restore or an upload of files, whose node keeps what it has replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Change {
@@ -221,6 +242,10 @@ pub struct Change {
     pub is_undone: bool,
     /// False if it was interrupted. An undo then reverts the restore, or completes the undo.
     pub is_complete: bool,
+    /// The copy that was restored, as [`Request::copy`] names it.
+    pub copy: Option<String>,
+    /// Whether it is an upload.
+    pub is_upload: bool,
 }
 
 /// The reason why a request has failed.
@@ -237,6 +262,12 @@ impl Failure {
     /// Creates the failure for a path that does not exist.
     pub fn path_missing(path: &[u8]) -> Self {
         Self { message: format!("{} does not exist", display(path)), is_path_missing: true }
+    }
+
+    /// Creates the failure for a live database that has changed during a download.
+    pub fn inconsistent(database: &dyn std::fmt::Display) -> Self {
+        let advice = "run `stead volume snapshot`, and copy with --from into an empty directory";
+        format!("{database} changed while it was read, so the copy is not usable: {advice}").into()
     }
 
     /// Creates the failure for a path whose `ancestor` is not a directory.

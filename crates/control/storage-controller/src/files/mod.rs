@@ -9,19 +9,21 @@ mod source;
 use std::io;
 use std::time::Duration;
 
-use node_rpc::files::node::{self, Action, Extent};
-use node_rpc::files::{Failure, Message, Operation, Outcome, Request};
+use node_rpc::files::node::{self, Action, Extent, Options, Owner};
+use node_rpc::files::{Difference, Failure, Message, Operation, Outcome, Request};
 use plan_core::World;
 use plan_core::objects::guarded_patch;
 use plan_core::storage::SELECTED_NODE;
 use plan_core::storage::matching::{volume_name, waits_for_consumer};
 use serde_json::json;
+use storage_plan::file_access::databases::companions;
+use storage_plan::file_access::owner::user_of;
 use storage_plan::file_access::{OnNode, Refusal, for_reading, for_writing, select_node};
 use storage_plan::restore::placement::assigned_node;
 use tunnel::service::ServiceStream;
 
 use crate::{Context, Error};
-use relay::{Client, NodeStream};
+use relay::{Client, NodeStream, Reader};
 
 /// The time for a PVC to get its volume.
 const PROVISIONING_TIMEOUT: Duration = Duration::from_mins(2);
@@ -106,13 +108,40 @@ impl Session<'_> {
         client.send(&Message::Start(totals)).await?;
         let node = match existing {
             None if is_dry_run => return Ok(Outcome { totals, ..Outcome::default() }),
-            Some(volume) if is_dry_run => self.open_node(volume, Action::Check).await?,
+            Some(volume) if is_dry_run => return self.check(reader, volume, client).await,
             _ => {
                 self.open_node(self.provision().await?, Action::Restore(self.request.change.clone(), now))
                     .await?
             }
         };
         relay::restore(reader, node, client).await
+    }
+
+    /// Checks a restore with the entries from `reader`. The copy's content is read only if nothing else differs.
+    async fn check(&self, reader: Reader, volume: OnNode, client: &mut Client) -> Result<Outcome, Failure> {
+        let node = self.open_node(volume.clone(), Action::Check).await?;
+        let mut outcome = relay::restore(reader, node, client).await?;
+        if outcome.difference == Difference::InContentAtMost {
+            let mut reader = self.open_reader(Extent::Tree).await?;
+            reader.start().await?;
+            let node = self.open_node(volume, Action::Compare).await?;
+            outcome.difference = relay::restore(reader, node, client).await?.difference;
+        }
+        Ok(outcome)
+    }
+
+    /// Returns the files that are read together with the path. A restore needs the logs of a database in one file.
+    fn companions(&self) -> Vec<String> {
+        if self.request.operation == Operation::Restore { companions(&self.request.path) } else { Vec::new() }
+    }
+
+    fn upload_owner(&self) -> Owner {
+        let Request { namespace, claim, path, operation, keep_owners, .. } = self.request;
+        if *operation != Operation::Upload || *keep_owners {
+            return Owner::Sender;
+        }
+        let pod = user_of(&self.cx.informers.world(), namespace, claim, path);
+        pod.map_or(Owner::FirstPod, |pod| Owner::Pod(json!(pod)))
     }
 
     /// `stead restore --undo` asks this of every PVC, so one that cannot have changes is no error.
@@ -182,9 +211,12 @@ impl Session<'_> {
     }
 
     async fn open_node(&self, OnNode { node, name }: OnNode, action: Action) -> io::Result<NodeStream> {
-        let Request { namespace, claim, path, .. } = self.request.clone();
+        let Request { namespace, claim, path, copy, .. } = self.request.clone();
+        let time = self.cx.now().as_millisecond();
+        let options = Options { companions: self.companions(), copy, time, owner: self.upload_owner() };
         let mut stream = self.cx.nodes.open(&node, node_rpc::services::VOLUME_FILES).await?;
-        node_rpc::send(&mut stream, &node::Request { namespace, claim, volume: name, path, action }).await?;
+        node_rpc::send(&mut stream, &node::Request { namespace, claim, volume: name, path, action, options })
+            .await?;
         Ok(NodeStream::new(node, stream))
     }
 }

@@ -80,7 +80,7 @@ impl Session<'_> {
         };
         let messages = [Message::Start(Totals::default()), Message::Entry(root), Message::Done(Ok(outcome))];
         let (sender, receiver) = mpsc::channel(messages.len());
-        messages.into_iter().try_for_each(|message| sender.try_send(message)).map_err(failure)?;
+        messages.into_iter().try_for_each(|message| sender.try_send(message).map_err(failure))?;
         Ok(Reader::Channel(receiver))
     }
 
@@ -148,8 +148,13 @@ impl Session<'_> {
             resolve_repository(&self.cx.informers.world(), &self.request.namespace, reference).is_ok();
         let scope = if self.is_admin && !is_shared { SYSTEM_NAMESPACE } else { &self.request.namespace };
         let repository = self.cx.open_repository(scope, reference).await?;
-        let backup =
-            BackupReader { request: self.request.clone(), id: id.to_owned(), owner: self.owner(), extent };
+        let backup = BackupReader {
+            request: self.request.clone(),
+            id: id.to_owned(),
+            owner: self.owner(),
+            extent,
+            companions: self.companions(),
+        };
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         tokio::task::spawn_blocking(move || {
             let mut sink =
@@ -167,6 +172,7 @@ struct BackupReader {
     id: String,
     owner: Owner,
     extent: Extent,
+    companions: Vec<String>,
 }
 
 impl BackupReader {
@@ -190,7 +196,11 @@ impl BackupReader {
         if !contents.list_dir(&dir)?.iter().any(|name| name == "data") {
             return Err(failure(storage_plan::file_access::Refusal::Block));
         }
-        let selection = Selection { path: self.request.path.as_bytes(), extent: self.extent };
+        let selection = Selection {
+            path: self.request.path.as_bytes(),
+            extent: self.extent,
+            companions: &self.companions,
+        };
         contents.send_files(&dir.join("data"), selection, sink)
     }
 

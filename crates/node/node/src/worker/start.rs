@@ -20,6 +20,7 @@ use crate::env::environment;
 use crate::host::host_name;
 use crate::probes::Prober;
 use crate::records::{annotation_keys, find};
+use crate::storage::upload_owners;
 use crate::work::blocking;
 use crate::{claims, env_file, etc_files, log_history, pod_files, pod_volumes, resources, security};
 
@@ -182,6 +183,7 @@ impl Worker {
         let user = security::user_to_resolve(pod, container, &image.config.user);
         let ids = images::resolve_user(&image, &user)
             .map_err(|e| format!("user {user:?} of container {}: {e}", container.name))?;
+        upload_owners::prepare(&self.host, pod, container, ids.uid, ids.gid)?;
         let user = security::ImageUser { uid: ids.uid, gid: ids.gid, additional_gids: ids.additional_gids };
         let (ips, mounts) = {
             let state = self.state.lock();

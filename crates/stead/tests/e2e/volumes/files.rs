@@ -1,5 +1,7 @@
 //! Tests `stead volume files`, `stead volume cp` and `stead restore --path`.
 
+mod databases;
+
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

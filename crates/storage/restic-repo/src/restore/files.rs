@@ -49,6 +49,7 @@ impl Contents {
         sink: Sink<'_>,
     ) -> Result<Outcome, Failure> {
         let mut leading = Vec::new();
+        let mut companions = Vec::new();
         let mut node = self.node(root)?;
         for dir in ancestors(selection.path) {
             let tree = if node.is_dir() { node.subtree } else { None };
@@ -57,19 +58,25 @@ impl Contents {
             let rest = files::below(dir, selection.path).unwrap_or_default();
             let name = rest.split(|byte| *byte == b'/').next().unwrap_or_default();
             let children = self.read_tree(&tree).map_err(self.error_below(root, dir))?;
+            let files = children.iter().filter(|child| child.kind == Kind::File);
+            let files = files.map(|child| (join(dir, child.name().as_bytes()), child));
+            let beside = files.filter(|(path, _)| selection.is_companion(path));
+            companions.extend(beside.map(|(path, child)| (path, child.clone())));
             let child = children.into_iter().find(|child| child.name().as_bytes() == name);
             node = child.ok_or_else(|| Failure::path_missing(selection.path))?;
         }
+        let mut tops = if node.is_dir() { Vec::new() } else { companions };
+        tops.push((selection.path.to_vec(), node));
         let mut walk = Walk { contents: self, root, selection, trees: TreeReader::default(), trees_read: 0 };
         let mut totals = Totals::default();
-        walk.run(node.clone(), &mut |entry, _| {
+        walk.run(tops.clone(), &mut |entry, _| {
             totals.add(&entry);
             Ok(())
         })?;
         sink(Message::Start(totals))?;
         leading.into_iter().try_for_each(|entry| sink(Message::Entry(entry)))?;
         let mut batch = Batch { contents: self, root, sink, queue: Vec::new(), bytes: 0, path: Vec::new() };
-        walk.run(node, &mut |entry, node| {
+        walk.run(tops, &mut |entry, node| {
             let has_content = selection.extent == Extent::Tree && matches!(entry.kind, files::Kind::File(_));
             let path = entry.path.clone();
             batch.push(Queued::Message(Message::Entry(entry)))?;
@@ -113,14 +120,13 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Visits the selected entries, each directory before its own.
+    /// Visits the selected entries from the last of `pending` on, each directory before its own.
     fn run(
         &mut self,
-        top: Node,
+        mut pending: Vec<(Vec<u8>, Node)>,
         visit: &mut dyn FnMut(Entry, &Node) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut first_names = HashMap::new();
-        let mut pending = vec![(self.selection.path.to_vec(), top)];
         while let Some((path, node)) = pending.pop() {
             let mut entry = to_entry(&path, &node)?;
             let has_links = node.kind == Kind::File && node.links > 1 && node.inode != 0;

@@ -13,7 +13,9 @@ fn read(
     extent: Extent,
 ) -> Result<BTreeMap<String, (Kind, Vec<u8>)>, Failure> {
     let mut entries: Vec<(String, (Kind, Vec<u8>))> = Vec::new();
-    contents.send_files("/data".as_ref(), Selection { path: path.as_bytes(), extent }, &mut |message| {
+    let companions = ["-wal", "-shm"].map(|suffix| format!("{path}{suffix}"));
+    let selection = Selection { path: path.as_bytes(), extent, companions: &companions };
+    contents.send_files("/data".as_ref(), selection, &mut |message| {
         match (message, entries.last_mut()) {
             (Message::Entry(entry), _) => {
                 entries.push((String::from_utf8(entry.path).unwrap(), (entry.kind, Vec::new())));
@@ -35,6 +37,9 @@ fn file_needs_only_its_own_chunks_and_they_are_verified() {
     let large = random_bytes(3 << 20, 1);
     let tree = world.tree(&[("a/small", b"small"), ("a/sub/zero", &[0; 1 << 20]), ("large", &large)]);
     fs::hard_link(tree.join("a/small"), tree.join("a/twin")).unwrap();
+    for name in ["db", "db-wal", "a-wal"] {
+        fs::write(tree.join(name), name).unwrap();
+    }
     symlink("a", tree.join("link")).unwrap();
     let repository = Repository::create(&world.location(), "secret").unwrap();
     let backup = repository.store("node", "", [part("/data", &tree)]).unwrap();
@@ -44,6 +49,11 @@ fn file_needs_only_its_own_chunks_and_they_are_verified() {
     assert_eq!(
         (&all["a/twin"].0, &all["link"].0),
         (&Kind::HardLink(b"a/small".to_vec()), &Kind::Symlink(b"a".to_vec()))
+    );
+    let database = read(&contents, "db", Extent::Tree).unwrap();
+    assert_eq!(
+        Vec::from_iter(database.values().map(|(_, content)| &content[..])),
+        [&b""[..], b"db", b"db-wal"]
     );
     let listing = read(&contents, "a", Extent::Listing).unwrap();
     assert_eq!(Vec::from_iter(listing.keys()), ["", "a", "a/small", "a/sub", "a/twin"]);

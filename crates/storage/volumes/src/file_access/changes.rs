@@ -4,14 +4,19 @@ use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use fs_tree::Target;
-use node_rpc::files::{Change, Failure, Outcome};
+use node_rpc::files::{Change, Difference, Failure, Outcome, display};
+use storage_plan::file_access::databases::Databases;
+use storage_plan::file_access::owner::Owners;
 
-use super::check::{Mounted, check_dir, check_file};
+use super::check::{check_dir, check_file};
+use super::databases::EXCLUSIVE;
+use super::entries::Affected;
 use super::install::Installer;
 use super::journal::{JOURNAL, Journal};
+use super::usage::Usage;
 use super::{Purpose, check_has_files};
 use crate::files::{ensure_dir, entries, sync_file_system};
 use crate::image::MOUNT;
@@ -22,6 +27,10 @@ pub(super) const CHANGES: &str = "file-changes";
 /// The directory of a change with its slots.
 const SLOTS: &str = "files";
 const MAX_ID_BYTES: usize = 64;
+/// The end of an upload's ID.
+const UPLOAD_SUFFIX: &str = "-upload";
+/// The time for which the files that an upload has replaced are kept. Uploads are routine, and would fill the volume.
+const UPLOAD_RETENTION: Duration = Duration::from_hours(24);
 
 /// A change that is staged or about to be undone. Dropping it discards the files of one that was never committed.
 #[derive(Debug)]
@@ -29,7 +38,7 @@ pub struct FileChange {
     volumes: Volumes,
     volume: String,
     pub(super) data: PathBuf,
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     /// Keeps the directory from expiring, and from being undone twice at once.
     _lock: File,
     pub(super) purpose: Purpose,
@@ -37,15 +46,20 @@ pub struct FileChange {
     pub(super) slots: Target,
     pub(super) journal: Journal,
     pub(super) outcome: Outcome,
+    /// The databases that it replaces.
+    pub(super) databases: Databases,
+    /// Whether it reverses an earlier change.
+    pub(super) is_reversal: bool,
+    /// For a check, the entries that differ from the volume's without regard to their content.
+    pub(super) differing: Vec<Vec<u8>>,
 }
 
 impl Volumes {
     pub(super) fn begin_change(
         &self,
         volume: &str,
-        path: &str,
+        change: Change,
         purpose: Purpose,
-        id: Option<&str>,
     ) -> Result<FileChange, Failure> {
         check_has_files(&self.describe(volume)?)?;
         let data = self.path(volume)?;
@@ -54,7 +68,13 @@ impl Volumes {
         // An attempt that was killed may hold the space that this one needs.
         remove_changes(&parent, &|_| false)?;
         let _parent_lock = lock(&parent)?;
-        let id = id.map_or_else(|| format!("{:016x}", fs_tree::nonce()), str::to_owned);
+        let is_upload = matches!(purpose, Purpose::Upload(_));
+        let suffix = if is_upload { UPLOAD_SUFFIX } else { "" };
+        let id = if change.id.is_empty() {
+            format!("{:016x}{suffix}", fs_tree::nonce())
+        } else {
+            change.id.clone()
+        };
         check_id(&id)?;
         let dir = parent.join(&id);
         // An existing directory has the files that an earlier restore has replaced.
@@ -63,15 +83,14 @@ impl Volumes {
         }
         ensure_dir(&dir.join(SLOTS), 0o700)?;
         quota::share_project(&data, &dir.join(SLOTS)).map_err(VolumeError::io("set the quota of", &dir))?;
-        let time = if let Purpose::Restore(time) = purpose { time } else { 0 };
-        let change = Change { id, path: path.to_owned(), time, ..Change::default() };
         let dir_lock = lock(&dir)?;
         let mut opened = self.open_change(volume, data, dir, dir_lock, purpose)?;
-        opened.journal.change = change;
+        opened.journal.change = Change { id, is_upload, ..change };
+        opened.journal.covers_databases = true;
         Ok(opened)
     }
 
-    fn open_change(
+    pub(super) fn open_change(
         &self,
         volume: &str,
         data: PathBuf,
@@ -90,10 +109,13 @@ impl Volumes {
             purpose,
             journal: Journal::default(),
             outcome: Outcome::default(),
+            databases: Databases::default(),
+            is_reversal: false,
+            differing: Vec::new(),
         })
     }
 
-    /// Returns the restores of files that can be undone, newest first.
+    /// Returns the restores and uploads that can be undone, newest first.
     ///
     /// # Errors
     ///
@@ -125,11 +147,20 @@ impl Volumes {
         let dir_lock = File::open(&dir).map_err(|_| missing())?;
         dir_lock.try_lock().map_err(|_| format!("restore {id} is in use: try again"))?;
         let journal = Journal::read(&dir).map_err(|_| missing())?;
-        let mut change = self.open_change(volume, data, dir, dir_lock, Purpose::Restore(time))?;
+        let mut change = self.open_change(volume, data, dir, dir_lock, Purpose::Restore)?;
+        let Change { is_complete, is_undone, .. } = journal.change;
         change.journal = journal;
-        let recorded = &change.journal.change;
-        if recorded.is_complete || !recorded.is_undone {
+        // Otherwise the files of a database that were never replaced would count as newer ones.
+        if !is_complete && !is_undone && change.dir.join(EXCLUSIVE).exists() {
+            change.commit_steps(usize::MAX)?;
+            change.outcome = Outcome::default();
+        }
+        if is_complete || !is_undone {
             change.journal.invert(&change.slots)?;
+        }
+        change.is_reversal = true;
+        if change.journal.covers_databases {
+            change.find_databases(&[])?;
         }
         change.journal.change.time = time;
         Ok(change)
@@ -140,48 +171,62 @@ impl Volumes {
         // Snapshots outnumber the volumes a hundredfold.
         let names =
             entries(&self.dir).unwrap_or_default().into_iter().filter(|name| !name.starts_with("snapshot-"));
-        let dirs = names.map(|name| self.dir.join(name));
-        for parent in dirs.flat_map(|dir| [dir.join(CHANGES), dir.join(MOUNT).join(CHANGES)]) {
-            if parent.exists()
-                && let Err(error) = remove_changes(&parent, &|time| is_due(CHANGES, time))
-            {
-                tracing::warn!(%error, "cannot remove the files that a restore has replaced");
+        for name in names {
+            for parent in change_parents(&self.dir.join(&name)).into_iter().filter(|parent| parent.exists()) {
+                let expire = || -> Result<(), Failure> {
+                    self.finish_file_changes(&name)?;
+                    Ok(remove_changes(&parent, &|time| is_due(CHANGES, time))?)
+                };
+                if let Err(error) = expire() {
+                    tracing::warn!(%error, "cannot remove the files that a restore has replaced");
+                }
             }
         }
     }
 }
 
 impl FileChange {
-    /// Checks all files, and then replaces them one by one. They are durable on return.
+    /// Checks all files, and then replaces them one by one. They are durable on return. If they include a database,
+    /// the result of `freeze` keeps the volume's pods frozen meanwhile.
     ///
     /// # Errors
     ///
     /// Fails without any effect if a file is in use or of the wrong type. After an I/O error, some files may have been
-    /// replaced, and a restore can be undone.
-    pub fn commit(mut self) -> Result<Outcome, Failure> {
+    /// replaced, which can be undone.
+    pub fn commit<F>(mut self, freeze: impl FnOnce() -> Result<F, Failure>) -> Result<Outcome, Failure> {
+        let mut frozen = None;
+        if self.purpose != Purpose::Check && !self.databases.is_empty() {
+            self.exclude_containers()?;
+            frozen = Some(freeze()?);
+        }
         self.commit_steps(usize::MAX)?;
+        drop(frozen);
         Ok(std::mem::take(&mut self.outcome))
     }
 
     /// Commits, but stops like a killed process after `limit` renames.
     pub(super) fn commit_steps(&mut self, limit: usize) -> Result<(), Failure> {
-        let mounted = Mounted::read(&self.data)?;
-        let is_restore = matches!(self.purpose, Purpose::Restore(_));
+        let usage = Usage::read(&self.data)?;
+        self.add_newer_files(&usage)?;
         if self.purpose == Purpose::Check {
-            return self.check(&mounted);
+            self.check(&usage)?;
+            if self.outcome.removed == 0 && self.differing.iter().all(|path| usage.is_mount_point(path)) {
+                self.outcome.difference = Difference::InContentAtMost;
+            }
+            return Ok(());
         }
         // A power failure must not leave a name with content that was never written.
         sync_file_system(&self.dir)?;
-        self.check(&mounted)?;
-        if is_restore {
-            self.journal.write(&self.dir)?;
+        self.check(&usage)?;
+        if self.purpose == Purpose::Upload(Owners::FirstPod) {
+            self.record_unowned()?;
         }
-        let installer =
-            Installer { root: &self.root, slots: &self.slots, mounted: &mounted, keeps_replaced: is_restore };
+        self.journal.write(&self.dir)?;
+        let installer = Installer { root: &self.root, slots: &self.slots, usage: &usage };
         let partial = |failure: Failure| format!("{failure}; other files may already have been written");
         self.journal.dirs.iter().try_for_each(|step| installer.begin_dir(step)).map_err(partial)?;
         for step in self.journal.files.iter().take(limit) {
-            if step.is_pending(&self.slots)? {
+            if step.is_pending(&self.slots)? && !usage.is_mount_point(&step.path) {
                 installer.move_file(step).map_err(partial)?;
             }
         }
@@ -190,16 +235,16 @@ impl FileChange {
         }
         self.journal.dirs.iter().rev().try_for_each(|step| installer.end_dir(step)).map_err(partial)?;
         sync_file_system(&self.dir)?;
-        if is_restore {
-            self.journal.change.is_complete = true;
-            self.journal.write(&self.dir)?;
-            self.outcome.changes = vec![self.journal.change.clone()];
-        }
+        self.journal.change.is_complete = true;
+        self.journal.write(&self.dir)?;
+        // Beside a complete journal, it has no effect.
+        let _ = fs::remove_file(self.dir.join(EXCLUSIVE));
+        self.outcome.changes = vec![self.journal.change.clone()];
         Ok(())
     }
 
     /// Checks every pending step, and counts the files that it replaces or removes.
-    fn check(&mut self, mounted: &Mounted) -> Result<(), Failure> {
+    fn check(&mut self, usage: &Usage) -> Result<(), Failure> {
         // After a rollback or a move to another disk, the files would go to data that no pod uses.
         let current = fs::metadata(self.volumes.path(&self.volume)?)?;
         let opened = self.root.handle(b"")?.metadata()?;
@@ -209,15 +254,29 @@ impl FileChange {
         for step in self.journal.dirs.iter().filter(|step| step.after.is_some()) {
             check_dir(&self.root, &step.path)?;
         }
+        let mut hidden = Affected::default();
         for step in &self.journal.files {
-            if !step.is_pending(&self.slots)? || !check_file(&self.root, mounted, &step.path)? {
-                continue;
+            if usage.is_mount_point(&step.path) {
+                if step.path == self.journal.change.path.as_bytes() {
+                    let path = display(&step.path);
+                    return Err(format!("a pod has another volume mounted on {path}: change that one").into());
+                }
+                hidden.add(&step.path);
+            } else if step.is_pending(&self.slots)? && check_file(&self.root, usage, &step.path)? {
+                // A check stages nothing, but the files that it has received have the first slots.
+                let is_checked_file =
+                    self.purpose == Purpose::Check && step.slot < self.outcome.totals.files as usize;
+                if step.inode.is_some() || is_checked_file {
+                    self.outcome.replaced += 1;
+                } else {
+                    self.outcome.removed += 1;
+                }
             }
-            if step.inode.is_some() || self.purpose == Purpose::Check {
-                self.outcome.replaced += 1;
-            } else {
-                self.outcome.removed += 1;
-            }
+        }
+        if matches!(self.purpose, Purpose::Upload(_)) {
+            self.outcome
+                .warnings
+                .extend(hidden.warning("not copied, because a pod has another volume there"));
         }
         Ok(())
     }
@@ -246,7 +305,12 @@ fn check_id(id: &str) -> Result<(), Failure> {
     Ok(())
 }
 
-fn lock(dir: &Path) -> Result<File, VolumeError> {
+/// Returns the places of the changes in a volume's directory: the second is that for an image.
+pub(super) fn change_parents(dir: &Path) -> [PathBuf; 2] {
+    [dir.join(CHANGES), dir.join(MOUNT).join(CHANGES)]
+}
+
+pub(super) fn lock(dir: &Path) -> Result<File, VolumeError> {
     let file = File::open(dir).map_err(VolumeError::io("open", dir))?;
     file.lock().map_err(VolumeError::io("lock", dir))?;
     Ok(file)
@@ -256,7 +320,10 @@ fn lock(dir: &Path) -> Result<File, VolumeError> {
 fn remove_changes(parent: &Path, is_due: &dyn Fn(SystemTime) -> bool) -> Result<(), VolumeError> {
     let _parent_lock = lock(parent)?;
     for id in entries(parent)? {
-        let dir = parent.join(id);
+        let is_old_upload = |time: SystemTime| {
+            id.ends_with(UPLOAD_SUFFIX) && time.elapsed().is_ok_and(|age| age > UPLOAD_RETENTION)
+        };
+        let dir = parent.join(&id);
         let Ok(dir_lock) = File::open(&dir) else { continue };
         if dir_lock.try_lock().is_err() {
             continue;
@@ -264,7 +331,7 @@ fn remove_changes(parent: &Path, is_due: &dyn Fn(SystemTime) -> bool) -> Result<
         let journal = dir.join(JOURNAL);
         match journal.metadata().and_then(|metadata| metadata.modified()) {
             // An undo would take the slots of a partly removed change for files to take out of the volume.
-            Ok(time) if is_due(time) => {
+            Ok(time) if (is_due(time) || is_old_upload(time)) && !dir.join(EXCLUSIVE).exists() => {
                 fs::remove_file(&journal).map_err(VolumeError::io("remove", &journal))?;
                 crate::files::sync(&dir)?;
                 remove(&dir)?;

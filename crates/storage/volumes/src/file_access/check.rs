@@ -1,36 +1,10 @@
 //! Finds the reasons to refuse a change, before it touches the volume.
 
-use std::collections::HashSet;
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-
 use fs_tree::Target;
 use node_rpc::files::{Failure, display};
 
 use super::entries::{failed, find, is_gone};
-use crate::{VolumeError, mounts};
-
-/// The paths in a volume that are the source of a bind mount, as `subPath` creates them.
-pub(super) struct Mounted(HashSet<Vec<u8>>);
-
-impl Mounted {
-    pub(super) fn read(data: &Path) -> Result<Self, VolumeError> {
-        let table = mounts::read_table()?;
-        // Of several mounts on one point, the last is visible.
-        let containing = table.iter().filter(|mount| data.starts_with(&mount.point));
-        let Some(own) = containing.max_by_key(|mount| mount.point.as_os_str().len()) else {
-            return Ok(Self(HashSet::new()));
-        };
-        let root = own.root.join(data.strip_prefix(&own.point).unwrap_or(data));
-        let same_disk = table.iter().filter(|mount| mount.source == own.source);
-        let paths = same_disk.filter_map(|mount| mount.root.strip_prefix(&root).ok());
-        Ok(Self(paths.map(|path| path.as_os_str().as_bytes().to_vec()).collect()))
-    }
-
-    pub(super) fn contains(&self, path: &[u8]) -> bool {
-        self.0.contains(path)
-    }
-}
+use super::usage::Usage;
 
 /// Checks that a path is free or a directory.
 pub(super) fn check_dir(root: &Target, path: &[u8]) -> Result<(), Failure> {
@@ -41,7 +15,7 @@ pub(super) fn check_dir(root: &Target, path: &[u8]) -> Result<(), Failure> {
 }
 
 /// Checks that the file at a path can be replaced, and returns whether there is one.
-pub(super) fn check_file(root: &Target, mounted: &Mounted, path: &[u8]) -> Result<bool, Failure> {
+pub(super) fn check_file(root: &Target, usage: &Usage, path: &[u8]) -> Result<bool, Failure> {
     let Some((_, metadata)) = find(root, path)? else { return Ok(false) };
     let refuse = |reason: &str| Err(format!("{} {reason}", display(path)).into());
     if metadata.is_dir() {
@@ -54,7 +28,7 @@ pub(super) fn check_file(root: &Target, mounted: &Mounted, path: &[u8]) -> Resul
         return refuse("is a device, FIFO or socket, which is not replaced: move it away first");
     }
     // In both cases the pod would keep the old file, and its further writes would be lost.
-    if mounted.contains(path) {
+    if usage.is_mount_source(path) {
         return refuse("is mounted as a single file with subPath: stop the pod first");
     }
     let file = match root.open_to_read(path) {

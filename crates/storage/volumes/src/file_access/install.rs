@@ -10,9 +10,9 @@ use node_rpc::files::{Entry, Failure};
 use rustix::fs::{AtFlags, RenameFlags, Timespec, Timestamps, UTIME_OMIT, futimens, renameat_with, unlinkat};
 use rustix::io::Errno;
 
-use super::check::Mounted;
 use super::entries::{failed, find, is_gone, open_dir, to_meta};
 use super::journal::{DirStep, FileStep, slot_name};
+use super::usage::Usage;
 
 /// The slot in which a directory gets its metadata, before it moves into the volume.
 const NEW_DIR: &[u8] = b"directory";
@@ -20,9 +20,7 @@ const NEW_DIR: &[u8] = b"directory";
 pub(super) struct Installer<'a> {
     pub(super) root: &'a Target,
     pub(super) slots: &'a Target,
-    pub(super) mounted: &'a Mounted,
-    /// Whether a replaced file moves to the slot.
-    pub(super) keeps_replaced: bool,
+    pub(super) usage: &'a Usage,
 }
 
 impl Installer<'_> {
@@ -51,7 +49,7 @@ impl Installer<'_> {
         }
     }
 
-    /// Sets the time of a new directory, or removes an empty one that an undone restore has created.
+    /// Sets the time of a new directory, or removes an empty one that the change sets aside.
     pub(super) fn end_dir(&self, step: &DirStep) -> Result<(), Failure> {
         match (&step.before, &step.after) {
             (None, Some(after)) => {
@@ -59,7 +57,9 @@ impl Installer<'_> {
                 set_time(&handle, after).map_err(failed("write", &step.path))
             }
             // A pod could no longer create files in a removed directory that it has mounted.
-            (Some(_), None) if !self.mounted.contains(&step.path) => {
+            (Some(_), None)
+                if !self.usage.is_mount_source(&step.path) && !self.usage.is_mount_point(&step.path) =>
+            {
                 // This fails if a pod has put files there, which stay.
                 if let Ok((dir, name)) = self.locate(&step.path) {
                     let _ = unlinkat(dir, name, AtFlags::REMOVEDIR);
@@ -81,9 +81,6 @@ impl Installer<'_> {
         let slot = slot_name(step.slot);
         let (dir, name) = self.locate(&step.path)?;
         let rename = |flags| renameat_with(&slots, &slot[..], &dir, name, flags);
-        if !self.keeps_replaced {
-            return Ok(rename(RenameFlags::empty())?);
-        }
         match rename(RenameFlags::EXCHANGE) {
             Err(Errno::NOENT) => return Ok(rename(RenameFlags::NOREPLACE)?),
             exchanged => exchanged?,

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::entries::find;
 use crate::VolumeError;
 
-/// The file with the [`Journal`]. It exists before the first file of a restore is replaced.
+/// The file with the [`Journal`]. It exists before the first file is replaced.
 pub(super) const JOURNAL: &str = "journal.json";
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -20,6 +20,9 @@ pub(super) struct Journal {
     /// The directories, each before its entries.
     pub(super) dirs: Vec<DirStep>,
     pub(super) files: Vec<FileStep>,
+    /// Whether the steps cover all files of the databases that they change. Those of 0.5 left the newer files in place.
+    #[serde(default)]
+    pub(super) covers_databases: bool,
 }
 
 /// The change of a directory. `None` means that it does not exist.

@@ -1,21 +1,25 @@
 //! Reads single files of volumes and their copies, and writes them into a volume that pods may be using.
 //!
-//! A write is first staged in a directory beside the volume's data, which no pod can reach. Each file is then renamed
-//! into place. A restore exchanges the two names instead, so its directory ends up with the replaced files, and a
-//! journal of inode numbers tells which renames have happened.
+//! A write is first staged in a directory beside the volume's data, which no pod can reach. Each file is then
+//! exchanged with the one in its place, so that directory ends up with the replaced files, and a journal of inode
+//! numbers tells which renames have happened.
 //!
 //! **Invariant: every path is resolved by [`fs_tree::Target`], below the volume's root and without following a link.**
 
 mod changes;
 mod check;
+mod compare;
+mod databases;
 mod entries;
 mod install;
 mod journal;
+mod owners;
 mod read_plain;
 mod read_stored;
 mod stage;
 #[cfg(test)]
 pub(crate) mod tests;
+mod usage;
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};

@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use fs_tree::{OpenFile, Target, split};
 use node_rpc::files::node::{Extent, Selection, Sink};
 use node_rpc::files::{
-    Entry, Failure, Kind, MAX_DATA_BYTES, Message, Outcome, Totals, ancestors, display, join,
+    Entry, Failure, Kind, MAX_DATA_BYTES, Message, Outcome, Totals, ancestors, display, is_normal, join,
 };
+use storage_plan::file_access::databases::{Databases, FileType};
 
 use super::entries::{Affected, Budget, describe, failed, find, from_xattrs, is_gone, open_dir};
 use crate::tree;
@@ -45,14 +46,17 @@ pub(super) fn send(root: &Target, selection: Selection<'_>, sink: Sink<'_>) -> R
         changed: Affected::default(),
         removed: Affected::default(),
     };
-    for entry in entries {
+    for entry in &entries {
         if selection.extent == Extent::Tree && matches!(entry.kind, Kind::File(_) | Kind::HardLink(_)) {
             sender.send_file(&entry.path, entry.path == selection.path)?;
         } else {
-            sender.send_entry(entry)?;
+            sender.send_entry(entry.clone())?;
         }
     }
-    let changed = sender.changed.warning("changed while it was being read, so the copy may be inconsistent");
+    if selection.extent == Extent::Tree {
+        check_databases_unchanged(root, &entries)?;
+    }
+    let changed = sender.changed.warning("changed while it was being read");
     let removed = sender.removed.warning("removed before it was read");
     Ok(Outcome {
         totals: sender.totals,
@@ -61,8 +65,26 @@ pub(super) fn send(root: &Target, selection: Selection<'_>, sink: Sink<'_>) -> R
     })
 }
 
+/// Checks that the databases are as the scan found them, so that what was sent is one of their states.
+fn check_databases_unchanged(root: &Target, entries: &[Entry]) -> Result<(), Failure> {
+    let types = entries.iter().map(|entry| (&entry.path[..], FileType::new(entry.kind == Kind::Directory)));
+    let types: HashMap<&[u8], FileType> = types.collect();
+    let databases = Databases::find(types.keys().copied(), &|path| types.get(path).copied());
+    for entry in entries {
+        let Some(database) = databases.of(&entry.path) else { continue };
+        let is_unchanged = find(root, &entry.path)?.is_some_and(|(_, now)| {
+            let is_resized = matches!(entry.kind, Kind::File(size) if size != now.len());
+            !is_resized && (now.mtime(), now.mtime_nsec()) == entry.modified
+        });
+        if !is_unchanged {
+            return Err(Failure::inconsistent(&database));
+        }
+    }
+    Ok(())
+}
+
 /// Lists the selection, after the directories that lead to it. Entries that disappear meanwhile are left out.
-fn scan(root: &Target, selection: Selection<'_>) -> Result<Vec<Entry>, Failure> {
+pub(super) fn scan(root: &Target, selection: Selection<'_>) -> Result<Vec<Entry>, Failure> {
     let mut entries = Vec::new();
     for path in ancestors(selection.path) {
         let (handle, metadata) = find(root, path)?.ok_or_else(|| Failure::path_missing(selection.path))?;
@@ -74,6 +96,13 @@ fn scan(root: &Target, selection: Selection<'_>) -> Result<Vec<Entry>, Failure> 
     let mut budget = Budget::default();
     let mut first_names = FirstNames::default();
     let mut pending = vec![selection.path.to_vec()];
+    if find(root, selection.path)?.is_some_and(|(_, metadata)| !metadata.is_dir()) {
+        for path in selection.companions.iter().map(String::as_bytes).filter(|path| is_normal(path)) {
+            if find(root, path)?.is_some_and(|(_, metadata)| metadata.is_file()) {
+                pending.insert(0, path.to_vec());
+            }
+        }
+    }
     while let Some(path) = pending.pop() {
         let Some((handle, metadata)) = find(root, &path)? else {
             if path == selection.path {

@@ -64,10 +64,16 @@ impl Stored {
 
     /// Lists the selection, after the directories that lead to it.
     fn scan(&self, selection: Selection<'_>) -> Result<Vec<Entry>, Failure> {
-        let entries =
-            self.collect(&|path| selection.contains(path) || below(path, selection.path).is_some())?;
+        let is_selected = |path: &[u8]| selection.contains(path) || selection.is_companion(path);
+        let mut entries = self.collect(&|path| is_selected(path) || below(path, selection.path).is_some())?;
+        let is_file =
+            entries.iter().any(|entry| entry.path == selection.path && entry.kind != Kind::Directory);
+        entries.retain(|entry| {
+            !selection.is_companion(&entry.path)
+                || is_file && matches!(entry.kind, Kind::File(_) | Kind::HardLink(_))
+        });
         match entries.last() {
-            Some(last) if selection.contains(&last.path) => Ok(entries),
+            Some(last) if is_selected(&last.path) => Ok(entries),
             Some(last) if last.kind != Kind::Directory => Err(Failure::not_a_directory(&last.path)),
             _ => Err(Failure::path_missing(selection.path)),
         }

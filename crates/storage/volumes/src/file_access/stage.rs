@@ -6,11 +6,15 @@ use std::fs::File;
 use fs_tree::entry::{EntryKind, parent, split_time};
 use fs_tree::{set_metadata, write_sparse};
 use node_rpc::files::node::Source;
-use node_rpc::files::{Entry, Failure, Kind, Message, ancestors, below, display, is_normal};
+use node_rpc::files::{Change, Entry, Failure, Kind, Message, ancestors, below, display, is_normal};
+use storage_plan::file_access::databases::companions;
+use storage_plan::file_access::owner::Owners;
 
 use super::FileChange;
+use super::compare::differs_in_metadata;
 use super::entries::{Affected, Budget, SETGID, SETUID, describe, failed, find, to_meta};
 use super::journal::{DirStep, FileStep, inode_in, slot_name};
+use super::owners::set_owner;
 use crate::{Backing, Volumes, quota};
 
 /// The free space is checked after this many bytes. Each entry counts as one block.
@@ -20,10 +24,10 @@ const BLOCK_BYTES: u64 = 4096;
 /// The reason for writing files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Replaced files are discarded, and existing directories keep their owner and mode.
-    Upload,
-    /// Replaced files are kept for an undo. It has the time in Unix milliseconds.
-    Restore(i64),
+    /// The files get these owners. Existing directories keep their owner and mode, except those of a database.
+    Upload(Owners),
+    /// The files and directories get the metadata that they had.
+    Restore,
     /// The files have no content, and the volume is only checked.
     Check,
 }
@@ -43,7 +47,13 @@ struct Receiver<'a> {
     /// The volume's size, if a quota enforces it.
     quota: Option<u64>,
     path: &'a [u8],
+    /// The files beside the path that the tree may have too.
+    companions: Vec<String>,
     seen: HashMap<Vec<u8>, Seen>,
+    /// The uploaded directories that exist, with the indexes of their steps.
+    existing_dirs: Vec<(usize, Entry)>,
+    /// The symbolic links of a copy.
+    links: Vec<Vec<u8>>,
     budget: Budget,
     unchecked_bytes: u64,
     special: Affected,
@@ -51,38 +61,42 @@ struct Receiver<'a> {
 }
 
 impl Volumes {
-    /// Receives the tree for a normal path, up to its `Done`. The volume's files stay as they are until
+    /// Receives the tree for the normal path of `change`, up to its `Done`. The volume's files stay as they are until
     /// [`FileChange::commit`]. The change gets a random ID unless it has one.
     ///
     /// # Errors
     ///
-    /// Fails if the tree is malformed or incomplete, the volume is missing or full, or on an I/O error.
+    /// Fails if the tree is malformed, incomplete or only a part of a database, the volume is missing or full, or on an
+    /// I/O error.
     pub fn stage_files(
         &self,
         volume: &str,
-        path: &str,
+        change: Change,
         purpose: Purpose,
-        id: Option<&str>,
         source: Source<'_>,
     ) -> Result<FileChange, Failure> {
+        let path = change.path.clone();
         if !is_normal(path.as_bytes()) {
             return Err(unexpected(path.as_bytes()));
         }
-        let mut change = self.begin_change(volume, path, purpose, id)?;
+        let mut change = self.begin_change(volume, change, purpose)?;
         let spec = self.describe(volume)?;
         let mut receiver = Receiver {
             change: &mut change,
             disk: if spec.backing == Backing::Image { None } else { Some(self.locate(volume)?) },
             quota: spec.enforce_size.then_some(spec.capacity_bytes),
             path: path.as_bytes(),
+            companions: companions(&path),
             seen: HashMap::new(),
+            existing_dirs: Vec::new(),
+            links: Vec::new(),
             budget: Budget::default(),
             unchecked_bytes: SPACE_CHECK_BYTES,
             special: Affected::default(),
             privileged: Affected::default(),
         };
-        if purpose == Purpose::Upload {
-            receiver.add_ancestors()?;
+        if let Purpose::Upload(owners) = purpose {
+            receiver.add_ancestors(owners)?;
         }
         loop {
             match source()? {
@@ -93,6 +107,7 @@ impl Volumes {
             }
         }
         receiver.check_quota()?;
+        receiver.find_databases()?;
         let special = receiver.special.warning("devices, FIFOs and sockets are not copied");
         let privileged = receiver.privileged.warning("setuid and setgid bits are not copied");
         change.outcome.warnings.extend(special.into_iter().chain(privileged));
@@ -100,13 +115,13 @@ impl Volumes {
     }
 }
 
-fn unexpected(path: &[u8]) -> Failure {
+pub(super) fn unexpected(path: &[u8]) -> Failure {
     format!("the sender's list of files is malformed at {}", display(path)).into()
 }
 
 impl Receiver<'_> {
     /// Adds the directories that lead to the path. A missing one takes after its parent, so pods can write to it too.
-    fn add_ancestors(&mut self) -> Result<(), Failure> {
+    fn add_ancestors(&mut self, owners: Owners) -> Result<(), Failure> {
         let modified = split_time(jiff::Timestamp::now().as_nanosecond());
         let mut entry = Entry::default();
         for path in ancestors(self.path) {
@@ -115,13 +130,26 @@ impl Receiver<'_> {
                 Some((handle, metadata)) => describe(path, &handle, &metadata)?,
                 None => Entry { path: path.to_vec(), modified, ..entry },
             };
+            set_owner(owners, &self.change.root, &mut entry)?;
             self.add_dir(entry.clone())?;
         }
         Ok(())
     }
 
-    fn add(&mut self, entry: Entry, source: Source<'_>) -> Result<(), Failure> {
+    fn find_databases(&mut self) -> Result<(), Failure> {
+        self.change.find_databases(&self.links)?;
+        // PostgreSQL does not start in a directory that has another owner, or that others can read.
+        for (index, entry) in std::mem::take(&mut self.existing_dirs) {
+            if self.change.databases.of(&entry.path).is_some() {
+                self.change.journal.dirs[index].after = Some(entry);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, mut entry: Entry, source: Source<'_>) -> Result<(), Failure> {
         self.check_position(&entry)?;
+        self.inspect(&mut entry)?;
         self.budget.charge(&entry)?;
         self.check_space(BLOCK_BYTES)?;
         let slot = self.change.journal.files.len();
@@ -154,11 +182,28 @@ impl Receiver<'_> {
         Ok(())
     }
 
+    /// Sets the owner of an uploaded entry, and notes what the checks need to know of a restored one.
+    fn inspect(&mut self, entry: &mut Entry) -> Result<(), Failure> {
+        if let Purpose::Upload(owners) = self.change.purpose {
+            return set_owner(owners, &self.change.root, entry);
+        }
+        if matches!(entry.kind, Kind::Symlink(_)) {
+            self.links.push(entry.path.clone());
+        }
+        let is_leading = entry.kind == Kind::Directory && below(self.path, &entry.path).is_none();
+        let is_compared = self.change.purpose == Purpose::Check && !is_leading && entry.kind != Kind::Special;
+        if is_compared && differs_in_metadata(&self.change.root, entry)? {
+            self.change.differing.push(entry.path.clone());
+        }
+        Ok(())
+    }
+
     /// Checks that an entry is new, follows its directory, and belongs to the path that the user has named.
     fn check_position(&self, entry: &Entry) -> Result<(), Failure> {
         let is_dir = entry.kind == Kind::Directory;
-        let is_requested =
-            below(self.path, &entry.path).is_some() || (is_dir && below(&entry.path, self.path).is_some());
+        let is_companion = !is_dir && self.companions.iter().any(|path| path.as_bytes() == entry.path);
+        let is_leading = is_dir && below(&entry.path, self.path).is_some();
+        let is_requested = below(self.path, &entry.path).is_some() || is_leading || is_companion;
         let has_parent = parent(&entry.path).is_none_or(|dir| self.seen.get(dir) == Some(&Seen::Directory));
         let is_valid_time = (0..1_000_000_000).contains(&entry.modified.1);
         if !is_normal(&entry.path)
@@ -182,9 +227,13 @@ impl Receiver<'_> {
         let existing = find(&self.change.root, &path)?.filter(|(_, metadata)| metadata.is_dir());
         let before = existing.map(|(handle, metadata)| describe(&path, &handle, &metadata)).transpose()?;
         // An upload from a laptop would otherwise take the pod's directories away from it.
-        let is_restored = self.change.purpose != Purpose::Upload && below(self.path, &path).is_some();
+        let is_upload = matches!(self.change.purpose, Purpose::Upload(_));
         let after = match &before {
-            Some(before) if !is_restored => before.clone(),
+            Some(before) if below(self.path, &path).is_none() => before.clone(),
+            Some(before) if is_upload => {
+                self.existing_dirs.push((self.change.journal.dirs.len(), entry));
+                before.clone()
+            }
             _ => entry,
         };
         self.seen.insert(path.clone(), Seen::Directory);

@@ -16,6 +16,35 @@ pub struct Request {
     pub path: String,
     /// The action.
     pub action: Action,
+    /// The details of the action.
+    #[serde(default)]
+    pub options: Options,
+}
+
+/// The details of an action.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Options {
+    /// The value of [`Selection::companions`].
+    pub companions: Vec<String>,
+    /// The copy from which a restore reads.
+    pub copy: Option<String>,
+    /// The time of an upload, in Unix milliseconds.
+    pub time: i64,
+    /// The owner of uploaded files.
+    pub owner: Owner,
+}
+
+/// The owner of uploaded files.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Owner {
+    /// The one that each entry has.
+    #[default]
+    Sender,
+    /// The user of the only container of this Pod.
+    Pod(serde_json::Value),
+    /// The user of the first pod that will mount the volume.
+    FirstPod,
 }
 
 /// An action on a volume or a copy. Times are in Unix milliseconds.
@@ -23,12 +52,14 @@ pub struct Request {
 pub enum Action {
     /// Sends a tree.
     Read(CopyKind, Extent),
-    /// Sends `Start`, receives a tree and `Done`, and writes it into the volume.
+    /// Sends `Start`, receives a tree and `Done`, writes it into the volume, and keeps what it replaces.
     Upload,
-    /// Like `Upload`, but keeps what it replaces, under this ID or a random one, and with this time.
+    /// Like `Upload`, with this ID or a random one, and with this time. It also changes existing directories.
     Restore(Option<String>, i64),
     /// Like `Restore`, but receives no content and changes nothing.
     Check,
+    /// Like `Upload`, but only compares the content with that in the volume, and responds at the first difference.
+    Compare,
     /// Lists the restores that can be undone.
     Changes,
     /// Reverts the restore with this ID, at this time.
@@ -67,6 +98,8 @@ pub struct Selection<'a> {
     pub path: &'a [u8],
     /// The part of the tree at that path.
     pub extent: Extent,
+    /// The paths in the same directory whose regular files are sent too, unless `path` is a directory.
+    pub companions: &'a [String],
 }
 
 impl Selection<'_> {
@@ -74,6 +107,11 @@ impl Selection<'_> {
     pub fn contains(&self, path: &[u8]) -> bool {
         let rest = super::below(self.path, path);
         rest.is_some_and(|rest| self.extent != Extent::Listing || !rest.contains(&b'/'))
+    }
+
+    /// Returns whether a path is one of the companions.
+    pub fn is_companion(&self, path: &[u8]) -> bool {
+        self.companions.iter().any(|companion| companion.as_bytes() == path)
     }
 
     /// Returns whether the entries of a selected directory are selected too.

@@ -3,13 +3,16 @@
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use node_rpc::files::{Kind, Operation};
+use node_rpc::files::{Entry, Failure, Kind, Operation, Outcome, Request};
+use stead_api::change::ChangePlan;
 use stead_console::advice::quoted;
+use stead_console::{Consent, gate};
+use storage_plan::file_access::databases::companions;
 
 use super::location::{Location, join};
 use super::source::Source;
-use super::stream::{self, Progress, format_files, format_totals};
-use super::{download, upload};
+use super::stream::{self, Progress, format_files, format_set_aside, format_totals};
+use super::{databases, download, upload};
 use crate::local_files::names_contents;
 use crate::session::Session;
 
@@ -24,9 +27,13 @@ pub(crate) struct Args {
     destination: String,
     #[command(flatten)]
     source: Source,
+    /// Keep the owners of uploaded files, instead of giving them to the pod's user
+    #[arg(long)]
+    keep_owners: bool,
 }
 
-pub(crate) async fn run(session: &Session, Args { origin, destination, source }: &Args) -> Result<()> {
+pub(crate) async fn run(session: &Session, args: &Args) -> Result<()> {
+    let Args { origin, destination, source, keep_owners } = args;
     let parse = |text| Location::parse(text).map_err(anyhow::Error::msg);
     match (remote_path(origin), remote_path(destination)) {
         (Some(path), None) => {
@@ -36,7 +43,7 @@ pub(crate) async fn run(session: &Session, Args { origin, destination, source }:
         }
         (None, Some(path)) => {
             ensure!(!source.is_copy(), "a copy is read-only: omit --at and --from to write to {destination}");
-            copy_to_volume(session, origin, parse(destination)?, path.ends_with('/')).await
+            copy_to_volume(session, origin, parse(destination)?, path.ends_with('/'), *keep_owners).await
         }
         (None, None) => bail!("the source or the destination must be in a PVC: write PVC:PATH"),
         (Some(_), Some(_)) => {
@@ -71,7 +78,7 @@ async fn copy_from_volume(
     let command = format!("volume cp {} {}", quoted(&format!("{from}{contents}")), quoted(local));
     let copy = source.resolve(session, &from.claim, &command).await?;
     let mut progress = Progress::new(&session.err, format!("downloading {from}"));
-    let mut stream = stream::open(session, &from.request(session, Operation::Download, copy)).await?;
+    let mut stream = stream::open(session, &from.request(session, Operation::Download, copy.clone())).await?;
     progress.total = stream::start(&mut stream).await?;
     let root = stream::next_entry(&mut stream).await?.ok_or_else(stream::unexpected)?;
     let is_directory = Path::new(local).is_dir();
@@ -83,10 +90,54 @@ async fn copy_from_volume(
         to.push(name);
         shown.push(name);
     }
-    let outcome = download::extract(&mut stream, root, &to, &mut progress).await?;
+    let hazards = Vec::from_iter(databases::check_destination(session, from, copy.as_deref(), &to).await?);
+    gate(&session.out, &ChangePlan { effects: Vec::new(), hazards }, Consent::Given)?;
+    let mut outcome = download::extract(&mut stream, root.clone(), &to, &mut progress).await?;
+    if matches!(root.kind, Kind::File(_)) {
+        copy_companions(session, from, copy, &root, &to, &mut progress).await?;
+        outcome.totals = progress.done;
+    }
     drop(progress);
     stream::print_warnings(session, &outcome);
     writeln!(session.out, "copied {} from {from} to {}", format_totals(outcome.totals), shown.display());
+    Ok(())
+}
+
+/// Downloads the logs that a database in the file `from` has beside it. `main` is that file as it was downloaded.
+async fn copy_companions(
+    session: &Session,
+    from: &Location,
+    copy: Option<String>,
+    main: &Entry,
+    to: &Path,
+    progress: &mut Progress,
+) -> Result<()> {
+    let mut copied = vec![(from.clone(), main.clone())];
+    for path in companions(&from.path) {
+        let mut local = to.as_os_str().to_owned();
+        local.push(&path[from.path.len()..]);
+        let Ok(location) = Location::new(&from.claim, &path) else { continue };
+        let found = stream::stat(session, &location.request(session, Operation::List, copy.clone())).await?;
+        if !found.is_some_and(|entry| matches!(entry.kind, Kind::File(_))) {
+            continue;
+        }
+        let mut stream =
+            stream::open(session, &location.request(session, Operation::Download, copy.clone())).await?;
+        progress.total.files += 1;
+        progress.total.bytes += stream::start(&mut stream).await?.bytes;
+        let entry = stream::next_entry(&mut stream).await?.ok_or_else(stream::unexpected)?;
+        download::extract(&mut stream, entry.clone(), Path::new(&local), progress).await?;
+        copied.push((location, entry));
+    }
+    if copy.is_some() || copied.len() == 1 {
+        return Ok(());
+    }
+    for (location, entry) in copied {
+        let now = stream::stat(session, &location.request(session, Operation::List, None)).await?;
+        if now.is_none_or(|now| (now.kind, now.modified) != (entry.kind, entry.modified)) {
+            return Err(Failure::inconsistent(&format!("the database {from}")).into());
+        }
+    }
     Ok(())
 }
 
@@ -96,9 +147,10 @@ async fn copy_to_volume(
     local: &str,
     mut to: Location,
     ends_with_slash: bool,
+    keep_owners: bool,
 ) -> Result<()> {
     let mut progress = Progress::new(&session.err, format!("uploading {local}"));
-    let tree = upload::Tree::scan(Path::new(local))?;
+    let mut tree = upload::Tree::scan(Path::new(local))?;
     if !names_contents(local) {
         let existing = stream::stat(session, &to.request(session, Operation::List, None)).await?;
         let is_directory = existing.is_some_and(|entry| entry.kind == Kind::Directory);
@@ -106,15 +158,36 @@ async fn copy_to_volume(
             to.path = join(&to.path, &Path::new(local).file_name().unwrap_or_default().to_string_lossy());
         }
     }
-    let mut stream = stream::open(session, &to.request(session, Operation::Upload, None)).await?;
+    let mut root = to.clone();
+    let logs = databases::local_companions(Path::new(local));
+    if !logs.is_empty() && !to.path.is_empty() {
+        // The last writes of a database in one file are in the logs beside it.
+        let files = [(local.into(), String::new())].into_iter().chain(logs);
+        let named = files.map(|(path, suffix)| (path, format!("{}{suffix}", to.name())));
+        tree = upload::Tree::of_files(&Vec::from_iter(named))?;
+        root.path = to.path.rsplit_once('/').map_or("", |(dir, _)| dir).to_owned();
+    }
+    let request = Request { keep_owners, ..root.request(session, Operation::Upload, None) };
+    let mut stream = stream::open(session, &request).await?;
     stream::start(&mut stream).await?;
     let outcome = tree.upload(stream, &mut progress).await?;
     drop(progress);
-    stream::print_warnings(session, &outcome);
+    print_upload(session, &to, &root, &outcome);
+    Ok(())
+}
+
+/// Prints the result of an upload to `to`, whose request had the path `root`.
+fn print_upload(session: &Session, to: &Location, root: &Location, outcome: &Outcome) {
+    stream::print_warnings(session, outcome);
     let replaced = match outcome.replaced {
         0 => String::new(),
         count => format!(", replacing {}", format_files(count)),
     };
-    writeln!(session.out, "copied {} to {to}{replaced}", format_totals(outcome.totals));
-    Ok(())
+    let set_aside = format_set_aside(outcome);
+    writeln!(session.out, "copied {} to {to}{replaced}{set_aside}", format_totals(outcome.totals));
+    if outcome.replaced + outcome.removed > 0 && !outcome.changes.is_empty() {
+        let path = quoted(&format!("/{}", root.path));
+        let undo = session.suggest(&format!("restore pvc/{} --path {path} --undo", root.claim));
+        writeln!(session.out, "the replaced files are kept for a day; to undo: {undo}");
+    }
 }

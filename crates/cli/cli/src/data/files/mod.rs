@@ -4,6 +4,7 @@
 //! the copy, maps a container's path to its volumes, and handles the local files.
 
 pub(super) mod cp;
+mod databases;
 mod download;
 pub(super) mod list;
 mod location;

@@ -20,6 +20,27 @@ struct Replica<'w> {
     ordinal: Option<i64>,
 }
 
+/// A PVC that a container mounts within another one.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct NestedClaim {
+    pub(super) claim: String,
+    pub(super) point: Location,
+}
+
+/// Returns the PVCs that the workloads mount within others.
+pub(super) fn nested_claims(world: &World) -> Vec<NestedClaim> {
+    let mut found = BTreeSet::new();
+    for replica in Workload::all(world).flat_map(|workload| replicas(world, workload)) {
+        for container in replica.workload.pod_spec().into_iter().flat_map(|spec| &spec.containers) {
+            let mounts = container.volume_mounts.as_deref().unwrap_or_default();
+            for inner in mounts.iter().filter(|mount| mount.read_only != Some(true)) {
+                found.extend(mounts.iter().filter_map(|outer| replica.nested(container, outer, inner)));
+            }
+        }
+    }
+    Vec::from_iter(found)
+}
+
 /// Returns where the replicas keep the files at the normalized `path`: in the PVC that has it, and in those that are
 /// mounted below it.
 pub(super) fn locate(
@@ -102,6 +123,14 @@ impl Replica<'_> {
             locations.push(Location { claim, path: join(&sub_path, rest) });
         }
         Ok(locations)
+    }
+
+    fn nested(self, container: &Container, outer: &VolumeMount, inner: &VolumeMount) -> Option<NestedClaim> {
+        let inner_path = normalize(&inner.mount_path).ok()?;
+        let rest = below(&normalize(&outer.mount_path).ok()?, &inner_path).filter(|rest| !rest.is_empty())?;
+        let sub_path = normalize(&self.sub_path(container, outer)?).ok()?;
+        let point = Location { claim: self.claim_of(outer)?, path: join(&sub_path, rest) };
+        Some(NestedClaim { claim: self.claim_of(inner)?, point })
     }
 
     fn claim_of(self, mount: &VolumeMount) -> Option<String> {

@@ -2,20 +2,23 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
-use node_rpc::files::{Operation, Outcome, Request};
-use stead_console::ProgressLine;
+use node_rpc::files::{Difference, Operation, Outcome, Request, below};
+use stead_api::change::{ChangePlan, Hazard};
 use stead_console::advice::quoted;
+use stead_console::{Consent, gate};
 use storage_plan::restore::choice::State;
 
+use super::databases::Surroundings;
 use super::location::{Location, normalize};
-use super::stream::{self, Progress, format_files, format_totals};
+use super::mounts::NestedClaim;
+use super::stream::{self, Progress, format_files, format_set_aside, format_totals};
 use super::{mounts, source, undo};
 use crate::data::restore::find_workload;
 use crate::session::Session;
 
 /// The kinds that map a container's path to its volumes.
 const KINDS: [&str; 3] = ["Deployment", "PersistentVolumeClaim", "StatefulSet"];
-/// The number of older copies that are named beside the chosen one, which may already have the damage.
+/// The number of older copies that are named beside the chosen one, which may have other damage.
 const MAX_ALTERNATIVES: usize = 3;
 
 /// The arguments of `stead restore --path`.
@@ -30,37 +33,44 @@ pub(crate) struct PathRestore<'a> {
     pub(crate) yes: bool,
 }
 
+/// The places of the path.
+struct Target {
+    /// The workload or the PVC, as `KIND/NAME`.
+    name: String,
+    locations: Vec<Location>,
+    nested: Vec<NestedClaim>,
+}
+
+/// The restore of one location, with the result of its dry run.
+struct Step<'l> {
+    location: &'l Location,
+    request: Request,
+    preview: Outcome,
+}
+
 impl PathRestore<'_> {
-    /// Restores the path from the newest copy that has it.
+    /// Restores the path from the newest copy in which it differs.
     pub(crate) async fn run(&self, session: &Session) -> Result<()> {
-        let (target, locations) = self.locate(session).await?;
-        let requests = self.choose(session, &target, &locations).await?;
-        for location in locations.iter().filter(|location| requests.iter().all(|(own, _)| own != location)) {
-            let path = quoted(&format!("/{}", location.path.trim_start_matches('/')));
-            let command = session.suggest(&format!("restore pvc/{} --path {path}", location.claim));
-            writeln!(
-                session.err,
-                "warning: {location} is not in that copy, and stays as it is; `{command}` searches older ones"
-            );
+        let target = self.locate(session).await?;
+        let command = format!("restore {} {}", target.name, self.path_flags());
+        let (chosen, older) = source::states(session, &target.name, &command, self.at, self.from).await?;
+        let mut states = vec![chosen];
+        if self.from.is_empty() {
+            states.extend(older);
+            let hazards = Vec::from_iter(self.check_repetition(session, &target, &states).await?);
+            gate(&session.out, &ChangePlan { effects: Vec::new(), hazards }, Consent::Given)?;
         }
         // All replicas are checked first, so that a refusal does not leave them with different files.
-        for (location, request) in &requests {
-            let preview = execute(session, location, &Request { dry_run: true, ..request.clone() }).await?;
-            let replaced = format_files(preview.replaced);
-            writeln!(session.out, "  {location}: {}, replacing {replaced}", format_totals(preview.totals));
-            if self.dry_run {
-                stream::print_warnings(session, &preview);
-            }
-        }
-        writeln!(session.out, "the pods keep running, and no file is deleted");
+        let (state, steps) = self.choose(session, &target, &states).await?;
+        let mut plan = plan(&target.locations, &steps);
+        plan.hazards = check_databases(session, &target, state, &steps).await?;
+        gate(&session.out, &plan, Consent::from_yes(self.yes || self.dry_run))?;
         if self.dry_run {
+            steps.iter().for_each(|step| stream::print_warnings(session, &step.preview));
             return Ok(());
         }
-        if !self.yes {
-            stead_console::confirm(&session.out)?;
-        }
-        let undo = session.suggest(&format!("restore {target} {} --undo", self.path_flags()));
-        for (index, (location, request)) in requests.iter().enumerate() {
+        let undo = session.suggest(&format!("{command} --undo"));
+        for (index, Step { location, request, .. }) in steps.iter().enumerate() {
             let outcome = match execute(session, location, request).await {
                 Err(error) if index > 0 => {
                     bail!("{location} was not restored: {error}; undo the others with `{undo}`")
@@ -68,18 +78,19 @@ impl PathRestore<'_> {
                 result => result?,
             };
             stream::print_warnings(session, &outcome);
-            writeln!(session.out, "restored {} to {location}", format_totals(outcome.totals));
+            let set_aside = format_set_aside(&outcome);
+            writeln!(session.out, "restored {} to {location}{set_aside}", format_totals(outcome.totals));
         }
-        writeln!(session.out, "the replaced files are kept for a day; to undo: {undo}");
+        writeln!(session.out, "the replaced files are kept for 30 days; to undo: {undo}");
         Ok(())
     }
 
-    /// Reverses the last restore of this path that is in effect.
+    /// Reverses the last restore of this path, or upload to it, that is in effect.
     pub(crate) async fn undo(&self, session: &Session) -> Result<()> {
-        let (target, locations) = self.locate(session).await?;
+        let Target { name, locations, .. } = self.locate(session).await?;
         let last = undo::last_of_paths(session, &locations).await?.with_context(|| {
             format!(
-                "there is no restore of {} in {target} to undo: it is kept for a day, on the volume's node",
+                "there is no restore of {} in {name} to undo: it is kept for up to 30 days, on the volume's node",
                 self.path
             )
         })?;
@@ -91,20 +102,21 @@ impl PathRestore<'_> {
         format!("--path {}{container}", quoted(self.path))
     }
 
-    /// Returns the target as `KIND/NAME`, and the places of the path in its volumes.
-    async fn locate(&self, session: &Session) -> Result<(String, Vec<Location>)> {
+    async fn locate(&self, session: &Session) -> Result<Target> {
         let Self { target, path, container, .. } = *self;
         let normal = normalize(path).map_err(|message| anyhow::anyhow!("--path: {message}"))?;
         ensure!(!path.is_empty(), "--path is empty: write / for all files");
+        let world = session.world(&KINDS).await?;
+        let nested = mounts::nested_claims(&world);
         if let Some(claim) = target.strip_prefix("pvc/") {
             ensure!(container.is_none(), "-c needs a workload: a path in {target} is relative to its root");
-            return Ok((target.to_owned(), vec![Location { claim: claim.to_owned(), path: normal }]));
+            let locations = vec![Location { claim: claim.to_owned(), path: normal }];
+            return Ok(Target { name: target.to_owned(), locations, nested });
         }
         ensure!(
             path.starts_with('/'),
             "--path: {path:?} is relative: write the absolute path in the container"
         );
-        let world = session.world(&KINDS).await?;
         let workload = find_workload(&world, &session.namespace, target)?.with_context(|| {
             format!(
                 "--path needs a StatefulSet, a Deployment or pvc/NAME, and namespace {} has no {target}; `stead volume cp \
@@ -112,70 +124,139 @@ impl PathRestore<'_> {
                 session.namespace
             )
         })?;
-        Ok((workload.reference().argument(), mounts::locate(&world, workload, container, &normal)?))
+        let locations = mounts::locate(&world, workload, container, &normal)?;
+        Ok(Target { name: workload.reference().argument(), locations, nested })
     }
 
-    /// Prints the newest state that has the path, and returns a request for each location in it. The copies since a
-    /// file's deletion lack it, so they are passed over.
-    async fn choose<'l>(
+    /// Returns the hazard of a path that is still as its last restore left it. The newest copy that differs would then
+    /// be one with the damage, or an older one.
+    async fn check_repetition(
         &self,
         session: &Session,
-        target: &str,
-        locations: &'l [Location],
-    ) -> Result<Vec<(&'l Location, Request)>> {
-        let command = format!("restore {target} {}", self.path_flags());
-        let (chosen, older) = source::states(session, target, &command, self.at, self.from).await?;
-        let newest = chosen.to_string();
-        let mut states = vec![chosen];
-        if self.from.is_empty() {
-            states.extend(older);
+        target: &Target,
+        states: &[State],
+    ) -> Result<Option<Hazard>> {
+        let Some(last) = undo::last_of_paths(session, &target.locations).await? else { return Ok(None) };
+        let was_restored = |state: &State| {
+            last.changes.iter().any(|(claim, change)| {
+                !change.is_undone && change.copy.is_some() && change.copy == source::copy_of(state, claim)
+            })
+        };
+        let Some(index) = states.iter().position(was_restored) else { return Ok(None) };
+        let state = &states[index];
+        let steps = preview(session, state, &target.locations).await?;
+        if steps.is_empty() || differs(&steps) {
+            return Ok(None);
         }
-        let line = ProgressLine::new(&session.err);
+        let message =
+            format!("{} has already been restored from {state}: name another copy with --from", self.path);
+        let older = states.iter().skip(index + 1).take(MAX_ALTERNATIVES).filter(|_| self.at.is_none());
+        Ok(Some(older.fold(Hazard::new("AlreadyRestored", message), |hazard, older| {
+            hazard.with_choice(&["--from", &older.name], format!("restores it from {older}"))
+        })))
+    }
+
+    /// Prints and returns the newest state in which the path differs. The copies since the damage lack the path, or
+    /// have it as it is, so they are passed over.
+    async fn choose<'s, 'l>(
+        &self,
+        session: &Session,
+        target: &'l Target,
+        states: &'s [State],
+    ) -> Result<(&'s State, Vec<Step<'l>>)> {
+        let path = self.path;
+        let newest = states.first().context("there is no copy")?;
+        let mut is_found = false;
         for (index, state) in states.iter().enumerate() {
-            line.show(&format!("searching {state}"));
-            let requests = requests(session, state, locations).await?;
-            if requests.is_empty() {
+            let steps = preview(session, state, &target.locations).await?;
+            if !differs(&steps) {
+                is_found |= !steps.is_empty();
                 continue;
             }
-            line.clear();
-            let path = self.path;
+            let reason = if is_found { "unchanged or missing" } else { "missing" };
             match index {
                 0 => {}
-                1 => writeln!(session.out, "{path} is missing in the newer {newest}"),
-                _ => writeln!(session.out, "{path} is missing in {index} newer copies, up to {newest}"),
+                1 => writeln!(session.out, "{path} is {reason} in the newer {newest}"),
+                _ => writeln!(session.out, "{path} is {reason} in {index} newer copies, up to {newest}"),
             }
-            writeln!(session.out, "restoring {path} of {target} from {state}");
+            writeln!(session.out, "restoring {path} of {} from {state}", target.name);
             for older in states.iter().skip(index + 1).take(MAX_ALTERNATIVES) {
                 writeln!(session.out, "  older, for --from: {older}");
             }
-            return Ok(requests);
+            return Ok((state, steps));
         }
         let others = if states.len() > 1 { ", or in an older copy" } else { "" };
-        let claim = locations.first().map_or("PVC", |location| &location.claim);
+        let claim = target.locations.first().map_or("PVC", |location| &location.claim);
         let listing = session.suggest(&format!("volume files {claim}:DIR --from COPY"));
-        bail!("{} is not in {newest}{others}: `{listing}` lists a copy's files", self.path)
+        let problem = if is_found { "has no missing or different file in" } else { "is not in" };
+        bail!("{path} {problem} {newest}{others}: `{listing}` lists a copy's files")
     }
 }
 
-/// Returns the requests that restore the locations which exist in a state.
-async fn requests<'l>(
+fn differs(steps: &[Step<'_>]) -> bool {
+    steps.iter().any(|step| step.preview.difference != Difference::None)
+}
+
+/// Returns the effects of the steps.
+fn plan(locations: &[Location], steps: &[Step<'_>]) -> ChangePlan {
+    let mut plan = ChangePlan::default();
+    for location in locations {
+        let change = match steps.iter().find(|step| step.location == location) {
+            Some(Step { preview, .. }) => format!(
+                "{}, replacing {}{}",
+                format_totals(preview.totals),
+                format_files(preview.replaced),
+                format_set_aside(preview)
+            ),
+            None => "it is not in that copy, and stays as it is".to_owned(),
+        };
+        plan.add_effect(location.to_string(), change);
+    }
+    plan
+}
+
+/// Returns the hazards that a node cannot see: it gets only the path's own files, and knows only one volume.
+async fn check_databases(
     session: &Session,
+    target: &Target,
     state: &State,
-    locations: &'l [Location],
-) -> Result<Vec<(&'l Location, Request)>> {
-    let mut requests = Vec::new();
-    for (location, id) in locations.iter().zip(undo::new_ids()) {
+    steps: &[Step<'_>],
+) -> Result<Vec<Hazard>> {
+    let mut hazards = Vec::new();
+    for Step { location, .. } in steps {
         let Some(copy) = source::copy_of(state, &location.claim) else { continue };
-        let listing = location.request(session, Operation::List, Some(copy));
-        if stream::stat(session, &listing).await?.is_some() {
-            requests.push((location, Request { operation: Operation::Restore, change: Some(id), ..listing }));
+        hazards.extend(Surroundings::read(session, location, &copy).await?.check_whole());
+    }
+    for NestedClaim { claim, point } in &target.nested {
+        let is_affected = steps.iter().any(|Step { location, .. }| {
+            let has_point = below(location.path.as_bytes(), point.path.as_bytes()).is_some();
+            location.claim == *claim || location.claim == point.claim && has_point
+        });
+        if is_affected && let Some(copy) = source::copy_of(state, &point.claim) {
+            hazards.extend(Surroundings::read(session, point, &copy).await?.check_not_split());
         }
     }
-    Ok(requests)
+    Ok(hazards)
+}
+
+/// Returns the steps for the locations that exist in a state.
+async fn preview<'l>(session: &Session, state: &State, locations: &'l [Location]) -> Result<Vec<Step<'l>>> {
+    let mut steps = Vec::new();
+    for (location, id) in locations.iter().zip(undo::new_ids()) {
+        let Some(copy) = source::copy_of(state, &location.claim) else { continue };
+        let request =
+            Request { change: Some(id), ..location.request(session, Operation::Restore, Some(copy)) };
+        let mut progress = Progress::new(&session.err, format!("comparing {location} with {state}"));
+        let mut stream = stream::open(session, &Request { dry_run: true, ..request.clone() }).await?;
+        match stream::finish(&mut stream, &mut progress).await {
+            Err(error) if stream::is_path_missing(&error) => {}
+            preview => steps.push(Step { location, request, preview: preview? }),
+        }
+    }
+    Ok(steps)
 }
 
 async fn execute(session: &Session, location: &Location, request: &Request) -> Result<Outcome> {
-    let verb = if request.dry_run { "checking" } else { "restoring" };
-    let mut progress = Progress::new(&session.err, format!("{verb} {location}"));
+    let mut progress = Progress::new(&session.err, format!("restoring {location}"));
     stream::finish(&mut stream::open(session, request).await?, &mut progress).await
 }

@@ -103,11 +103,13 @@ pub(super) async fn finish(
 /// Returns the first entry of a listing, which is the path itself, or `None` if that does not exist.
 pub(super) async fn stat(session: &Session, listing: &Request) -> Result<Option<Entry>> {
     match next_entry(&mut open(session, listing).await?).await {
-        Err(error) if error.downcast_ref().is_some_and(|failure: &Failure| failure.is_path_missing) => {
-            Ok(None)
-        }
+        Err(error) if is_path_missing(&error) => Ok(None),
         other => other,
     }
+}
+
+pub(super) fn is_path_missing(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(|failure: &Failure| failure.is_path_missing)
 }
 
 pub(super) fn print_warnings(session: &Session, outcome: &Outcome) {
@@ -119,6 +121,15 @@ pub(super) fn print_warnings(session: &Session, outcome: &Outcome) {
 /// Formats a number of files.
 pub(super) fn format_files(count: u64) -> String {
     format!("{count} file{}", if count == 1 { "" } else { "s" })
+}
+
+/// Formats the end of a sentence about a change, if that includes databases.
+pub(super) fn format_set_aside(outcome: &Outcome) -> String {
+    if outcome.databases.is_empty() {
+        return String::new();
+    }
+    let databases = printable(outcome.databases.join(", ").as_bytes());
+    format!(", with all of {databases}; set aside as newer: {}", format_files(outcome.removed))
 }
 
 /// Formats the size of a tree.

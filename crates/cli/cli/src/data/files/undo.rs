@@ -8,7 +8,8 @@ use anyhow::{Context, Result};
 use futures::{StreamExt, stream::iter};
 use jiff::Timestamp;
 use node_rpc::files::{Change, Operation, Request};
-use stead_console::Out;
+use stead_api::change::{ChangePlan, Hazard};
+use stead_console::{Consent, Out, gate};
 
 use super::location::Location;
 use super::stream::{self, Progress, format_files};
@@ -36,24 +37,39 @@ fn command_of(change: &Change) -> &str {
     change.id.rsplit_once('-').map_or(&change.id, |(command, _)| command)
 }
 
-/// Returns the last restore of files in these PVCs. Those that cannot be read only cause a warning, because other
-/// restores must be undone without their nodes.
-pub(crate) async fn last_of_claims(session: &Session, claims: &BTreeSet<String>) -> Option<FileRestore> {
+/// Returns the last restore of files in these PVCs. If they are those of a workload that the user has named, one
+/// that cannot be read only causes a warning, because a restore of whole volumes must be undone without its node.
+pub(crate) async fn last_of_claims(
+    session: &Session,
+    claims: &BTreeSet<String>,
+    is_named: bool,
+) -> Result<Option<FileRestore>> {
     let requests = iter(claims).map(|claim| async move { (claim, changes_of(session, claim).await) });
     let mut responses = requests.buffered(MAX_CONCURRENT_REQUESTS);
     let mut changes = Vec::new();
     while let Some((claim, response)) = responses.next().await {
         match response {
-            Ok(found) => changes.extend(found),
+            // An upload is undone only by its path.
+            Ok(found) => changes.extend(found.into_iter().filter(|(_, change)| !change.is_upload)),
+            Err(error) if !is_named => {
+                let message = format!(
+                    "the last restore may be that of a path in pvc/{claim} ({error}): name the workload to undo"
+                );
+                let plan = ChangePlan {
+                    effects: Vec::new(),
+                    hazards: vec![Hazard::new("UnknownLastRestore", message)],
+                };
+                gate(&session.out, &plan, Consent::Given)?;
+            }
             Err(error) => {
                 writeln!(session.err, "warning: a later --path in pvc/{claim} is not considered: {error}");
             }
         }
     }
-    FileRestore::last(changes)
+    Ok(FileRestore::last(changes))
 }
 
-/// Returns the last restore of exactly these paths that is in effect, or else the last that was undone.
+/// Returns the last restore or upload of exactly these paths that is in effect, or else the last that was undone.
 pub(super) async fn last_of_paths(session: &Session, locations: &[Location]) -> Result<Option<FileRestore>> {
     let mut changes = Vec::new();
     for location in locations {
@@ -98,20 +114,19 @@ impl FileRestore {
     /// Prints the plan, and reverses the changes. If they have all been reversed, it applies them again.
     pub(crate) async fn undo(&self, session: &Session, dry_run: bool, yes: bool) -> Result<()> {
         let is_redo = self.changes.iter().all(|(_, change)| is_reversed(change));
-        let action = if is_redo { "undo" } else { "restore" };
+        let is_upload = self.changes.iter().any(|(_, change)| change.is_upload);
+        let original = if is_upload { "upload" } else { "restore" };
+        let action = if is_redo { "undo" } else { original };
         let time = self.time.strftime("%Y-%m-%d %H:%M:%S UTC");
-        writeln!(
-            session.out,
-            "undoing the {action} of these paths at {time}; the files that this replaces are kept:"
-        );
+        writeln!(session.out, "undoing the {action} of these paths at {time}");
+        let mut plan = ChangePlan::default();
         for (claim, change) in &self.changes {
-            writeln!(session.out, "  {}", location_of(claim, change));
+            let effect = "its former files return, and the current ones are kept";
+            plan.add_effect(location_of(claim, change).to_string(), effect);
         }
+        gate(&session.out, &plan, Consent::from_yes(yes || dry_run))?;
         if dry_run {
             return Ok(());
-        }
-        if !yes {
-            stead_console::confirm(&session.out)?;
         }
         for (claim, change) in &self.changes {
             let location = location_of(claim, change);

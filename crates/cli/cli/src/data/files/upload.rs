@@ -11,6 +11,7 @@ use std::pin::pin;
 use anyhow::{Context, Result, ensure};
 use node_rpc::files::{self, Entry, Kind, MAX_DATA_BYTES, Message, Outcome};
 use rustix::fs::{Mode, OFlags};
+use storage_plan::file_access::databases::{Databases, FileType};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::stream::{self, ConnectionLost, Progress};
@@ -61,6 +62,40 @@ impl Tree {
         Ok(Self(items))
     }
 
+    /// Lists a directory with only these files, each under the given name.
+    pub(super) fn of_files(files: &[(PathBuf, String)]) -> Result<Self> {
+        let mut items = Vec::new();
+        for (local, name) in files {
+            let context = || format!("cannot read {local:?}");
+            let metadata = fs::symlink_metadata(local).with_context(context)?;
+            let identity = identity_of(&metadata);
+            let entry = entry_of(name.clone().into_bytes(), Kind::File(metadata.len()), &metadata);
+            if items.is_empty() {
+                let entry = Entry { path: Vec::new(), kind: Kind::Directory, mode: 0o755, ..entry.clone() };
+                items.push(Item { local: PathBuf::new(), identity, entry });
+            }
+            items.push(Item { local: local.clone(), identity, entry });
+        }
+        Ok(Self(items))
+    }
+
+    /// Checks that the databases are as the scan found them, so that what was sent is one of their states.
+    fn check_databases_unchanged(&self) -> Result<()> {
+        let entries = self.0.iter().map(|item| &item.entry);
+        let types = entries.map(|entry| (&entry.path[..], FileType::new(entry.kind == Kind::Directory)));
+        let types: HashMap<&[u8], FileType> = types.collect();
+        let databases = Databases::find(types.keys().copied(), &|path| types.get(path).copied());
+        for Item { local, entry, .. } in self.0.iter().filter(|item| databases.of(&item.entry.path).is_some())
+        {
+            ensure!(
+                fs::symlink_metadata(local)
+                    .is_ok_and(|now| (now.mtime(), now.mtime_nsec()) == entry.modified),
+                "{local:?} changed while it was copied: stop its database, and copy again"
+            );
+        }
+        Ok(())
+    }
+
     pub(super) fn is_directory(&self) -> bool {
         self.0.first().is_some_and(|root| root.entry.kind == Kind::Directory)
     }
@@ -104,6 +139,7 @@ impl Tree {
                 progress.add_file();
             }
         }
+        self.check_databases_unchanged()?;
         send(writer, &Message::Done(Ok(Outcome::default()))).await
     }
 }

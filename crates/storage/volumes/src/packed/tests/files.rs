@@ -19,7 +19,7 @@ const DESCRIBE: &str =
     [ a/dir/one -ef a/dir/two ] && [ a/dir/sub/own -ef a/dir/z-own ] && stat -c %u a; }";
 
 fn restore(disk: &Disk, messages: Vec<Message>) {
-    stage(&disk.volumes, "a/dir", Purpose::Restore(1), messages).unwrap().commit().unwrap();
+    stage(&disk.volumes, "a/dir", Purpose::Restore, messages).unwrap().commit(|| Ok(())).unwrap();
 }
 
 #[test]
@@ -54,6 +54,20 @@ fn directory_returns_with_its_metadata_from_snapshots_and_the_trash() {
 
 #[test]
 #[ignore = "needs root"]
+fn database_file_of_a_snapshot_returns_with_its_log() {
+    for file_system in ["ext4", "xfs"] {
+        let disk = Disk::new(file_system, DIRECTORY, 16);
+        shell(&disk.data(), "echo 1 | tee db db-wal other");
+        disk.snapshot("first", &|_| ()).unwrap();
+        shell(&disk.data(), "echo 2 | tee db db-wal db-shm other");
+        let messages = read(&disk.volumes, "first", CopyKind::Stored, "db", Extent::Tree).unwrap();
+        stage(&disk.volumes, "db", Purpose::Restore, messages).unwrap().commit(|| Ok(())).unwrap();
+        shell(&disk.data(), "[ \"$(cat db db-wal other | xargs)\" = '1 1 2' ] && [ ! -e db-shm ]");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn damaged_file_of_a_snapshot_is_not_sent() {
     for file_system in ["ext4", "xfs"] {
         let (disk, snapshot) = with_distinct_blocks(file_system);
@@ -72,7 +86,8 @@ fn restored_file_reaches_the_next_snapshot_unless_it_is_mounted() {
     update_pages(&disk, 2);
     disk.snapshot("second", &|_| ()).unwrap();
     let messages = read(&disk.volumes, "first", CopyKind::Stored, "table", Extent::Tree).unwrap();
-    let restore = || stage(&disk.volumes, "table", Purpose::Restore(1), messages.clone()).unwrap().commit();
+    let restore =
+        || stage(&disk.volumes, "table", Purpose::Restore, messages.clone()).unwrap().commit(|| Ok(()));
     shell(disk.dir.path(), "touch point; mount --bind mount/volumes/live/data/table point");
     assert!(restore().unwrap_err().message.starts_with("\"/table\" is mounted as a single file"));
     shell(disk.dir.path(), "umount point");
@@ -82,7 +97,7 @@ fn restored_file_reaches_the_next_snapshot_unless_it_is_mounted() {
         |name| read(&disk.volumes, name, CopyKind::Stored, "table", Extent::Tree).unwrap().split_off(1);
     disk.snapshot("third", &|_| ()).unwrap();
     assert!(table("third") == table("first"));
-    disk.volumes.undo_files("live", &id, 2).unwrap().commit().unwrap();
+    disk.volumes.undo_files("live", &id, 2).unwrap().commit(|| Ok(())).unwrap();
     disk.snapshot("fourth", &|_| ()).unwrap();
     assert!(table("fourth") == table("second") && table("second") != table("first"));
 }

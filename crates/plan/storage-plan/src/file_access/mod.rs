@@ -1,5 +1,8 @@
 //! Decides whether the files of a PVC's volume, or those of one of its copies, may be read or written.
 
+pub mod databases;
+pub mod owner;
+
 use std::cmp::Reverse;
 
 use apimachinery::annotations::{MEMBERS, TEMPLATE, TEMPLATE_REVISION};

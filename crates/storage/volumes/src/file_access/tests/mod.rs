@@ -1,3 +1,5 @@
+mod databases;
+
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -5,13 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
-use node_rpc::files::node::{Action, Extent};
-use node_rpc::files::{Entry, Kind, Message};
+use node_rpc::files::node::{Action, Extent, Options};
+use node_rpc::files::{Change, Entry, Kind, Message};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use storage_plan::file_access::owner::Owners;
 
 use super::changes::CHANGES;
 use super::*;
 use crate::persistent::tests::{open, spec};
+
+const UPLOAD: Purpose = Purpose::Upload(Owners::Sender);
 
 /// Returns the messages of a tree in the volume or copy `name`, with its `Done`.
 pub(crate) fn read(
@@ -23,13 +28,25 @@ pub(crate) fn read(
 ) -> Result<Vec<Message>, Failure> {
     let VolumeSpec { namespace, claim, .. } = spec(name);
     let action = Action::Read(place, extent);
-    let request = Request { namespace, claim, volume: name.into(), path: path.into(), action };
+    let request = Request {
+        namespace,
+        claim,
+        volume: name.into(),
+        path: path.into(),
+        action,
+        options: Options::default(),
+    };
+    let companions = &storage_plan::file_access::databases::companions(path);
     let mut messages = Vec::new();
-    let outcome =
-        volumes.read_files(&request, place, Selection { path: path.as_bytes(), extent }, &mut |message| {
+    let outcome = volumes.read_files(
+        &request,
+        place,
+        Selection { path: path.as_bytes(), extent, companions },
+        &mut |message| {
             messages.push(message);
             Ok(())
-        })?;
+        },
+    )?;
     assert!(matches!(messages.remove(0), Message::Start(_)));
     messages.push(Message::Done(Ok(outcome)));
     Ok(messages)
@@ -42,7 +59,8 @@ pub(crate) fn stage(
     messages: Vec<Message>,
 ) -> Result<FileChange, Failure> {
     let mut messages = messages.into_iter();
-    volumes.stage_files("live", path, purpose, None, &mut || {
+    let change = Change { path: path.to_owned(), time: 1, ..Change::default() };
+    volumes.stage_files("live", change, purpose, &mut || {
         messages.next().ok_or(std::io::ErrorKind::UnexpectedEof.into())
     })
 }
@@ -65,12 +83,12 @@ impl Live {
     }
 
     fn write(&self, path: &str, purpose: Purpose, messages: Vec<Message>) -> Result<Outcome, Failure> {
-        stage(&self.volumes, path, purpose, messages)?.commit()
+        stage(&self.volumes, path, purpose, messages)?.commit(|| Ok(()))
     }
 
     fn undo(&self) -> Result<Outcome, Failure> {
         let id = &self.volumes.file_changes("live")?[0].id;
-        self.volumes.undo_files("live", id, 2)?.commit()
+        self.volumes.undo_files("live", id, 2)?.commit(|| Ok(()))
     }
 
     fn changes(&self) -> usize {
@@ -137,7 +155,7 @@ fn upload_deletes_nothing_and_grants_no_privileges() {
     ];
     messages.splice(1..1, more[..3].iter().cloned().map(Message::Entry));
     messages.insert(messages.len() - 1, Message::Entry(more[3].clone()));
-    let outcome = live.write("in", Purpose::Upload, messages).unwrap();
+    let outcome = live.write("in", UPLOAD, messages).unwrap();
     assert_eq!((outcome.totals.files, outcome.replaced, outcome.warnings.len()), (4, 1, 2));
     let expected =
         [("hard", "after"), ("kept", "kept"), ("link", "-> /etc"), ("replaced", "after"), ("su", "")];
@@ -149,9 +167,13 @@ fn upload_deletes_nothing_and_grants_no_privileges() {
         (stat("in/hard").nlink(), stat("in/hard").mtime(), stat("in/hard").mtime_nsec()),
         (2, 1_000, 5)
     );
-    live.write("x/y/file", Purpose::Upload, tree(&[("x/y/file", "1")])).unwrap();
+    live.write("x/y/file", UPLOAD, tree(&[("x/y/file", "1")])).unwrap();
     assert_eq!(stat("x/y").mode() & 0o7777, 0o777, "like the root, so that any pod can write there");
-    assert_eq!(live.changes(), 0);
+    let first =
+        live.volumes.file_changes("live").unwrap().into_iter().find(|change| change.path == "in").unwrap();
+    assert!(first.is_upload);
+    live.volumes.undo_files("live", &first.id, 2).unwrap().commit(|| Ok(())).unwrap();
+    assert_eq!(Vec::from_iter(contents(&live.data.join("in")).into_values()), ["kept", "before"]);
 }
 
 #[test]
@@ -181,7 +203,7 @@ fn malformed_or_incomplete_tree_changes_nothing() {
         with(Kind::File(1), &[Message::Data(vec![1, 2])]),
         with(Kind::File(1), &[Message::Hole(u64::MAX)]),
     ] {
-        assert!(live.write("in", Purpose::Upload, messages.clone()).is_err(), "{messages:?}");
+        assert!(live.write("in", UPLOAD, messages.clone()).is_err(), "{messages:?}");
         let mut after = contents(live.dir.path());
         after.remove("volumes/live/file-changes");
         assert_eq!(after, before, "{messages:?}");
@@ -201,7 +223,7 @@ fn files_in_use_or_of_another_type_are_refused_before_any_change() {
     ];
     for (entries, expected) in cases {
         let mut messages = tree(&[&[("", "/"), ("a", "new")][..], &entries].concat());
-        for purpose in [Purpose::Upload, Purpose::Restore(1), Purpose::Check] {
+        for purpose in [UPLOAD, Purpose::Restore, Purpose::Check] {
             if purpose == Purpose::Check {
                 messages.retain(|message| !matches!(message, Message::Data(_)));
             }
@@ -224,7 +246,7 @@ fn restore_and_undo_survive_a_kill_after_any_rename() {
         let live = Live::with(&[("a", "new a"), ("b", "new b"), ("kept", "kept")]);
         let before = contents(&live.data);
         let mode = fs::metadata(&live.data).unwrap().mode();
-        let mut restore = stage(&live.volumes, "", Purpose::Restore(1), restored_tree()).unwrap();
+        let mut restore = stage(&live.volumes, "", Purpose::Restore, restored_tree()).unwrap();
         restore.commit_steps(restore_limit).unwrap();
         drop(restore);
         let restored = contents(&live.data);
@@ -245,7 +267,7 @@ fn restore_and_undo_survive_a_kill_after_any_rename() {
 #[test]
 fn undo_keeps_what_pods_wrote_after_the_restore() {
     let live = Live::with(&[("a", "new a")]);
-    assert_eq!(live.write("", Purpose::Restore(1), restored_tree()).unwrap().replaced, 1);
+    assert_eq!(live.write("", Purpose::Restore, restored_tree()).unwrap().replaced, 1);
     fs::remove_file(live.data.join("a")).unwrap();
     for path in ["a", "new/c", "new/d"] {
         fs::write(live.data.join(path), "later").unwrap();
@@ -262,30 +284,31 @@ fn undo_keeps_what_pods_wrote_after_the_restore() {
 fn replaced_files_expire_with_the_trash_and_abandoned_ones_at_once() {
     let live = Live::with(&[("a", "new a")]);
     let day = Duration::from_hours(24);
-    let id = live.write("", Purpose::Restore(1), restored_tree()).unwrap().changes.remove(0).id;
+    let id = live.write("", Purpose::Restore, restored_tree()).unwrap().changes.remove(0).id;
     for taken in [&*id, "../data"] {
         let done = &mut || Ok(Message::Done(Ok(Outcome::default())));
-        let failure =
-            live.volumes.stage_files("live", "", Purpose::Restore(1), Some(taken), done).unwrap_err();
+        let change = Change { id: taken.to_owned(), ..Change::default() };
+        let failure = live.volumes.stage_files("live", change, Purpose::Restore, done).unwrap_err();
         assert!(failure.message.contains("ID"), "{failure}");
     }
-    let running = stage(&live.volumes, "", Purpose::Upload, restored_tree()).unwrap();
+    let running = stage(&live.volumes, "", UPLOAD, restored_tree()).unwrap();
     fs::create_dir_all(live.data.with_file_name(CHANGES).join("0123/files")).unwrap();
     live.volumes.empty_trash(SystemTime::now(), day).unwrap();
     assert_eq!(live.changes(), 2);
     live.volumes.empty_trash(SystemTime::now() + 2 * day, day).unwrap();
     assert!(live.volumes.undo_files("live", &id, 2).unwrap_err().message.contains("have expired"));
-    running.commit().unwrap();
+    running.commit(|| Ok(())).unwrap();
+    live.volumes.empty_trash(SystemTime::now() + 2 * day, day).unwrap();
     assert_eq!(live.changes(), 0);
 }
 
 #[test]
 fn files_for_data_that_a_rollback_has_replaced_are_refused() {
     let live = Live::with(&[]);
-    let change = stage(&live.volumes, "", Purpose::Upload, restored_tree()).unwrap();
+    let change = stage(&live.volumes, "", UPLOAD, restored_tree()).unwrap();
     fs::rename(&live.data, live.dir.path().join("replaced")).unwrap();
     fs::create_dir(&live.data).unwrap();
-    assert!(change.commit().unwrap_err().message.starts_with("its data was replaced"));
+    assert!(change.commit(|| Ok(())).unwrap_err().message.starts_with("its data was replaced"));
 }
 
 #[test]
@@ -353,14 +376,9 @@ fn no_path_leaves_the_volume_while_a_pod_swaps_links() {
         }
         // A commit syncs the disk, so its renames are repeated on their own.
         let messages = tree(&[("", "/"), ("dir", "/"), ("dir/file", "new"), ("dir/sub", "/")]);
-        let change = stage(&live.volumes, "", Purpose::Restore(1), messages).unwrap();
-        let mounted = check::Mounted::read(&live.data).unwrap();
-        let installer = install::Installer {
-            root: &change.root,
-            slots: &change.slots,
-            mounted: &mounted,
-            keeps_replaced: true,
-        };
+        let change = stage(&live.volumes, "", Purpose::Restore, messages).unwrap();
+        let usage = usage::Usage::default();
+        let installer = install::Installer { root: &change.root, slots: &change.slots, usage: &usage };
         let mut outcomes = [0; 2];
         while outcomes.iter().any(|count| *count < 200) {
             for step in &change.journal.dirs {

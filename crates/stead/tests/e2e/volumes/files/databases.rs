@@ -1,0 +1,128 @@
+//! Restores and uploads of databases, in pods that are not root and have other mounts within their volume.
+
+use serde_json::{Value, json};
+
+use super::local_shell;
+use crate::harness::{Stead, root};
+use crate::laptop::assert_contains;
+use crate::volumes::pvc_yaml;
+
+/// Returns a Deployment with the PVC of its name as the volume `data`, and the ConfigMap `settings`.
+fn deployment(name: &str, container: &Value) -> String {
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": name}},
+        {"name": "settings", "configMap": {"name": "settings"}}]);
+    let pod = json!({"metadata": {"labels": {"app": name}}, "spec": {"containers": [container], "volumes": volumes}});
+    json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name},
+        "spec": {"selector": {"matchLabels": {"app": name}}, "template": pod}})
+    .to_string()
+}
+
+#[test]
+#[ignore = "needs root"]
+fn databases_return_whole_and_uploads_belong_to_the_pod() {
+    let dir = tempfile::tempdir_in(root()).unwrap();
+    let local = dir.path().display().to_string();
+    let stead = Stead::start("volumes-files-databases", &["busybox", "postgres"]);
+    stead.run("create configmap settings --from-literal=app.ini=configured");
+    for claim in ["app", "pg"] {
+        stead.apply(&pvc_yaml(claim, "").replace("1Mi", "200Mi"));
+    }
+    let postgres = json!({"name": "main", "image": "postgres:17", "env": [{"name": "POSTGRES_PASSWORD", "value": "example"}],
+        "readinessProbe": {"exec": {"command": ["pg_isready", "-h", "127.0.0.1"]}, "periodSeconds": 1, "timeoutSeconds": 10},
+        "volumeMounts": [{"name": "data", "mountPath": "/var/lib/postgresql/data"}]});
+    stead.apply(&deployment("pg", &postgres));
+
+    local_shell(
+        dir.path(),
+        "mkdir -m 700 early; echo 1 | tee early/a late a.db a.db-wal; chmod 600 early/a late",
+    );
+    stead.run(&format!("volume cp '{local}/early' app:/"));
+    let app = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", super::SCRIPT],
+        "securityContext": {"runAsUser": 1234, "runAsGroup": 5678},
+        "volumeMounts": [{"name": "data", "mountPath": "/data"},
+            {"name": "settings", "mountPath": "/data/early/app.ini", "subPath": "app.ini"}]});
+    stead.apply(&deployment("app", &app));
+    stead.run("rollout status deploy/app");
+    stead.run(&format!("volume cp '{local}/late' app:/"));
+    stead.run(&format!("volume cp '{local}/late' app:/own --keep-owners"));
+    let owners =
+        stead.shell("deploy/app", "cd /data; cat early/a late | xargs; stat -c %u:%g early late own | xargs");
+    assert_eq!(owners, "1 1\n1234:5678 1234:5678 0:0\n");
+
+    restores_the_copy_that_differs(&stead);
+    copies_a_database_file_with_its_log(&stead, dir.path());
+    restores_postgres(&stead);
+}
+
+fn restores_the_copy_that_differs(stead: &Stead) {
+    let shell = |script: &str| stead.shell("deploy/app", &format!("cd /data; {script}"));
+    stead.run("volume snapshot deploy/app --name good");
+    shell("echo 2 > early/a");
+    stead.run("volume snapshot deploy/app --name damaged");
+    assert_contains(
+        &stead.expect_failure("restore app --path /data/late --yes"),
+        "no missing or different file",
+    );
+    assert_contains(&stead.run("restore app --path /data/early --yes"), "from snapshot good");
+    assert_eq!(shell("cat early/a early/app.ini"), "1\nconfigured");
+    assert_contains(
+        &stead.expect_failure("restore app --path /data/early --yes"),
+        "has already been restored",
+    );
+    stead.run("restore app --undo --yes");
+    assert_eq!(shell("cat early/a early/app.ini"), "2\nconfigured");
+}
+
+fn copies_a_database_file_with_its_log(stead: &Stead, dir: &std::path::Path) {
+    let local = dir.display();
+    let files = || stead.shell("deploy/app", "cd /data; grep . b.db* | xargs");
+    stead.run(&format!("volume cp '{local}/a.db' app:/b.db"));
+    let uploaded = "b.db:1 b.db-wal:1\n";
+    assert_eq!(files(), uploaded);
+    stead.run("volume snapshot deploy/app --name with-log");
+    stead.shell("deploy/app", "cd /data; echo 2 | tee b.db-wal b.db-shm");
+    let newer = files();
+    assert_contains(&stead.expect_failure("restore app --path /data/b.db-wal --yes"), "is only a part");
+    stead.run("restore app --path /data/b.db --yes");
+    assert_eq!(files(), uploaded);
+    stead.run("restore app --undo --yes");
+    assert_eq!(files(), newer);
+
+    let download = format!("volume cp app:/b.db '{local}/c.db' --from with-log");
+    stead.run(&download);
+    assert_eq!(local_shell(dir, "grep . c.db* | xargs"), "c.db:1 c.db-wal:1\n");
+    assert_contains(&stead.expect_failure(&download), "has data of a database");
+    stead.run(&format!("volume cp '{local}/late' app:/b.db"));
+    assert_eq!(stead.shell("deploy/app", "ls /data/b.db*"), "/data/b.db\n");
+    stead.run("restore pvc/app --path /b.db --undo --yes");
+    assert_eq!(files(), newer);
+
+    // Only the copy shows that the path is a part of a database.
+    stead.shell("deploy/app", "rm /data/b.db*");
+    assert_contains(&stead.expect_failure("restore app --path /data/b.db-wal --yes"), "is only a part");
+}
+
+fn restores_postgres(stead: &Stead) {
+    let sql = |query: &str| stead.shell("deploy/pg", &format!("psql -U postgres -qAtc \"{query}\""));
+    let while_stopped = |command: &str| {
+        let pod = stead.field("pods -l app=pg", ".items[0].metadata.name");
+        stead.run("scale deploy/pg --replicas=0");
+        stead.wait("delete", &format!("pod/{pod}"));
+        stead.run(command);
+        stead.run("scale deploy/pg --replicas=1");
+        stead.run("rollout status deploy/pg");
+    };
+    stead.run("rollout status deploy/pg");
+    sql("create table t (id int primary key); insert into t select generate_series(1, 50)");
+    stead.run("volume snapshot deploy/pg --name fifty");
+    sql("delete from t where id > 3; create table later (); select pg_switch_wal()");
+    sql("vacuum t");
+    let restore = "restore pg --path /var/lib/postgresql/data --from fifty --yes";
+    assert_contains(&stead.expect_failure(restore), "is in use by a process");
+    assert_contains(&stead.expect_failure(&restore.replace("/data", "/data/base")), "is only a part");
+    let state = "set enable_seqscan = off; select count(id), (select count(*) from pg_stat_user_tables) from t where id > 0";
+    while_stopped(restore);
+    assert_eq!(sql(state), "50|1\n");
+    while_stopped("restore pg --undo --yes");
+    assert_eq!(sql(state), "3|2\n");
+}
