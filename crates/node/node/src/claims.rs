@@ -46,12 +46,13 @@ pub(crate) async fn stop_users(runtime: &dyn Runtime, namespace: &str, claim: &s
     Ok(())
 }
 
-/// Checks that the pod need not stay stopped because of a failed disk. A container must be checked after its sandbox
-/// was created: [`stop_users`] then finds every sandbox that has passed.
+/// Checks that the pod need not stay stopped because of a volume or its disk. A container must be checked after its
+/// sandbox was created: [`stop_users`] then finds every sandbox that has passed.
 pub(crate) fn check_start(host: &Host, pod: &Pod) -> Result<(), String> {
     let namespace = plan_core::objects::namespace(&pod.metadata);
     let checked = claimed_volumes(pod).try_for_each(|(_, claim)| host.storage.check_start(namespace, &claim));
-    checked.map_err(|error| error.to_string())
+    checked.map_err(|error| error.to_string())?;
+    crate::volume_stops::check_start(host, pod)
 }
 
 /// Checks that no deleted or terminal pod still uses one of this pod's PVCs. Comparing pod names is not enough, because

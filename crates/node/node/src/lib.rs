@@ -73,6 +73,7 @@ mod services;
 mod sessions;
 pub mod shutdown;
 mod snapshot_hooks;
+mod space;
 mod startup;
 mod state_restore;
 mod stop_signal;
@@ -85,6 +86,7 @@ mod tty;
 mod var_log;
 mod volume_plan;
 mod volume_plugin;
+mod volume_stops;
 mod work;
 mod worker;
 
@@ -103,7 +105,6 @@ pub use metrics::usage_report::{
     ClaimReport, DiskReport, PodReport, ResourceCounters, SpaceReport, UsageReport,
 };
 pub use pressure::state::PressureConfig;
-pub use provisioning::deletion::TRASH_TTL;
 pub use references::referenced_config_objects;
 pub use registration::wait_for_pod_cidr;
 pub use security::isolation::host_enforces_selinux;

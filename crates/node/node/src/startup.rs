@@ -101,6 +101,8 @@ impl Node {
         tasks.spawn(log_history::run(Arc::clone(&self.host)));
         tasks.spawn(var_log::run(Arc::clone(&self.host)));
         tasks.spawn(provisioning::run(Arc::clone(&self.host)));
+        tasks.spawn(crate::space::run(Arc::clone(&self.host)));
+        tasks.spawn(crate::volume_stops::run(Arc::clone(&self.host)));
         tasks.spawn(csi::run(Arc::clone(&self.host)));
         tasks.spawn(services::run(Arc::clone(&self.host)));
         tasks.spawn(floating::run(Arc::clone(&self.host)));

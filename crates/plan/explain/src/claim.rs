@@ -206,7 +206,7 @@ impl Explainer<'_> {
             let command = format!("stead volume undelete {}", name(&volume.metadata));
             Fix::run(
                 Remedy::UndeleteVolume,
-                "for a day after that, the data can be restored on its node",
+                "for 30 days after that, the data can be restored on its node",
                 command,
             )
             .on_node(

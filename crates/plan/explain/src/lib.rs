@@ -69,6 +69,7 @@ mod unschedulable;
 mod volume;
 mod volume_location;
 mod volume_move;
+mod volume_stop;
 mod wait;
 pub mod warnings;
 mod webhook;

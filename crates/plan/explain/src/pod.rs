@@ -109,6 +109,7 @@ impl Explainer<'_> {
         self.unconfirmed_restore(pod, name)
             .or_else(|| self.unbound_claims(pod, namespace, name))
             .or_else(|| self.unavailable_disk(pod))
+            .or_else(|| self.stopped_for_volume(pod))
             .or_else(|| self.unattached_volumes(pod))
             .or_else(|| self.terminating_replica(pod))
     }

@@ -11,15 +11,18 @@ pub mod failover;
 pub mod file_access;
 pub mod group;
 pub mod manifests;
+pub mod node_removal;
 pub mod operation;
 pub mod passes;
 pub mod placement;
 pub mod protection;
 pub mod restore;
 pub mod server_images;
+pub mod space;
 pub mod standby;
 pub mod update;
 pub mod volume_move;
+pub mod volume_stop;
 
 use plan_core::Planner;
 
@@ -27,6 +30,7 @@ use plan_core::Planner;
 pub static PLANNERS: &[&dyn Planner] = &[
     &group::SnapshotSchedulePlanner,
     &group::GroupSnapshotPlanner,
+    &group::StrandedSnapshotPlanner,
     &update::UpdateSnapshotPlanner,
     &update::baseline::BaselinePlanner,
     &update::record::RecordPlanner,

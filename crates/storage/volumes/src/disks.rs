@@ -73,6 +73,8 @@ pub(crate) struct DiskTable {
     pub(crate) sources: Mutex<HashMap<PathBuf, Arc<Sources>>>,
     /// The pools of each disk, as last listed.
     pub(crate) pools: Mutex<HashMap<PathBuf, KnownPools>>,
+    /// The sizes of the entries in the trash of each disk that may give way.
+    pub(crate) spare_sizes: Mutex<HashMap<PathBuf, crate::trash_expiry::SpareSizes>>,
     pub(crate) branches: crate::captures::Branches,
     pub(crate) cluster: Mutex<Option<Arc<dyn crate::Cluster>>>,
     /// Whether the last migration of each disk has succeeded.
@@ -93,6 +95,7 @@ impl DiskTable {
             tracking: Arc::default(),
             sources: Mutex::default(),
             pools: Mutex::default(),
+            spare_sizes: Mutex::default(),
             branches: Mutex::default(),
             cluster: Mutex::default(),
             migrated: Mutex::default(),
@@ -228,7 +231,8 @@ impl Volumes {
             }
         }
         Ok(DiskStatus {
-            free_bytes: volumes.space()?.available.saturating_sub(volumes.headroom()?),
+            free_bytes: (volumes.space()?.available + volumes.spare_bytes())
+                .saturating_sub(volumes.headroom()?),
             has_project_quotas: crate::quota::is_enforced(&volumes.dir),
         })
     }

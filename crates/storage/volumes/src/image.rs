@@ -291,15 +291,21 @@ impl Volumes {
         Ok((self.space()?.total / 20).min(MAX_HEADROOM))
     }
 
-    /// Checks that `bytes` more can be allocated.
+    /// Returns whether `bytes` more can be allocated.
+    pub(crate) fn has_space(&self, bytes: u64) -> Result<bool, VolumeError> {
+        Ok(bytes.saturating_add(self.headroom()?) <= self.space()?.available)
+    }
+
+    /// Checks that `bytes` more can be allocated. The trash gives way, but only if that is enough.
     pub(crate) fn check_space(&self, name: &str, bytes: u64) -> Result<(), VolumeError> {
-        let space = self.space()?;
-        let headroom = self.headroom()?;
-        if bytes.saturating_add(headroom) <= space.available {
-            Ok(())
-        } else {
-            Err(self.no_space_error(name, bytes)?)
+        if self.has_space(bytes)? {
+            return Ok(());
         }
+        let wanted = bytes.saturating_add(self.headroom()?);
+        if wanted <= self.space()?.available + self.spare_bytes() {
+            self.make_room(crate::TreeSize { bytes: wanted, files: 0 }, std::time::SystemTime::now())?;
+        }
+        if self.has_space(bytes)? { Ok(()) } else { Err(self.no_space_error(name, bytes)?) }
     }
 
     fn no_space_error(&self, name: &str, needed: u64) -> Result<VolumeError, VolumeError> {

@@ -4,7 +4,7 @@ use std::fs::{self, DirEntry, Metadata};
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
 
 use storage_plan::placement::reverts::{SentMarks, SyncMark, SyncMarks};
 
@@ -19,7 +19,11 @@ pub(crate) const RECEIVED: &str = "synced.json";
 /// The number of top-level entries that a mark considers.
 const SAMPLE_SIZE: usize = 256;
 /// The creation time that no entry exceeds.
-const ANY_TIME: u64 = u64::MAX;
+const ANY_TIME: u64 = u64::MAX - 1;
+/// Like [`ANY_TIME`], for a spool: a volume that has only files, all of which are recent although the volume is not.
+const SPOOL: u64 = u64::MAX;
+/// The age up to which a file or a volume is recent.
+const RECENT: Duration = Duration::from_hours(1);
 
 impl Volumes {
     /// Durably records a sync to the node `target`, with the creation time of the volume's newest top-level entry.
@@ -32,7 +36,13 @@ impl Volumes {
         let sample: Vec<_> = top_level(&dir).into_iter().flatten().take(SAMPLE_SIZE).flatten().collect();
         // Applications replace all their files by renaming others over them, but keep their directories.
         let has_directory = sample.iter().any(Metadata::is_dir);
-        let creation_time = |entry| if has_directory { created(entry).unwrap_or(ANY_TIME) } else { ANY_TIME };
+        let is_spool = dir.metadata().is_ok_and(|volume| is_recent(&volume) == Some(false))
+            && sample.iter().all(|entry| is_recent(entry) == Some(true));
+        let creation_time = |entry| match (has_directory, is_spool) {
+            (true, _) => created(entry).unwrap_or(ANY_TIME),
+            (false, true) => SPOOL,
+            (false, false) => ANY_TIME,
+        };
         let newest = sample.iter().map(creation_time).max();
         write(&dir, &format!("{SENT_PREFIX}{target}"), mark, newest)
     }
@@ -46,8 +56,17 @@ impl Volumes {
         // The map keeps the last mark of each target.
         replaced_marks.sort_by_key(|(_, (mark, _))| mark.time);
         let received = self.replica(name)?.map(|replica| received_mark(&replica.dir)).transpose()?;
+        let dir = self.find_dir(name)?;
+        let sent = sent_marks(&dir)?;
+        // The mark for a former target may be from long ago.
+        let latest = sent.iter().max_by_key(|(_, (mark, _))| mark.time);
+        let emptied = latest.filter(|(_, (_, is_emptied))| *is_emptied);
+        let link = emptied.map(|(target, _)| read_link_mark(&dir.join(format!("{SENT_PREFIX}{target}"))));
+        let has_lost_data =
+            link.transpose()?.and_then(Stored::intact).is_some_and(|(_, newest)| newest != Some(SPOOL));
         Ok(SyncMarks {
-            sent: sent_marks(&self.find_dir(name)?)?,
+            sent,
+            has_lost_data,
             replaced: replaced_marks.into_iter().collect(),
             received: received.and_then(Stored::intact),
         })
@@ -99,6 +118,10 @@ fn top_level(dir: &Path) -> Option<impl Iterator<Item = io::Result<Metadata>>> {
     Some(entries.map(|entry| entry?.metadata()))
 }
 
+fn is_recent(entry: &Metadata) -> Option<bool> {
+    Some(entry.created().ok()?.elapsed().unwrap_or_default() < RECENT)
+}
+
 fn created(entry: &Metadata) -> Option<u64> {
     entry.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok()
 }
@@ -135,7 +158,8 @@ mod tests {
         let check = |change: &dyn Fn() -> io::Result<()>, is_emptied| {
             volumes.set_sync_mark("v", "b", mark).unwrap();
             change().unwrap();
-            assert_eq!(volumes.sync_marks("v", &[]).unwrap().sent["b"], (mark, is_emptied));
+            let marks = volumes.sync_marks("v", &[]).unwrap();
+            assert_eq!((marks.sent["b"], marks.has_lost_data), ((mark, is_emptied), is_emptied));
         };
         let save =
             || fs::write(data.join("new"), "").and_then(|()| fs::rename(data.join("new"), data.join("dump")));
@@ -143,5 +167,9 @@ mod tests {
         check(&save, false);
         check(&save, false);
         check(&|| fs::remove_file(data.join("dump")), true);
+
+        write(data.parent().unwrap(), "synced-to.b", mark, Some(SPOOL)).unwrap();
+        let marks = volumes.sync_marks("v", &[]).unwrap();
+        assert_eq!((marks.sent["b"], marks.has_lost_data), ((mark, true), false));
     }
 }

@@ -88,7 +88,7 @@ pub(crate) fn forget_first_deletion(dir: &Path) -> Result<(), VolumeError> {
 impl Volumes {
     /// Durably moves the volume and its data to the trash. Returns whether it existed.
     ///
-    /// The data stays until [`Volumes::empty_trash`]; [`Volumes::undelete`] restores it.
+    /// The data stays until [`Volumes::expire_trash`]; [`Volumes::undelete`] restores it.
     ///
     /// # Errors
     ///
@@ -192,7 +192,10 @@ impl Volumes {
         Ok(all)
     }
 
-    fn trash_of_disk(&self, matches: &dyn Fn(&str) -> bool) -> Result<Vec<TrashedVolume>, VolumeError> {
+    pub(crate) fn trash_of_disk(
+        &self,
+        matches: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<TrashedVolume>, VolumeError> {
         let trash = self.trash_dir();
         let all = entries_if_exists(&trash)?
             .into_iter()
@@ -277,7 +280,8 @@ impl Volumes {
         self.empty_trash_where(&|_, deleted_at| is_expired(deleted_at))
     }
 
-    /// Like [`Volumes::empty_trash`], for the entries that `is_due` selects by their name and time of deletion.
+    /// Like [`Volumes::empty_trash`], for the entries that `is_due` selects by their name and time of deletion. The
+    /// files that restores have replaced inside volumes have an empty name.
     ///
     /// # Errors
     ///
@@ -290,7 +294,7 @@ impl Volumes {
         let mut removed = Vec::new();
         for disk in self.available_disks() {
             removed.extend(disk.empty_trash_of_disk(is_due)?);
-            disk.expire_file_changes(is_due);
+            disk.expire_file_changes(&|_, time| is_due("", time));
             disk.free_unused_blocks();
             disk.remove_abandoned_patches()?;
         }
@@ -298,7 +302,7 @@ impl Volumes {
         Ok(removed)
     }
 
-    fn empty_trash_of_disk(
+    pub(crate) fn empty_trash_of_disk(
         &self,
         is_due: &dyn Fn(&str, SystemTime) -> bool,
     ) -> Result<Vec<String>, VolumeError> {
@@ -422,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn deleted_volume_stays_in_trash_for_a_day() {
+    fn deleted_volume_stays_in_trash_until_it_is_due() {
         let (dir, volumes) = open();
         let data = volumes.provision(&spec("pvc-1")).unwrap();
         fs::write(data.join("row"), "1").unwrap();

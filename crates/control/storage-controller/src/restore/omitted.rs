@@ -85,7 +85,7 @@ impl Job {
         });
         let warning = |claim| {
             format!(
-                "pvc/{claim} is not in the backup, and its volume stays in the trash for at most a day: to get it back, \
+                "pvc/{claim} is not in the backup, and its volume stays in the trash for at most 30 days: to get it back, \
                  apply its manifest, and run `stead restore pvc/{claim} -n {ns}`"
             )
         };

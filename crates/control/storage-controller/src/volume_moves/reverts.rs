@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use storage_plan::placement::DiskStep;
 use storage_plan::placement::reverts::{SyncMark, forks, next_mark, reverted_to};
+use storage_plan::volume_stop::record_emptied;
 
 use super::nanoseconds;
 use super::placement::Session;
@@ -25,7 +26,13 @@ pub(super) async fn fork(cx: &Context, sources: &[Source], target: &str) -> Resu
     let volumes: Vec<_> = sessions.iter().map(|session| (&*session.volume, &session.copies)).collect();
     let forks = forks(&cx.informers.world(), &volumes, target, cx.now());
     for (index, steps) in &forks {
-        sessions[*index].execute(&sources[*index].node, steps.clone()).await?;
+        let (session, node) = (&mut sessions[*index], &sources[*index].node);
+        let live = session.copies.get(node);
+        let stop = live.and_then(|live| record_emptied(&cx.informers.world(), &session.volume, live, steps));
+        if let Some(stop) = stop {
+            cx.moves.executor.execute_action(&stop).await?;
+        }
+        session.execute(node, steps.clone()).await?;
     }
     Ok(!forks.is_empty())
 }

@@ -28,7 +28,7 @@ use crate::{Context, Error, Result};
 
 /// The delays between surveys while work is left.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-/// The delay between other surveys. No object changes when data disappears, and the trash expires after a day.
+/// The delay between other surveys. No object changes when data disappears, and the trash may expire after a day.
 const IDLE_INTERVAL: Duration = Duration::from_hours(1);
 /// The same while a copy is set aside, whose alert ends when it is deleted.
 const KEPT_INTERVAL: Duration = Duration::from_secs(30);

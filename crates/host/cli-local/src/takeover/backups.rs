@@ -161,7 +161,7 @@ impl Takeover {
         for claim in claims.iter().filter_map(|claim| view.world.claims.get(namespace, claim)) {
             patch(&view, claim, missed::verdict_patch(None)).await?;
         }
-        let until = if covers_nodes { "for a day" } else { "until you remove it" };
+        let until = if covers_nodes { "for 30 days" } else { "until you remove it" };
         outln!("restored {subject} from backup {}; the trash keeps the older copy {until}", backup.id);
         Ok(())
     }

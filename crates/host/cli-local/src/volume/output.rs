@@ -19,8 +19,8 @@ use volumes::{Backing, VolumeSpec, Volumes};
 pub(super) enum State {
     /// The PV's phase: Bound, Released, Available or Failed.
     Phase(String),
-    /// Deleted at this time, and not removed yet.
-    InTrash(SystemTime),
+    /// Deleted at the first time, and not removed yet. It expires at the second, if any.
+    InTrash(SystemTime, Option<SystemTime>),
     /// On disk without a PV.
     Orphaned,
     /// On disk. Nothing more is known, because stead is not running.
@@ -110,7 +110,7 @@ pub(super) fn rows(volumes: &Volumes, world: Option<&World>, local_node: &str) -
             &trashed.name,
             trashed.spec.as_ref(),
             Some(used),
-            State::InTrash(trashed.deleted_at),
+            State::InTrash(trashed.deleted_at, trashed.expires_at()),
         ));
     }
     if let Some(world) = world {
@@ -167,7 +167,7 @@ pub(super) fn format_list(rows: &[Row], format: Option<Format>, now: SystemTime)
 
 fn to_json(row: &Row) -> Value {
     let deleted = match row.state {
-        State::InTrash(since) => jiff::Timestamp::try_from(since).ok().map(|at| at.to_string()),
+        State::InTrash(since, _) => jiff::Timestamp::try_from(since).ok().map(|at| at.to_string()),
         _ => None,
     };
     json!({
@@ -181,7 +181,7 @@ fn to_json(row: &Row) -> Value {
 fn state_name(state: &State) -> &str {
     match state {
         State::Phase(phase) | State::OnOtherNode(phase, _) => phase,
-        State::InTrash(_) => "InTrash",
+        State::InTrash(..) => "InTrash",
         State::Orphaned => "Found",
         State::OnDisk => "OnDisk",
         State::Missing => "Missing",
@@ -195,7 +195,8 @@ fn table(rows: &[Row], now: SystemTime) -> String {
     let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { text.to_owned() };
     let lines = rows.iter().map(|row| {
         let state = match &row.state {
-            State::InTrash(since) => format!("InTrash ({} left)", trash_time_left(*since, now)),
+            State::InTrash(_, Some(end)) => format!("InTrash ({} left)", trash_time_left(*end, now)),
+            State::InTrash(_, None) => "InTrash (held)".to_owned(),
             State::Snapshot(Some(snapshot)) => format!("Snapshot ({snapshot})"),
             State::OnOtherNode(phase, node) => format!("{phase} (on {node})"),
             _ => state_name(&row.state).to_owned(),
@@ -249,7 +250,7 @@ fn advice(rows: &[Row]) -> String {
             State::Orphaned => {
                 format!("{name} has no PersistentVolume: `stead volume adopt {name}` returns it to its PVC\n")
             }
-            State::InTrash(_) => {
+            State::InTrash(..) => {
                 format!("{name} is deleted: `stead volume undelete {name}` restores it\n")
             }
             State::Missing => format!(
@@ -276,10 +277,13 @@ fn advice(rows: &[Row]) -> String {
 }
 
 /// Formats the time that a deleted volume has left in the trash.
-pub(super) fn trash_time_left(since: SystemTime, now: SystemTime) -> String {
-    let remaining = node::TRASH_TTL.saturating_sub(now.duration_since(since).unwrap_or(Duration::ZERO));
-    let minutes = remaining.as_secs() / 60;
-    if minutes >= 60 { format!("{} h", minutes / 60) } else { format!("{minutes} min") }
+pub(super) fn trash_time_left(expires_at: SystemTime, now: SystemTime) -> String {
+    let minutes = expires_at.duration_since(now).unwrap_or(Duration::ZERO).as_secs() / 60;
+    match minutes / 60 {
+        0 => format!("{minutes} min"),
+        hours @ 1..48 => format!("{hours} h"),
+        hours => format!("{} days", hours / 24),
+    }
 }
 
 #[cfg(test)]
@@ -306,7 +310,10 @@ mod tests {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(100_000);
         let rows = [
             row("pvc-a", State::Phase("Bound".to_owned())),
-            row("pvc-b", State::InTrash(now - Duration::from_secs(3600))),
+            row(
+                "pvc-b",
+                State::InTrash(now - Duration::from_secs(3600), Some(now + Duration::from_hours(23))),
+            ),
             Row { stateful_set: None, pods: Vec::new(), size: None, ..row("pvc-c", State::Orphaned) },
             Row { used: None, ..row("pvc-d", State::Missing) },
             Row {

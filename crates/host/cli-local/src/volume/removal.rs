@@ -4,8 +4,6 @@
 //! leaves an orphaned volume, which `ls` shows and `rm` deletes. Like every deleted volume, it moves to the trash
 //! unless the user passes `--now`.
 
-use std::fmt::Write as _;
-use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -15,7 +13,8 @@ use datadir::Instance;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use plan_core::World;
 use plan_core::storage::inventory;
-use stead_console::{Out, outln};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, Out, gate, outln};
 use volumes::{Backing, TrashedVolume, Volumes};
 
 use super::objects::ClusterView;
@@ -64,9 +63,7 @@ pub(super) async fn run(
             targets.push(find(instance, volumes, objects, name, options.now)?);
         }
     }
-    if !options.yes && !is_confirmed(&targets, options.now)? {
-        bail!("nothing was deleted");
-    }
+    gate(&Out::stdout(), &plan(&targets, options.now), Consent::from_yes(options.yes))?;
     for unused in targets {
         delete(volumes, objects, &unused, options.now).await?;
         let UnusedVolume { name, bytes, .. } = &unused;
@@ -74,7 +71,7 @@ pub(super) async fn run(
             outln!("volume {name} deleted, {} freed", format_bytes(*bytes));
         } else {
             let undelete = instance.command(&format!("volume undelete {name}"));
-            outln!("volume {name} deleted; `{undelete}` restores it within a day");
+            outln!("volume {name} deleted; `{undelete}` restores it from the trash");
         }
     }
     Ok(())
@@ -109,9 +106,10 @@ fn find(
     if let Some(last) = trashed.last() {
         let bytes = trashed.iter().map(|trashed| volumes.used_in_trash(trashed)).sum();
         if !now {
+            let left = last.expires_at().map(|end| trash_time_left(end, SystemTime::now()));
+            let expiry = left.map_or_else(|| "keeps it".to_owned(), |left| format!("deletes it in {left}"));
             bail!(
-                "volume {name} is in the trash, which deletes it in {}; to free its {} now, add --now",
-                trash_time_left(last.deleted_at, SystemTime::now()),
+                "volume {name} is in the trash, which {expiry}; to free its {} now, add --now",
                 format_bytes(bytes)
             );
         }
@@ -162,27 +160,14 @@ fn in_use_reason(world: &World, name: &str) -> Option<String> {
     ))
 }
 
-/// Prompts for confirmation on a terminal. Without one, `--yes` is required.
-fn is_confirmed(targets: &[UnusedVolume], now: bool) -> Result<bool> {
-    if !std::io::stdin().is_terminal() {
-        let names: Vec<&str> = targets.iter().map(|unused| unused.name.as_str()).collect();
-        let bytes = targets.iter().map(|unused| unused.bytes).sum();
-        bail!("to delete {} with {} of data, confirm with --yes", names.join(" and "), format_bytes(bytes));
-    }
-    Ok(stead_console::ask(&Out::stdout(), &format!("{}?", prompt(targets, now)))?)
-}
-
-fn prompt(targets: &[UnusedVolume], now: bool) -> String {
-    let mut text = String::new();
+fn plan(targets: &[UnusedVolume], now: bool) -> ChangePlan {
+    let mut plan = ChangePlan::default();
     for UnusedVolume { name, claim, bytes, .. } in targets {
         let claim = claim.as_ref().map(|claim| format!(" of PVC {claim}")).unwrap_or_default();
-        // Writing to a string cannot fail.
-        let _ = writeln!(text, "{name}{claim}: {}", format_bytes(*bytes));
+        let change = if now { "are deleted permanently" } else { "move to the trash" };
+        plan.add_effect(format!("{name}{claim}"), format!("its {} of data {change}", format_bytes(*bytes)));
     }
-    let subject = if targets.len() == 1 { "this volume" } else { "these volumes" };
-    let mode =
-        if now { "permanently, with all data" } else { "with all data (the trash keeps it for a day)" };
-    text + &format!("delete {subject} {mode}")
+    plan
 }
 
 async fn delete(
@@ -256,20 +241,18 @@ mod tests {
     }
 
     #[test]
-    fn prompt_lists_volumes_and_sizes() {
+    fn plan_lists_volumes_and_sizes() {
         let unused = |name: &str, claim: Option<&str>| UnusedVolume {
             name: name.into(),
             claim: claim.map(str::to_owned),
             bytes: 17 << 20,
             location: Location::Disk(None),
         };
+        let effect = |target, now| plan(&[target], now).effects[0].to_string();
         assert_eq!(
-            prompt(&[unused("pvc-1", Some("default/data"))], false),
-            "pvc-1 of PVC default/data: 17Mi\ndelete this volume with all data (the trash keeps it for a day)"
+            effect(unused("pvc-1", Some("default/data")), false),
+            "pvc-1 of PVC default/data: its 17Mi of data move to the trash"
         );
-        assert_eq!(
-            prompt(&[unused("pvc-1", None), unused("pvc-2", None)], true),
-            "pvc-1: 17Mi\npvc-2: 17Mi\ndelete these volumes permanently, with all data"
-        );
+        assert_eq!(effect(unused("pvc-1", None), true), "pvc-1: its 17Mi of data are deleted permanently");
     }
 }

@@ -14,8 +14,6 @@ use super::failure::Failure;
 use crate::host::Host;
 use crate::work::blocking;
 
-/// The time for which deleted volumes stay in the trash.
-pub const TRASH_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between checks for expired trash.
 const TRASH_CHECK_INTERVAL: Duration = Duration::from_secs(45);
 /// The delay after its release up to which the time of a deletion counts as that of the data.
@@ -75,14 +73,10 @@ pub(super) async fn empty_trash(host: &Arc<Host>) {
     let mut clock = pod_logs::ExpiryClock::default();
     loop {
         // A clock that is ahead must not delete data early. The rest of the clean-up does not depend on it.
-        let retention =
-            clock.check(jiff::Timestamp::now(), started.elapsed()).map_or(Duration::MAX, |_| TRASH_TTL);
+        let now = clock.check(jiff::Timestamp::now(), started.elapsed()).map(SystemTime::from);
         let volumes = Arc::clone(&host.volumes);
         let snapshots = host.expired_snapshots.take();
-        let is_due = move |name: &str, deleted_at: SystemTime| {
-            snapshots.contains(name) || deleted_at.elapsed().is_ok_and(|age| age >= retention)
-        };
-        match blocking(move || volumes.empty_trash_where(&is_due)).await {
+        match blocking(move || volumes.expire_trash(now, &snapshots)).await {
             Ok(removed) if removed.is_empty() => {}
             Ok(removed) => tracing::info!("emptied from the trash: {}", removed.join(", ")),
             Err(error) => tracing::warn!("cannot empty the volume trash: {error}"),

@@ -9,11 +9,11 @@ use plan_core::snapshots::types::VolumeSnapshotContent;
 use plan_core::snapshots::work::{self, SnapshotStep, SnapshotWork};
 use plan_core::{Action, ObjectRef};
 use storage_plan::group::{SCHEDULE_LABEL, SKIP_TRASH_ANNOTATION};
+use storage_plan::space::trash::RETENTION;
 use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
 use volumes::{SnapshotSource, VolumeError, VolumeSpec, Volumes, Writers};
 
-use super::deletion::TRASH_TTL;
 use super::failure::Failure;
 use crate::clock::now;
 use crate::host::Host;
@@ -35,7 +35,7 @@ pub(super) async fn snapshot(
         SnapshotStep::Delete { on_success } => {
             // The task that empties the trash does the slow removal. Backdating covers a restart before that.
             let skips_trash = annotation(&content.metadata, SKIP_TRASH_ANNOTATION) == Some("true");
-            let deleted_at = SystemTime::now() - if skips_trash { TRASH_TTL } else { Duration::ZERO };
+            let deleted_at = SystemTime::now() - if skips_trash { RETENTION } else { Duration::ZERO };
             let deleted = blocking(move || delete_snapshot(&volumes, &handle, deleted_at)).await;
             if skips_trash && deleted.is_ok() {
                 host.expired_snapshots.add(work.handle);

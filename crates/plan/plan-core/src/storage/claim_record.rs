@@ -11,7 +11,7 @@ use serde_json::json;
 use stead_api::restore::HOLD;
 
 use crate::identity::object_ref;
-use crate::objects::{annotation, name, namespace};
+use crate::objects::{annotation, controller_of, name, namespace};
 use crate::plan::Action;
 
 /// The annotation of a PV with a [`ClaimRecord`] as JSON.
@@ -31,6 +31,9 @@ pub struct ClaimRecord {
     pub labels: BTreeMap<String, String>,
     /// The annotations.
     pub annotations: BTreeMap<String, String>,
+    /// Whether it belonged to a pod, so that its data was meant to be temporary.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub ephemeral: bool,
 }
 
 impl ClaimRecord {
@@ -43,7 +46,14 @@ impl ClaimRecord {
             !key.contains("kubernetes.io/") && ![HOLD, "stead.dev/kept-copies"].contains(&key.as_str())
         });
         let labels = meta.labels.clone().unwrap_or_default();
-        Self { namespace: namespace(meta).to_owned(), name: name(meta).to_owned(), labels, annotations }
+        let ephemeral = controller_of(meta).is_some_and(|owner| owner.kind == "Pod");
+        Self {
+            namespace: namespace(meta).to_owned(),
+            name: name(meta).to_owned(),
+            labels,
+            annotations,
+            ephemeral,
+        }
     }
 }
 
@@ -62,7 +72,7 @@ pub fn released_at(volume: &PersistentVolume) -> Option<Timestamp> {
 /// Returns the write that makes the record on a PVC's volume current, unless it is.
 pub fn update(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Action> {
     let record = ClaimRecord::of(claim);
-    let is_needed = !record.labels.is_empty() || !record.annotations.is_empty();
+    let is_needed = record.ephemeral || !record.labels.is_empty() || !record.annotations.is_empty();
     let text = Some(json!(record).to_string()).filter(|text| is_needed && text.len() <= MAX_BYTES);
     (annotation(&volume.metadata, ANNOTATION) != text.as_deref()).then(|| {
         let patch = json!({"metadata": {"uid": volume.metadata.uid, "annotations": {ANNOTATION: text}}});

@@ -188,3 +188,26 @@ fn snapshot_does_not_expire_during_a_rollback_to_it() {
     sim.settle();
     assert!(!sim.names("GroupSnapshot").contains(&first));
 }
+
+#[test]
+fn snapshots_of_a_deleted_node_are_replaced_once_their_volumes_are_elsewhere() {
+    let mut sim = scheduled();
+    let old = ["Completed"; 2].map(|phase| run_next(&mut sim, phase));
+    let node = sim.names("Node").remove(0);
+    sim.create_object(json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "other"}}));
+    sim.remove("Node", &node, &[]);
+    sim.settle();
+    assert_eq!(sim.names("GroupSnapshot"), old, "the node may join again with its volumes");
+
+    sim.tick(1);
+    for volume in sim.names("PersistentVolume") {
+        sim.edit("PersistentVolume", &volume, |volume| {
+            volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"] =
+                json!(["other"]);
+        });
+    }
+    sim.settle();
+    let new = sim.names("GroupSnapshot");
+    assert!(new.len() == 1 && !old.contains(&new[0]), "{new:?}");
+    assert_eq!(sim.world.snapshot_contents.len(), 0);
+}

@@ -4,6 +4,7 @@ pub(crate) mod expiry;
 pub mod rollback;
 mod schedule;
 pub mod snapshot;
+pub(crate) mod stranded;
 pub mod unchanged;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ pub use stead_api::group::*;
 
 pub use schedule::SnapshotSchedulePlanner;
 pub use snapshot::{GroupSnapshotExt, GroupSnapshotPlanner};
+pub use stranded::StrandedSnapshotPlanner;
 
 /// The reasons for which group snapshots and their schedules need attention.
 pub mod reasons {

@@ -193,7 +193,7 @@ fn start_due_run(
     status.last_schedule_time = Some(Time(due));
 }
 
-fn create_snapshot(schedule: &SnapshotSchedule, snapshot_name: &str) -> Action {
+pub(super) fn create_snapshot(schedule: &SnapshotSchedule, snapshot_name: &str) -> Action {
     let meta = &schedule.metadata;
     let mut labels = json!({SCHEDULE_LABEL: name(meta)});
     if let Some(value) = label(meta, crate::protection::LABEL) {

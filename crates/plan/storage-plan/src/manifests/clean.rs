@@ -33,6 +33,7 @@ const CLUSTER_ANNOTATION_PREFIXES: [&str; 9] = [
 fn is_kept(annotation: &str) -> bool {
     STATEFUL_SET_ANNOTATIONS.contains(&annotation)
         || STATEFUL_SET_GENERATED.contains(&annotation)
+        || annotation == crate::volume_stop::WHEN_EMPTIED
         || [SECRET_ANNOTATION, NAMES_ANNOTATION, TEMPLATE_ANNOTATION].contains(&annotation)
         || [ACME_ANNOTATION, ISSUED_ANNOTATION].contains(&annotation)
         || !CLUSTER_ANNOTATION_PREFIXES.iter().any(|prefix| annotation.starts_with(prefix))
@@ -44,6 +45,7 @@ pub fn removed_settings(object: &Value) -> impl Iterator<Item = (&String, &Value
         let mut state = STATEFUL_SET_STATE.into_iter().chain([
             crate::restore::HOLD,
             crate::placement::kept::ANNOTATION,
+            crate::volume_stop::EMPTIED_AT,
             RETURN_TO,
         ]);
         key.starts_with(PREFIX) && !is_kept(key) && !state.any(|state| key.starts_with(state))

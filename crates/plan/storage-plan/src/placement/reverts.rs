@@ -38,6 +38,8 @@ pub struct SyncMarks {
     pub replaced: SentMarks,
     /// The replica's mark.
     pub received: Option<SyncMark>,
+    /// Whether the volume was emptied, and is no spool whose files come and go.
+    pub has_lost_data: bool,
 }
 
 impl LocalCopy {

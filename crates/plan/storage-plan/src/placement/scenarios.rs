@@ -267,7 +267,7 @@ fn last_copy_does_not_expire() {
 fn marked(sent: Option<i64>, is_emptied: bool) -> Copies {
     let mark = |second| SyncMark { generation: 0, time: second * SECOND };
     let sent = sent.map(|second| ("b".to_owned(), (mark(second), is_emptied))).into_iter().collect();
-    let marks = SyncMarks { sent, replaced: [].into(), received: Some(mark(200)) };
+    let marks = SyncMarks { sent, received: Some(mark(200)), ..SyncMarks::default() };
     let history = History { marks, ..History::default() };
     let copies = [("a", live(Lineage::default())), ("b", standby(200))];
     copies.map(|(node, copy)| (node.to_owned(), LocalCopy { history: history.clone(), ..copy })).into()

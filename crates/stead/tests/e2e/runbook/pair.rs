@@ -116,7 +116,8 @@ fn removed_first_server_takes_no_setting_along_and_blocks_nothing() {
     let saved = b.run("store snapshot");
 
     a.expect_refusal("down --purge --yes", "remove it first");
-    b.run("node remove a");
+    b.expect_refusal("node remove a", "volumesnapshot default/old");
+    b.run("node remove a --accept CopiesOnNode");
     a.purge();
     a.0.wait_for_exit();
     b.expect_starts("db", 3);
@@ -125,8 +126,9 @@ fn removed_first_server_takes_no_setting_along_and_blocks_nothing() {
 
     b.run(&format!("store restore {} --yes", saved.trim().trim_start_matches("saved snapshot ")));
     b.expect_starts("db", 4);
-    b.run("delete volumesnapshot old");
-    assert_eq!(b.run("get volumesnapshotcontents -o name"), "");
+    until("the snapshot of the removed node is gone again", || {
+        b.run("get volumesnapshots,volumesnapshotcontents -o name").is_empty()
+    });
 }
 
 #[test]

@@ -93,7 +93,7 @@ fn namespace_with_pvcs(cluster: &Cluster, round: usize) {
     let volumes: Vec<String> = cluster.nodes.iter().map(|node| volume(&node.name)).collect();
     api.run(&format!("delete namespace {namespace} --timeout={TIMEOUT_SECS}s"));
     until("the volumes are deleted", || api.run("get pv -o name").is_empty());
-    // The volumes would otherwise stay in the trash for a day.
+    // The volumes would otherwise stay in the trash for 30 days.
     for (node, volume) in cluster.nodes.iter().zip(volumes) {
         node.stead.run(&format!("volume rm --now --yes {volume}"));
     }

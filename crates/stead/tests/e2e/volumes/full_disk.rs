@@ -1,12 +1,15 @@
 //! Tests volumes on a full disk: failed operations are reported, and complete once space is free.
 
 use std::fs::File;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
+use serde_json::json;
 
 use super::{consumer_pod_yaml, pvc_yaml, wait_for_bound_volume};
-use crate::harness::{Disk, Stead};
+use crate::advice::paste;
+use crate::harness::{Disk, Stead, poll, until};
 
 #[test]
 #[ignore = "needs root"]
@@ -127,4 +130,71 @@ fn volume_undeleted_on_full_disk_is_adopted_once_space_is_freed() {
     stead.apply(&consumer_pod_yaml("two", "data"));
     stead.wait("condition=Ready", "pod/two");
     assert_eq!(stead.shell("two", "cat /data/row"), "precious\n");
+}
+
+/// Puts 8 MiB of data into the trash, as if a volume had been deleted so many hours ago.
+fn add_to_trash(stead: &Stead, name: &str, hours: u64) -> std::path::PathBuf {
+    let deleted_at =
+        UNIX_EPOCH.elapsed().expect("the clock is set").saturating_sub(Duration::from_hours(hours));
+    let dir = stead.dir().join(format!("volumes/.trash/{name}@{}", deleted_at.as_secs()));
+    std::fs::create_dir_all(dir.join("data")).expect("a directory");
+    std::fs::write(dir.join("data/rows"), vec![7; 8 << 20]).expect("there is space");
+    dir
+}
+
+/// Starts the set `log` with a volume of 16Mi, to which it appends while the file `/data/go` exists.
+fn start_runaway(stead: &Stead) {
+    let script = "trap exit TERM; while sleep 0.05; do \
+                  [ -e /data/go ] && dd if=/dev/zero bs=1M count=1 >> /data/log 2>/dev/null; done";
+    let container = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", script],
+        "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+    let claim = json!({"metadata": {"name": "data"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}}});
+    let labels = json!({"app": "log"});
+    let set = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "log"}, "spec": {
+        "selector": {"matchLabels": labels}, "volumeClaimTemplates": [claim],
+        "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}}}});
+    stead.apply(&set.to_string());
+    stead.wait_for_pod_ready("log-0");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn last_space_goes_neither_to_the_trash_nor_to_a_volume_over_its_size() {
+    // The trash gives way below 192 MiB, and the reserve is 128 MiB.
+    let disk = Disk::new("512m");
+    let mut stead = Stead::start_in(disk.path(), "volumes-over-size", &["busybox"], &["--alert-delay", "1s"]);
+    stead.apply(&(pvc_yaml("db", "").replace("1Mi", "1Gi") + "---\n" + &consumer_pod_yaml("db", "db")));
+    stead.wait("condition=Ready", "pod/db");
+    start_runaway(&stead);
+    let [friday, today] =
+        [("friday", 72), ("today", 1)].map(|(name, hours)| add_to_trash(&stead, name, hours));
+    disk.fill(220 << 20);
+    assert!(stead.run("volume ls").contains("InTrash (26 days left)"));
+
+    let data = stead.dir().join("volumes").join(wait_for_bound_volume(&stead, "data-log-0")).join("data");
+    File::create(data.join("go")).expect("a file");
+    let wait_for_text = |stead: &Stead, command: &str| {
+        poll(|| {
+            let text = String::from_utf8_lossy(&stead.try_run(command).stdout).into_owned();
+            if text.contains("pvc/data-log-0 is over its size") { Ok(text) } else { Err(text) }
+        })
+    };
+    wait_for_text(&stead, "why sts/log");
+    wait_for_text(&stead, "get alerts -o yaml");
+    until("the old entry has given way", || !friday.exists());
+    assert!(today.exists());
+    stead.shell("db", "dd if=/dev/zero of=/data/rows bs=1M count=16");
+    assert_eq!(stead.field("pod db", ".status.containerStatuses[0].restartCount"), "0");
+
+    // Neither a restart of stead nor a new pod ends the stop.
+    stead.stop();
+    stead.up();
+    stead.run("delete pod log-0");
+    let explanation = wait_for_text(&stead, "why pod/log-0");
+    assert!(explanation.contains("is stopped, so that the other volumes can still write"), "{explanation}");
+    std::fs::remove_file(data.join("go")).expect("it exists");
+    let resize = explanation.lines().find_map(|line| line.find("stead patch").map(|start| &line[start..]));
+    paste(resize.expect("a command that resizes the PVC"));
+    stead.wait_for_pod_ready("log-0");
 }

@@ -4,6 +4,7 @@ mod crashes;
 mod disks;
 mod drain;
 mod ledger;
+mod lost_copies;
 mod maintenance;
 mod power;
 mod predictions;

@@ -36,7 +36,7 @@ fn deleted_volume_can_be_undeleted_and_adopted_by_another_pvc() {
     delete_pod_and_pvc(&stead, "first", "data");
     stead.wait("delete", &format!("pv/{volume}"));
     let output = volume_ls_line(&stead, &volume);
-    assert!(output.ends_with(" InTrash (23 h left)"), "{output}");
+    assert!(output.ends_with(" InTrash (29 days left)"), "{output}");
 
     // Undelete works while stead is stopped; changing API objects does not.
     stead.stop();
@@ -105,13 +105,17 @@ fn volume_rm_deletes_retained_data_after_confirmation() {
     delete_pod_and_pvc(&stead, "first", "data");
     stead.wait("jsonpath={.status.phase}=Released", &format!("pv/{volume}"));
     let error = stead.expect_failure(&format!("volume rm {volume}"));
-    assert!(error.contains(&format!("to delete {volume} with 3Mi of data, confirm with --yes")), "{error}");
+    assert!(error.contains("nothing was changed: confirm with --yes"), "{error}");
     assert!(std::path::Path::new(&dir).exists());
     let output = stead.run(&format!("volume rm {volume} --yes"));
     let undelete = format!("volume undelete {volume}");
     let advised = stead_console::advice::command_line(&undelete, stead.dir());
-    assert_eq!(output, format!("volume {volume} deleted; `{advised}` restores it within a day\n"));
-    assert!(volume_ls_line(&stead, &volume).ends_with(" InTrash (23 h left)"));
+    let effect = format!("  {volume} of PVC default/data: its 3Mi of data move to the trash");
+    assert_eq!(
+        output,
+        format!("{effect}\nvolume {volume} deleted; `{advised}` restores it from the trash\n")
+    );
+    assert!(volume_ls_line(&stead, &volume).ends_with(" InTrash (29 days left)"));
     assert!(stead.expect_failure(&format!("get pv {volume}")).contains("not found"));
 
     // The volume can be undeleted like any other.
@@ -124,15 +128,13 @@ fn volume_rm_deletes_retained_data_after_confirmation() {
     stead.run(&format!("volume rm {volume} --yes"));
     let error = stead.expect_failure(&format!("volume rm {volume} --yes"));
     assert!(
-        error.contains("is in the trash, which deletes it in 23 h; to free its 3.0Mi now, add --now"),
+        error.contains("is in the trash, which deletes it in 29 days; to free its 3.0Mi now, add --now"),
         "{error}"
     );
     // The trash can be emptied while stead is stopped.
     stead.stop();
-    assert_eq!(
-        stead.run(&format!("volume rm {volume} --now --yes")),
-        format!("volume {volume} deleted, 3.0Mi freed\n")
-    );
+    let output = stead.run(&format!("volume rm {volume} --now --yes"));
+    assert!(output.ends_with(&format!("permanently\nvolume {volume} deleted, 3.0Mi freed\n")), "{output}");
     assert!(!stead.run("volume ls").contains(&volume));
     let error = stead.expect_failure(&format!("volume rm {volume} --yes"));
     assert!(error.contains(&format!("there is no volume {volume}")), "{error}");

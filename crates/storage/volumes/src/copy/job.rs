@@ -153,8 +153,7 @@ impl CopyJob<'_> {
             None => self.source_spec.capacity_bytes,
         };
         // Twice the used size: once for the copy, and once for overwritten blocks.
-        if !self.writers.exist() || self.volumes.check_space(&self.spec.name, used.saturating_mul(2)).is_err()
-        {
+        if !self.writers.exist() || !self.volumes.has_space(used.saturating_mul(2))? {
             return Ok(None);
         }
         let dir = self.staging.join(FROZEN_DIR);

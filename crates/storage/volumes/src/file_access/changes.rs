@@ -166,8 +166,9 @@ impl Volumes {
         Ok(change)
     }
 
-    /// Removes the changes on this disk that were abandoned, or that `is_due` selects by the time of their journal.
-    pub(crate) fn expire_file_changes(&self, is_due: &dyn Fn(&str, SystemTime) -> bool) {
+    /// Removes the changes on this disk that were abandoned, or that `is_due` selects by their parent directory and
+    /// the time of their journal.
+    pub(crate) fn expire_file_changes(&self, is_due: &dyn Fn(&Path, SystemTime) -> bool) {
         // Snapshots outnumber the volumes a hundredfold.
         let names =
             entries(&self.dir).unwrap_or_default().into_iter().filter(|name| !name.starts_with("snapshot-"));
@@ -175,7 +176,7 @@ impl Volumes {
             for parent in change_parents(&self.dir.join(&name)).into_iter().filter(|parent| parent.exists()) {
                 let expire = || -> Result<(), Failure> {
                     self.finish_file_changes(&name)?;
-                    Ok(remove_changes(&parent, &|time| is_due(CHANGES, time))?)
+                    Ok(remove_changes(&parent, &|time| is_due(&parent, time))?)
                 };
                 if let Err(error) = expire() {
                     tracing::warn!(%error, "cannot remove the files that a restore has replaced");

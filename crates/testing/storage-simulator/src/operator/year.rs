@@ -6,6 +6,7 @@
 mod checks;
 mod space;
 
+use std::collections::HashSet;
 use std::fs;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -156,7 +157,9 @@ impl Year<'_> {
         }
         for node in NODES {
             let volumes = self.operator.site.machine(node).disk.clone();
-            volumes.map(|volumes| volumes.empty_trash(SystemTime::now(), DAY)).transpose()?;
+            volumes
+                .map(|volumes| volumes.expire_trash(Some(SystemTime::now()), &HashSet::new()))
+                .transpose()?;
         }
         self.wait(RECOVERY_TIME).await?;
         self.check_gaps_are_reported().await;

@@ -6,11 +6,16 @@ use std::time::Duration;
 use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
 use plan_core::nodes::REBOOT_DEADLINE;
 use serde_json::{Value, json};
+use stead_api::change::ChangePlan;
+use stead_console::{Consent, gate};
+use storage_plan::node_removal::{is_tied_to_node, pod_data_hazard};
+use storage_plan::restore::hazards::DATA_OUTSIDE_VOLUMES;
 
 use super::off::is_ready;
-use super::volumes::{NodeVolumes, move_away};
+use super::volumes::{NodeVolumes, fetch_world, move_away};
 use super::vote::wait_for_handover;
 use super::{cordon, reboot};
 use crate::api::{PatchType, Url};
@@ -113,9 +118,19 @@ pub(super) struct Drain {
     /// Also delete pods that have no controller
     #[arg(long)]
     force: bool,
+    /// Continue despite this hazard; a command that stops for one prints its name
+    #[arg(long, value_name = "HAZARD", value_delimiter = ',')]
+    accept: Vec<String>,
+    /// Whether the node leaves the cluster, so that no pod returns to it.
+    #[arg(skip)]
+    pub(super) is_removal: bool,
 }
 
 impl Drain {
+    pub(super) fn accepts(&self, hazard: &str) -> bool {
+        self.accept.iter().any(|accepted| accepted == hazard)
+    }
+
     pub(super) async fn find_node(&self, session: &Session) -> Result<(Url, Value), Error> {
         let url = session.resource("nodes").await?.url("", &self.name);
         let node = session.api.find(&url).await?;
@@ -130,11 +145,19 @@ impl Drain {
         let pods = self.pods(session).await?;
         reject_unready_node(node, &pods)?;
         self.reject_unmanaged_pods(&pods)?;
-        for warning in pods.iter().filter(|pod| !is_daemon(pod)).filter_map(crate::pods::move_warning) {
-            session.eprintln(format!("Warning: {warning}"))?;
+        if !self.accepts(DATA_OUTSIDE_VOLUMES) {
+            self.check_pod_data(session, &pods).await?;
         }
         warn_about_drain(session, &self.name, self.leave_volumes).await?;
         Ok(pods)
+    }
+
+    async fn check_pod_data(&self, session: &Session, pods: &[Value]) -> Result<(), Error> {
+        let world = fetch_world(session, &["Node", "PersistentVolume", "PersistentVolumeClaim"]).await?;
+        let pods: Vec<Pod> = pods.iter().filter_map(|pod| codec::Codec::read(pod.into()).ok()).collect();
+        let returns = |pod: &Pod| !self.is_removal && is_tied_to_node(&world, pod, self.leave_volumes);
+        let hazards = Vec::from_iter(pod_data_hazard(&pods, returns));
+        pass_gate(session, &ChangePlan { hazards, ..ChangePlan::default() })
     }
 
     /// Leaves only the pods of DaemonSets on the node.
@@ -165,10 +188,10 @@ impl Drain {
             let volumes = NodeVolumes::fetch(session, name).await?;
             volumes.check(name, is_ready(node))?;
             match (volumes.movable.len(), volumes.unclaimed) {
-                (0, 0) => return Ok(()),
+                (0, count) if count == 0 || self.is_removal => return Ok(()),
                 (0, count) => {
-                    return session.eprintln(format!(
-                        "Warning: snapshots and volumes without a PVC stay on node {name}: {count}"
+                    return session.println(format!(
+                        "snapshots and volumes without a PVC stay on node {name}, and need it for a restore: {count}"
                     ));
                 }
                 _ => {}
@@ -200,6 +223,11 @@ impl Drain {
             "these pods have no controller and will not be recreated: {orphans}; delete them, or add --force"
         )))
     }
+}
+
+/// Passes the gate for a command that, like `kubectl drain`, never asks.
+pub(super) fn pass_gate(session: &Session, plan: &ChangePlan) -> Result<(), Error> {
+    gate(&session.out, plan, Consent::Given).map_err(|error| Error::plain(error.to_string()))
 }
 
 /// Returns the patch that cordons a node, and begins or ends its planned reboot. It is one write, because a cordon

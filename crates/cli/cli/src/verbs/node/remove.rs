@@ -4,11 +4,13 @@ use apimachinery::meta::ObjectExt;
 use futures::future::try_join_all;
 use plan_core::nodes::JOINED;
 use serde_json::{Value, json};
+use storage_plan::node_removal;
 
-use super::drain::{Drain, is_daemon, wait_for_deletion};
-use super::volumes::NodeVolumes;
+use super::drain::{Drain, is_daemon, pass_gate, wait_for_deletion};
+use super::volumes::{NodeVolumes, fetch_world};
 use crate::api::{PatchType, Url};
 use crate::error::Error;
+use crate::resource::Resource;
 use crate::session::Session;
 
 /// The taint that evicts DaemonSet pods and keeps them off the node.
@@ -38,8 +40,14 @@ impl Remove {
                  syncs first, or use --leave-volumes"
             )));
         }
-        self.drain.drain(session, &url, &node, None).await?;
+        let world = fetch_world(session, &node_removal::KINDS).await?;
+        let leaves_copies = self.drain.leave_volumes || self.drain.accepts(node_removal::COPIES_ON_NODE);
+        pass_gate(session, &node_removal::plan(&world, name, leaves_copies))?;
+        let mut drain = self.drain.clone();
+        drain.is_removal = true;
+        drain.drain(session, &url, &node, None).await?;
         self.evict_daemon_pods(session, &url, &node).await?;
+        self.delete_left_snapshots(session).await?;
         let remaining = self.drain.pods(session).await?;
         let lease = format!("/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/{name}");
         // Delete the Node last: that removes its server, which may be the one serving this command.
@@ -58,6 +66,20 @@ impl Remove {
             "node/{name} removed: its certificate is revoked; `stead down --purge` there permanently \
              deletes its volumes and their data"
         ))
+    }
+
+    /// Deletes the snapshots of the volumes that stay on the node. A controller deletes the others.
+    async fn delete_left_snapshots(&self, session: &Session) -> Result<(), Error> {
+        let world = fetch_world(session, &node_removal::KINDS).await?;
+        for snapshot in node_removal::left_snapshots(&world, &self.drain.name) {
+            let Some(kind) = registry::by_gvk(&snapshot.api_version, &snapshot.kind) else { continue };
+            let url = Resource::from(kind).url(&snapshot.namespace, &snapshot.name);
+            match session.api.delete(&url, &json!({"preconditions": {"uid": snapshot.uid}})).await {
+                Err(error) if !error.is_not_found() => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(())
     }
 
     /// Deletes the DaemonSet pods that stop with the node, which can no longer confirm that. None is replaced.

@@ -183,8 +183,10 @@ fn volume_warning(
         return None;
     }
     let is_enforced = !volume.is_unenforced();
-    let unenforced = (!is_enforced)
-        .then(|| Cause::new("its size is not enforced: writes succeed until the node's disk is full"));
+    let limit = if volume.is_directory() { "nearly full, and then its pods are stopped" } else { "full" };
+    let unenforced = (!is_enforced).then(|| {
+        Cause::new(format!("its size is not enforced: writes succeed until the node's disk is {limit}"))
+    });
     let (obstacle, fix) = advice(inputs, volume);
     let cause = Cause::new(shortage.describe(&format!("pvc/{}", name(meta))))
         .because(obstacle)

@@ -85,7 +85,7 @@ fn back_reference_points_to_printed_explanation() {
     pvc/data-web-0 will be deleted once pod/web-0 no longer uses it
     └ pod/web-0 is Running and Ready for less than a second
     → to release it and give the next pod an empty volume (this deletes the PVC's data, unless its reclaim policy is Retain): stead delete pod web-0
-    → for a day after that, the data can be restored on its node: stead volume undelete pvc-uid-10
+    → for 30 days after that, the data can be restored on its node: stead volume undelete pvc-uid-10
     ");
 }
 

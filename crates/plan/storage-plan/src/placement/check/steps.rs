@@ -98,7 +98,7 @@ impl Run<'_> {
         }
     }
 
-    /// The trash expires after a day.
+    /// The trash may expire after a day.
     fn trash_violation(&self) -> Option<&'static str> {
         if self.bound.is_some() {
             let was_handed_over = self.copy.placement.as_ref().is_some_and(|record| record.replica.is_some());

@@ -67,7 +67,8 @@ impl Ledger {
     }
 
     fn new(name: &'static str, readers: &'static [&'static str]) -> Self {
-        Self { name, log: tempfile::tempdir().expect("a directory"), readers }
+        // A `hostPath` below /dev does not count as data that a move would leave behind.
+        Self { name, log: tempfile::tempdir_in("/dev/shm").expect("a directory"), readers }
     }
 
     fn start(&self, stead: &Stead, replicas: u32, containers: &[Value], claims: &[(&str, &str)]) {

@@ -197,7 +197,7 @@ impl Year<'_> {
         let mut directories = Vec::new();
         for volumes in NODES.into_iter().filter_map(|node| self.operator.site.machine(node).disk.clone()) {
             directories.extend(volumes.list()?.into_iter().map(|volume| volume.path));
-            let is_new = |entry: &TrashedVolume| entry.deleted_at.elapsed().is_ok_and(|age| age < DAY);
+            let is_new = |entry: &TrashedVolume| entry.deleted_at.elapsed().is_ok_and(|age| age < DAY * 30);
             let old = volumes
                 .trash()?
                 .into_iter()
