@@ -139,7 +139,7 @@ pub(super) async fn run_promotion(session: &Session, args: &PromoteArgs) -> Resu
             Ok(subject) => newer = choice::newer_than_standby(&subject),
             // A promotion deletes no backup, and must not depend on a repository.
             Err(error) => {
-                writeln!(session.err, "warning: cannot check whether pvc/{claim} has a newer copy: {error}")
+                writeln!(session.err, "warning: cannot check whether pvc/{claim} has a newer copy: {error}");
             }
         }
     }
