@@ -179,7 +179,7 @@ kind: ConfigMap
 metadata:
   name: mariadb-scripts
   labels:
-    stead.dev/checksum: sha-fb5218134712
+    stead.dev/checksum: sha-4b4c6ef251d1
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
@@ -320,10 +320,11 @@ data:
       [ -z "${secret[previous-password]}" ] || app+=" OR $(method previous-password)" || return
       # Even with IF NOT EXISTS, this statement would abort the database's open transactions
       sql 'DO 1' --database="$database" 2> /dev/null || sql "CREATE DATABASE \`$database\`" || return
+      ! has_revoked_user || sql "ALTER USER IF EXISTS $(literal revoked-username) ACCOUNT LOCK" || return
       sql "CREATE USER IF NOT EXISTS root IDENTIFIED VIA $admin, $user IDENTIFIED VIA $app;
         GRANT ALL ON *.* TO root WITH GRANT OPTION;
         GRANT ALL ON \`${database//_/\\_}\`.* TO $user;
-        ALTER USER root IDENTIFIED VIA $admin, $user IDENTIFIED VIA $app"
+        ALTER USER root IDENTIFIED VIA $admin, $user IDENTIFIED VIA $app ACCOUNT UNLOCK"
     }
 
     applied='' loaded=$(< /tls/tls.crt) published='' publisher=''
@@ -472,7 +473,7 @@ data:
 
     read_secret() {
       local key
-      for key in username database password previous-password admin-password replication-password; do
+      for key in username database password previous-password admin-password replication-password revoked-username; do
         secret[$key]=''
         [ ! -e "/credentials/$key" ] || IFS='' read -rd '' "secret[$key]" < "/credentials/$key" || true
       done
@@ -488,6 +489,12 @@ data:
     literal() {
       local text=${secret[$1]//\\/\\\\}
       echo "'${text//\'/\'\'}'"
+    }
+
+    # A restore sets this key if its data has the user that `username` has replaced since
+    has_revoked_user() {
+      [[ ${secret[revoked-username]} && ${secret[revoked-username]} != "${secret[username]}" &&
+        ! ${secret[revoked-username]} =~ ^(root|mysql|replication)$ ]]
     }
 
     # The readiness probe of a starting server prints this status, so it appears in the pod's events
@@ -595,14 +602,14 @@ kind: StatefulSet
 metadata:
   name: mariadb
   labels:
-    stead.dev/checksum: sha-9fd6ea64c3e4
+    stead.dev/checksum: sha-f0ca836b1035
     app.kubernetes.io/name: mariadb
     app.kubernetes.io/instance: mariadb
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=majority,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "5"
+    stead.dev/template-revision: "7"
     stead.dev/connect: |
       secret: mariadb-credentials
       tlsSecret: mariadb-tls
@@ -669,6 +676,8 @@ spec:
             socket=/run/mysqld/mysqld.sock
             bind-address=*
             skip-name-resolve
+            # Asynchronous writes would continue while a snapshot freezes the pod
+            innodb-use-native-aio=OFF
             character-set-server=utf8mb4
             require-secure-transport=ON
             ssl-ca=/tls/ca.crt

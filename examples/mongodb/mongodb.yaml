@@ -176,7 +176,7 @@ kind: ConfigMap
 metadata:
   name: mongodb-scripts
   labels:
-    stead.dev/checksum: sha-7f740cd5564c
+    stead.dev/checksum: sha-e4653390cc81
     app.kubernetes.io/name: mongodb
     app.kubernetes.io/instance: mongodb
     app.kubernetes.io/component: database
@@ -425,6 +425,12 @@ data:
         const command = exists ? {updateUser: user, pwd} : {createUser: user, pwd, roles};
         await run({...command, writeConcern: {w: "majority", wtimeout: 20000}}, database);
       }
+      // A restore sets this key if its data has the user that `username` has replaced since
+      const revoked = fs.existsSync(`${version}/revoked-username`) && secret("revoked-username");
+      if (revoked && users.every(([, user]) => user !== revoked)) {
+        const exists = (await run({usersInfo: revoked}, secret("database"))).users.length > 0;
+        if (exists) await run({dropUser: revoked, writeConcern: {w: "majority", wtimeout: 20000}}, secret("database"));
+      }
       appliedUsers = desired;
       console.log("Applied the passwords");
     }
@@ -567,14 +573,14 @@ kind: StatefulSet
 metadata:
   name: mongodb
   labels:
-    stead.dev/checksum: sha-d491a83c0b86
+    stead.dev/checksum: sha-45b4cff2d8c2
     app.kubernetes.io/name: mongodb
     app.kubernetes.io/instance: mongodb
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=majority,failover=majority
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "5"
+    stead.dev/template-revision: "6"
     stead.dev/connect: |
       secret: mongodb-credentials
       tlsSecret: mongodb-tls
@@ -601,7 +607,7 @@ spec:
         app.kubernetes.io/instance: mongodb
         app.kubernetes.io/component: database
       annotations:
-        mongodb/scripts: "5"  # The agent loads a fix only when its pod restarts
+        mongodb/scripts: "6"  # The agent loads a fix only when its pod restarts
     spec:
       serviceAccountName: mongodb
       terminationGracePeriodSeconds: 180

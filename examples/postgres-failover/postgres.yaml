@@ -28,6 +28,7 @@ metadata:
         restore-from: ""
         restore-time: ""
         restore-url: ""
+        s3-password: required
         s3-region: us-east-1
         s3-secret: postgres-s3
         version: "17"
@@ -156,7 +157,7 @@ kind: ConfigMap
 metadata:
   name: postgres-archive
   labels:
-    stead.dev/checksum: sha-f73152e97258
+    stead.dev/checksum: sha-dc7bf90c752f
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
@@ -201,6 +202,7 @@ data:
     WRITE_PORT, READ_PORT, AGENT_PORT = 8432, 8433, 8434
     CONFIG = os.environ["PGBACKREST_CONFIG"]
     URL = os.environ.get("S3_URL")  # Unset if the archive is a volume
+    UNENCRYPTED = "the archive is not encrypted, but the s3-secret has the key password"
     Stanza = dict[str, Any]  # An item of `pgbackrest info`
 
     os.environ.pop("PGBACKREST_STANZA", None)
@@ -263,7 +265,7 @@ data:
         if "PGBACKREST_REPO1_CIPHER_PASS" not in os.environ:
             return "Salted__" in message and "the archive is encrypted, and the s3-secret lacks the key password"
         if "cipher header invalid" in message:
-            return "the archive is not encrypted, but the s3-secret has the key password"
+            return UNENCRYPTED
         if re.search("CryptoError|FormatError", message):
             return "the password in the s3-secret does not decrypt the archive"
         return None
@@ -533,7 +535,8 @@ data:
     from typing import IO, Any, cast
 
     import psycopg2
-    from archive import AGENT_PORT, CONFIG, URL, Backup, Failure, Stanza, backups, duration, cause, log, stanzas, tls
+    from archive import (AGENT_PORT, CONFIG, NAME, NAMESPACE, URL, Backup, Failure, Stanza, backups, cause, duration, log,
+                         stanzas, tls)
     from history import REMOTE, History, gaps, listing, queue
     from repository import expire
 
@@ -554,6 +557,12 @@ data:
         with closing(psycopg2.connect(user="postgres", dbname="postgres", connect_timeout=5, options=options)) as server:
             server.autocommit = True
             yield server.cursor()
+
+
+    def is_suspended() -> bool:
+        """Returns whether the archive may belong to the original of this clone. A value that is no URL matches any."""
+        original = RECOVERED.read_text() if RECOVERED.exists() else ""
+        return URL == f"{original}/{NAMESPACE}/{NAME}" if original.startswith("https://") else bool(original)
 
 
     class Primary:
@@ -599,9 +608,10 @@ data:
         def attach(self) -> None:
             """Compares the archive with this server. A restarted archive may have lost data."""
             TARGET.unlink(missing_ok=True)
-            if RECOVERED.exists() and RECOVERED.read_text():
-                raise Failure("it is suspended since a recovery: unless the original still runs, empty the key "
-                              f"{RECOVERED.name} of configmap/{os.environ.get('DATABASE')}-archive")
+            if is_suspended():
+                raise Failure("it is suspended since a recovery or a copy: choose another archive-url. If the original no "
+                              "longer runs, run `stead backup confirm --replacement` after a recovery, or else empty the "
+                              f"key {RECOVERED.name} of configmap/{NAME}-archive")
             self.repository = repository
             stanza = self.history.select_stanza()
             if stanza != self.stanza:
@@ -2407,14 +2417,14 @@ kind: StatefulSet
 metadata:
   name: postgres
   labels:
-    stead.dev/checksum: sha-4438e6d7b8a3
+    stead.dev/checksum: sha-2e1915e6c5b3
     app.kubernetes.io/name: postgres
     app.kubernetes.io/instance: postgres
     app.kubernetes.io/component: database
   annotations:
     stead.dev/replication: writes=two,failover=api
     stead.dev/members: "3"  # Scale with `stead new --replicas`
-    stead.dev/template-revision: "9"
+    stead.dev/template-revision: "10"
     stead.dev/archive: lag=2m,statefulset=postgres-archive,storage=volumes
     stead.dev/connect: |
       secret: postgres-credentials
@@ -2440,7 +2450,7 @@ spec:
         app.kubernetes.io/instance: postgres
         app.kubernetes.io/component: database
       annotations:  # A change restarts the pods one by one
-        postgresql/scripts: "9"  # Running scripts load a fix only then
+        postgresql/scripts: "10"  # Running scripts load a fix only then
         # settings.py applies these
         postgresql/defaults: |
           shared_buffers=64MB
