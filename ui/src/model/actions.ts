@@ -161,7 +161,7 @@ export function undoWithData(kind: string, { metadata }: StatefulSet | Deploymen
       ...(values["others"] === "alone" ? ["--alone"] : []), ...(values["hooks"] === "accept" ? ["--accept=MigrationHook"] : []),
       "-n", namespace,
     ],
-    dataLoss: () => "Stop the pods and discard the changes since the update. The current data stays in the trash for a day.",
+    dataLoss: () => "Stop the pods and discard the changes since the update. The current data stays in the trash for 30 days.",
   };
 }
 

@@ -22,7 +22,7 @@ function coverage({ target, claims }: Scope): string[] {
 }
 
 function discards(since: string): string {
-  return `Stop the pods and discard the changes since ${since}. The current data stays in the trash for a day.`;
+  return `Stop the pods and discard the changes since ${since}. The current data stays in the trash for 30 days.`;
 }
 
 /** Backs up a namespace, which is the smallest unit of a backup. Without `repositories`, the server selects one. */

@@ -25,7 +25,7 @@ export function restorePath({ namespace, claim, path, from }: FileLocation): Act
     ...RESTORE, title: `Restore ${path}`, verb: "Restore",
     args: () => ["restore", `pvc/${claim}`, "--path", path, `--from=${from}`, "-n", namespace],
     notes: () => [`This changes only ${claim}, and not the volumes of other replicas.`],
-    dataLoss: () => "Replace the current files of these names. They are kept for a day, for an undo.",
+    dataLoss: () => "Replace the current files of these names. They are kept for at least a day, for an undo.",
   };
 }
 

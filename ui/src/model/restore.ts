@@ -9,7 +9,7 @@ export const STEPS: Record<string, string> = {
   Pending: "Check", Provisioning: "Create PVCs", Staging: "Copy data", Stopping: "Stop pods", Replacing: "Replace volumes",
   Starting: "Restore objects",
 };
-/** The time in milliseconds for which replaced data stays in the trash. */
+/** The time in milliseconds for which replaced data stays in the trash even on a full disk. */
 const UNDO_PERIOD = 86_400_000;
 
 /** Returns the running restore of a scope, or else its newest one of the last day. */
