@@ -119,7 +119,7 @@ fn optional_from(world: &World, workload: Workload<'_>, policy: Option<Policy>) 
 fn supports_snapshots(world: &World, workload: Workload<'_>) -> bool {
     let names = claims_before_update(world, workload);
     let claims = names.iter().filter_map(|claim| world.claims.get(workload.namespace(), claim));
-    claims.filter_map(|claim| volume_of(world, claim)).all(|volume| is_provisioned_by_stead(volume))
+    claims.filter_map(|claim| volume_of(world, claim)).all(is_provisioned_by_stead)
 }
 
 /// A protection lists a new workload only after its next measurement, and the first update may come sooner.

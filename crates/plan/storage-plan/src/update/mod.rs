@@ -177,7 +177,7 @@ impl Planner for UpdateSnapshotPlanner {
                 databases::do_plan_release(world, workload, owner, &rejection.message, &mut plan);
             }
             (_, Some(update)) if update.optional_from <= now => {
-                do_plan_skip(update, &rejection.message, &mut plan)
+                do_plan_skip(update, &rejection.message, &mut plan);
             }
             (_, Some(_)) => {
                 let reason = update_hold::reasons::SNAPSHOT_FAILED;
