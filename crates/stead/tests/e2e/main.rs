@@ -79,6 +79,7 @@ mod stopping;
 mod store_migration;
 mod streams;
 mod templates;
+mod time_zones;
 mod ui;
 mod upgrades;
 mod uptime;

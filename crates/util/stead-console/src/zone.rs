@@ -12,9 +12,13 @@ use regex::{Captures, Regex};
 
 static DISPLAY_ZONE: OnceLock<TimeZone> = OnceLock::new();
 
-/// A time in UTC that is a word of its own, with the flag before it, if any.
+/// A time in UTC after a space, with a flag before it or the rest of a file name after it, if any.
 static UTC_TIME: LazyLock<Regex> = LazyLock::new(|| {
-    let pattern = r"(?<before>^|[\t (]|(?<flag>--[a-z-]+ ))(?<day>[0-9]{4}-[0-9]{2}-[0-9]{2})(?:T(?<exact>[0-9:.]{8,})Z| (?<time>[0-9:]{8}) UTC)";
+    let pattern = concat!(
+        r"(?<before>^|[\t (]|(?<flag>--[a-z-]+ ))",
+        r"(?<day>[0-9]{4}-[0-9]{2}-[0-9]{2})(?:T(?<exact>[0-9:.]{8,})Z| (?<time>[0-9:]{8}) UTC)",
+        r"(?<rest>['/_-]|\.?[A-Za-z0-9])?"
+    );
     Regex::new(pattern).expect("the pattern is valid")
 });
 
@@ -69,7 +73,7 @@ fn convert(text: &str, zone: &TimeZone) -> String {
 }
 
 fn in_zone(found: &Captures<'_>, zone: &TimeZone) -> Option<String> {
-    if found.name("flag").is_some() {
+    if found.name("flag").or(found.name("rest")).is_some() {
         return None;
     }
     let time_of_day = found.name("exact").or(found.name("time"))?.as_str();
@@ -97,6 +101,8 @@ mod tests {
             "stead restore db --at '2026-01-02 03:04:05 UTC'",
             "stead new postgres --set recoverTo=2026-01-02T03:04:05Z",
             "  | 2026-01-02 03:04:05 UTC [1] FATAL",
+            "restoring /dump 2026-01-02T03:04:05Z.sql",
+            "stead restore web --path '/dump 2026-01-02T03:04:05Z'",
             "of 2026-13-02 03:04:05 UTC",
         ] {
             assert_eq!(convert(unchanged, &berlin), unchanged);

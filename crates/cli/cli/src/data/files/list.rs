@@ -55,8 +55,7 @@ pub(crate) async fn run(session: &Session, Args { location, source, output }: &A
             tabwriter::align(&format!("MODE\tOWNER\tSIZE\tMODIFIED\tNAME\n{rows}"), 3)
         }
     };
-    write!(session.out, "{text}");
-    Ok(())
+    session.print(text).map_err(describe)
 }
 
 fn name_of<'a>(location: &'a Location, entry: &'a Entry) -> &'a [u8] {
