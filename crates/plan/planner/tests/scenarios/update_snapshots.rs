@@ -10,7 +10,7 @@ use storage_plan::update::saved::SavedObjects;
 use crate::script::run_line;
 use crate::sim::Sim;
 use crate::why::alerts::alerts;
-use crate::why::why;
+use crate::why::{why, with_service};
 
 fn run(sim: &mut Sim, line: &str) {
     run_line(sim, line);
@@ -25,7 +25,7 @@ fn annotate(sim: &mut Sim, kind: &str) {
 }
 
 fn annotated_set(options: &str) -> Sim {
-    let mut sim = Sim::new();
+    let mut sim = with_service();
     run(&mut sim, &format!("up claims {options}"));
     annotate(&mut sim, "StatefulSet");
     sim
@@ -215,7 +215,7 @@ pub(crate) fn protect(sim: &mut Sim) {
 
 /// Returns a protected set whose update has begun to wait for its snapshot.
 fn protected_update() -> Sim {
-    let mut sim = Sim::new();
+    let mut sim = with_service();
     run(&mut sim, "up claims replicas=1");
     protect(&mut sim);
     run(&mut sim, "image web:2");
@@ -391,6 +391,7 @@ fn update_waits_for_the_snapshot_of_a_related_database_unless_that_fails_is_late
 fn update_keeps_waiting_for_the_snapshot_of_a_protected_database() {
     let mut sim = update_with_database(&json!({}));
     protect(&mut sim);
+    assert!(!alerts(&sim).contains("statefulset/web"), "{}", alerts(&sim));
     run(&mut sim, "tick 3600");
     assert_eq!(run_pods(&mut sim), "db:1 web:1");
     assert!(alerts(&sim).contains("statefulset/web"), "{}", alerts(&sim));

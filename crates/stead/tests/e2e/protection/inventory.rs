@@ -2,7 +2,9 @@
 
 use serde_json::json;
 
-use super::{assert_contains, container_of, expect_log, findings, manifest, output_of, workload_of};
+use super::{
+    assert_contains, container_of, expect_log, findings, manifest, output_of, require_snapshots, workload_of,
+};
 use crate::backups::OffsiteStorage;
 use crate::guides::Guide;
 use crate::harness::{Stead, until};
@@ -64,6 +66,7 @@ fn two_pods_of_a_deployment_write_to_its_volume_only_on_request() {
     };
     stead.apply(&version("1").to_string());
     stead.run("rollout status app");
+    require_snapshots(&stead, "deploy/app");
 
     let mut second = version("2");
     container_of(&mut second)["image"] = "absent:1".into();
@@ -85,13 +88,15 @@ fn two_pods_of_a_deployment_write_to_its_volume_only_on_request() {
     expect_log(&stead, "deploy/app", "+1 -1 +2");
     stead.run("delete pods -l app=app --wait=false");
     expect_log(&stead, "deploy/app", "+1 -1 +2 -2 +2");
+    stead.run("rollout undo app --with-data --yes");
+    expect_log(&stead, "deploy/app", "+1");
 
     let mut third = version("3");
     workload_of(&mut third)["spec"]["strategy"] = json!({"rollingUpdate": {"maxUnavailable": 0}});
     stead.apply(&third.to_string());
     stead.run("rollout status app");
     until("the old pod has ended", || stead.run("get pods -l app=app -o name").lines().count() == 1);
-    assert_eq!(stead.shell("deploy/app", "tail -n 2 /data/log | xargs").trim(), "+3 -2");
+    assert_eq!(stead.shell("deploy/app", "tail -n 2 /data/log | xargs").trim(), "+3 -1");
     Guide::open("backup/protect.md").shell(&stead, "stead status -n default | grep -o 'stead patch.*' | sh");
     assert_eq!(stead.field("deploy/app", ".spec.strategy.type"), "Recreate");
     assert!(!findings(&stead, "").concat().contains("Recreate"));
