@@ -9,6 +9,7 @@ use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use node_rpc::files::node::{Action, CopyKind, Owner, Request, Selection};
 use node_rpc::files::{self, Change, Failure, Message, Outcome, Totals};
+use plan_core::Key;
 use plan_core::holds::{held_by, holder};
 use plan_core::objects::{name, namespace};
 use plan_core::pods::claimed_volumes;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tunnel::service::ServiceStream;
 use volumes::{FileChange, Purpose};
 
-use crate::freeze::Freezer;
+use crate::freeze::{Freezer, RunningChange};
 use crate::{Machine, Storage, blocking};
 
 /// The interval at which a transfer checks that no restore or move needs the volume.
@@ -175,14 +176,14 @@ impl Session<'_> {
         Ok(outcome)
     }
 
-    /// Freezes the pods that mount the volume, until the result is dropped.
-    fn freeze(&self) -> Result<Freezer, Failure> {
+    /// Freezes the pods that mount the volume, and invalidates concurrent copies of it, until the result is dropped.
+    fn freeze(&self) -> Result<(RunningChange<'_>, Freezer), Failure> {
         let Request { namespace, claim, .. } = self.request;
         let mut freezer = Freezer::new(Arc::clone(self.machine), namespace.clone(), [claim.clone()].into());
         let frozen = self.runtime.block_on(freezer.freeze(&BTreeSet::new()));
         frozen
             .map_err(|error| format!("its pods cannot be paused ({error}): try again, or stop them first"))?;
-        Ok(freezer)
+        Ok((self.storage.database_changes.begin(Key::new(namespace, claim)), freezer))
     }
 
     fn uses_live_volume(&self) -> bool {

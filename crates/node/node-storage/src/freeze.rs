@@ -1,5 +1,6 @@
 //! Quiesces the pods that write to volumes: runs their hooks and freezes their processes.
 
+mod database_changes;
 mod forecast;
 mod service;
 
@@ -17,6 +18,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::Instant;
 
 use crate::{Error, FrozenPod, Machine};
+pub(crate) use database_changes::{DatabaseChanges, RunningChange};
 pub(crate) use forecast::LastFreezes;
 pub use service::serve;
 
@@ -36,6 +38,8 @@ pub(crate) struct Freezer {
     frozen: BTreeMap<String, FrozenPod>,
     frozen_peers: Vec<FrozenPod>,
     frozen_at: Option<Instant>,
+    /// The [`DatabaseChanges::generation`] at the freeze.
+    generation: Option<u64>,
 }
 
 impl Freezer {
@@ -49,6 +53,7 @@ impl Freezer {
             frozen: BTreeMap::new(),
             frozen_peers: Vec::new(),
             frozen_at: None,
+            generation: None,
         }
     }
 
@@ -96,7 +101,12 @@ impl Freezer {
         let (guards, result) = tokio::join!(freezing_peers, self.freeze_writers());
         self.frozen_peers.extend(guards.into_iter().flatten().flatten());
         self.frozen_at = Some(Instant::now());
+        self.generation = self.current_generation();
         result
+    }
+
+    fn current_generation(&self) -> Option<u64> {
+        self.machine.storage().database_changes.generation(&self.namespace, &self.claims)
     }
 
     async fn freeze_writers(&mut self) -> Result<(), Error> {
@@ -115,8 +125,13 @@ impl Freezer {
         Err(Error::KeepStarting)
     }
 
-    /// Returns whether all writers stayed frozen and no other one started.
+    /// Returns whether all writers stayed frozen, no other one started, and no database was replaced.
     async fn stayed_frozen(&mut self) -> bool {
+        if self.frozen_at.is_some()
+            && (self.generation.is_none() || self.generation != self.current_generation())
+        {
+            return false;
+        }
         let Ok(unfrozen) = self.unfrozen().await else { return false };
         for uid in unfrozen {
             if self.machine.has_containers(&uid).await {

@@ -44,6 +44,7 @@ pub struct Storage {
     /// still running.
     hooks_lock: Arc<tokio::sync::Mutex<()>>,
     last_freezes: freeze::LastFreezes,
+    database_changes: freeze::DatabaseChanges,
     comparisons: tokio::sync::Semaphore,
 }
 
@@ -63,6 +64,7 @@ impl Storage {
             file_commits: replace::Locks::default(),
             hooks_lock: Arc::default(),
             last_freezes: freeze::LastFreezes::default(),
+            database_changes: freeze::DatabaseChanges::default(),
             comparisons: tokio::sync::Semaphore::new(comparison::MAX_CONCURRENT),
         }
     }
