@@ -32,9 +32,9 @@ pub(crate) fn sentence(wait: &BackupWait) -> Sentence {
             format!("is overdue: no backup has completed since one was due at {due}")
         }
         BackupWait::Suspended { restored_from: None } => "is suspended (spec.suspend)".to_owned(),
-        BackupWait::Suspended { restored_from: Some(backup) } => format!(
-            "is suspended because it was restored from backup {backup}, and the original may still be running"
-        ),
+        BackupWait::Suspended { restored_from: Some(source) } => {
+            format!("was suspended by a restore ({source}), so no backup runs")
+        }
         BackupWait::Rehearsal => return suspended_in_rehearsal(),
         BackupWait::LastIncomplete => return Clause("the latest backup did not complete".to_owned()),
         BackupWait::RetryScheduled { time } => {

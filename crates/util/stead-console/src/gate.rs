@@ -3,8 +3,9 @@
 use anyhow::{Result, bail};
 use stead_api::change::{ChangePlan, Choice, Hazard};
 
+use crate::Out;
 use crate::advice::quoted;
-use crate::{Out, confirm};
+use crate::prompt::confirm;
 
 /// The user's response to a plan, as far as the flags give it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ pub use gate::{Consent, describe_hazards, gate};
 pub use messages::{WARNING_PREFIX, format_error, warn, warn_user};
 pub use out::Out;
 pub use progress::ProgressLine;
-pub use prompt::{ask, can_ask, confirm};
+pub use prompt::{ask, can_ask};
 pub use zone::local_times;
 
 /// Creates the single-threaded runtime of a command.

@@ -23,12 +23,8 @@ pub fn ask(out: &Out, question: &str) -> io::Result<bool> {
     Ok(matches!(response.trim(), "y" | "Y" | "yes"))
 }
 
-/// Asks whether to continue.
-///
-/// # Errors
-///
-/// Fails unless a user at a terminal agrees.
-pub fn confirm(out: &Out) -> Result<()> {
+/// Asks whether to continue, and fails unless a user at a terminal agrees.
+pub(crate) fn confirm(out: &Out) -> Result<()> {
     ensure!(can_ask(out), "nothing was changed: confirm with --yes");
     ensure!(ask(out, "Continue?")?, "nothing was changed");
     Ok(())

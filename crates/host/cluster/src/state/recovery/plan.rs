@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use apimachinery::annotations::SUSPENDED_BY_RESTORE;
 use apimachinery::meta::ObjectExt;
 use apimachinery::time::format_micros;
 use jiff::Timestamp;
@@ -42,7 +43,8 @@ const STANDBY_COPIES: &str = "/stead.dev/standbycopies/";
 /// They record notifications that have been sent, which must not be repeated.
 const ALERTS: &str = "/stead.dev/alerts/";
 /// An outdated retention policy would delete backups and volume snapshots.
-const SCHEDULES: [&str; 2] = ["/stead.dev/backupschedules/", "/stead.dev/snapshotschedules/"];
+const BACKUP_SCHEDULES: &str = "/stead.dev/backupschedules/";
+const SCHEDULES: [&str; 2] = [BACKUP_SCHEDULES, "/stead.dev/snapshotschedules/"];
 const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
 
 /// The most recent state that is known at the time of a restore.
@@ -153,6 +155,12 @@ pub(super) fn suspended_schedules(contents: &Contents) -> Vec<String> {
 
 /// Prepares a snapshot to become the state at revision `epoch`.
 pub(super) fn roll_back(snapshot: &mut Contents, latest: &Latest, epoch: Revision) {
+    // A deleted schedule may have an outdated retention. The annotation raises an alert until the user resumes it.
+    edit(snapshot, BACKUP_SCHEDULES, |schedule| {
+        if schedule["spec"]["suspend"] != true {
+            schedule["metadata"]["annotations"][SUSPENDED_BY_RESTORE] = "state snapshot".into();
+        }
+    });
     for prefix in SCHEDULES {
         edit(snapshot, prefix, |schedule| schedule["spec"]["suspend"] = true.into());
     }
@@ -398,6 +406,7 @@ mod tests {
                 ("/stead.dev/backupmaintenances/n/", item("stead.dev/v1", "BackupMaintenance")),
                 ("/stead.dev/alerts/n/", item("stead.dev/v1", "Alert")),
                 ("/stead.dev/snapshotschedules/n/", item("stead.dev/v1", "SnapshotSchedule")),
+                ("/stead.dev/backupschedules/n/", item("stead.dev/v1", "BackupSchedule")),
             ])
         };
         for (is_current, prune, schedule) in [
@@ -409,6 +418,8 @@ mod tests {
             assert_eq!(object(&snapshot, "/stead.dev/backupmaintenances/n/x")["spec"], prune);
             assert_eq!(object(&snapshot, "/stead.dev/alerts/n/x")["spec"], prune);
             assert_eq!(object(&snapshot, "/stead.dev/snapshotschedules/n/x")["spec"], schedule);
+            let backups = object(&snapshot, "/stead.dev/backupschedules/n/x");
+            assert_eq!(backups.annotation(SUSPENDED_BY_RESTORE).is_some(), !is_current);
             assert_eq!(object(&snapshot, "/core/persistentvolumeclaims/n/x").annotation(HOLD), None);
         }
     }
