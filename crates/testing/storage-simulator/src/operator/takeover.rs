@@ -27,8 +27,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_mins(2);
 /// A fault may make the first attempt fail.
 const ATTEMPTS: usize = 2;
 /// The flags that the user adds once the command has named them.
-const DECISIONS: [&str; 5] =
-    ["--skip-backups", "--accept-outdated", "--without-node a", "--without-node b", "--without-node c"];
+const DECISIONS: [&str; 4] = ["--skip-backups", "--without-node a", "--without-node b", "--without-node c"];
 
 #[derive(Parser)]
 struct TakeoverCommand {
@@ -55,9 +54,7 @@ impl Operator {
 
     pub(super) async fn interrupt_takeover(&mut self, text: &'static str) -> Result<()> {
         let (server, lost) = self.lose_leader(None);
-        let result = self
-            .run_takeover(Server { hangs_at: Some(text), ..server.clone() }, &lost, &["--accept-outdated"])
-            .await?;
+        let result = self.run_takeover(Server { hangs_at: Some(text), ..server.clone() }, &lost, &[]).await?;
         ensure!(result.is_none(), "the command has ended before the interruption: {result:?}");
         self.complete_takeover(&server, &lost).await
     }
@@ -110,7 +107,11 @@ impl Operator {
         flags: &[&str],
     ) -> Result<Option<Result<(), String>>> {
         let flags = flags.iter().flat_map(|flag| flag.split(' '));
-        let line = ["takeover", "--yes"].into_iter().chain(flags).chain(lost.iter().map(String::as_str));
+        // The script has decided that the lost nodes cannot be started.
+        let line = ["takeover", "--yes", "--accept-outdated"]
+            .into_iter()
+            .chain(flags)
+            .chain(lost.iter().map(String::as_str));
         let command = TakeoverCommand::try_parse_from(line)?;
         let interrupt = CancellationToken::new();
         let interrupted = interrupt.clone();
