@@ -83,7 +83,7 @@ fn restores_and_moves_are_refused_until_the_printed_command_has_paused_the_manag
         error.contains("nothing was changed: Argo CD's Application default/shop would reapply"),
         "{error}"
     );
-    for flags in ["sts/db --keep-objects", "sts/db --to-namespace copy", "pvc/data-db-0"] {
+    for flags in ["sts/db --keep-objects", "sts/db --to-namespace copy", "pvc/data-db-0,pvc/uploads"] {
         stead.run(&format!("backup restore -n shop --dry-run --only {flags}"));
     }
     paste_advice(&stead, &error);

@@ -6,7 +6,9 @@ use apimachinery::inject::Random;
 use plan_core::workload::WorkloadRef;
 use storage_plan::copies::Role;
 use storage_plan::group::rollback::{self, select_for_workload};
-use storage_plan::restore::choice::{Purpose, Refusal, Request, check_backup};
+use storage_plan::restore::choice::{
+    Purpose, Refusal, Request, check_backup, choose, newer_if_named, newer_than_standby,
+};
 
 use crate::model::Event::{self, *};
 use crate::model::{Kept, Model, NODES, claim_name};
@@ -170,4 +172,23 @@ fn backup_does_not_pass_over_a_later_standby_copy() {
     copy.version = storage_plan::copies::Version::default();
     assert!(check(&model, "b003").is_err());
     assert_eq!(proposal(&model), "b003 or standby");
+}
+
+#[test]
+fn newer_copy_of_a_lost_volume_is_a_hazard() {
+    let promotion = |events| newer_than_standby(&with_standby(events).subject().unwrap());
+    assert!(promotion(&[Snapshot, BackUp]).unwrap().message.ends_with("--from b003`"));
+    assert_eq!(promotion(&[BackUp, Snapshot]), None);
+
+    let mut model = with_standby(&[BackUp, Snapshot]);
+    for kept in model.kept.iter_mut().filter(|kept| kept.copy.role == Role::Standby) {
+        kept.copy.role = Role::Superseded;
+        kept.copy.name = format!("{}-standby-9", kept.copy.volume);
+    }
+    let subject = model.subject().unwrap();
+    let backup = Request { from: &["b002".to_owned()], ..Request::default() };
+    let older = choose(&subject, &backup).chosen.unwrap();
+    let hazard = newer_if_named(&subject, &Request::default(), &older).unwrap();
+    assert_eq!(hazard.choices[0].arguments, ["--from", "pv001-standby-9"]);
+    assert_eq!(newer_if_named(&subject, &backup, &older), None);
 }

@@ -27,7 +27,7 @@ fn a_set_is_restored_in_place_and_the_restore_is_undone() {
         in_pod(&stead, pod, "echo new > /data/row");
     }
     assert_fails(&stead, "backup restore --only sts/db", "confirm with --yes");
-    assert_fails(&stead, "backup restore --only pvc/data-db-0", "will not be consistent with the others");
+    assert_fails(&stead, "backup restore --only pvc/data-db-0", "will not be consistent with pvc/data-db-1");
     assert_fails(&stead, "backup restore --only sts/typo --yes", "no complete backup contains sts/typo");
     assert_fails(&stead, &format!("{RESTORE} --at 2001-01-01"), "no complete backup made by 2001");
     assert_eq!(stead.run("get restores -o name"), "");
