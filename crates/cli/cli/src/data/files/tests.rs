@@ -79,6 +79,17 @@ async fn an_upload_reads_no_file_that_was_swapped_in() {
 }
 
 #[tokio::test]
+async fn an_upload_fails_if_its_database_changes() {
+    let dir = tempfile::tempdir().unwrap();
+    let [_, data] = ["PG_VERSION", "data"].map(|name| fs::File::create(dir.path().join(name)).unwrap());
+    let tree = upload::Tree::scan(dir.path()).unwrap();
+    data.set_modified(std::time::UNIX_EPOCH).unwrap();
+    let (client, _server) = tokio::io::duplex(1 << 20);
+    let error = tree.upload(client, &mut progress()).await.unwrap_err();
+    assert!(error.to_string().contains("stop its database"), "{error}");
+}
+
+#[tokio::test]
 async fn a_malformed_or_incomplete_download_fails_and_leaves_no_file() {
     let done = || Message::Done(Ok(Outcome::default()));
     let data = |text: &str| Message::Data(text.into());

@@ -24,7 +24,7 @@ fn databases_return_whole_and_uploads_belong_to_the_pod() {
     let local = dir.path().display().to_string();
     let stead = Stead::start("volumes-files-databases", &["busybox", "postgres"]);
     stead.run("create configmap settings --from-literal=app.ini=configured");
-    for claim in ["app", "pg"] {
+    for claim in ["app", "pg", "wal"] {
         stead.apply(&pvc_yaml(claim, "").replace("1Mi", "200Mi"));
     }
     let postgres = json!({"name": "main", "image": "postgres:17", "env": [{"name": "POSTGRES_PASSWORD", "value": "example"}],
@@ -34,16 +34,27 @@ fn databases_return_whole_and_uploads_belong_to_the_pod() {
 
     local_shell(
         dir.path(),
-        "mkdir -m 700 early; echo 1 | tee early/a late a.db a.db-wal; chmod 600 early/a late",
+        "mkdir -m 700 early split; echo 1 | tee split/PG_VERSION early/a late a.db a.db-wal; chmod 600 early/a late",
     );
     stead.run(&format!("volume cp '{local}/early' app:/"));
     let app = json!({"name": "main", "image": "busybox", "command": ["sh", "-c", super::SCRIPT],
         "securityContext": {"runAsUser": 1234, "runAsGroup": 5678},
         "volumeMounts": [{"name": "data", "mountPath": "/data"},
             {"name": "settings", "mountPath": "/data/early/app.ini", "subPath": "app.ini"}]});
-    stead.apply(&deployment("app", &app));
+    let mut app: Value = serde_json::from_str(&deployment("app", &app)).unwrap();
+    let pod = &mut app["spec"]["template"]["spec"];
+    pod["volumes"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "wal", "persistentVolumeClaim": {"claimName": "wal"}}));
+    pod["containers"][0]["volumeMounts"]
+        .as_array_mut()
+        .unwrap()
+        .push(json!({"name": "wal", "mountPath": "/data/split/pg_wal"}));
+    stead.apply(&app.to_string());
     stead.run("rollout status deploy/app");
     stead.run(&format!("volume cp '{local}/late' app:/"));
+    stead.run(&format!("volume cp '{local}/split' app:/"));
     stead.run(&format!("volume cp '{local}/late' app:/own --keep-owners"));
     let owners =
         stead.shell("deploy/app", "cd /data; cat early/a late | xargs; stat -c %u:%g early late own | xargs");
@@ -52,6 +63,22 @@ fn databases_return_whole_and_uploads_belong_to_the_pod() {
     restores_the_copy_that_differs(&stead);
     copies_a_database_file_with_its_log(&stead, dir.path());
     restores_postgres(&stead);
+}
+
+#[test]
+#[ignore = "needs root, x86-64, image gitea"]
+fn nightly_upload_gets_the_user_of_the_image_while_no_pod_runs() {
+    let dir = tempfile::tempdir_in(root()).unwrap();
+    let stead = Stead::start("volumes-files-image-user", &["gitea"]);
+    stead.apply(&pvc_yaml("git", ""));
+    let container = json!({"name": "main", "image": "gitea/gitea:1.25.5-rootless", "volumeMounts": [{"name": "data", "mountPath": "/data"}]});
+    let mut workload: Value = serde_json::from_str(&deployment("git", &container)).unwrap();
+    workload["spec"]["replicas"] = json!(0);
+    stead.apply(&workload.to_string());
+    stead.run("rollout status deploy/git");
+    local_shell(dir.path(), "touch file");
+    stead.run(&format!("volume cp '{}/file' git:/", dir.path().display()));
+    assert_eq!(stead.run("volume files git:/file -o jsonpath='{.items[0].uid}'"), "1000");
 }
 
 fn restores_the_copy_that_differs(stead: &Stead) {
@@ -71,6 +98,11 @@ fn restores_the_copy_that_differs(stead: &Stead) {
     );
     stead.run("restore app --undo --yes");
     assert_eq!(shell("cat early/a early/app.ini"), "2\nconfigured");
+    shell("echo 2 > split/PG_VERSION");
+    assert_contains(
+        &stead.expect_failure("restore app --path /data/split --yes"),
+        "has data in another place",
+    );
 }
 
 fn copies_a_database_file_with_its_log(stead: &Stead, dir: &std::path::Path) {
