@@ -3,6 +3,7 @@
 use crate::harness::{Stead, poll, until};
 
 const LEAKED: &str = "the-leaked-password";
+const REDIS_LOGIN: &str = "connect db -- --user USER --pass PASSWORD dbsize";
 
 struct Database {
     stead: Stead,
@@ -63,8 +64,7 @@ impl Database {
 #[test]
 #[ignore = "needs root"]
 fn redis_keeps_its_passwords_and_gets_the_options_of_its_data() {
-    let login = "connect db -- --user USER --pass PASSWORD dbsize";
-    let database = Database::create("redis", &["redis", "curl"], "--memory 128Mi", login, "dbsize");
+    let database = Database::create("redis", &["redis", "curl"], "--memory 128Mi", REDIS_LOGIN, "dbsize");
     let stead = &database.stead;
     database.leak_password();
     stead.run("new redis db --memory 192Mi --apply");
@@ -72,6 +72,24 @@ fn redis_keeps_its_passwords_and_gets_the_options_of_its_data() {
     assert_eq!(stead.field("sts/db", ".spec.template.spec.containers[0].resources.limits.memory"), "128Mi");
     let manifest = stead.run("new redis db");
     assert!(manifest.contains("memory: 128Mi") && !manifest.contains("192Mi"), "{manifest}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn nightly_undo_of_an_update_keeps_the_password_and_reverts_the_options() {
+    let database = Database::create("redis", &["redis", "curl"], "--memory 128Mi", REDIS_LOGIN, "dbsize");
+    let stead = &database.stead;
+    database.change_logins("app", LEAKED);
+    stead.run("annotate sts/db stead.dev/snapshot-before-update=true");
+    until("the configuration is recorded", || stead.run("get secrets -o name").contains("-baseline"));
+    stead.run("new redis db --memory 192Mi --apply");
+    database.change_logins("app", "the-second-password");
+    for (command, memory) in [("rollout undo sts/db --with-data", "128Mi"), ("restore db --undo", "192Mi")] {
+        stead.run(&format!("{command} --yes"));
+        database.wait_for_logins("app", "the-second-password");
+        assert!(!database.accepts("app", LEAKED));
+        assert!(stead.run("new redis db").contains(&format!("\n      memory: {memory}\n")), "{command}");
+    }
 }
 
 #[test]

@@ -265,3 +265,29 @@ fn nightly_the_archive_survives_failovers_restores_and_lost_volumes() {
     assert_eq!(shop.sql("shop-new", ROWS), "1,4,5,6");
     shop.expect_output("why sts/shop-archive", "a base backup is overdue");
 }
+
+#[test]
+#[ignore = "needs root, image timescaledb-ha"]
+fn nightly_patroni_with_the_limit_of_spilo_elects_a_primary_after_a_restore() {
+    let stead = Stead::start("patroni-position", &[IMAGE]);
+    let shop = Shop(&stead);
+    stead.run(&format!("new postgres shop --replicas 1 --set archive=off {SMALL} --apply"));
+    stead
+        .run("exec shop-0 -c postgres -- patronictl edit-config --force -s maximum_lag_on_failover=33554432");
+    shop.sql("shop", "create table orders (n int primary key)");
+    shop.insert(1);
+    stead.run("volume snapshot sts/shop --name early");
+    shop.insert(2);
+    shop.switch_wal(5);
+    let position = || stead.field("configmap/shop-leader", ".metadata.annotations.optime").parse::<u64>();
+    let written: u64 = shop.sql("shop", "select pg_current_wal_lsn() - '0/0'").parse().unwrap();
+    until("Patroni records its position", || position().is_ok_and(|recorded| recorded >= written));
+
+    let restore = "restore sts/shop --from early --yes";
+    stead.run(restore);
+    shop.expect_output("logs shop-0 -c postgres", "My wal position exceeds maximum replication lag");
+    stead.run("label sts/shop application=spilo cluster-name=shop");
+    stead.run(restore);
+    shop.insert(3);
+    assert_eq!(shop.sql("shop", ROWS), "1,3");
+}
