@@ -112,7 +112,7 @@ fn replicated_set_gets_no_standby_copy() {
 }
 
 #[test]
-fn failed_or_slow_snapshot_does_not_hold_an_update() {
+fn failed_or_slow_snapshot_holds_an_update_but_not_a_restart() {
     let outcomes: [fn(&mut Sim); 2] = [|sim| end_snapshot(sim, "Failed"), |sim| sim.tick(60)];
     for outcome in outcomes {
         let mut sim = protected(1);
@@ -120,7 +120,17 @@ fn failed_or_slow_snapshot_does_not_hold_an_update() {
         run_line(&mut sim, "image web:2");
         assert_eq!(run_pods(&mut sim), "web:1");
         outcome(&mut sim);
-        assert_eq!(run_pods(&mut sim), "web:2");
+        assert_eq!(run_pods(&mut sim), "web:1");
+
+        let uid = |sim: &Sim| sim.pod("web-0").unwrap()["metadata"]["uid"].clone();
+        let before = uid(&sim);
+        let annotations = json!({"kubectl.kubernetes.io/restartedAt": sim.now});
+        sim.edit("StatefulSet", "web", |set| {
+            set["spec"]["template"]["metadata"]["annotations"] = annotations;
+        });
+        run_line(&mut sim, "image web:1");
+        assert_eq!(run_pods(&mut sim), "web:1");
+        assert_ne!(uid(&sim), before);
         assert!(sim.world.group_snapshots.iter().all(|snapshot| !snapshot.spec.before_update));
     }
 }
