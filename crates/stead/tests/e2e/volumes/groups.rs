@@ -113,7 +113,7 @@ fn schedule_expires_old_snapshots(server: &Stead, ring: &Ring) {
     assert_contains(&server.field(&first, ".metadata.annotations"), "lineage");
     let dirs = ring.snapshot_dirs(server, first.rsplit('/').next().expect("a name"));
     assert!(dirs.iter().all(|dir| dir.exists()), "{dirs:?}");
-    server.run("volume schedule sts/ring --cron '@every 3s' --keep-last 1");
+    server.run("volume schedule sts/ring --cron '@every 3s' --keep-last 1 --keep-within 1s");
     until("the data of the first snapshot is deleted", || dirs.iter().all(|dir| !dir.exists()));
     server.run("delete snapshotschedule ring");
     until("no snapshot is running", || {
