@@ -1,7 +1,7 @@
 //! Leaves the PVCs that are standalone, or that a workload only reads, out of its restore, with the workloads that only
 //! shared them.
 //!
-//! The copy has all of them in one group: it may predate the annotation, and a copy of the workload needs what it reads.
+//! The copy has all of them in one group: it may predate the annotation, and a clone needs the data that it reads.
 
 use std::collections::BTreeSet;
 
