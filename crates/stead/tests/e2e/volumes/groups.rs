@@ -147,13 +147,17 @@ fn set_is_captured_at_one_instant_across_nodes() {
         &server.expect_failure("volume rollback pvc/data-ring-0 first"),
         "will not be consistent",
     );
-    server.run("volume rollback sts/ring first --yes --as=ann");
+    assert_contains(
+        &server.expect_failure("volume rollback sts/ring first --yes"),
+        "pod/observer is in the group",
+    );
+    server.run("volume rollback sts/ring first --accept RunningMember --yes --as=ann");
     assert_eq!(ring.check_start(&server), captured);
     ring.wait_for_progress();
 
     let repository = tempfile::tempdir_in(crate::harness::root()).expect("a directory");
     server.run(&format!("backup create '{}' --init -n default", repository.path().display()));
-    server.run("backup restore --only sts/ring --yes");
+    server.run("backup restore --only sts/ring --accept RunningMember --yes");
     assert!(ring.check_start(&server) > captured, "the backup is newer than the snapshot");
     ring.wait_for_progress();
 }
