@@ -31,7 +31,7 @@ fn annotated_set(options: &str) -> Sim {
     sim
 }
 
-fn web(sim: &Sim) -> Workload<'_> {
+pub(crate) fn web(sim: &Sim) -> Workload<'_> {
     let both = [WorkloadRef::StatefulSet("web"), WorkloadRef::Deployment("web")];
     both.into_iter().find_map(|one| Workload::find(&sim.world, "default", one)).expect("a workload")
 }
@@ -233,6 +233,9 @@ fn protected_update_waits_for_a_failed_or_late_snapshot_until_it_is_skipped() {
         run(&mut sim, "tick 3600");
         assert_eq!(run_pods(&mut sim), "web:1");
         assert!(alerts(&sim).contains("statefulset/web"), "{}", alerts(&sim));
+        let mut of_client = sim.world.clone();
+        let _ = of_client.replace(("stead.dev/v1", "BackupSchedule"), Vec::new(), sim.revision());
+        assert_eq!(history::before_held_update(&of_client, web(&sim)), Some(1));
         let snapshot = sim.names("GroupSnapshot").remove(0);
         let command = format!("stead annotate statefulset/web --overwrite {SKIP_SNAPSHOT}={snapshot}");
         assert!(why(&sim, "sts/web").contains(&command), "{}", why(&sim, "sts/web"));
@@ -242,6 +245,7 @@ fn protected_update_waits_for_a_failed_or_late_snapshot_until_it_is_skipped() {
         sim.edit("StatefulSet", "web", |set| set["metadata"]["annotations"][SKIP_SNAPSHOT] = snapshot.into());
         assert_eq!(run_pods(&mut sim), "web:2");
         assert!(!conditions(&sim).contains(HELD));
+        assert_eq!(history::before_held_update(&sim.world, web(&sim)), None);
     }
 }
 

@@ -4,12 +4,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use apimachinery::annotations::SKIP_SNAPSHOT;
+use apimachinery::value::items;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use plan_core::World;
 use plan_core::objects::{annotation, is_terminating, uid};
 use plan_core::pods::{container_statuses, is_running_and_ready};
-use plan_core::update_hold::has_served;
+use plan_core::replacement::Unprepared;
+use plan_core::update_hold::{HELD, PendingUpdate, has_served};
 use plan_core::workload::{Revision, Workload};
 
 use super::is_automatic;
@@ -280,6 +282,21 @@ pub fn before_rolled_back<'w>(
     let is_rollback = earlier.revision.template_hash == active
         && first_seen(&last.revision.template_hash) > first_seen(&active);
     if is_rollback { of_revision(&entries, earlier.revision.number) } else { None }
+}
+
+/// Returns the number of the revision that is still running, if the last update has not begun. A client may not see the
+/// protection that holds it, so the workload's condition counts too.
+pub fn before_held_update(world: &World, workload: Workload<'_>) -> Option<i64> {
+    if let Some(update) = Unprepared::of(world, workload) {
+        let mut revisions = workload.revisions(world).into_iter();
+        return revisions
+            .find(|revision| revision.has_created(update.old_pod))
+            .map(|revision| revision.number);
+    }
+    let is_reported =
+        items(&workload.to_value()["status"]["conditions"]).iter().any(|one| one["type"] == HELD);
+    let is_held = is_reported || PendingUpdate::held(world, workload).is_some();
+    workload.active_revision(world).filter(|_| is_held).map(|active| active.number)
 }
 
 /// Returns the snapshot from before the last update. It passes over the restarts that have changed no image, and over

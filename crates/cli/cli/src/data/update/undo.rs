@@ -5,7 +5,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use apimachinery::annotations::SNAPSHOT_BEFORE_UPDATE;
 use plan_core::objects::name;
-use plan_core::update_hold::PendingUpdate;
 use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{World, group, related};
 use stead_console::{Consent, gate};
@@ -45,7 +44,7 @@ impl Undo {
         let workload = Workload::find(&world, &session.namespace, reference)
             .with_context(|| format!("cannot list {reference}"))?;
         let group = group::of_workload(&world, &session.namespace, reference).unwrap_or_default();
-        let entry = self.select(&world, workload)?;
+        let entry = self.select(session, &world, workload)?;
         let databases = Databases::find(&world, workload, &entry);
         let entries = history::entries(&world, workload);
         // A database that has joined the group since has its own snapshot, which lacks the other members.
@@ -97,12 +96,19 @@ impl Undo {
         bail!("the data was restored, but {failed} is not Ready: {problem}; {advice}")
     }
 
-    fn select<'w>(&self, world: &'w World, workload: Workload<'w>) -> Result<history::Entry<'w>> {
+    fn select<'w>(
+        &self,
+        session: &Session,
+        world: &'w World,
+        workload: Workload<'w>,
+    ) -> Result<history::Entry<'w>> {
         let reference = workload.reference();
-        if self.revision == 0 && PendingUpdate::held(world, workload).is_some() {
-            bail!(
-                "the update of {reference} has not begun, so its data is unchanged: undo it without --with-data"
-            );
+        if self.revision == 0
+            && let Some(running) = history::before_held_update(world, workload)
+        {
+            let undo =
+                session.suggest(&format!("rollout undo {} --to-revision {running}", reference.argument()));
+            bail!("the update of {reference} has not begun, so its data is unchanged: run `{undo}`");
         }
         let entries = history::entries(world, workload);
         let found = match self.revision {

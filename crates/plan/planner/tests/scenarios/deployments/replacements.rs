@@ -2,10 +2,11 @@
 
 use plan_core::objects::name;
 use serde_json::{Value, json};
+use storage_plan::update::history;
 use storage_plan::update::preparation::{self, Request};
 
 use crate::sim::Sim;
-use crate::update_snapshots::{create_claim, end_snapshot, protect, run_pods, set_deployment_image};
+use crate::update_snapshots::{create_claim, end_snapshot, protect, run_pods, set_deployment_image, web};
 use crate::why::alerts::alerts;
 use crate::why::why;
 
@@ -103,6 +104,7 @@ fn old_pod_keeps_running_while_the_new_one_could_not_start() {
         assert_eq!(pods(&sim), "web:1");
         assert!(why(&sim, "deploy/web").contains(obstacle), "{}", why(&sim, "deploy/web"));
         assert_eq!(alerts(&sim), "WorkloadDegraded deployment/web");
+        assert_eq!(history::before_held_update(&sim.world, web(&sim)), Some(1));
 
         let pod = sim.names("Pod");
         sim.edit("Deployment", "web", |deployment| deployment["spec"]["template"] = template);
