@@ -35,6 +35,7 @@ export interface Condition {
 }
 
 export interface ContainerSpec {
+  volumeMounts?: { name: string; readOnly?: boolean }[];
   name: string;
   image?: string;
 }
@@ -98,7 +99,7 @@ export interface Pod extends KubeObject {
     nodeName?: string;
     containers?: ContainerSpec[];
     initContainers?: (ContainerSpec & { restartPolicy?: string })[];
-    volumes?: { name: string; persistentVolumeClaim?: { claimName: string } }[];
+    volumes?: { name: string; persistentVolumeClaim?: { claimName: string; readOnly?: boolean } }[];
   };
   status?: {
     phase?: string;

@@ -148,19 +148,9 @@ export function undo(kind: string, set: StatefulSet | Deployment, earlier: { rev
 /** Returns to the revision and the data from before the last update. The dry run names everything that changes. */
 export function undoWithData(kind: string, { metadata }: StatefulSet | Deployment): Action {
   const { name, namespace = "default" } = metadata;
-  const included = (values: Values) => (values["include"] ?? "").split(/[\s,]+/).filter((word) => word !== "");
   return {
     ...DEFAULTS, title: `Undo the last update of ${name} with its data`, verb: "Undo", hasDryRun: true, isTask: true,
-    fields: [
-      { name: "include", label: "Databases to restore too, such as sts/db", value: "", kind: "text" },
-      choice("others", "If the update may have migrated another database", { stop: "Change nothing", alone: "Leave its data as it is" }),
-      choice("hooks", "If a hook ran before the snapshot", { stop: "Change nothing", accept: "Use the snapshot anyway" }),
-    ],
-    args: (values) => [
-      "rollout", "undo", refOf(kind, name), "--with-data", ...included(values).map((one) => `--include=${one}`),
-      ...(values["others"] === "alone" ? ["--alone"] : []), ...(values["hooks"] === "accept" ? ["--accept=MigrationHook"] : []),
-      "-n", namespace,
-    ],
+    args: () => ["rollout", "undo", refOf(kind, name), "--with-data", "-n", namespace],
     dataLoss: () => "Stop the pods and discard the changes since the update. The current data stays in the trash for 30 days.",
   };
 }

@@ -64,29 +64,28 @@ export function restoreBackup(scope: Scope, { name, location, time }: Pick<Volum
       "backup", "restore", location, name, "--only", target, ...(isCopy(values) ? [`--to-namespace=${values["to"]}`] : []),
       "-n", namespace,
     ],
-    notes: (values) => (isCopy(values) ? ["The original is unchanged. The copy cannot connect beyond its namespace."]
-      : coverage(scope)),
+    notes: (values) => (isCopy(values) ? ["The original is unchanged. The copy cannot connect beyond its namespace."] : []),
     dataLoss: (values) => (isCopy(values) && values["to"] !== namespace ? undefined : discards(clock(time))),
   };
 }
 
-/** Offers a rollback only if the snapshot covers the whole scope. */
+/** Offers a restore in place only if the snapshot covers the whole scope. */
 export function restoreSnapshot(scope: Scope, claim: string, { metadata }: Snapshot, time: number): Action {
   const group = metadata.labels?.["stead.dev/group-snapshot"];
-  const rollback = group && hasGroupSnapshots(scope) ? [scope.target, group]
-    : scope.claims.every((other) => other === claim) ? [`pvc/${claim}`, metadata.name] : undefined;
+  const isWhole = (group !== undefined && hasGroupSnapshots(scope)) || scope.claims.every((other) => other === claim);
   return {
     ...RESTORE, title: `Restore snapshot ${group ?? metadata.name}`,
     fields: [
-      choice("mode", "Destination", { ...(rollback && { inPlace: IN_PLACE }), copy: "As a copy, in a new PVC" }),
+      choice("mode", "Destination", { ...(isWhole && { inPlace: IN_PLACE }), copy: "As a copy, in a new PVC" }),
       { name: "to", label: "Name of the new PVC", value: `${claim}-copy`, kind: "text", isShown: isCopy },
     ],
     args: (values) => [
-      "volume", ...(rollback && !isCopy(values) ? ["rollback", ...rollback] : ["restore", metadata.name, values["to"] ?? ""]),
+      ...(isCopy(values) ? ["volume", "restore", metadata.name, values["to"] ?? ""]
+        : ["restore", scope.target, `--from=${group ?? metadata.name}`]),
       "-n", scope.namespace,
     ],
     notes: (values) => {
-      if (rollback) return isCopy(values) ? [`${claim} is unchanged.`] : coverage(scope);
+      if (isWhole) return isCopy(values) ? [`${claim} is unchanged.`] : [];
       return [`This snapshot lacks the other volumes of ${scope.target}, so it is restored only as a copy.`];
     },
     dataLoss: (values) => (isCopy(values) ? undefined : discards(clock(time))),

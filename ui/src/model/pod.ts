@@ -93,3 +93,11 @@ export function roleOf({ metadata: { labels = {} } }: Pod): { name: string; isPr
 export function claimsOf(pod: Pick<Pod, "spec">): string[] {
   return (pod.spec?.volumes ?? []).flatMap((volume) => volume.persistentVolumeClaim?.claimName ?? []);
 }
+
+/** Returns whether a pod has a PVC, and mounts it only read-only. */
+export function onlyReads({ spec }: Pick<Pod, "spec">, claim: string): boolean {
+  const mounts = [...spec?.containers ?? [], ...spec?.initContainers ?? []].flatMap(({ volumeMounts }) => volumeMounts ?? []);
+  const volumes = (spec?.volumes ?? []).filter(({ persistentVolumeClaim }) => persistentVolumeClaim?.claimName === claim);
+  return volumes.length > 0 && volumes.every(({ name, persistentVolumeClaim }) =>
+    persistentVolumeClaim?.readOnly === true || mounts.every((mount) => mount.name !== name || mount.readOnly));
+}

@@ -5,7 +5,7 @@ import { isClaimOf } from "../data/store.ts";
 import type { ListedCopy, Role } from "../data/volumes.ts";
 import { refOf } from "./actions.ts";
 import type { Health } from "./health.ts";
-import { claimsOf } from "./pod.ts";
+import { claimsOf, onlyReads } from "./pod.ts";
 import { isRunning } from "./restore.ts";
 import type { Workload } from "./workload.ts";
 
@@ -36,9 +36,14 @@ export function workloadScope(workload: Workload, all: Map<string, Claim>): Scop
   return type.split(".").length > 2 ? { namespace, target: `${type}/${name}`, claims } : undefined;
 }
 
-/** Returns the widest scope with a PVC. It does not depend on pods, because a broken database may have none. */
+/**
+ * Returns the widest scope whose restore covers a PVC, which that of a reader does not. It does not depend on pods, because a
+ * broken database may have none.
+ */
 export function claimScope(namespace: string, claim: string, workloads: Workload[], all: Map<string, Claim>): Scope {
-  const scopes = workloads.filter((each) => usesClaim(each, claim)).flatMap((each) => workloadScope(each, all) ?? []);
+  const writers = workloads.filter((each) => usesClaim(each, claim)
+    && ![each.template ?? {}, ...each.pods].some((pod) => onlyReads(pod, claim)));
+  const scopes = writers.flatMap((each) => workloadScope(each, all) ?? []);
   const object = all.get(claim);
   const owner = object && controllerOf(object);
   const group = owner?.apiVersion?.split("/")[0];

@@ -7,6 +7,7 @@ import { messageOf, run } from "../data/server.ts";
 import { startTask } from "../data/tasks.ts";
 import type { LiveState } from "../live-state.ts";
 import type { Action, Field, Values } from "../model/actions.ts";
+import { choicesOf, type Choice } from "../model/hazards.ts";
 import { commandLine } from "../model/text.ts";
 import { currentPage } from "../route.ts";
 import { Command } from "./common.tsx";
@@ -19,6 +20,14 @@ interface Props {
   onDone: (output: string) => void;
 }
 
+/** The choices that hazards have offered for the current values of the fields, and the lines of those that the user has made. */
+interface Decisions {
+  offered: Choice[];
+  made: string[];
+}
+
+const UNDECIDED: Decisions = { offered: [], made: [] };
+
 export function ActionDialog({ action, state, onDone }: Props): VNode {
   const dialog = useRef<HTMLDialogElement>(null);
   const [values, setValues] = useState<Values>(() => Object.fromEntries(action.fields.map(({ name, value }) => [name, value])));
@@ -26,17 +35,25 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
   const [confirmed, setConfirmed] = useState("");
   const [isRunning, setRunning] = useState(false);
   const [failure, setFailure] = useState("");
+  const [decisions, setDecisions] = useState(UNDECIDED);
   useLayoutEffect(() => dialog.current?.showModal(), []);
-  const [args, input, dataLoss] = [action.args(values), action.stdin?.(values), action.dataLoss(values)];
+  const added = decisions.offered.filter((choice) => decisions.made.includes(choice.line)).flatMap((choice) => choice.args);
+  const [args, input, dataLoss] = [[...action.args(values), ...added], action.stdin?.(values), action.dataLoss(values)];
   const line = `${state.program} ${commandLine(args)}${input === undefined ? "" : ` <<'EOF'\n${input}EOF`}`;
   const plan = useDryRun(action.hasDryRun ? args : []);
   const isChecked = !action.hasDryRun || plan?.isValid === true;
+  const offered = choicesOf(plan?.isValid === false ? plan.output : failure, decisions.offered);
+  const change = (name: string, value: string) => {
+    setValues({ ...values, [name]: value });
+    setDecisions(UNDECIDED);
+    setFailure("");
+  };
   const submit = async (event: Event) => {
     event.preventDefault();
     setRunning(true);
     setFailure("");
     try {
-      const output = await execute(action, values, state);
+      const output = await execute(action, args, values, state);
       // Closing the element returns the focus to the button that opened it.
       dialog.current?.close(output);
     } catch (error) {
@@ -50,11 +67,11 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
       <form onSubmit={(event) => void submit(event)}>
         <h2 id="dialog-title">{action.title}</h2>
         {action.fields.filter((field) => field.isShown?.(values) ?? true).map((field) => (
-          <Input key={field.name} field={field} value={values[field.name] ?? ""}
-            onValue={(value) => setValues({ ...values, [field.name]: value })} />
+          <Input key={field.name} field={field} value={values[field.name] ?? ""} onValue={(value) => change(field.name, value)} />
         ))}
         {action.notes(values).map((note) => <p key={note}>{note}</p>)}
         {action.hasDryRun && <DryRun plan={plan} />}
+        <Choices offered={offered} made={decisions.made} onChange={(made) => setDecisions({ offered, made })} />
         {isChecked && dataLoss !== undefined && (
           <label class="data-loss">
             <input type="checkbox" checked={confirmed === line}
@@ -76,8 +93,7 @@ export function ActionDialog({ action, state, onDone }: Props): VNode {
   );
 }
 
-async function execute(action: Action, values: Values, state: LiveState): Promise<string> {
-  const args = action.args(values);
+async function execute(action: Action, args: string[], values: Values, state: LiveState): Promise<string> {
   if (!action.isTask) return (await run(args, action.stdin?.(values))).stdout.trim();
   // The dialog has replaced the command's prompt. The displayed command keeps it.
   const confirmation = action.dataLoss(values) === undefined ? [] : ["--yes"];
@@ -117,6 +133,20 @@ function DryRun({ plan }: { plan: Plan | undefined }): VNode {
       <pre>{plan?.output ?? "Checking…"}</pre>
       {plan?.warnings && <pre class="warnings">{plan.warnings}</pre>}
     </div>
+  );
+}
+
+function Choices({ offered, made, onChange }: Decisions & { onChange: (made: string[]) => void }): VNode {
+  return (
+    <>
+      {offered.map(({ args, result, line }) => (
+        <label key={line} class="data-loss">
+          <input type="checkbox" checked={made.includes(line)}
+            onChange={() => onChange(made.includes(line) ? made.filter((each) => each !== line) : [...made, line])} />
+          <span>Add <code>{commandLine(args)}</code>: {result}</span>
+        </label>
+      ))}
+    </>
   );
 }
 

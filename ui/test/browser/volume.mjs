@@ -129,6 +129,63 @@ async function searchesTheLogsOfEarlierPods(page, address) {
   await isAccessible(page);
 }
 
+async function runs(page, line) {
+  const { exitCode, stderr } = await create(page, "/stead/run", { arguments: line.split(" ") });
+  assert.equal(exitCode, 0, stderr);
+}
+
+/** Starts a Deployment on the node that node.mjs does not drain. It mounts the PVC `archive` read-only. */
+async function deploy(page, name, claims) {
+  const volumeMounts = claims.map((claim) => ({ name: claim, mountPath: `/${claim}`, readOnly: claim === "archive" }));
+  const spec = {
+    nodeSelector: { "kubernetes.io/hostname": "a" }, terminationGracePeriodSeconds: 0,
+    containers: [{ name, image: "busybox", command: ["sleep", "1000000"], volumeMounts }],
+    volumes: claims.map((claim) => ({ name: claim, persistentVolumeClaim: { claimName: claim } })),
+  };
+  await create(page, "/apis/apps/v1/namespaces/default/deployments", {
+    metadata: { name },
+    spec: { selector: { matchLabels: { app: name } }, template: { metadata: { labels: { app: name } }, spec } },
+  });
+  await runs(page, `rollout status deploy/${name}`);
+}
+
+async function restoresAReadOnlyVolumeAlone(page, address) {
+  for (const name of ["archive", "cache", "files", "own"]) {
+    await create(page, "/api/v1/namespaces/default/persistentvolumeclaims", {
+      metadata: { name }, spec: { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "10Mi" } } },
+    });
+  }
+  await deploy(page, "site", ["files", "archive", "cache"]);
+  await runs(page, "volume snapshot deploy/site --name site");
+  await page.goto(new URL("/#/default/pvc/archive", address).href);
+  await page.getByText("Used by").waitFor();
+  await press(copies(page, "snapshot site"));
+  await succeeds(await confirmRestore(page));
+  const { items } = await send(page, "GET", "/apis/stead.dev/v1/namespaces/default/restores");
+  const restored = items.flatMap(({ status }) => status?.volumes ?? []).map(({ claim }) => claim);
+  assert.deepEqual([...new Set(restored.filter((claim) => !claim.startsWith("data-db")))], ["archive"]);
+  await runs(page, "rollout status deploy/site");
+}
+
+async function hazardNeedsItsOwnChoice(page, address) {
+  await deploy(page, "other", ["files", "own"]);
+  await runs(page, "volume snapshot deploy/other --name shared");
+  await page.goto(new URL("/#/default/pvc/own", address).href);
+  await page.getByRole("heading", { name: "own", exact: true }).waitFor();
+  await page.getByText("Used by").waitFor();
+  await press(copies(page, "snapshot shared"));
+  const dialog = page.getByRole("dialog");
+  const choice = dialog.getByRole("checkbox", { name: /--accept OtherWorkload/ });
+  assert.equal(await choice.isChecked(), false);
+  assert.ok(await button(dialog, "Restore").isDisabled());
+  await isAccessible(page);
+  await press(choice, "Space");
+  await press(dialog.getByRole("checkbox", { name: /discard the changes/ }), "Space");
+  await succeeds(await startTask(page, "Restore"));
+  await runs(page, "rollout status deploy/site");
+  await runs(page, "rollout status deploy/other");
+}
+
 async function nodesAreForbidden(page, address) {
   await page.goto(new URL("/#/?node=a", address).href);
   await page.getByText("nodes is forbidden").waitFor();
@@ -137,5 +194,6 @@ async function nodesAreForbidden(page, address) {
 
 await runScenario([
   makesCopies, cancellingChangesNothing, restoresAnOlderBackupAcrossAReload, undoesAndRollsBack, snapshotOfOneReplicaIsOnlyCopied,
-  fitsANarrowDarkScreen, copiesOnlyIntoAPermittedNamespace, searchesTheLogsOfEarlierPods, nodesAreForbidden,
+  fitsANarrowDarkScreen, copiesOnlyIntoAPermittedNamespace, searchesTheLogsOfEarlierPods, restoresAReadOnlyVolumeAlone,
+  hazardNeedsItsOwnChoice, nodesAreForbidden,
 ]);

@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import type { Claim, StatefulSet } from "../../src/data/objects.ts";
-import { restore, scaleSet, snapshot } from "../../src/model/actions.ts";
+import { restore, scaleSet, snapshot, undoWithData } from "../../src/model/actions.ts";
+import { choicesOf } from "../../src/model/hazards.ts";
 
 const SET: StatefulSet = {
   metadata: { name: "db", namespace: "shop" },
@@ -58,4 +59,21 @@ test("scaling a generated database names the command that changes its members", 
   const action = scaleSet({ ...SET, metadata: { ...SET.metadata, ...generated } });
   assert.match(action.notes({ replicas: "5" }).join(), /run: stead new etcd \S+ -n \S+ --replicas 5 --apply$/);
   assert.match(action.notes({ replicas: "0" }).join(), /will be deleted/);
+});
+
+test("an undo with data needs no input, and accepts no hazard", () => {
+  const action = undoWithData("StatefulSet", SET);
+  assert.deepEqual(action.fields, []);
+  assert.deepEqual(action.args({}), ["rollout", "undo", "sts/db", "--with-data", "-n", "shop"]);
+});
+
+test("each choice of a hazard is offered once, with its arguments", () => {
+  const output = String.raw`error: nothing was changed: add a copy
+  add --include sts/db --include sts/cache  # restores that data too
+  add '--name=it'\''s one'  # keeps it`;
+  const choices = choicesOf(output);
+  assert.deepEqual(choices.map(({ args, result }) => [args, result]), [
+    [["--include", "sts/db", "--include", "sts/cache"], "restores that data too"], [["--name=it's one"], "keeps it"],
+  ]);
+  assert.deepEqual(choicesOf(output, choices), choices);
 });

@@ -16,14 +16,15 @@ const SET = { namespace: "shop", target: "sts/db", claims: ["data-db-0", "data-d
 test("a restore covers all replicas, even if no pod exists", () => {
   const store = new Store(() => undefined);
   const ownerReferences = [{ apiVersion: "postgresql.cnpg.io/v1", kind: "Cluster", name: "pg", uid: "pg", controller: true }];
-  const volumes = [{ name: "files", persistentVolumeClaim: { claimName: "files" } }];
+  const volumes = ["files", "archive"].map((name) => ({ name, persistentVolumeClaim: { claimName: name } }));
   store.replace("statefulsets", [{ ...named("db"), spec: { volumeClaimTemplates: [named("data")] } }]);
-  store.replace("deployments", [{ ...named("web"), spec: { template: { spec: { volumes } } } }]);
+  const containers = [{ name: "web", volumeMounts: [{ name: "files" }, { name: "archive", readOnly: true }] }];
+  store.replace("deployments", [{ ...named("web"), spec: { template: { spec: { containers, volumes } } } }]);
   store.replace("persistentvolumeclaims", [...SET.claims.map((name) => named(name)), named("pg-1", { ownerReferences })]);
   const scope = (claim: string) => claimScope("shop", claim, workloadsOf(store, 0), store.all("persistentvolumeclaims"));
   assert.deepEqual(scope("data-db-1"), SET);
-  assert.deepEqual(["data-db-7", "pg-1", "files", "data-db-0-copy"].map((claim) => scope(claim).target),
-    ["sts/db", "cluster.postgresql.cnpg.io/pg", "deploy/web", "pvc/data-db-0-copy"]);
+  assert.deepEqual(["data-db-7", "pg-1", "files", "archive", "data-db-0-copy"].map((claim) => scope(claim).target),
+    ["sts/db", "cluster.postgresql.cnpg.io/pg", "deploy/web", "pvc/archive", "pvc/data-db-0-copy"]);
 });
 
 test("each copy is restored by the command for its role", () => {
@@ -39,7 +40,7 @@ test("each copy is restored by the command for its role", () => {
   });
   assert.deepEqual(commands, [
     undefined, "backup restore --undo r -n shop", "volume restore csi data-db-0-copy -n shop",
-    "volume rollback sts/db noon -n shop", "backup restore disk 5d0c --only sts/db -n shop",
+    "restore sts/db --from=noon -n shop", "backup restore disk 5d0c --only sts/db -n shop",
   ]);
 });
 
