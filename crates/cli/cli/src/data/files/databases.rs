@@ -56,14 +56,11 @@ impl Surroundings {
         Databases::find(ancestors(path).chain([path]), &|path| self.lookup(path)).of(path).cloned()
     }
 
-    /// Returns the hazard of restoring the path, if that is a part of a database.
-    pub(super) fn check_whole(&self) -> Option<Hazard> {
-        let Location { claim, path } = &self.location;
-        let database = self.database()?;
-        let sent = |other: &[u8]| below(path.as_bytes(), other).and_then(|_| self.lookup(other));
-        let is_whole = database.is_whole_in(path.as_bytes(), &sent, &|other| self.lookup(other));
-        let message = format!("pvc/{claim}: {}", database.refuse_part(path.as_bytes()));
-        (!is_whole).then(|| Hazard::new("PartOfDatabase", message))
+    /// Returns the database of which the path is only a part.
+    pub(super) fn partial_database(&self) -> Option<Database> {
+        let path = self.location.path.as_bytes();
+        let sent = |other: &[u8]| below(path, other).and_then(|_| self.lookup(other));
+        self.database().filter(|database| !database.is_whole_in(path, &sent, &|other| self.lookup(other)))
     }
 
     /// Returns the hazard of a database that continues in the PVC which is mounted on the path.

@@ -3,6 +3,9 @@
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
 use node_rpc::files::{Difference, Operation, Outcome, Request, below};
+use plan_core::World;
+use plan_core::objects::name;
+use plan_core::workload::Workload;
 use stead_api::change::{ChangePlan, Hazard};
 use stead_console::advice::quoted;
 use stead_console::{Consent, gate};
@@ -39,6 +42,8 @@ struct Target {
     name: String,
     locations: Vec<Location>,
     nested: Vec<NestedClaim>,
+    /// The workloads that mount the PVCs, as `KIND/NAME`.
+    users: Vec<String>,
 }
 
 /// The restore of one location, with the result of its dry run.
@@ -48,22 +53,49 @@ struct Step<'l> {
     preview: Outcome,
 }
 
+impl Target {
+    fn new(world: &World, argument: String, locations: Vec<Location>) -> Self {
+        let has_path = |claim: &str| locations.iter().any(|location| location.claim == claim);
+        let users = Workload::all(world)
+            .filter(|workload| workload.claims(world).any(|claim| has_path(name(&claim.metadata))))
+            .map(|workload| workload.reference().argument())
+            .collect();
+        Self { name: argument, locations, nested: mounts::nested_claims(world), users }
+    }
+
+    /// Adds the commands to a node's advice to stop the pod, because a node does not know the workloads.
+    fn with_stop_command(&self, session: &Session, error: anyhow::Error) -> anyhow::Error {
+        let message = format!("{error:#}");
+        if self.users.is_empty() || !message.ends_with(" pod first") {
+            return error;
+        }
+        let scale = |user: &String| format!("`{}`", session.suggest(&format!("scale {user} --replicas=0")));
+        anyhow::anyhow!("{message}, with {}", Vec::from_iter(self.users.iter().map(scale)).join(" and "))
+    }
+}
+
 impl PathRestore<'_> {
     /// Restores the path from the newest copy in which it differs.
     pub(crate) async fn run(&self, session: &Session) -> Result<()> {
         let target = self.locate(session).await?;
+        self.restore(session, &target).await.map_err(|error| target.with_stop_command(session, error))
+    }
+
+    async fn restore(&self, session: &Session, target: &Target) -> Result<()> {
         let command = format!("restore {} {}", target.name, self.path_flags());
         let (chosen, older) = source::states(session, &target.name, &command, self.at, self.from).await?;
         let mut states = vec![chosen];
         if self.from.is_empty() {
             states.extend(older);
-            let hazards = Vec::from_iter(self.check_repetition(session, &target, &states).await?);
+            let hazards = Vec::from_iter(self.check_repetition(session, target, &states).await?);
             gate(&session.out, &ChangePlan { effects: Vec::new(), hazards }, Consent::Given)?;
         }
         // All replicas are checked first, so that a refusal does not leave them with different files.
-        let (state, steps) = self.choose(session, &target, &states).await?;
+        let (state, steps) = self.choose(session, target, &states).await?;
         let mut plan = plan(&target.locations, &steps);
-        plan.hazards = check_databases(session, &target, state, &steps).await?;
+        let restored = Vec::from_iter(steps.iter().map(|step| step.location.clone()));
+        plan.hazards = self.check_whole(session, state, &restored).await?;
+        plan.hazards.extend(check_not_split(session, target, state, &steps).await?);
         gate(&session.out, &plan, Consent::from_yes(self.yes || self.dry_run))?;
         if self.dry_run {
             steps.iter().for_each(|step| stream::print_warnings(session, &step.preview));
@@ -87,14 +119,17 @@ impl PathRestore<'_> {
 
     /// Reverses the last restore of this path, or upload to it, that is in effect.
     pub(crate) async fn undo(&self, session: &Session) -> Result<()> {
-        let Target { name, locations, .. } = self.locate(session).await?;
-        let last = undo::last_of_paths(session, &locations).await?.with_context(|| {
+        let target = self.locate(session).await?;
+        let name = &target.name;
+        let last = undo::last_of_paths(session, &target.locations).await?.with_context(|| {
             format!(
                 "there is no restore of {} in {name} to undo: it is kept for up to 30 days, on the volume's node",
                 self.path
             )
         })?;
-        last.undo(session, self.dry_run, self.yes).await
+        last.undo(session, self.dry_run, self.yes)
+            .await
+            .map_err(|error| target.with_stop_command(session, error))
     }
 
     fn path_flags(&self) -> String {
@@ -107,11 +142,10 @@ impl PathRestore<'_> {
         let normal = normalize(path).map_err(|message| anyhow::anyhow!("--path: {message}"))?;
         ensure!(!path.is_empty(), "--path is empty: write / for all files");
         let world = session.world(&KINDS).await?;
-        let nested = mounts::nested_claims(&world);
         if let Some(claim) = target.strip_prefix("pvc/") {
             ensure!(container.is_none(), "-c needs a workload: a path in {target} is relative to its root");
             let locations = vec![Location { claim: claim.to_owned(), path: normal }];
-            return Ok(Target { name: target.to_owned(), locations, nested });
+            return Ok(Target::new(&world, target.to_owned(), locations));
         }
         ensure!(
             path.starts_with('/'),
@@ -125,7 +159,7 @@ impl PathRestore<'_> {
             )
         })?;
         let locations = mounts::locate(&world, workload, container, &normal)?;
-        Ok(Target { name: workload.reference().argument(), locations, nested })
+        Ok(Target::new(&world, workload.reference().argument(), locations))
     }
 
     /// Returns the hazard of a path that is still as its last restore left it. The newest copy that differs would then
@@ -168,7 +202,16 @@ impl PathRestore<'_> {
         let newest = states.first().context("there is no copy")?;
         let mut is_found = false;
         for (index, state) in states.iter().enumerate() {
-            let steps = preview(session, state, &target.locations).await?;
+            let steps = match preview(session, state, &target.locations).await {
+                Ok(steps) => steps,
+                Err(error) => {
+                    // A node also refuses a part of a database, but knows only the paths within its volume.
+                    let hazards =
+                        self.check_whole(session, state, &target.locations).await.unwrap_or_default();
+                    gate(&session.out, &ChangePlan { effects: Vec::new(), hazards }, Consent::Given)?;
+                    return Err(error);
+                }
+            };
             if !differs(&steps) {
                 is_found |= !steps.is_empty();
                 continue;
@@ -190,6 +233,40 @@ impl PathRestore<'_> {
         let listing = session.suggest(&format!("volume files {claim}:DIR --from COPY"));
         let problem = if is_found { "has no missing or different file in" } else { "is not in" };
         bail!("{path} {problem} {newest}{others}: `{listing}` lists a copy's files")
+    }
+
+    /// Returns the hazard of a path that is only a part of a database in the copy, with the command for all of it.
+    async fn check_whole(
+        &self,
+        session: &Session,
+        state: &State,
+        locations: &[Location],
+    ) -> Result<Vec<Hazard>> {
+        for location in locations {
+            let Some(copy) = source::copy_of(state, &location.claim) else { continue };
+            let surroundings = Surroundings::read(session, location, &copy).await?;
+            let Some(mut database) = surroundings.partial_database() else { continue };
+            let root = String::from_utf8_lossy(&database.path).into_owned();
+            let rest = location.path.strip_prefix(&root).unwrap_or_default();
+            let root = Location { claim: location.claim.clone(), path: root };
+            let part = normalize(self.path).unwrap_or_default();
+            let outer = format!("/{}", part.strip_suffix(rest).unwrap_or(&part).trim_end_matches('/'));
+            let (claim, inner) = (format!("pvc/{}", root.claim), format!("/{}", root.path));
+            let mut whole = PathRestore { path: &outer, ..*self };
+            let mut part = part.as_str();
+            // With a subPath, the container may not see all of the database.
+            if !whole.locate(session).await.is_ok_and(|target| target.locations.contains(&root)) {
+                whole = PathRestore { target: &claim, path: &inner, container: None, ..*self };
+                part = &location.path;
+            }
+            database.path = whole.path.trim_start_matches('/').into();
+            let command =
+                format!("restore {} {} --from {}", whole.target, whole.path_flags(), quoted(&state.name));
+            let message =
+                format!("{}, with `{}`", database.refuse_part(part.as_bytes()), session.suggest(&command));
+            return Ok(vec![Hazard::new("PartOfDatabase", message)]);
+        }
+        Ok(Vec::new())
     }
 }
 
@@ -215,18 +292,14 @@ fn plan(locations: &[Location], steps: &[Step<'_>]) -> ChangePlan {
     plan
 }
 
-/// Returns the hazards that a node cannot see: it gets only the path's own files, and knows only one volume.
-async fn check_databases(
+/// Returns the hazards of databases that span several PVCs, which a node cannot see: it knows only one volume.
+async fn check_not_split(
     session: &Session,
     target: &Target,
     state: &State,
     steps: &[Step<'_>],
 ) -> Result<Vec<Hazard>> {
     let mut hazards = Vec::new();
-    for Step { location, .. } in steps {
-        let Some(copy) = source::copy_of(state, &location.claim) else { continue };
-        hazards.extend(Surroundings::read(session, location, &copy).await?.check_whole());
-    }
     for NestedClaim { claim, point } in &target.nested {
         let is_affected = steps.iter().any(|Step { location, .. }| {
             let has_point = below(location.path.as_bytes(), point.path.as_bytes()).is_some();

@@ -150,8 +150,12 @@ fn restores_postgres(stead: &Stead) {
     sql("delete from t where id > 3; create table later (); select pg_switch_wal()");
     sql("vacuum t");
     let restore = "restore pg --path /var/lib/postgresql/data --from fifty --yes";
-    assert_contains(&stead.expect_failure(restore), "is in use by a process");
-    assert_contains(&stead.expect_failure(&restore.replace("/data", "/data/base")), "is only a part");
+    let in_use = stead.expect_failure(restore);
+    assert_contains(&in_use, "is in use by a process");
+    assert_contains(&in_use, "scale deploy/pg --replicas=0");
+    let part = stead.expect_failure(&restore.replace("/data", "/data/base"));
+    assert_contains(&part, r#""/var/lib/postgresql/data/base" is only a part"#);
+    assert_contains(&part, "restore pg --path /var/lib/postgresql/data --from fifty");
     let state = "set enable_seqscan = off; select count(id), (select count(*) from pg_stat_user_tables) from t where id > 0";
     while_stopped(restore);
     assert_eq!(sql(state), "50|1\n");
