@@ -1,6 +1,7 @@
 //! The consequences of a restore that only the user can accept.
 
 mod groups;
+mod retained;
 #[cfg(test)]
 mod tests;
 mod versions;
@@ -28,6 +29,8 @@ pub const RUNNING_MEMBER: &str = "RunningMember";
 pub const OTHER_VERSION: &str = "OtherVersion";
 /// The volumes are lost, and a newer copy exists.
 pub const NEWER_COPY: &str = "NewerCopy";
+/// The PV of a deleted PVC is not stead's, and may still have newer data.
+pub const RETAINED_VOLUME: &str = "RetainedVolume";
 /// A pod loses data that is in no PVC.
 pub const DATA_OUTSIDE_VOLUMES: &str = "DataOutsideVolumes";
 /// A GitOps tool in another cluster would apply the reverted objects again.
@@ -96,6 +99,7 @@ pub fn of_volumes(world: &World, restore: &Restore, source: &Selected<'_>) -> Ve
         return Vec::new();
     }
     let mut hazards = groups::partial(world, restore, source);
+    hazards.extend(retained::passed_over(world, restore.source_namespace(), source));
     for pod in
         source.claims.iter().flat_map(|claim| pods_using_claim(world, restore.source_namespace(), claim))
     {
