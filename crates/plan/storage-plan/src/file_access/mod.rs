@@ -44,8 +44,9 @@ pub enum Refusal {
     )]
     Database(String),
     #[error(
-        "its volume is a CSI, NFS or static one, which stead does not manage: use `stead cp` with a pod that mounts \
-         it, or read a backup with --from"
+        "its volume is a CSI, NFS or static one, whose single files stead does not manage: use `stead cp` with a pod \
+         that mounts it; to get a backup's file for that, run `stead volume cp PVC:PATH FILE --from BACKUP`; to \
+         restore the whole volume, omit --path"
     )]
     Foreign,
     #[error("it is a block volume, which has no files")]
