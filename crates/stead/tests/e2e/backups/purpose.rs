@@ -57,4 +57,10 @@ fn rehearsal_has_no_egress_and_no_schedules() {
     copy.run("backup confirm --replacement");
     until("the pod connects to the outside", || connects(&copy, "app", OUTSIDE));
     wait_for_why(&copy, "cronjob/invoices", "creates its next job");
+
+    // A late answer also stops the pods that are running.
+    original.wait_for_pod_ready("host");
+    original.run("annotate namespace kube-system stead.dev/recovery=unconfirmed");
+    let output = original.run("backup confirm --rehearsal");
+    assert!(output.contains("deleted pod/host") && !output.contains("pod/app"), "{output}");
 }

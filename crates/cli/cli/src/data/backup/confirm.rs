@@ -3,8 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use apimachinery::meta::ObjectExt;
 use http::Method;
-use plan_core::recovery::{ANNOTATION, Purpose};
-use serde_json::json;
+use plan_core::objects::{name, namespace};
+use plan_core::pods::phase;
+use plan_core::recovery::{ANNOTATION, Purpose, check_start};
+use serde_json::{Value, json};
 use storage_plan::backup::recovery::resumption;
 use storage_plan::backup::{API_VERSION, SYSTEM_NAMESPACE};
 
@@ -56,7 +58,20 @@ pub(super) async fn run(flags: &PurposeFlags, env: &Env<'_>) -> Result<()> {
     session
         .send(Method::PATCH, &path, &json!({"metadata": {"annotations": {ANNOTATION: purpose.value()}}}))
         .await?;
+    stop_unisolated_pods(&session).await?;
     writeln!(session.out, "{}", describe(purpose));
+    Ok(())
+}
+
+/// Deletes the running pods that a rehearsal would not start, because they can reach the original's data.
+async fn stop_unisolated_pods(session: &Session) -> Result<()> {
+    let kinds = ["Namespace", "PersistentVolume", "PersistentVolumeClaim", "Pod"];
+    let world = session.in_namespace("").world(&kinds).await?;
+    for pod in world.pods.iter().filter(|pod| phase(pod) == "Running" && check_start(&world, pod).is_err()) {
+        let (ns, name) = (namespace(&pod.metadata), name(&pod.metadata));
+        session.send(Method::DELETE, &format!("/api/v1/namespaces/{ns}/pods/{name}"), &Value::Null).await?;
+        writeln!(session.out, "deleted pod/{name} in namespace {ns}, which a rehearsal cannot isolate");
+    }
     Ok(())
 }
 

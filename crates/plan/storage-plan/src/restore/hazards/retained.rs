@@ -24,7 +24,8 @@ fn hazard(world: &World, ns: &str, claim: &PersistentVolumeClaim) -> Option<Haza
     }
     let was_its_volume = |volume: &&PersistentVolume| {
         let reference = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref());
-        reference.is_some_and(|to| to.namespace.as_deref() == Some(ns) && to.name.as_deref() == Some(claim_name))
+        reference
+            .is_some_and(|to| to.namespace.as_deref() == Some(ns) && to.name.as_deref() == Some(claim_name))
     };
     let message = match world.volumes.iter().map(|volume| &**volume).find(was_its_volume) {
         // The choice of copies covers it.
@@ -42,7 +43,11 @@ fn hazard(world: &World, ns: &str, claim: &PersistentVolumeClaim) -> Option<Haza
              with that, apply the manifests of the PV, the PVC and its workload, instead of restoring them"
         ),
     };
-    Some(super::new(RETAINED_VOLUME, message, "restores the older copy into a new volume of the default StorageClass"))
+    Some(super::new(
+        RETAINED_VOLUME,
+        message,
+        "restores the older copy into a new volume of the default StorageClass",
+    ))
 }
 
 #[cfg(test)]
@@ -58,7 +63,8 @@ mod tests {
             "spec": {"storageClassName": "manual"}})];
         let source = Selected { objects: &objects, claims: ["docs"].into() };
         let messages = |world: &World| {
-            Vec::from_iter(passed_over(world, "shop", &source).into_iter().map(|hazard| hazard.message)).concat()
+            Vec::from_iter(passed_over(world, "shop", &source).into_iter().map(|hazard| hazard.message))
+                .concat()
         };
         let mut world = World::default();
         assert!(messages(&world).contains("may have newer data"));
