@@ -67,7 +67,7 @@ impl Job {
         }
         let mut reverted = Vec::new();
         if self.restore.spec.rehearsal.is_none() {
-            reverted = self.plan_objects(source, &mut warnings).await?;
+            reverted = self.plan_objects(source, &mut warnings, &mut hazards).await?;
             warnings.extend(self.find_omitted(source).await?);
         }
         let (stopped, unproven) = self.plan_application(source, &reverted, &mut warnings, &mut hazards);
@@ -142,7 +142,12 @@ impl Job {
     }
 
     /// Checks the permissions to write the objects, and returns those that are reverted.
-    async fn plan_objects(&self, source: &Source, warnings: &mut Vec<String>) -> Result<Vec<String>> {
+    async fn plan_objects(
+        &self,
+        source: &Source,
+        warnings: &mut Vec<String>,
+        hazards: &mut Vec<Hazard>,
+    ) -> Result<Vec<String>> {
         let reverter = Reverter::new(&self.cx.informers.world(), &self.restore, &source.selected());
         let mut reverted = Vec::new();
         let mut permissions = BTreeSet::new();
@@ -188,6 +193,8 @@ impl Job {
         }
         for workload in &workloads {
             self.check_template(workload).await?;
+            let world = self.cx.informers.snapshot();
+            hazards.extend(hazards::migrated_databases(&world, &self.restore, &source.selected(), workload));
         }
         Ok(reverted)
     }

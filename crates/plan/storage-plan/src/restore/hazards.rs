@@ -17,7 +17,7 @@ pub use stead_api::change::{ChangePlan, Hazard};
 use super::check::Selected;
 use super::{Restore, RestoreSpec};
 use crate::failover::{promotes, replication_warning};
-pub use versions::{other_version, outdated_objects};
+pub use versions::{migrated_databases, other_version, outdated_objects};
 
 /// Only some of the PVCs that must be consistent with each other get other data.
 pub const PARTIAL_GROUP: &str = "PartialGroup";
@@ -27,6 +27,8 @@ pub const OTHER_WORKLOAD: &str = "OtherWorkload";
 pub const RUNNING_MEMBER: &str = "RunningMember";
 /// The data is started with another version than the one that wrote it.
 pub const OTHER_VERSION: &str = "OtherVersion";
+/// An older version would start beside a database that keeps its data.
+pub const MIGRATED_DATABASE: &str = "MigratedDatabase";
 /// The volumes are lost, and a newer copy exists.
 pub const NEWER_COPY: &str = "NewerCopy";
 /// The PV of a deleted PVC is not stead's, and may still have newer data.
@@ -38,8 +40,14 @@ pub const EXTERNAL_MANAGER: &str = "ExternalManager";
 
 /// The hazards that a takeover accepts. It continues from a backup that is newer than the data, so it has no
 /// alternative.
-pub const OF_TAKEOVER: [&str; 5] =
-    [PARTIAL_GROUP, OTHER_WORKLOAD, RUNNING_MEMBER, DATA_OUTSIDE_VOLUMES, EXTERNAL_MANAGER];
+pub const OF_TAKEOVER: [&str; 6] = [
+    PARTIAL_GROUP,
+    OTHER_WORKLOAD,
+    RUNNING_MEMBER,
+    MIGRATED_DATABASE,
+    DATA_OUTSIDE_VOLUMES,
+    EXTERNAL_MANAGER,
+];
 
 /// Returns a hazard whose only choice is to accept it, with this result.
 pub fn new(reason: &str, message: impl Into<String>, result: &str) -> Hazard {

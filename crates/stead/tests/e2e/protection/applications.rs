@@ -59,6 +59,11 @@ fn undo_restores_a_related_database_only_on_request() {
     let reporter = || stead.field("pods -l app=report", ".items[*].metadata.uid");
     let before = reporter();
 
+    let refusal = stead.expect_failure("--as=ann restore app --yes");
+    assert_contains(&refusal, "may have migrated statefulset/db, so the old version of deployment/app");
+    assert_contains(&refusal, "--yes --accept MigratedDatabase");
+    stead.run("--as=ann restore app --keep-objects --dry-run");
+
     let undo = "--as=ann rollout undo app --with-data";
     assert_contains(&stead.expect_failure(&format!("{undo} --include report")), "has no PVC");
     let refusal = stead.expect_failure(&format!("{undo} --yes"));

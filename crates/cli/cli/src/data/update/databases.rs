@@ -12,13 +12,11 @@ use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{World, related};
 use stead_api::change::{ChangePlan, Choice, Hazard};
 use storage_plan::group::GroupSnapshot;
+use storage_plan::restore::hazards::MIGRATED_DATABASE;
 use storage_plan::update::{databases, history};
 
 use crate::data::restore::{find_workload, lost_writes};
 use crate::session::Session;
-
-/// The reason of the hazards.
-const MIGRATED_DATABASE: &str = "MigratedDatabase";
 
 /// A related database with its snapshot from before the update.
 pub(super) struct Database<'w> {

@@ -9,6 +9,7 @@ use plan_core::workload::{Workload, WorkloadRef};
 use plan_core::{World, group, related};
 use stead_console::{Consent, gate};
 use storage_plan::restore::RestoreSpec;
+use storage_plan::restore::hazards::MIGRATED_DATABASE;
 use storage_plan::update::{history, is_automatic};
 
 use super::databases::Databases;
@@ -67,7 +68,8 @@ impl Undo {
             group_snapshot: Some(snapshot.to_owned()),
             include: included.iter().map(|database| name(&database.snapshot.metadata).to_owned()).collect(),
             only,
-            accept: self.accept.clone(),
+            // The plan above has decided on the databases.
+            accept: [&self.accept[..], &[MIGRATED_DATABASE.to_owned()]].concat(),
             dry_run: self.dry_run,
             ..RestoreSpec::default()
         };

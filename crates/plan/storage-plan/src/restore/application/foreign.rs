@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
 use plan_core::objects::name;
+use plan_core::pod_owners::PodOwner;
+use plan_core::storage::inventory::pods_using_claim;
 use plan_core::storage::matching::is_bound;
 use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::Value;
@@ -50,24 +52,34 @@ fn containing(mut groups: Vec<Group>, workloads: &[WorkloadRef<'_>]) -> Vec<Grou
     groups
 }
 
-/// Returns the existing parts of a source that are outside the groups of the workloads that a restore names.
+/// Returns the existing parts of a source that are outside the groups of the workloads that a restore names. For a
+/// namespace, those are the PVCs to which nothing writes.
 pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreign {
     let ns = restore.source_namespace();
     let only = &restore.spec.only;
     let mut foreign = Foreign::default();
     let mut named = Vec::from_iter(only.iter().filter_map(|entry| WorkloadRef::parse(entry)));
-    if restore.is_copy() || named.is_empty() {
+    let is_namespace = only.is_empty() && restore.spec.snapshots.is_empty();
+    if restore.is_copy() || (named.is_empty() && !is_namespace) {
         return foreign;
     }
     let included = included_groups(live, restore);
     named.extend(included.iter().flat_map(Group::workloads));
     let world = selection::with_missing(live, source.objects);
-    let unwritten = unwritten_claims(&world, ns, &named);
     let is_named = |claim: &str| only.iter().any(|entry| parse_selection(entry) == Some((CLAIM, claim)));
     let is_planned = |claim: &str| restore.status.volumes.iter().any(|volume| volume.claim == claim);
     let existing = source.claims.iter().filter(|claim| !is_named(claim) && !is_planned(claim));
     let mut with_data = Vec::from_iter(existing.filter_map(|claim| live.claims.get(ns, claim)));
     with_data.retain(|claim| is_bound(claim) && held_by(claim).is_none());
+    if is_namespace {
+        let claims = with_data.iter().map(|claim| name(&claim.metadata));
+        for claim in claims.filter(|claim| has_only_readers(&world, ns, claim)) {
+            foreign.warnings.push(read_only_warning(ns, claim));
+            foreign.claims.insert(claim.to_owned());
+        }
+        return foreign;
+    }
+    let unwritten = unwritten_claims(&world, ns, &named);
     let has_boundary = !unwritten.is_empty() || with_data.iter().any(|claim| group::is_standalone(claim));
     if !has_boundary {
         return foreign;
@@ -81,9 +93,7 @@ pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreig
         if group::is_standalone(object) {
             foreign.warnings.push(format!("pvc/{claim} is standalone, and keeps its data"));
         } else if unwritten.contains(claim) && !is_only_of_others {
-            foreign.warnings.push(format!(
-                "pvc/{claim} is mounted read-only, and keeps its data: `stead restore pvc/{claim} -n {ns}` restores it"
-            ));
+            foreign.warnings.push(read_only_warning(ns, claim));
         } else if !is_only_of_others {
             continue;
         }
@@ -97,6 +107,22 @@ pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreig
     foreign.objects = &configuration(&others) - &configuration(&own);
     foreign.objects.extend(others.into_iter().map(id));
     foreign
+}
+
+/// Returns whether a PVC is mounted, but only read-only. One that belongs to a replica does not count.
+fn has_only_readers(world: &World, ns: &str, claim: &str) -> bool {
+    let owners = PodOwner::in_namespace(world, ns);
+    let templates = owners.iter().filter(|owner| owner.claims().any(|own| own == claim));
+    let workloads = Workload::of_claim(world, ns, claim).map(Workload::pod_spec);
+    let pods = pods_using_claim(world, ns, claim).map(|pod| pod.spec.as_ref());
+    let specs = Vec::from_iter(templates.map(PodOwner::pod_spec).chain(workloads).chain(pods).flatten());
+    !specs.is_empty() && specs.iter().all(|spec| group::only_reads(spec, claim))
+}
+
+fn read_only_warning(ns: &str, claim: &str) -> String {
+    format!(
+        "pvc/{claim} is mounted read-only, and keeps its data: `stead restore pvc/{claim} -n {ns}` restores it"
+    )
 }
 
 /// Returns the ConfigMaps and Secrets that the workloads among `objects` refer to.

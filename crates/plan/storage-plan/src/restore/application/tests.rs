@@ -86,6 +86,19 @@ fn read_only_claim_is_left_alone_unless_a_member_writes_to_it() {
 }
 
 #[test]
+fn namespace_is_restored_without_the_claims_that_nothing_writes_to() {
+    let mut cluster = Cluster::new(&["gallery", "photos", "unused"]);
+    let source = Selected { objects: &[], claims: ["gallery", "photos", "unused"].into() };
+    let left_alone =
+        |cluster: &Cluster, spec| Vec::from_iter(foreign(&cluster.world(), &restore(&spec), &source).claims);
+    cluster.put("Deployment", "gallery", with_photos("gallery", true));
+    assert_eq!(left_alone(&cluster, json!({})), ["photos"]);
+    assert!(left_alone(&cluster, json!({"snapshots": ["of-photos"]})).is_empty());
+    cluster.put("Deployment", "upload", with_photos("upload", false));
+    assert!(left_alone(&cluster, json!({})).is_empty());
+}
+
+#[test]
 fn data_of_a_workload_that_only_shares_a_claim_is_a_hazard() {
     let mut cluster = Cluster::new(&["gallery", "photos", "upload"]);
     for name in ["gallery", "upload"] {

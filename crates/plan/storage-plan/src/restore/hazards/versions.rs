@@ -2,12 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use apimachinery::annotations::SNAPSHOT_BEFORE_UPDATE;
 use apimachinery::meta::ObjectExt;
+use plan_core::objects::{annotation, name};
+use plan_core::workload::{Workload, WorkloadRef};
+use plan_core::{World, group, related};
 use serde_json::Value;
 
-use super::{Hazard, OTHER_VERSION};
-use crate::manifests::{id, list};
+use super::{Hazard, MIGRATED_DATABASE, OTHER_VERSION};
+use crate::manifests::{id, kind, list};
+use crate::restore::Restore;
 use crate::restore::adapt::pod_spec;
+use crate::restore::check::Selected;
 
 /// Returns the images of a workload, without the digests that a restore adds to their tags.
 fn images(workload: &Value) -> BTreeSet<&str> {
@@ -26,6 +32,45 @@ pub fn other_version(live: &Value, recorded: &Value, advice: &str) -> Option<Haz
     let message =
         format!("{} no longer runs {replaced}, which wrote the snapshot's data: {advice}", id(live));
     Some(super::new(OTHER_VERSION, message, "starts the current version on that data"))
+}
+
+/// Returns the hazard of giving a workload an earlier template, if a database that it uses keeps its data. An undo has
+/// none, because it returns to the version that last ran beside that database.
+pub fn migrated_databases(
+    world: &World,
+    restore: &Restore,
+    source: &Selected<'_>,
+    reverted: &Value,
+) -> Option<Hazard> {
+    let ns = restore.source_namespace();
+    let workload = Workload::find(world, ns, WorkloadRef::new(kind(reverted), reverted.name())?)?;
+    if restore.spec.undo.is_some() || pod_spec(&workload.to_value()) == pod_spec(reverted) {
+        return None;
+    }
+    let is_restored = |claim: &str| source.claims.contains(claim);
+    let mut kept = Vec::new();
+    for database in related::databases(world, workload).into_iter().map(|found| found.workload) {
+        let is_exempt = annotation(database.metadata(), SNAPSHOT_BEFORE_UPDATE) == Some("false");
+        if !is_exempt && !database.claims(world).any(|claim| is_restored(name(&claim.metadata))) {
+            kept.push(database.reference().to_string());
+        }
+    }
+    if let Some(resource) = related::used_resource(world, workload) {
+        let mut claims = group::of_resource(world, ns, resource).into_iter().flat_map(|group| group.claims);
+        kept.extend(claims.any(|claim| !is_restored(&claim)).then(|| resource.to_string()));
+    }
+    if kept.is_empty() {
+        return None;
+    }
+    let message = format!(
+        "an update since the copy may have migrated {}, so the old version of {} would start on the new schema: to \
+         return both, restore that database to the same time first",
+        kept.join(" and "),
+        id(reverted)
+    );
+    let hazard =
+        Hazard::new(MIGRATED_DATABASE, message).with_choice(&["--keep-objects"], "keeps the current version");
+    Some(super::acceptable(hazard, "starts the old version beside the database as it is"))
 }
 
 /// Returns the hazard of recreating a deleted workload from a backup that is older than its data. `timeline` has its
