@@ -13,7 +13,7 @@ use storage_plan::file_access::owner::Owners;
 
 use super::check::{check_dir, check_file};
 use super::databases::EXCLUSIVE;
-use super::entries::Affected;
+use super::entries::{Affected, find};
 use super::install::Installer;
 use super::journal::{JOURNAL, Journal};
 use super::usage::Usage;
@@ -244,6 +244,12 @@ impl FileChange {
         Ok(())
     }
 
+    /// Returns whether the volume lacks a file. Databases delete their own files, so those count only if all is gone.
+    fn is_missing(&self, path: &[u8]) -> Result<bool, Failure> {
+        let whole = self.databases.of(path).map_or(path, |database| database.path.as_slice());
+        Ok(find(&self.root, whole)?.is_none())
+    }
+
     /// Checks every pending step, and counts the files that it replaces or removes.
     fn check(&mut self, usage: &Usage) -> Result<(), Failure> {
         // After a rollback or a move to another disk, the files would go to data that no pod uses.
@@ -272,6 +278,8 @@ impl FileChange {
                 } else {
                     self.outcome.removed += 1;
                 }
+            } else if self.purpose == Purpose::Check && self.is_missing(&step.path)? {
+                self.outcome.missing += 1;
             }
         }
         if matches!(self.purpose, Purpose::Upload(_)) {

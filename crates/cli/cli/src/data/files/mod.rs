@@ -8,6 +8,7 @@ mod databases;
 mod download;
 pub(super) mod list;
 mod location;
+mod missing;
 mod mounts;
 pub(super) mod restore_path;
 pub(crate) mod single;

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
-use node_rpc::files::{Difference, Operation, Outcome, Request, below};
+use node_rpc::files::{Difference, Kind, Operation, Outcome, Request, below};
 use plan_core::World;
 use plan_core::objects::name;
 use plan_core::workload::Workload;
@@ -13,6 +13,7 @@ use storage_plan::restore::choice::State;
 
 use super::databases::Surroundings;
 use super::location::{Location, normalize};
+use super::missing::{self, Compared};
 use super::mounts::NestedClaim;
 use super::stream::{self, Progress, format_files, format_set_aside, format_totals};
 use super::{mounts, source, undo};
@@ -96,6 +97,10 @@ impl PathRestore<'_> {
         let restored = Vec::from_iter(steps.iter().map(|step| step.location.clone()));
         plan.hazards = self.check_whole(session, state, &restored).await?;
         plan.hazards.extend(check_not_split(session, target, state, &steps).await?);
+        if plan.hazards.is_empty() && self.from.is_empty() && self.at.is_none() {
+            let older = states.iter().skip_while(|other| !std::ptr::eq(*other, state)).skip(1).collect();
+            plan.hazards.extend(self.check_missing(session, target, state, &steps, older).await);
+        }
         gate(&session.out, &plan, Consent::from_yes(self.yes || self.dry_run))?;
         if self.dry_run {
             steps.iter().for_each(|step| stream::print_warnings(session, &step.preview));
@@ -235,6 +240,29 @@ impl PathRestore<'_> {
         bail!("{path} {problem} {newest}{others}: `{listing}` lists a copy's files")
     }
 
+    /// Returns the hazard of a directory whose deleted files are only in a copy that is older than the chosen one.
+    async fn check_missing(
+        &self,
+        session: &Session,
+        target: &Target,
+        state: &State,
+        steps: &[Step<'_>],
+        older: Vec<&State>,
+    ) -> Option<Hazard> {
+        let chosen = compared(state, steps);
+        if chosen.missing > 0 || is_file(session, steps.first()?).await {
+            return None;
+        }
+        for state in older.into_iter().take(missing::MAX_SEARCHED) {
+            // A copy that cannot be restored is no choice, and must not block the one that can.
+            let Ok(steps) = preview(session, state, &target.locations).await else { continue };
+            if let Some(hazard) = missing::check(self.path, &chosen, &compared(state, &steps)) {
+                return Some(hazard);
+            }
+        }
+        None
+    }
+
     /// Returns the hazard of a path that is only a part of a database in the copy, with the command for all of it.
     async fn check_whole(
         &self,
@@ -272,6 +300,17 @@ impl PathRestore<'_> {
 
 fn differs(steps: &[Step<'_>]) -> bool {
     steps.iter().any(|step| step.preview.difference != Difference::None)
+}
+
+fn compared<'s>(state: &'s State, steps: &[Step<'_>]) -> Compared<'s> {
+    let missing = steps.iter().map(|step| step.preview.missing).sum();
+    Compared { name: &state.name, description: state, missing }
+}
+
+/// Returns whether the step's path is known to be no directory in its copy.
+async fn is_file(session: &Session, step: &Step<'_>) -> bool {
+    let listing = step.location.request(session, Operation::List, step.request.copy.clone());
+    matches!(stream::stat(session, &listing).await, Ok(Some(entry)) if entry.kind != Kind::Directory)
 }
 
 /// Returns the effects of the steps.

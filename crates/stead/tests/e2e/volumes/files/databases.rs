@@ -62,6 +62,7 @@ fn databases_return_whole_and_uploads_belong_to_the_pod() {
 
     restores_the_copy_that_differs(&stead);
     copies_a_database_file_with_its_log(&stead, dir.path());
+    asks_which_copy_of_a_busy_directory(&stead);
     restores_postgres(&stead);
 }
 
@@ -103,6 +104,28 @@ fn restores_the_copy_that_differs(stead: &Stead) {
         &stead.expect_failure("restore app --path /data/split --yes"),
         "has data in another place",
     );
+}
+
+/// The directory also has a mount point and a database, whose files must not count as deleted ones.
+fn asks_which_copy_of_a_busy_directory(stead: &Stead) {
+    let shell = |script: &str| stead.shell("deploy/app", &format!("cd /data/early; {script}"));
+    let restore = "restore app --path /data/early --yes";
+    shell("echo 1 | tee a gone c.db c.db-wal");
+    stead.run("volume snapshot deploy/app --name complete");
+    shell("rm gone c.db-wal");
+    assert_contains(&stead.run(&format!("{restore} --dry-run")), "from snapshot complete");
+    stead.run("volume snapshot deploy/app --name incomplete");
+    shell("echo edited > a");
+    let refusal = stead.expect_failure(restore);
+    for expected in ["lacks 1 file of snapshot complete", "--from complete", "--from incomplete"] {
+        assert_contains(&refusal, expected);
+    }
+    assert_eq!(shell("cat a; ls | xargs"), "edited\na app.ini c.db\n");
+    for flag in ["--at 0s", "--from incomplete"] {
+        assert_contains(&stead.run(&format!("{restore} {flag} --dry-run")), "from snapshot incomplete");
+    }
+    stead.run(&format!("{restore} --from complete"));
+    assert_eq!(shell("cat a gone"), "1\n1\n");
 }
 
 fn copies_a_database_file_with_its_log(stead: &Stead, dir: &std::path::Path) {
