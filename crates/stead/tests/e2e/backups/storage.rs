@@ -70,7 +70,10 @@ fn cluster_is_recovered_from_sftp_and_rest_servers() {
     // The recovery has written the host keys again.
     let key = format!("{key} --known-hosts '{}'", sftp.path("known_hosts").display());
     for (name, offsite, flags) in [("backup-sftp", &sftp, &key), ("backup-rest", &rest, &ca)] {
-        stead.replace(name, &offsite.backup_command("restore", &format!("--node-name {name} {flags}")));
+        stead.replace(
+            name,
+            &offsite.backup_command("restore", &format!("--node-name {name} --replacement {flags}")),
+        );
         stead.wait_for_pod_ready("db");
         assert_eq!(stead.shell("db", "cat /data/row"), "precious\n");
     }

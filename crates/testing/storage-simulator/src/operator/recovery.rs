@@ -111,6 +111,7 @@ impl Operator {
             &password,
             "--node-name",
             SERVER,
+            "--replacement",
         ];
         let command = BackupCommand::try_parse_from([&line[..], flags].concat())?;
         tokio::task::spawn_blocking(move || {
