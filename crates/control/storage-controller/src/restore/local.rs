@@ -34,7 +34,14 @@ impl Job {
 
     /// Removes the standalone and read-only PVCs from the source, and the workloads that only shared them.
     pub(super) fn leave_out_foreign(&self, source: &mut Source) {
-        let foreign = application::foreign(&self.cx.informers.snapshot(), &self.restore, &source.selected());
+        let origins = source.data.iter().filter_map(|(claim, data)| match data {
+            Data::Backup { volume: name, .. } | Data::Snapshot { name, .. } | Data::Former { name, .. } => {
+                Some((claim.as_str(), name.as_str()))
+            }
+            Data::Staged | Data::Trashed(_) | Data::Empty => None,
+        });
+        let world = self.cx.informers.snapshot();
+        let foreign = application::foreign(&world, &self.restore, &source.selected(), &origins.collect());
         source.data.retain(|claim, _| !foreign.claims.contains(claim));
         source.objects.retain(|object| !foreign.objects.contains(&id(object)));
         source.warnings.extend(foreign.warnings);

@@ -59,7 +59,6 @@ impl Job {
         let mut hazards = [self.current().status.hazards.clone(), source.hazards.clone()].concat();
         let (volumes, planned) =
             check::plan(&self.cx.informers.snapshot(), &self.restore, &source.selected(), &mut hazards)?;
-        hazards.extend(self.check_versions(source).await);
         let mut warnings = [source.warnings.clone(), planned].concat();
         warnings.extend(self.check_operators(source, &mut hazards).await?);
         if self.restore.is_copy() && self.restore.spec.no_isolation {

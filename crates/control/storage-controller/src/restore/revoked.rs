@@ -1,7 +1,9 @@
 //! Keeps a restore from bringing back access that was revoked after the backup.
 
 use apimachinery::meta::ObjectExt;
-use storage_plan::restore::access::{self, Saved};
+use jiff::Timestamp;
+use serde_json::Value;
+use storage_plan::restore::access::{self, Grant, Saved};
 use storage_plan::restore::adapt::{self, id, kind};
 
 use super::Job;
@@ -15,6 +17,7 @@ impl Job {
         if self.restore.spec.rehearsal.is_some() || self.restore.spec.restore_access {
             return Ok(());
         }
+        let Some(since) = source.backup.as_ref().map(|(backup, _)| backup.started_at) else { return Ok(()) };
         let world = self.cx.informers.snapshot();
         let saved = Saved { namespace: &source.namespace, objects: &source.saved };
         let mut revoked = Vec::new();
@@ -27,15 +30,33 @@ impl Job {
                 && let Some(current) = self.get(original).await?
             {
                 *object = adapt::adapt(&current, &self.namespace);
-            } else if access::is_revocable(&world, &self.restore, &saved, original)
-                && self.is_missing(original).await?
+                continue;
+            }
+            let Some(grant) = Grant::of(&world, &self.restore, &saved, original) else { continue };
+            if !self.is_missing(original).await? {
+                continue;
+            }
+            if grant.has_living_owner(&world, &self.restore, &saved)
+                || grant.was_deleted_first(&self.entries_of(original, &grant, since).await)
             {
                 source.warnings.push(access::warning(original));
                 revoked.push(id(original));
+            } else {
+                source.warnings.push(access::notice(original));
             }
         }
         source.objects.retain(|object| !revoked.contains(&id(object)));
         source.saved.retain(|object| !revoked.contains(&id(object)));
         Ok(())
+    }
+
+    /// Returns the entries that the timeline still has of an object and its owners.
+    async fn entries_of(&self, object: &Value, grant: &Grant<'_>, since: Timestamp) -> Vec<Value> {
+        let mut entries = Vec::new();
+        for subject in [&[object][..], &grant.owners[..]].concat() {
+            let timeline = self.timeline(subject, since).await.unwrap_or_default();
+            entries.extend(timeline["items"].as_array().into_iter().flatten().cloned());
+        }
+        entries
     }
 }

@@ -385,6 +385,7 @@ impl Job {
         self.add_operator_state(&mut source);
         self.leave_out_foreign(&mut source);
         self.leave_out_revoked(&mut source).await?;
+        self.check_versions(&mut source).await;
         self.leave_out_unstartable(&mut source)?;
         self.set_rehearsed_images(&mut source)?;
         self.admit_rehearsal(&source.objects).await?;

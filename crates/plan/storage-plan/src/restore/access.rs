@@ -6,10 +6,12 @@
 mod tests;
 
 use apimachinery::meta::ObjectExt;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use plan_core::objects::{is_terminating, uid};
 use plan_core::operator::api_group;
 use plan_core::{Object, World};
+use registry::rbac::USER_ACCOUNT_PREFIX;
 use serde_json::Value;
 
 use super::adapt::{api_version, id, is_built_in, kind, pod_spec};
@@ -17,6 +19,10 @@ use super::{Restore, RestorePhase, custom, parse_selection};
 use crate::manifests::dependencies::{dependencies, references};
 use crate::manifests::{accounts, list};
 
+/// The time within which one command deletes the objects of a manifest.
+const ONE_COMMAND: SignedDuration = SignedDuration::from_secs(5);
+/// The start of the user names of controllers.
+const CONTROLLER_PREFIX: &str = "system:serviceaccount:kube-system:";
 /// The built-in kinds to which access belongs.
 const WORKLOAD_KINDS: [&str; 4] = ["CronJob", "DaemonSet", "Deployment", "StatefulSet"];
 /// The API groups whose routes publish a Service.
@@ -30,35 +36,70 @@ pub struct Saved<'a> {
     pub objects: &'a [Value],
 }
 
-/// Returns whether an object of a backup stays deleted, if the original's namespace no longer has it.
-pub fn is_revocable(world: &World, restore: &Restore, saved: &Saved<'_>, object: &Value) -> bool {
-    if restore.spec.restore_access || !gives_access(world, saved.objects, object) {
-        return false;
+/// An object of a backup that gives access.
+pub struct Grant<'a> {
+    object: &'a Value,
+    /// The workloads whose restore brings it back.
+    returns_with: Vec<&'a Value>,
+    /// The workloads to which it belongs, or else the Namespace.
+    pub owners: Vec<&'a Value>,
+}
+
+impl<'a> Grant<'a> {
+    /// Returns the grant, if the object gives access.
+    pub fn of(world: &World, restore: &Restore, saved: &Saved<'a>, object: &'a Value) -> Option<Self> {
+        if !gives_access(world, saved.objects, object) {
+            return None;
+        }
+        let workloads =
+            Vec::from_iter(saved.objects.iter().filter(|one| WORKLOAD_KINDS.contains(&kind(one))));
+        let own = users(&workloads, saved.objects, object);
+        // An Ingress belongs to the workloads of its Services, but only the restore of a namespace selects it.
+        let is_backend = |one: &&Value| kind(one) == "Service" && routes_to(&object["spec"], one.name());
+        let services = saved.objects.iter().filter(is_backend);
+        let behind = Vec::from_iter(services.flat_map(|service| users(&workloads, saved.objects, service)));
+        let selected =
+            Vec::from_iter(restore.spec.only.iter().filter_map(|entry| find(saved.objects, entry)));
+        let returns_with = [&own[..], &selected[..]].concat();
+        let owners = [own, behind, selected, workloads].into_iter().find(|owners| !owners.is_empty());
+        Some(Self { object, returns_with, owners: owners.unwrap_or_else(|| vec![saved.namespace]) })
     }
-    let workloads = Vec::from_iter(saved.objects.iter().filter(|one| WORKLOAD_KINDS.contains(&kind(one))));
-    let own = users(&workloads, saved.objects, object);
-    // An Ingress belongs to the workloads of its Services, but only the restore of a namespace selects it.
-    let is_backend = |one: &&Value| kind(one) == "Service" && routes_to(&object["spec"], one.name());
-    let services = saved.objects.iter().filter(is_backend);
-    let behind = Vec::from_iter(services.flat_map(|service| users(&workloads, saved.objects, service)));
-    let selected = Vec::from_iter(restore.spec.only.iter().filter_map(|entry| find(saved.objects, entry)));
-    let has_returned_with = |earlier: &Restore| {
-        let mut named = earlier.spec.only.iter().filter_map(|entry| find(saved.objects, entry));
-        earlier.spec.only.is_empty() || named.any(|named| own.contains(&named) || selected.contains(&named))
-    };
-    let has_lived_on = |saved: &Value| {
-        let qualified = format!("{}.{}", kind(saved), api_group(api_version(saved)));
-        let is_custom = !WORKLOAD_KINDS.contains(&kind(saved)) && !is_built_in(saved);
-        let live =
-            world.find(if is_custom { &qualified } else { kind(saved) }, saved.namespace(), saved.name());
-        live.as_ref().map(Object::metadata).filter(|live| !is_terminating(live)).is_some_and(|live| {
-            uid(live) == saved.uid() || earlier_restores(world, restore, live).any(has_returned_with)
+
+    /// Returns whether an owner has existed ever since the object last did.
+    pub fn has_living_owner(&self, world: &World, restore: &Restore, saved: &Saved<'_>) -> bool {
+        let has_returned_with = |earlier: &Restore| {
+            let mut named = earlier.spec.only.iter().filter_map(|entry| find(saved.objects, entry));
+            earlier.spec.only.is_empty() || named.any(|named| self.returns_with.contains(&named))
+        };
+        self.owners.iter().any(|owner| {
+            let qualified = format!("{}.{}", kind(owner), api_group(api_version(owner)));
+            let is_custom = !WORKLOAD_KINDS.contains(&kind(owner)) && !is_built_in(owner);
+            let live =
+                world.find(if is_custom { &qualified } else { kind(owner) }, owner.namespace(), owner.name());
+            live.as_ref().map(Object::metadata).filter(|live| !is_terminating(live)).is_some_and(|live| {
+                uid(live) == owner.uid() || earlier_restores(world, restore, live).any(has_returned_with)
+            })
         })
-    };
-    match [&own, &behind, &selected, &workloads].into_iter().find(|owners| !owners.is_empty()) {
-        Some(owners) => owners.iter().copied().any(has_lived_on),
-        None => has_lived_on(saved.namespace),
     }
+
+    /// Returns whether the entries of a timeline show that a user deleted the object before, and apart from, an owner.
+    pub fn was_deleted_first(&self, timeline: &[Value]) -> bool {
+        let deletion = |object: &Value| {
+            let entry =
+                timeline.iter().find(|entry| entry["uid"] == object.uid() && entry["what"] == "deleted")?;
+            Some((entry["time"].as_str()?.parse::<Timestamp>().ok()?, entry["user"].as_str()?))
+        };
+        let Some((revoked, user)) = deletion(self.object) else { return false };
+        // A controller only continues the deletion of a namespace or an owner, however long that takes.
+        let is_controller = user.starts_with(CONTROLLER_PREFIX) && !user.contains(USER_ACCOUNT_PREFIX);
+        let mut ends = self.owners.iter().filter_map(|owner| deletion(owner));
+        !is_controller && ends.any(|(end, _)| end.duration_since(revoked) > ONE_COMMAND)
+    }
+}
+
+/// Returns the notice about an object that gives access again.
+pub fn notice(object: &Value) -> String {
+    format!("{} returns with its workload, and gives access again", id(object))
 }
 
 /// Returns the warning about an object that stays deleted.

@@ -17,7 +17,7 @@ pub use stead_api::change::{ChangePlan, Hazard};
 use super::check::Selected;
 use super::{Restore, RestoreSpec};
 use crate::failover::{promotes, replication_warning};
-pub use versions::{migrated_databases, other_version, outdated_objects};
+pub use versions::{migrated_databases, other_version, outdated_objects, stop_if_chosen};
 
 /// Only some of the PVCs that must be consistent with each other get other data.
 pub const PARTIAL_GROUP: &str = "PartialGroup";

@@ -212,12 +212,13 @@ pub(crate) fn print_result(session: &Session, restore: &Restore) {
         );
     }
     if status.volumes.iter().any(|volume| volume.had_data) || !status.reverted.is_empty() {
+        let program = session.flags.program();
         let undo = match &restore.spec.only[..] {
             [workload] if !restore.is_copy() => {
-                format!("stead restore {workload} --undo -n {target}")
+                format!("{program} restore {workload} --undo -n {target}")
             }
             _ => format!(
-                "stead backup restore --undo {} -n {}",
+                "{program} backup restore --undo {} -n {}",
                 name(&restore.metadata),
                 namespace(&restore.metadata)
             ),

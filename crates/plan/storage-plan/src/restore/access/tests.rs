@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::{Saved, is_revocable};
+use super::{Grant, Saved};
 use crate::restore::Restore;
 use crate::restore::adapt::id;
 use crate::volume_move::tests::Cluster;
@@ -22,7 +22,7 @@ fn workload(name: &str) -> Value {
 }
 
 /// Returns the objects of a backup with the set `db` and the Deployment `web` that do not return if they are missing.
-fn revocable(cluster: &Cluster, uid_of_db: &str, spec: &Value) -> Vec<String> {
+fn revocable(cluster: &Cluster, uid_of_db: &str) -> Vec<String> {
     let token = json!({"type": "kubernetes.io/service-account-token",
         "metadata": {"annotations": {"kubernetes.io/service-account.name": "ci"}}});
     let mut objects = [
@@ -39,32 +39,55 @@ fn revocable(cluster: &Cluster, uid_of_db: &str, spec: &Value) -> Vec<String> {
         object("Secret", "ci", token),
     ];
     objects[0]["metadata"]["uid"] = uid_of_db.into();
-    let restore: Restore =
-        serde_json::from_value(json!({"metadata": {"namespace": "ns"}, "spec": spec})).unwrap();
+    let restore: Restore = serde_json::from_value(json!({"metadata": {"namespace": "ns"}})).unwrap();
     let saved = Saved { namespace: &Value::Null, objects: &objects };
     let world = cluster.world();
-    objects.iter().filter(|object| is_revocable(&world, &restore, &saved, object)).map(id).collect()
+    let grants = objects.iter().filter_map(|object| Grant::of(&world, &restore, &saved, object));
+    grants
+        .filter(|grant| grant.has_living_owner(&world, &restore, &saved))
+        .map(|grant| id(grant.object))
+        .collect()
 }
 
 #[test]
-fn access_returns_only_with_its_workload_or_on_request() {
+fn access_returns_only_with_its_workload() {
     let mut cluster = Cluster::new(&[]);
-    assert!(revocable(&cluster, "db", &json!({})).is_empty());
+    assert!(revocable(&cluster, "db").is_empty());
     cluster.put("Deployment", "web", workload("web"));
-    assert_eq!(revocable(&cluster, "db", &json!({})), OF_NAMESPACE);
+    assert_eq!(revocable(&cluster, "db"), OF_NAMESPACE);
     cluster.put("StatefulSet", "db", workload("db"));
-    assert_eq!(revocable(&cluster, "db", &json!({})), [OF_DB, OF_NAMESPACE].concat());
-    assert!(revocable(&cluster, "db", &json!({"restoreAccess": true})).is_empty());
+    assert_eq!(revocable(&cluster, "db"), [OF_DB, OF_NAMESPACE].concat());
 }
 
 #[test]
 fn access_of_a_recreated_workload_returns_once() {
     let mut cluster = Cluster::new(&[]);
     cluster.put("StatefulSet", "db", workload("db"));
-    assert!(revocable(&cluster, "former", &json!({})).is_empty());
+    assert!(revocable(&cluster, "former").is_empty());
     let status = json!({"phase": "Completed", "backup": "1"});
     cluster.put("Restore", "workload", json!({"spec": {"only": ["sts/db"]}, "status": status}));
-    assert_eq!(revocable(&cluster, "former", &json!({})), OF_DB[..2]);
+    assert_eq!(revocable(&cluster, "former"), OF_DB[..2]);
     cluster.put("Restore", "namespace", json!({"spec": {}, "status": status}));
-    assert_eq!(revocable(&cluster, "former", &json!({})), [OF_DB, OF_NAMESPACE].concat());
+    assert_eq!(revocable(&cluster, "former"), [OF_DB, OF_NAMESPACE].concat());
+}
+
+#[test]
+fn access_that_a_user_deleted_before_its_workload_was_revoked() {
+    let binding = object("RoleBinding", "ann", json!({}));
+    let set = object("StatefulSet", "db", workload("db"));
+    let grant = Grant { object: &binding, returns_with: Vec::new(), owners: vec![&set] };
+    let controller = "system:serviceaccount:kube-system:namespace-controller";
+    let deleted = |uid: &str, second: u32, user: &str| {
+        let time = format!("2027-01-01T00:00:{second:02}.000000Z");
+        json!({"uid": uid, "what": "deleted", "user": user, "time": time})
+    };
+    assert!(grant.was_deleted_first(&[deleted("ann", 0, "admin"), deleted("db", 10, controller)]));
+    for together in [
+        [deleted("ann", 9, "admin"), deleted("db", 10, "admin")],
+        [deleted("ann", 0, controller), deleted("db", 10, controller)],
+        [deleted("db", 0, "admin"), deleted("ann", 10, "admin")],
+    ] {
+        assert!(!grant.was_deleted_first(&together), "{together:?}");
+    }
+    assert!(!grant.was_deleted_first(&[]));
 }

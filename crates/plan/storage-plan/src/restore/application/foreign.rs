@@ -3,18 +3,19 @@
 //!
 //! The copy has all of them in one group: it may predate the annotation, and a clone needs the data that it reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::meta::ObjectExt;
 use plan_core::World;
-use plan_core::objects::name;
+use plan_core::objects::{name, uid};
 use plan_core::pod_owners::PodOwner;
 use plan_core::storage::inventory::pods_using_claim;
-use plan_core::storage::matching::is_bound;
+use plan_core::storage::matching::{is_bound, volume_name};
 use plan_core::workload::{Workload, WorkloadRef};
 use serde_json::Value;
 
 use super::included_groups;
+use crate::copies::volume_of_copy;
 use crate::group::{self, Group};
 use crate::manifests::dependencies::references;
 use crate::restore::adapt::{self, CLAIM, id, kind};
@@ -53,8 +54,14 @@ fn containing(mut groups: Vec<Group>, workloads: &[WorkloadRef<'_>]) -> Vec<Grou
 }
 
 /// Returns the existing parts of a source that are outside the groups of the workloads that a restore names. For a
-/// namespace, those are the PVCs to which nothing writes.
-pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreign {
+/// namespace, those are the PVCs to which nothing writes. `origins` has the PV or the copy on disk that each PVC
+/// would get.
+pub fn foreign(
+    live: &World,
+    restore: &Restore,
+    source: &Selected<'_>,
+    origins: &BTreeMap<&str, &str>,
+) -> Foreign {
     let ns = restore.source_namespace();
     let only = &restore.spec.only;
     let mut foreign = Foreign::default();
@@ -71,9 +78,11 @@ pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreig
     let existing = source.claims.iter().filter(|claim| !is_named(claim) && !is_planned(claim));
     let mut with_data = Vec::from_iter(existing.filter_map(|claim| live.claims.get(ns, claim)));
     with_data.retain(|claim| is_bound(claim) && held_by(claim).is_none());
+    let is_same_volume =
+        |claim: &str| origins.get(claim).is_none_or(|origin| !is_recreated(live, ns, claim, origin));
     if is_namespace {
         let claims = with_data.iter().map(|claim| name(&claim.metadata));
-        for claim in claims.filter(|claim| has_only_readers(&world, ns, claim)) {
+        for claim in claims.filter(|claim| has_only_readers(&world, ns, claim) && is_same_volume(claim)) {
             foreign.warnings.push(read_only_warning(ns, claim));
             foreign.claims.insert(claim.to_owned());
         }
@@ -92,7 +101,7 @@ pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreig
         let is_only_of_others = users.peek().is_some() && users.all(is_other);
         if group::is_standalone(object) {
             foreign.warnings.push(format!("pvc/{claim} is standalone, and keeps its data"));
-        } else if unwritten.contains(claim) && !is_only_of_others {
+        } else if unwritten.contains(claim) && !is_only_of_others && is_same_volume(claim) {
             foreign.warnings.push(read_only_warning(ns, claim));
         } else if !is_only_of_others {
             continue;
@@ -107,6 +116,26 @@ pub fn foreign(live: &World, restore: &Restore, source: &Selected<'_>) -> Foreig
     foreign.objects = &configuration(&others) - &configuration(&own);
     foreign.objects.extend(others.into_iter().map(id));
     foreign
+}
+
+/// Returns whether a PVC has got a new volume since the copy `origin`, and no restore has filled that. It is then
+/// likely to be empty, as after its manifest was applied again.
+fn is_recreated(world: &World, ns: &str, claim: &str, origin: &str) -> bool {
+    let Some(object) = world.claims.get(ns, claim) else { return false };
+    let created = &object.metadata.creation_timestamp;
+    // The name of a snapshot on disk ends with the uid of its VolumeSnapshot.
+    let is_other_volume =
+        match world.snapshots.of_claim(ns, claim).find(|one| origin.ends_with(uid(&one.metadata))) {
+            Some(snapshot) => snapshot.metadata.creation_timestamp < *created,
+            None => volume_name(object) != Some(volume_of_copy(origin)),
+        };
+    let was_filled = world.restores.iter().any(|earlier| {
+        earlier.status.replaced
+            && earlier.target_namespace() == ns
+            && earlier.status.last_transition_time >= *created
+            && earlier.status.volumes.iter().any(|volume| volume.claim == claim)
+    });
+    is_other_volume && !was_filled
 }
 
 /// Returns whether a PVC is mounted, but only read-only. One that belongs to a replica does not count.

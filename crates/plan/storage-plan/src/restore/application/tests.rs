@@ -56,7 +56,9 @@ fn with_photos(name: &str, is_read_only: bool) -> Value {
 /// Returns the PVCs that the restore of a workload leaves alone.
 fn left_alone(cluster: &Cluster, workload: &str, objects: &[Value]) -> Vec<String> {
     let source = Selected { objects, claims: ["gallery", "photos", "upload"].into() };
-    Vec::from_iter(foreign(&cluster.world(), &restore(&json!({"only": [workload]})), &source).claims)
+    Vec::from_iter(
+        foreign(&cluster.world(), &restore(&json!({"only": [workload]})), &source, &[].into()).claims,
+    )
 }
 
 #[test]
@@ -89,13 +91,36 @@ fn read_only_claim_is_left_alone_unless_a_member_writes_to_it() {
 fn namespace_is_restored_without_the_claims_that_nothing_writes_to() {
     let mut cluster = Cluster::new(&["gallery", "photos", "unused"]);
     let source = Selected { objects: &[], claims: ["gallery", "photos", "unused"].into() };
-    let left_alone =
-        |cluster: &Cluster, spec| Vec::from_iter(foreign(&cluster.world(), &restore(&spec), &source).claims);
+    let left_alone = |cluster: &Cluster, spec| {
+        Vec::from_iter(foreign(&cluster.world(), &restore(&spec), &source, &[].into()).claims)
+    };
     cluster.put("Deployment", "gallery", with_photos("gallery", true));
     assert_eq!(left_alone(&cluster, json!({})), ["photos"]);
     assert!(left_alone(&cluster, json!({"snapshots": ["of-photos"]})).is_empty());
     cluster.put("Deployment", "upload", with_photos("upload", false));
     assert!(left_alone(&cluster, json!({})).is_empty());
+}
+
+#[test]
+fn read_only_claim_with_a_new_volume_is_restored_once() {
+    let mut cluster = Cluster::new(&["gallery", "photos"]);
+    cluster.put("Deployment", "gallery", with_photos("gallery", true));
+    let source = Selected { objects: &[], claims: ["gallery", "photos"].into() };
+    let is_spared = |cluster: &Cluster, origin: &str| {
+        [json!({}), json!({"only": ["deploy/gallery"]})].map(|spec| {
+            foreign(&cluster.world(), &restore(&spec), &source, &[("photos", origin)].into())
+                .claims
+                .contains("photos")
+        })
+    };
+    assert_eq!(is_spared(&cluster, "photos"), [true; 2]);
+    assert_eq!(is_spared(&cluster, "former"), [false; 2]);
+    cluster.put(
+        "Restore",
+        "earlier",
+        json!({"status": {"replaced": true, "volumes": [{"claim": "photos"}]}}),
+    );
+    assert_eq!(is_spared(&cluster, "former"), [true; 2]);
 }
 
 #[test]

@@ -103,3 +103,14 @@ fn objects_of_a_backup_are_a_hazard_unless_the_timeline_shows_no_update() {
     assert!(message(&["containers[main].args, and more"]).unwrap().contains("may have been updated"));
     assert!(outdated_objects(&running("app:1"), None).is_some());
 }
+
+#[test]
+fn first_choice_returns_an_outdated_workload_without_pods() {
+    let mut workload = running("app:1");
+    workload["spec"]["replicas"] = 2.into();
+    assert_eq!(stop_if_chosen(&RestoreSpec::default(), &mut workload), None);
+    let choice = outdated_objects(&workload, None).unwrap().choices.remove(0);
+    let spec = RestoreSpec { accept: choice.arguments[1..].to_vec(), ..RestoreSpec::default() };
+    assert!(stop_if_chosen(&spec, &mut workload).unwrap().contains("--replicas=2"));
+    assert_eq!(workload["spec"]["replicas"], 0);
+}

@@ -11,9 +11,12 @@ use serde_json::Value;
 
 use super::{Hazard, MIGRATED_DATABASE, OTHER_VERSION};
 use crate::manifests::{id, kind, list};
-use crate::restore::Restore;
 use crate::restore::adapt::pod_spec;
 use crate::restore::check::Selected;
+use crate::restore::{Restore, RestoreSpec};
+
+/// The entry of `spec.accept` with which an outdated workload returns without pods.
+const STOPPED_WORKLOAD: &str = "StoppedWorkload";
 
 /// Returns the images of a workload, without the digests that a restore adds to their tags.
 fn images(workload: &Value) -> BTreeSet<&str> {
@@ -87,11 +90,23 @@ pub fn outdated_objects(workload: &Value, timeline: Option<&Value>) -> Option<Ha
         None => "may have been updated".to_owned(),
     };
     let message = format!(
-        "{} {problem} after the backup that has its objects, so the old version would start on the new data: apply its \
-         current manifest, and restore again",
+        "{} {problem} after the backup that has its objects, so the old version would start on the new data",
         id(workload)
     );
-    Some(super::new(OTHER_VERSION, message, "starts the version of the backup"))
+    let stopped = "restores everything, but leaves it at 0 replicas for its current manifest";
+    let hazard = Hazard::new(OTHER_VERSION, message).with_choice(&["--accept", STOPPED_WORKLOAD], stopped);
+    Some(super::acceptable(hazard, "starts the version of the backup"))
+}
+
+/// Scales an outdated workload to 0 if the user has chosen that, and returns the way to start it.
+pub fn stop_if_chosen(spec: &RestoreSpec, workload: &mut Value) -> Option<String> {
+    if spec.accept.iter().all(|reason| reason != STOPPED_WORKLOAD) {
+        return None;
+    }
+    let replicas = std::mem::replace(&mut workload["spec"]["replicas"], 0.into());
+    let subject = id(workload);
+    let scale = format!("stead scale {subject} --replicas={replicas} -n {}", workload.namespace());
+    Some(format!("{subject} returns with 0 replicas: apply its current manifest, and then run `{scale}`"))
 }
 
 /// Returns the last value of each image field that a rollout has changed, if the timeline shows all of them.
