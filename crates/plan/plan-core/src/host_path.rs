@@ -11,9 +11,8 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use serde::{Deserialize, Serialize};
 
-use crate::inventory::writable_mounts;
 use crate::objects::{annotation, controller_of, name, namespace};
-use crate::pods::{claimed_volumes, node_name, phase, spec};
+use crate::pods::{claimed_volumes, node_name, phase, writes_to};
 use crate::storage::matching::volume_of;
 use crate::storage::provisioner::is_provisioned_by_stead;
 use crate::world::World;
@@ -117,16 +116,6 @@ pub fn repository_folders(world: &World, node: &str) -> Vec<PathBuf> {
     let local = specs
         .filter(|spec| spec.url.starts_with('/') && spec.node.as_ref().is_none_or(|other| other == node));
     local.map(|spec| PathBuf::from(&spec.url)).collect()
-}
-
-/// Returns whether the pod mounts a PVC, and can write to it.
-pub fn writes_to(pod: &Pod, claim: &str) -> bool {
-    claimed_volumes(pod).any(|(volume, mounted)| {
-        let source = volume.persistent_volume_claim.as_ref();
-        mounted == claim
-            && source.is_none_or(|source| source.read_only != Some(true))
-            && spec(pod).into_iter().flat_map(writable_mounts).any(|(other, _)| other.name == volume.name)
-    })
 }
 
 /// Returns the value that [`DATA_NODE`] should have. It stays while no pod runs, and follows the running writers.

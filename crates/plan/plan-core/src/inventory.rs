@@ -101,7 +101,7 @@ fn storage_of(volume: &Volume) -> Option<Storage> {
 }
 
 /// Returns the volumes that a container can write to, each with its mount path.
-pub(crate) fn writable_mounts(spec: &PodSpec) -> impl Iterator<Item = (&Volume, &str)> {
+fn writable_mounts(spec: &PodSpec) -> impl Iterator<Item = (&Volume, &str)> {
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
     mounts.filter(|mount| mount.read_only != Some(true)).filter_map(|mount| {

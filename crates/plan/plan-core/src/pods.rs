@@ -235,6 +235,22 @@ pub fn claim_names(pod: &Pod) -> impl Iterator<Item = Cow<'_, str>> {
     claimed_volumes(pod).map(|(_, claim)| claim)
 }
 
+/// Returns whether a container can write to the PVC behind one of the pod's volumes.
+pub fn is_written(spec: &PodSpec, volume: &Volume) -> bool {
+    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let mut mounts = containers().flat_map(|container| container.volume_mounts.iter().flatten());
+    let mut devices = containers().flat_map(|container| container.volume_devices.iter().flatten());
+    let has_writer = mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
+        || devices.any(|device| device.name == volume.name);
+    has_writer && volume.persistent_volume_claim.as_ref().is_none_or(|source| source.read_only != Some(true))
+}
+
+/// Returns whether the pod can write to a PVC.
+pub fn writes_to(pod: &Pod, claim: &str) -> bool {
+    let Some(spec) = spec(pod) else { return false };
+    claimed_volumes(pod).any(|(volume, mounted)| mounted == claim && is_written(spec, volume))
+}
+
 /// The condition of a pod whose containers started with other data. Its message lists the objects, such as
 /// `configmap/a, secret/b`.
 pub const CONFIG_CHANGED: &str = "stead.dev/ConfigChanged";

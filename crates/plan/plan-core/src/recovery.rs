@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use stead_api::SYSTEM_NAMESPACE;
 
 use crate::objects::{annotation, name, namespace};
-use crate::pods::{claim_names, spec};
+use crate::pods::{claim_names, spec, writes_to};
 use crate::storage::matching::volume_of;
 use crate::storage::provisioner::is_provisioned_by_stead;
 use crate::world::{World, to_value};
@@ -87,7 +87,7 @@ pub fn check_start(world: &World, pod: &Pod) -> Result<(), String> {
         return Err(format!("a rehearsal cannot isolate a pod with hostNetwork; {confirm}"));
     }
     let is_external = |volume: &&PersistentVolume| !is_provisioned_by_stead(volume);
-    let claims = claim_names(pod).filter(|claim| host_path::writes_to(pod, claim));
+    let claims = claim_names(pod).filter(|claim| writes_to(pod, claim));
     let volumes =
         claims.filter_map(|claim| volume_of(world, world.claims.get(namespace(&pod.metadata), &claim)?));
     let volumes = volumes.filter(is_external).map(|volume| format!("pv/{}", name(&volume.metadata)));

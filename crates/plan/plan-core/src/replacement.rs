@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::objects::{controller_of, is_terminating, label, name, namespace};
-use crate::pods::phase;
+use crate::pods::{is_written, phase};
 use crate::workload::{POD_TEMPLATE_HASH, Workload};
 use crate::world::World;
 
@@ -20,17 +20,10 @@ use crate::world::World;
 pub const PREPARED: &str = "stead.dev/Prepared";
 
 /// Returns the PVCs that a container can write to.
-pub fn written_claims(spec: &PodSpec) -> BTreeSet<&str> {
-    let containers = || spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let is_written = |volume: &str| {
-        let mut mounts = containers().flat_map(|container| container.volume_mounts.iter().flatten());
-        let mut devices = containers().flat_map(|container| container.volume_devices.iter().flatten());
-        mounts.any(|mount| mount.name == volume && mount.read_only != Some(true))
-            || devices.any(|device| device.name == volume)
-    };
-    let volumes = spec.volumes.iter().flatten().filter(|volume| is_written(&volume.name));
+fn written_claims(spec: &PodSpec) -> BTreeSet<&str> {
+    let volumes = spec.volumes.iter().flatten().filter(|volume| is_written(spec, volume));
     let sources = volumes.filter_map(|volume| volume.persistent_volume_claim.as_ref());
-    sources.filter(|source| source.read_only != Some(true)).map(|source| &*source.claim_name).collect()
+    sources.map(|source| &*source.claim_name).collect()
 }
 
 /// Returns a PVC that a workload's template writes to, and that has none of these access modes. One that does not exist

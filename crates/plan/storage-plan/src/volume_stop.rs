@@ -10,7 +10,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use plan_core::identity::object_ref;
 use plan_core::objects::{annotation, label};
-use plan_core::pods::claimed_volumes;
+use plan_core::pods::{claim_names, writes_to};
 use plan_core::stateful_sets::ordinal_of_claim;
 use plan_core::storage::inventory::bound_claim;
 use plan_core::{Action, World};
@@ -60,20 +60,10 @@ impl VolumeStop {
 
     /// Returns whether a pod in the PVC's namespace must not run.
     pub fn applies_to(&self, pod: &Pod) -> bool {
-        let (Self::OverSize { claim, .. } | Self::Emptied { claim }) = self;
-        let mut volumes = claimed_volumes(pod).filter(|(_, name)| name == claim).map(|(volume, _)| volume);
-        if matches!(self, Self::Emptied { .. }) {
-            return volumes.next().is_some();
+        match self {
+            Self::OverSize { claim, .. } => writes_to(pod, claim),
+            Self::Emptied { claim } => claim_names(pod).any(|mounted| mounted == claim.as_str()),
         }
-        let containers =
-            pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
-        let mounts = containers.flat_map(|container| container.volume_mounts.iter().flatten());
-        let written =
-            Vec::from_iter(mounts.filter(|mount| mount.read_only != Some(true)).map(|mount| &mount.name));
-        volumes.any(|volume| {
-            let is_read_only = volume.persistent_volume_claim.as_ref().and_then(|source| source.read_only);
-            is_read_only != Some(true) && written.contains(&&volume.name)
-        })
     }
 }
 
