@@ -82,13 +82,13 @@ fn nightly_gitea_is_updated_undone_restored_and_fails_over_with_its_rows_and_fil
 
     create_repository(&a, "third");
     let written = jiff::Timestamp::now();
-    for claim in ["gitea", "data-db-0"] {
-        until("the standby copy has the last write", || {
-            let output =
-                a.try_run(&format!("get standbycopy {claim} -n git -o jsonpath={{.status.syncTime}}"));
-            String::from_utf8_lossy(&output.stdout).parse().is_ok_and(|time: jiff::Timestamp| time > written)
-        });
-    }
+    // The first syncs after the restore are separate, and no copies of different instants are promoted automatically.
+    until("one sync of the group has the last write", || {
+        let times = a.field("standbycopies -n git", ".items[*].status.syncTime");
+        times.split_once(' ').is_some_and(|(one, other)| {
+            one == other && one.parse().is_ok_and(|time: jiff::Timestamp| time > written)
+        })
+    });
     b.wait_for_output("image ls", "redis");
     wait_for_fencing(&a, "30 a b c");
     expect_findings(&a, "-n git", &[]);
