@@ -321,6 +321,11 @@ pub fn kept_name(secret: &str) -> String {
     format!("{secret}-kept")
 }
 
+/// Returns the name of the copy in `kube-system` that a generated database's Secret gets once a password has changed.
+pub fn changed_logins_name(namespace: &str, secret: &str) -> String {
+    format!("changed-logins.{namespace}.{secret}")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

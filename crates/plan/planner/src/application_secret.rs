@@ -3,12 +3,13 @@
 //! A manifest cannot contain it: the CA is issued later, and the password changes in another Secret. The StatefulSet
 //! requests it, because a user who can change that can already mount every Secret of the namespace.
 //!
-//! A copy of the credentials belongs to the PVCs, so that deleting the manifest does not lock the data.
+//! A copy of the credentials belongs to the PVCs, so that deleting the manifest does not lock the data. Once a
+//! password has changed, another copy outlives the namespace, so that a restore does not bring back the former one.
 
 use std::collections::BTreeMap;
 
-use apimachinery::annotations::{CONNECT, TEMPLATE};
-use apimachinery::names::{self, kept_name};
+use apimachinery::annotations::{CONNECT, FORMER_PASSWORDS, TEMPLATE};
+use apimachinery::names::{self, changed_logins_name, kept_name};
 use apimachinery::yaml;
 use jiff::Timestamp;
 use k8s_openapi::ByteString;
@@ -16,7 +17,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use plan_core::identity::object_ref;
 use plan_core::namespaces::is_self_or_namespace_terminating;
-use plan_core::objects::{annotation, controller_ref, guarded_patch, label, name, namespace};
+use plan_core::objects::{
+    SYSTEM_NAMESPACE, annotation, controller_ref, guarded_patch, label, name, namespace,
+};
 use plan_core::workload::Workload;
 use plan_core::{Action, EventType, Key, Object, Plan, Planner, World};
 use serde::Deserialize;
@@ -131,17 +134,24 @@ impl Planner for ApplicationSecrets {
         let Some(request) = Request::of(set) else { return plan };
         if let Some(data) = request.data(world, ns) {
             let metadata = json!({"name": request.app_secret, "ownerReferences": [controller_ref(&**set)]});
-            do_plan_secret(world, set, metadata, &data, &mut plan);
+            do_plan_secret(world, set, ns, metadata, &data, &mut plan);
         }
         let claims = Workload::StatefulSet(set).claims(world).map(|claim| &claim.metadata);
         let owners = Vec::from_iter(claims.map(|meta| {
             json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "name": meta.name, "uid": meta.uid})
         }));
-        if let Some(secret) = world.secrets.get(ns, &request.secret).filter(|_| !owners.is_empty())
-            && let Some((options, data)) = annotation(&secret.metadata, TEMPLATE).zip(secret.data.as_ref())
-        {
+        let Some(secret) = world.secrets.get(ns, &request.secret) else { return plan };
+        let Some((options, data)) = annotation(&secret.metadata, TEMPLATE).zip(secret.data.as_ref()) else {
+            return plan;
+        };
+        if !owners.is_empty() {
             let metadata = json!({"name": kept_name(&request.secret), "ownerReferences": owners, "annotations": {TEMPLATE: options}});
-            do_plan_secret(world, set, metadata, data, &mut plan);
+            do_plan_secret(world, set, ns, metadata, data, &mut plan);
+        }
+        if let Some(former) = annotation(&secret.metadata, FORMER_PASSWORDS) {
+            let name = changed_logins_name(ns, &request.secret);
+            let metadata = json!({"name": name, "annotations": {FORMER_PASSWORDS: former}});
+            do_plan_secret(world, set, SYSTEM_NAMESPACE, metadata, data, &mut plan);
         }
         plan
     }
@@ -151,11 +161,11 @@ impl Planner for ApplicationSecrets {
 fn do_plan_secret(
     world: &World,
     set: &StatefulSet,
+    ns: &str,
     metadata: Value,
     data: &BTreeMap<String, ByteString>,
     plan: &mut Plan,
 ) {
-    let ns = namespace(&set.metadata);
     let existing = metadata["name"].as_str().and_then(|name| world.secrets.get(ns, name));
     let mut desired = json!({"apiVersion": "v1", "kind": "Secret", "data": data});
     desired["metadata"] = metadata;
@@ -236,6 +246,24 @@ mod tests {
         assert_eq!(keys, [Key::new("shop", "db")]);
         let [Action::Patch { patch, .. }] = &plan(&world)[..] else { panic!("no patch") };
         assert_eq!(patch["data"]["url"], json!(ByteString("x://u:new@db.shop.svc:5432".into())));
+    }
+
+    #[test]
+    fn changed_logins_get_a_copy_that_outlives_the_namespace() {
+        let mut world = database();
+        let mut login = secret(&[("username", "u"), ("password", "new")]);
+        login["metadata"]["annotations"][TEMPLATE] = "app: a".into();
+        put(&mut world, "Secret", "login", login.clone());
+        assert_eq!(plan(&world).len(), 1, "an unchanged password needs no copy");
+
+        login["metadata"]["annotations"][FORMER_PASSWORDS] = "fingerprint".into();
+        put(&mut world, "Secret", "app", secret(&[]));
+        put(&mut world, "Secret", "login", login.clone());
+        let [.., Action::Create(copy)] = &plan(&world)[..] else { panic!("no copy") };
+        assert_eq!(copy["metadata"]["namespace"], "kube-system");
+        assert_eq!(copy["metadata"]["name"], "changed-logins.shop.login");
+        assert_eq!(copy["metadata"]["annotations"][FORMER_PASSWORDS], "fingerprint");
+        assert_eq!(copy["data"], login["data"]);
     }
 
     #[test]

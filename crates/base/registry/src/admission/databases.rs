@@ -60,10 +60,8 @@ pub fn validate(new: &Value, old: &Value, secret: &Value, is_manifest: bool) -> 
     if !is_manifest || !is_credentials(new) {
         return Ok(());
     }
-    let former = FormerLogins::of(secret);
-    let mut passwords = logins(new).filter(|(key, _)| key.ends_with("password"));
-    match passwords.find(|(key, password)| former.contains(key, password)) {
-        Some((key, _)) => Err(format!(
+    match FormerLogins::of(secret).password_in(new) {
+        Some(key) => Err(format!(
             "this manifest is outdated, and would bring back a former value of data[{key}]: generate it again with \
              `{command}`"
         )),
@@ -97,6 +95,12 @@ impl FormerLogins {
     /// Returns whether no change is known.
     pub fn is_empty(&self) -> bool {
         self.former.is_empty()
+    }
+
+    /// Returns a key under which a version of the Secret has a former password.
+    pub fn password_in<'a>(&self, secret: &'a Value) -> Option<&'a str> {
+        let mut passwords = logins(secret).filter(|(key, _)| key.ends_with("password"));
+        passwords.find(|(key, password)| self.contains(key, password)).map(|(key, _)| key.as_str())
     }
 
     /// Returns whether a key has had this value.

@@ -1,5 +1,6 @@
 //! `databases/overview.md`: a restore keeps the passwords that have replaced leaked ones.
 
+use crate::backups::OffsiteStorage;
 use crate::harness::{Stead, poll, until};
 
 const LEAKED: &str = "the-leaked-password";
@@ -72,6 +73,32 @@ fn redis_keeps_its_passwords_and_gets_the_options_of_its_data() {
     assert_eq!(stead.field("sts/db", ".spec.template.spec.containers[0].resources.limits.memory"), "128Mi");
     let manifest = stead.run("new redis db");
     assert!(manifest.contains("memory: 128Mi") && !manifest.contains("192Mi"), "{manifest}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn deleted_namespace_returns_with_the_password_that_replaced_the_one_in_its_backup() {
+    let offsite = OffsiteStorage::new();
+    let stead = Stead::start("passwords-deleted", &["redis", "curl"]);
+    let accepts = |password: &str| {
+        let login = format!("connect db -n shop -- --user app --pass {password} dbsize");
+        stead.try_run(&login).status.success()
+    };
+    let set_password = |password: &str| {
+        stead.run(&format!(
+            r#"patch secret db-credentials -n shop -p '{{"stringData": {{"password": "{password}"}}}}'"#
+        ));
+        until("the password works", || accepts(password));
+    };
+    stead.run("create namespace shop");
+    stead.run("new redis db -n shop --replicas 1 --memory 128Mi --apply");
+    set_password(LEAKED);
+    stead.run(&offsite.backup_command("create", "--init"));
+    set_password("the-second-password");
+    stead.run("delete namespace shop");
+    stead.run("restore ns/shop --yes");
+    until("the current password works", || accepts("the-second-password"));
+    assert!(!accepts(LEAKED));
 }
 
 #[test]

@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use apimachinery::annotations::{FORMER_PASSWORDS, TEMPLATE};
 use apimachinery::meta::ObjectExt;
-use apimachinery::names::kept_name;
+use apimachinery::names::{changed_logins_name, kept_name};
 use apimachinery::yaml;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use plan_core::World;
-use plan_core::objects::annotation;
+use plan_core::objects::{SYSTEM_NAMESPACE, annotation};
 use plan_core::world::to_value;
 use registry::admission::databases::FormerLogins;
 use serde_json::Value;
@@ -34,7 +34,13 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'
 pub fn keep_current(world: &World, namespace: &str, backed_up: &[Value], objects: &mut [Value]) {
     let generated =
         world.secrets.in_namespace(namespace).filter(|one| annotation(&one.metadata, TEMPLATE).is_some());
-    let secrets = Vec::from_iter(generated.map(|secret| to_value(&**secret)));
+    let mut secrets = Vec::from_iter(generated.map(|secret| to_value(&**secret)));
+    for saved in objects.iter().chain(backed_up) {
+        let is_known = |known: &Value| [saved.name(), &kept_name(saved.name())].contains(&known.name());
+        if kind(saved) == "Secret" && !secrets.iter().any(is_known) {
+            secrets.extend(at_deletion(world, namespace, saved));
+        }
+    }
     let is_copy = |secret: &&Value| secrets.iter().any(|other| kept_name(other.name()) == secret.name());
     for secret in secrets.iter().filter(|secret| !is_copy(secret)) {
         let mut database = Database { secret, former: FormerLogins::of(secret) };
@@ -51,6 +57,19 @@ pub fn keep_current(world: &World, namespace: &str, backed_up: &[Value], objects
             }
         }
     }
+}
+
+/// Returns a deleted Secret with the logins that it had last, if a saved password was replaced before then.
+fn at_deletion(world: &World, namespace: &str, saved: &Value) -> Option<Value> {
+    saved.annotation(TEMPLATE)?;
+    let last =
+        to_value(&**world.secrets.get(SYSTEM_NAMESPACE, &changed_logins_name(namespace, saved.name()))?);
+    // Otherwise the copy belongs to another database that had this name.
+    FormerLogins::of(&last).password_in(saved)?;
+    let mut secret = saved.clone();
+    secret["data"] = last["data"].clone();
+    secret["metadata"]["annotations"][FORMER_PASSWORDS] = last.annotation(FORMER_PASSWORDS)?.into();
+    Some(secret)
 }
 
 struct Database<'a> {

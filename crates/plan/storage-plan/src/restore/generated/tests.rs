@@ -96,6 +96,22 @@ fn other_objects_get_the_current_login_also_without_the_saved_secret() {
 }
 
 #[test]
+fn a_deleted_namespace_returns_with_the_last_password_of_its_own_database() {
+    let login =
+        |password| credentials("db-credentials", "app: a", &[("username", "app"), ("password", password)]);
+    let mut last = login("new");
+    registry::by_gvk("v1", "Secret").unwrap().strategy.prepare_for_update(&mut last, &login(LEAKED));
+    last["metadata"]["namespace"] = "kube-system".into();
+    last["metadata"]["name"] = "changed-logins.ns.db-credentials".into();
+    for (saved, expected) in [(LEAKED, "new"), ("of-another-database", "of-another-database")] {
+        let mut objects = [login(saved), secret("web", &[("DB_PASSWORD", saved)])];
+        keep_current(&world_with(&last), "ns", &[], &mut objects);
+        assert_eq!(objects[0]["data"], login(expected)["data"]);
+        assert_eq!(objects[1], secret("web", &[("DB_PASSWORD", expected)]));
+    }
+}
+
+#[test]
 fn only_a_clone_has_its_archive_suspended_and_a_restore_never_resumes_it() {
     let archive = |suspended: Option<&str>| {
         let mut map = object("ConfigMap", "db-archive", json!({"stead-archive-url": URL}));
