@@ -70,7 +70,7 @@ fn survivor_is_reset_and_former_servers_rejoin_instead_of_splitting_the_cluster(
     assert!(lost["leader"].is_null() && lost["members"][1] == voter("b", false), "{lost}");
     assert!(a.expect_failure("store reset").contains("nothing was changed"));
 
-    assert!(run_section("Quorum is lost", &[a]).contains("are lost"));
+    assert!(run_section("Quorum is lost", &[a]).contains("lose the changes"));
     assert_eq!(status(a)["members"], json!([voter("a", true)]));
     assert!(a.version("before") > before);
     a.write("after");

@@ -176,12 +176,20 @@ fn image_block_and_local_volumes_are_restored_in_place_and_with_their_namespace(
         assert_eq!(run("cat /data/row*; head -c 3 /dev/raw"), "new\nnew", "{class}");
     }
     stead.run("delete namespace image manual");
-    for class in ["image", "manual"] {
-        stead.run(&format!("backup restore --only ns/{class} --yes"));
+    let refusal = stead.expect_failure("backup restore --only ns/manual --yes");
+    assert!(refusal.contains("pv/disk retains the latest data"), "{refusal}");
+    for (class, flags) in [("image", ""), ("manual", "--accept RetainedVolume")] {
+        stead.run(&format!("backup restore --only ns/{class} --yes {flags}"));
         assert_eq!(in_pod(&stead, &format!("db-0 -n {class}"), "cat /data/starts"), "[]\n[old]", "{class}");
     }
     assert!(offsite.path("disk/rows").exists(), "the retained PV is unchanged");
     offsite.check_with_restic(&offsite.path("backups"));
+
+    stead.run("delete namespace manual");
+    stead.run(refusal.split('`').find_map(|part| part.strip_prefix("stead ")).expect("a command"));
+    stead.run("create namespace manual");
+    stead.apply(&stateful_set("manual", 1, "manual").to_string());
+    assert_eq!(in_pod(&stead, "db-0 -n manual", "cat /data/rows"), "new");
 }
 
 #[test]
